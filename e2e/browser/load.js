@@ -1,4 +1,4 @@
-// Prints how long the page of the fleet takes: the median of seven loads, each from a blank page.
+// Prints the load time of the fleet page: the median of seven loads, each from a blank page.
 const {given, inBrowser, signIn} = require('./person');
 
 inBrowser(async open => {

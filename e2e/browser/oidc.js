@@ -1,5 +1,6 @@
-// Signing in by OIDC: a provider that lets everybody in as Ada of the group dba, the real API server that trusts it, and the
-// real oauth2-proxy in front of the page, with the options of docs/hub.md.
+// Tests OIDC sign-in. A mock provider authenticates every request as Ada in the group dba. The real
+// API server trusts the provider, and oauth2-proxy runs in front of the web UI with the options
+// from docs/hub.md.
 const assert = require('node:assert/strict');
 const {execFileSync, spawn} = require('node:child_process');
 const fs = require('node:fs');
@@ -7,7 +8,7 @@ const {OAuth2Server} = require('oauth2-mock-server');
 const {given, inBrowser, press, reads} = require('./person');
 
 const PROXY = '127.0.0.1:4180';
-// This machine's end of its line to the cluster.
+// The host's address on its point-to-point link to the cluster.
 const machine = new URL(given.page).hostname.replace(/\d+$/, last => last - 1);
 const [key, certificate] = ['key', 'crt'].map(ending => `${given.folder}/provider.${ending}`);
 

@@ -1,4 +1,4 @@
-// What people do at the page. The fleet is that of e2e/tests/sites_are_one_fleet.
+// User workflows in the web UI, run against the fleet of e2e/tests/sites_are_one_fleet.
 const assert = require('node:assert/strict');
 const {given, inBrowser, inspect, press, reads, reloadsUntil, signIn} = require('./person');
 
@@ -45,7 +45,7 @@ async function creates(page) {
   await reloadsUntil(page, /cart\s+Ready/);
 }
 
-// The spec of east/shop/orders asks for approvals. A colleague has its form open meanwhile.
+// east/shop/orders requires manual approval. A second user has its edit form open at the same time.
 async function edits(page, colleague) {
   await colleague.goto('/databases/east/shop/orders/edit');
   await page.goto('/databases/east/shop/orders');
@@ -56,7 +56,7 @@ async function edits(page, colleague) {
   await inspect(page, 'plan');
   await press(page, 'button', 'Apply this plan');
   await press(colleague, 'button', 'Show plan');
-  await reads(colleague, /edited this Database meanwhile/);
+  await reads(colleague, /modified after you opened the form/);
   await reloadsUntil(page, /orders\s+Waiting/);
   await press(page, 'button', 'Approve');
   await reloadsUntil(page, /orders\s+Ready/);
@@ -74,7 +74,7 @@ async function rollsOut(page) {
   await page.getByLabel('Pause after canaries').check();
   await press(page, 'button', 'Create');
   await reloadsUntil(page, /0\/3 done. Paused/);
-  await page.getByText('Skip something').press('Enter');
+  await page.getByText('Skip databases').press('Enter');
   await page.getByRole('textbox').fill('west/billing');
   await press(page, 'button', 'Skip');
   await press(page, 'button', 'Resume');
@@ -84,10 +84,10 @@ async function rollsOut(page) {
   await reloadsUntil(page, /2\/2 done. RolledOut/);
 }
 
-// She may read the namespace shop at west.
+// The developer can only read the namespace shop at the site west.
 async function isKeptToHerOwn(page) {
   await signIn(page, 'guessed');
-  await reads(page, /does not take this token/);
+  await reads(page, /rejected this token/);
   await inspect(page, 'sign-in');
   await signIn(page, given.developer);
   await reads(page, /1 of 1 databases/);

@@ -1,4 +1,4 @@
-// A person at the hub's page. Things are found by role and label, as a screen reader finds them.
+// Simulates a user of the web UI. Elements are located by role and label, as by a screen reader.
 const assert = require('node:assert/strict');
 const {execFileSync} = require('node:child_process');
 const axe = require('axe-core');
@@ -47,7 +47,8 @@ async function reloadsUntil(page, pattern) {
   await reads(page, pattern);
 }
 
-// Dark on a phone and light on a desk: no rule of axe is broken, and nothing sticks out at the side.
+// Checks for accessibility violations and horizontal overflow, in dark mode on a phone and in light
+// mode on a desktop.
 async function inspect(page, name) {
   await page.evaluate(axe.source);
   for (const [suffix, colorScheme, size] of [['-phone', 'dark', PHONE], ['', 'light', DESK]]) {

@@ -1,8 +1,8 @@
 //! An application with a stock driver and persistent connections through the Service.
 //!
 //! It runs the engine's `test/stress.py` in a Database's client pod. It writes the same records and
-//! the same log as [`Database::start_writing`], so [`Database::written`], [`Database::stop_writing`]
-//! and [`Database::verify`] apply to it.
+//! the same log as [`Database::start_writing`], so [`Database::written`],
+//! [`Database::stop_writing`] and [`Database::verify`] apply to it.
 
 use std::time::Duration;
 
@@ -21,6 +21,10 @@ pub struct Application<'a>(&'a Database);
 
 impl<'a> Application<'a> {
     /// Copies the application into the client pod. Fails if the engine has no [`MODULE`].
+    ///
+    /// # Errors
+    ///
+    /// Fails if the command in the client pod fails or times out.
     pub fn install(database: &'a Database) -> Result<Self> {
         let engine = &database.profile.class;
         let module = (database.profile.script(MODULE))
@@ -37,6 +41,10 @@ impl<'a> Application<'a> {
     }
 
     /// Starts to write records from `first` on, and returns when every workload has work in flight.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the command in the client pod fails or times out.
     pub fn start(&self, first: u32, workloads: &[&str]) -> Result<()> {
         let names = workloads.join(" ");
         let script = format!(
@@ -53,12 +61,20 @@ impl<'a> Application<'a> {
     }
 
     /// Loads the data set of the workload `benchmark`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the command in the client pod fails or times out.
     pub fn load(&self, mebibytes: u32) -> Result<()> {
         let script = format!("timeout 3600 {COMMAND} load {mebibytes}");
         self.shell(&script, "").map(drop)
     }
 
     /// One line with a hash for each durable object. Equal data gives equal text.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the command in the client pod fails or times out.
     pub fn digest(&self) -> Result<String> {
         let script = format!("timeout 150 {COMMAND} digest");
         wait_for("a digest", TIMEOUT, || self.shell(&script, "").map(Some))
@@ -72,6 +88,10 @@ impl<'a> Application<'a> {
 }
 
 /// Waits until the running writer has a new acknowledgement.
+///
+/// # Errors
+///
+/// Fails if the command in the client pod fails or times out.
 pub fn wait_for_write(database: &Database) -> Result<()> {
     let now = now_milliseconds()?;
     // Polling inside the pod is much cheaper than starting kubectl each time.

@@ -10,7 +10,12 @@ use serde_json::Value;
 
 use crate::profile::checkout;
 
-/// Runs a script, which finds `given` in its environment. Screenshots go to `screenshots` in the cache.
+/// Runs a script with `given` in the environment variable `GIVEN`. Screenshots are saved to
+/// `screenshots` in the cache.
+///
+/// # Errors
+///
+/// Fails if a dependency cannot be installed or the script fails.
 pub fn run(script: &str, given: &Value) -> Result<()> {
     packages::ensure(&[("chromium", "chromium")])?;
     let (source, tools) = (

@@ -1,4 +1,4 @@
-//! The cluster under test, as `cargo xtask e2e` gives it by environment.
+//! The cluster under test, which `cargo xtask e2e` passes in environment variables.
 
 use anyhow::{Context as _, Result, bail};
 use std::io::Write as _;
@@ -12,24 +12,26 @@ use crate::profile::Profile;
 
 /// Environment variable with the name of the local cluster under test; set by `cargo xtask e2e`.
 pub const CLUSTER: &str = "BACKLOT_E2E_CLUSTER";
-/// Environment variable with the program that builds images and gives them to that cluster.
+/// Environment variable with the path of `xtask`, which builds images and loads them into the
+/// cluster.
 pub const XTASK: &str = "BACKLOT_E2E_XTASK";
 /// Environment variable with the types to test, separated by commas.
 pub const TYPES: &str = "BACKLOT_E2E_TYPES";
 
-/// A namespace of a test's own on the cluster under test.
-pub struct Scene {
+/// A dedicated namespace for one test on the cluster under test.
+pub struct Fixture {
     /// kubectl in that namespace.
     pub kubectl: Kubectl,
     /// Name of the local cluster.
     pub cluster: String,
 }
 
-/// Makes a namespace for a test; `None`, said aloud, when there is no cluster to test on.
+/// Creates a namespace for a test. Prints a notice and returns `None` if no cluster is configured.
 ///
 /// # Errors
-/// When the namespace cannot be made.
-pub fn scene(name: &str) -> Result<Option<Scene>> {
+///
+/// Fails if the namespace cannot be created.
+pub fn fixture(name: &str) -> Result<Option<Fixture>> {
     let Ok(cluster) = std::env::var(CLUSTER) else {
         println!("skipped: {CLUSTER} is not set; run `cargo xtask e2e`");
         return Ok(None);
@@ -40,13 +42,14 @@ pub fn scene(name: &str) -> Result<Option<Scene>> {
         seconds % 100_000 + u64::from(id() % 7)
     ));
     kubectl.make_namespace()?;
-    Ok(Some(Scene { kubectl, cluster }))
+    Ok(Some(Fixture { kubectl, cluster }))
 }
 
-/// The types to test.
+/// Returns the profiles of the database types under test.
 ///
 /// # Errors
-/// When a profile cannot be read.
+///
+/// Fails if a profile cannot be read.
 pub fn profiles() -> Result<Vec<Profile>> {
     let chosen = std::env::var(TYPES).unwrap_or_default();
     chosen
@@ -56,21 +59,25 @@ pub fn profiles() -> Result<Vec<Profile>> {
         .collect()
 }
 
-impl Scene {
-    /// The checkout's image of this name, built, on every node, pinned by digest.
+impl Fixture {
+    /// Builds the image `name`, loads it into every node and returns its reference pinned by
+    /// digest.
     ///
     /// # Errors
-    /// When it cannot be built or loaded.
+    ///
+    /// Fails if the image cannot be built or loaded.
     pub fn image(&self, name: &str) -> Result<String> {
         xtask(&["image", "load", name, "--cluster", &self.cluster])
     }
 
-    /// Makes a class with two versions of a type, `old` and `new`, and answers its name. It goes with the namespace.
+    /// Creates a DatabaseClass with the versions `old` and `new`, and returns its name. The class
+    /// is deleted with the namespace.
     ///
     /// # Errors
-    /// When an image cannot be built or loaded.
+    ///
+    /// Fails if an image cannot be built or loaded, or the class cannot be created.
     pub fn class_with_two_versions(&self, profile: &Profile) -> Result<String> {
-        let (class, own) = (&profile.class, &profile.offers.version);
+        let (class, own) = (&profile.class, &profile.capabilities.version);
         let other = |version| self.image(&format!("{class}@{version}"));
         let (old, new) = match &profile.upgrade {
             Some([old, new]) if new == own => (other(old)?, self.image(class)?),
@@ -96,46 +103,51 @@ impl Scene {
         Ok(name)
     }
 
-    /// Ends everything on a node at once and cuts its network, as a power cut would.
+    /// Simulates a power loss: kills all processes of a node and disconnects its network.
     ///
     /// # Errors
-    /// When that fails.
+    ///
+    /// Fails if the command cannot be started or exits with an error.
     pub fn kill_node(&self, node: &str) -> Result<()> {
         self.nodes("kill-node", node)
     }
 
-    /// Starts a killed node again.
+    /// Restarts a killed node.
     ///
     /// # Errors
-    /// When it does not start.
+    ///
+    /// Fails if the command cannot be started or exits with an error.
     pub fn restore_node(&self, node: &str) -> Result<()> {
         self.nodes("restore-node", node)
     }
 
-    /// Cuts a node off from the network; its processes go on.
+    /// Disconnects a node from the network. Its processes keep running.
     ///
     /// # Errors
-    /// When that fails.
+    ///
+    /// Fails if the command cannot be started or exits with an error.
     pub fn partition(&self, node: &str) -> Result<()> {
         self.nodes("partition", node)
     }
 
-    /// Connects a node again.
+    /// Reconnects a partitioned node.
     ///
     /// # Errors
-    /// When that fails.
+    ///
+    /// Fails if the command cannot be started or exits with an error.
     pub fn heal(&self, node: &str) -> Result<()> {
         self.nodes("heal", node)
     }
 
-    /// Does something while the API server answers nobody.
+    /// Runs `action` while the API server is paused.
     ///
     /// # Errors
-    /// When that fails, or the API server cannot be stopped or started.
-    pub fn without_api_server(&self, act: impl FnOnce() -> Result<()>) -> Result<()> {
+    ///
+    /// Fails if `action` fails, or the API server cannot be paused or resumed.
+    pub fn without_api_server(&self, action: impl FnOnce() -> Result<()>) -> Result<()> {
         let cluster = |command| xtask(&["cluster", "--name", &self.cluster, command]).map(drop);
         cluster("pause-api")?;
-        let outcome = act();
+        let outcome = action();
         cluster("resume-api")?;
         outcome
     }
@@ -144,32 +156,49 @@ impl Scene {
         xtask(&["cluster", "--name", &self.cluster, command, node]).map(drop)
     }
 
-    /// Deletes the namespace with everything in it, volumes included. Called only when the test has
-    /// passed: after a failure the databases are left for a look.
+    /// Deletes the namespace, including all volumes. Tests call this only after they pass, so that
+    /// a failure can be inspected.
     ///
     /// # Errors
-    /// When it is not gone within some minutes.
+    ///
+    /// Fails if the deletion fails or times out.
     pub fn clean_up(&self) -> Result<()> {
         self.kubectl.remove_namespace()
     }
 }
 
-/// Runs a developer command.
+/// Runs an `xtask` command and returns its output.
+///
+/// # Errors
+///
+/// Fails if the command cannot be started or exits with an error.
 pub fn xtask(arguments: &[&str]) -> Result<String> {
     run("xtask", arguments, "")
 }
 
-/// Runs the command line on the cluster under test, and answers what it prints.
+/// Runs the `backlot` CLI against the cluster under test and returns its output.
+///
+/// # Errors
+///
+/// Fails if the command cannot be started or exits with an error.
 pub fn backlot(arguments: &[&str]) -> Result<String> {
     backlot_with(arguments, "")
 }
 
-/// The same with this on standard input. An error tells the exit code, and all that was printed.
+/// Like [`backlot`], with `input` on standard input.
+///
+/// # Errors
+///
+/// Fails if the command fails. The error contains the exit status and all output.
 pub fn backlot_with(arguments: &[&str], input: &str) -> Result<String> {
     run("backlot", arguments, input)
 }
 
-/// A program of this checkout, for a test or for `xtask` itself: it lies beside that.
+/// Returns the path of a workspace binary in the directory of `xtask`.
+///
+/// # Errors
+///
+/// Fails if the path of the current executable is unknown.
 pub fn program(name: &str) -> Result<std::path::PathBuf> {
     let xtask = std::env::var_os(XTASK).map_or_else(std::env::current_exe, |it| Ok(it.into()))?;
     Ok(xtask.with_file_name(name))
@@ -190,12 +219,12 @@ fn run(name: &str, arguments: &[&str], input: &str) -> Result<String> {
         .write_all(input.as_bytes())?;
     let output = child.wait_with_output()?;
     if !output.status.success() {
-        let said = [output.stdout, output.stderr].concat();
+        let printed = [output.stdout, output.stderr].concat();
         bail!(
             "{name} {}: {}: {}",
             arguments.join(" "),
             output.status,
-            String::from_utf8_lossy(&said).trim()
+            String::from_utf8_lossy(&printed).trim()
         );
     }
     Ok(String::from_utf8(output.stdout)?.trim().to_owned())

@@ -5,20 +5,26 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use anyhow::{Context as _, Result, bail};
 use serde_json::{Value, json};
 
-use crate::cluster::Scene;
+use crate::cluster::Fixture;
 use crate::kubectl::{Kubectl, wait_for};
 use crate::profile::Profile;
 
-/// Longest wait for a change to be done; generous, because the machine also builds.
+/// Timeout for a change. It is long because builds may run on the same machine.
 pub const LIMIT: Duration = Duration::from_mins(15);
 
-/// The time as clients note it: milliseconds since 1970. All nodes of the local cluster have this machine's clock.
+/// Returns the Unix time in milliseconds, as clients log it. All nodes of the local cluster share
+/// the host's clock.
+///
+/// # Errors
+///
+/// Fails if the clock is set before 1970.
 pub fn now_milliseconds() -> Result<u64> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH)?;
     Ok(now.as_millis().try_into()?)
 }
 
-/// The `(status, reason, message)` of a condition that is about the object's current generation.
+/// Returns a condition's `(status, reason, message)` if it refers to the object's current
+/// generation.
 pub fn condition(object: &Value, kind: &str) -> Option<(String, String, String)> {
     let generation = &object["metadata"]["generation"];
     let conditions = object["status"]["conditions"]
@@ -43,22 +49,22 @@ pub fn condition(object: &Value, kind: &str) -> Option<(String, String, String)>
 /// A Database under test.
 #[derive(Clone, Debug)]
 pub struct Database {
-    /// kubectl in its namespace.
+    /// kubectl in the namespace of the Database.
     pub kubectl: Kubectl,
-    /// Its name.
+    /// Name of the Database.
     pub name: String,
-    /// Its type.
+    /// Test profile of the database type.
     pub profile: Profile,
     /// The application's pause between two writes.
     pub pause: Duration,
     /// Name of the application's pod.
     client: String,
-    /// Name of the Secret that it has.
+    /// Name of the binding Secret that the client pod mounts.
     binding: String,
 }
 
 impl Database {
-    /// A Database of a type; nothing is created yet.
+    /// Returns a handle for a Database without creating the object.
     pub fn new(kubectl: &Kubectl, name: &str, profile: &Profile) -> Self {
         Self {
             kubectl: kubectl.clone(),
@@ -70,7 +76,7 @@ impl Database {
         }
     }
 
-    /// The same Database for a second application, whose pod has this name.
+    /// Returns a handle for the same Database with a separate client pod called `name`.
     #[must_use]
     pub fn with_client(&self, name: &str) -> Self {
         Self {
@@ -79,7 +85,7 @@ impl Database {
         }
     }
 
-    /// The same Database for an application that has another Secret for a binding, and the name of that.
+    /// Returns a handle whose client pod mounts `secret` as its binding and is named after it.
     #[must_use]
     pub fn with_binding(&self, secret: &str) -> Self {
         Self {
@@ -93,12 +99,12 @@ impl Database {
         &self.client
     }
 
-    /// Name of the Secret that it has.
+    /// Name of the binding Secret that the client pod mounts.
     pub fn binding(&self) -> &str {
         &self.binding
     }
 
-    /// The object with this many members.
+    /// Returns the Database manifest with the given number of members.
     pub fn manifest(&self, members: u32) -> Value {
         json!({
             "apiVersion": "backlot.dev/v1beta1",
@@ -113,43 +119,73 @@ impl Database {
         })
     }
 
-    /// Creates it with the type's number of members.
+    /// Creates the Database with the profile's number of members.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a kubectl command fails or a required object does not exist.
     pub fn create(&self) -> Result<()> {
         self.kubectl
             .apply(&self.manifest(self.profile.members).to_string())
             .map(drop)
     }
 
-    /// One that is ready, with a client that has written records 1 to `records`.
-    pub fn in_use(scene: &Scene, name: &str, profile: &Profile, records: u32) -> Result<Self> {
-        let database = Self::new(&scene.kubectl, name, profile);
+    /// Creates a Database, waits until it is ready, starts a client and writes records 1 to
+    /// `records`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a step fails or times out.
+    pub fn create_with_records(
+        fixture: &Fixture,
+        name: &str,
+        profile: &Profile,
+        records: u32,
+    ) -> Result<Self> {
+        let database = Self::new(&fixture.kubectl, name, profile);
         database.create()?;
         database.wait_ready(profile.members)?;
-        database.start_client(&scene.image("client")?)?;
+        database.start_client(&fixture.image("client")?)?;
         database.write(1, records)?;
         Ok(database)
     }
 
-    /// The object as it is.
+    /// Fetches the Database object.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a kubectl command fails or a required object does not exist.
     pub fn get(&self) -> Result<Value> {
         self.kubectl
             .get("database", &self.name)?
             .with_context(|| format!("there is no Database {}", self.name))
     }
 
-    /// Merges into `spec`.
+    /// Applies a merge patch to the Database's `spec`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a kubectl command fails or a required object does not exist.
     pub fn edit(&self, spec: &Value) -> Result<()> {
         self.kubectl
             .patch("database", &self.name, &json!({"spec": spec}))
     }
 
-    /// A condition's `(status, reason, message)` for the present generation; `None` while it is of
-    /// an older one.
+    /// Returns a condition's `(status, reason, message)`, or `None` if the condition is missing or
+    /// refers to an older generation.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a kubectl command fails or a required object does not exist.
     pub fn condition(&self, kind: &str) -> Result<Option<(String, String, String)>> {
         Ok(condition(&self.get()?, kind))
     }
 
-    /// Waits until it is Ready with this many members and nothing is in progress.
+    /// Waits until the Database is Ready with `members` members and no change is in progress.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the wait times out.
     pub fn wait_ready(&self, members: u32) -> Result<()> {
         let wait = wait_for(
             &format!("{} Ready with {members} members", self.name),
@@ -160,8 +196,8 @@ impl Database {
                     |kind, status: &str| condition(&object, kind).is_some_and(|it| it.0 == status);
                 let count = object["status"]["readyMembers"] == members
                     && object["status"]["desiredMembers"] == members;
-                // An obstacle, such as a restart that the engine does not allow, leaves it Ready
-                // and makes it Degraded.
+                // A blocked change, such as a restart that the engine does not allow, leaves the
+                // Database Ready but Degraded.
                 let is_done = count
                     && is("Ready", "True")
                     && is("Progressing", "False")
@@ -173,10 +209,14 @@ impl Database {
                 }
             },
         );
-        wait.with_context(|| self.story())
+        wait.with_context(|| self.diagnostics())
     }
 
-    /// Waits until a condition is true, and answers its message.
+    /// Waits until a condition is true, and returns its message.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the wait times out.
     pub fn wait_true(&self, kind: &str) -> Result<String> {
         let wait = wait_for(&format!("{} {kind}", self.name), LIMIT, || {
             match self.condition(kind)? {
@@ -184,10 +224,14 @@ impl Database {
                 other => bail!("{other:?}"),
             }
         });
-        wait.with_context(|| self.story())
+        wait.with_context(|| self.diagnostics())
     }
 
-    /// Creates another Database of one member, which begins as `from` says.
+    /// Creates a single-member copy of this Database, with `from` as its `spec.restoreFrom`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a kubectl command fails or a required object does not exist.
     pub fn restore(&self, name: &str, from: &Value) -> Result<Self> {
         let copy = Self::new(&self.kubectl, name, &self.profile);
         let mut manifest = copy.manifest(1);
@@ -198,7 +242,11 @@ impl Database {
         Ok(copy)
     }
 
-    /// Members' names by status.
+    /// Returns the member names from the status.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a kubectl command fails or a required object does not exist.
     pub fn members(&self) -> Result<Vec<String>> {
         let object = self.get()?;
         let groups = object["status"]["groups"]
@@ -213,33 +261,54 @@ impl Database {
             .collect())
     }
 
-    /// The member that takes writes, for types that have one.
+    /// Returns the leader from the status, if there is one.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a kubectl command fails or a required object does not exist.
     pub fn leader(&self) -> Result<Option<String>> {
         Ok(self.get()?["status"]["leader"]
             .as_str()
             .map(ToOwned::to_owned))
     }
 
-    /// Whether another member leads when the leader is lost: not where the operator has named it.
+    /// Returns whether a lost leader is replaced automatically. A leader that the operator assigned
+    /// is not.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a kubectl command fails or a required object does not exist.
     pub fn has_failover(&self) -> Result<bool> {
         let group = self.get()?["status"]["groups"][0].clone();
         Ok(self.leader()?.is_some() && (group["leader"].is_null() || self.has_elections()?))
     }
 
-    /// Whether its members' agents elect the leader.
+    /// Returns whether the agents elect the leader.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a kubectl command fails or a required object does not exist.
     pub fn has_elections(&self) -> Result<bool> {
         Ok(self.get()?["status"]["groups"][0]["leaseMilliseconds"].is_u64())
     }
 
     /// The node that a member runs on.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a kubectl command fails or a required object does not exist.
     pub fn node_of(&self, member: &str) -> Result<String> {
         let pod = self.kubectl.get("pod", member)?.context("no pod")?;
         let node = pod["spec"]["nodeName"].as_str();
         node.map(ToOwned::to_owned).context("no node has the pod")
     }
 
-    /// Deletes a member's claims and its pod at once, as when a machine burns down with its disk. Answers the
-    /// claims.
+    /// Simulates the loss of a machine and its disk by deleting a member's claims and pod. Returns
+    /// the names of the claims.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a kubectl command fails or a required object does not exist.
     pub fn lose_volume(&self, member: &str) -> Result<Vec<String>> {
         let pod = self.kubectl.get("pod", member)?.context("no pod")?;
         let volumes = pod["spec"]["volumes"].as_array().cloned();
@@ -259,17 +328,25 @@ impl Database {
         Ok(claims)
     }
 
-    /// Starts the application's pod anew, on another node than this one.
+    /// Recreates the client pod on any node except `node`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a kubectl command fails or a required object does not exist.
     pub fn start_client_away_from(&self, image: &str, node: &str) -> Result<()> {
         self.place_client(image, "NotIn", node)
     }
 
-    /// Whether the application's pod is there, on another node than this one.
+    /// Returns whether the client pod is scheduled on a node other than `node`.
     pub fn has_client_away_from(&self, node: &str) -> bool {
         self.node_of(&self.client).is_ok_and(|its| its != node)
     }
 
-    /// Starts the application's pod anew, on this node.
+    /// Recreates the client pod on `node`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a kubectl command fails or a required object does not exist.
     pub fn start_client_on(&self, image: &str, node: &str) -> Result<()> {
         self.place_client(image, "In", node)
     }
@@ -286,13 +363,21 @@ impl Database {
         )
     }
 
-    /// Starts the application's pod: the binding Secret is mounted as the Service Binding
-    /// specification says.
+    /// Starts the client pod, with the binding Secret mounted according to the Service Binding
+    /// specification.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a kubectl command fails or a required object does not exist.
     pub fn start_client(&self, image: &str) -> Result<()> {
         self.start_client_for(self, image)
     }
 
-    /// The same for a Database that may be in another namespace.
+    /// Like [`Self::start_client`], for a Database that may be in another namespace.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a kubectl command fails or a required object does not exist.
     pub fn start_client_for(&self, database: &Self, image: &str) -> Result<()> {
         self.start_client_with(&database.client_image(image)?, &json!({}))
     }
@@ -341,6 +426,10 @@ impl Database {
     }
 
     /// Runs the type's client script in the application's pod.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a kubectl command fails or a required object does not exist.
     pub fn client(&self, arguments: &[&str]) -> Result<String> {
         let name = &self.client;
         let mut all = vec!["exec", "-i", name, "--", "sh", "-s", "--"];
@@ -348,8 +437,12 @@ impl Database {
         self.kubectl.run_with(&all, &self.profile.client()?)
     }
 
-    /// Has the application write one record after the other, from `first` on, until it is stopped. Each is
-    /// tried until it is confirmed.
+    /// Starts a background writer at record `first`. The writer retries each record until it is
+    /// acknowledged.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a kubectl command fails or a required object does not exist.
     pub fn start_writing(&self, first: u32) -> Result<()> {
         let pause = self.pause.as_secs_f32();
         let script = format!(
@@ -369,7 +462,12 @@ impl Database {
             .map(drop)
     }
 
-    /// Has the application run a type's script `session`, and notes when it prints each number.
+    /// Runs the script `session` in the background, and logs each number that it prints with a
+    /// timestamp.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a kubectl command fails or a required object does not exist.
     pub fn start_session(&self, session: &str) -> Result<()> {
         let script = "cat >/tmp/session; echo 'sh /tmp/session | while read -r number; do
                 echo $(date +%s%3N) $number
@@ -378,7 +476,11 @@ impl Database {
         self.kubectl.run_with(&exec, session).map(drop)
     }
 
-    /// The records that were confirmed since, each with the time in milliseconds.
+    /// Returns the background writer's acknowledged records as `(Unix milliseconds, record)`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a kubectl command fails or a required object does not exist.
     pub fn written(&self) -> Result<Vec<(u64, u32)>> {
         let name = &self.client;
         let text = self
@@ -391,22 +493,33 @@ impl Database {
         Ok(text.lines().filter_map(parse).collect())
     }
 
-    /// Ends the writing; answers what was written.
+    /// Stops the background writer and returns its acknowledged records.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a kubectl command fails or a required object does not exist.
     pub fn stop_writing(&self) -> Result<Vec<(u64, u32)>> {
         let name = &self.client;
-        // A writer that is still there when the next one starts would go on beside it.
+        // Wait for the writer to exit, or it would run concurrently with the next one.
         let stop = "touch /tmp/stop; flock -w 150 /tmp/writing true";
         self.kubectl.run(&["exec", name, "--", "sh", "-c", stop])?;
         self.written()
     }
 
-    /// Writes records `from` to `to`; repeats while the database is changing hands, as an
-    /// application would.
+    /// Writes records `from` to `to`. Retries during a failover, as an application would.
+    ///
+    /// # Errors
+    ///
+    /// Fails if no attempt succeeds within three minutes.
     pub fn write(&self, from: u32, to: u32) -> Result<()> {
         self.repeat("write", from, to)
     }
 
-    /// Reads records `from` to `to` back; fails when one is missing or differs.
+    /// Reads records `from` to `to` back, with retries.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a record is still unreadable, missing or different after three minutes.
     pub fn verify(&self, from: u32, to: u32) -> Result<()> {
         self.repeat("verify", from, to)
     }
@@ -415,15 +528,20 @@ impl Database {
         let (first, last) = (from.to_string(), to.to_string());
         wait_for(
             &format!("{verb} records {from} to {to} of {}", self.name),
-            // A changed binding reaches a running pod within a minute, and a client may try that long.
+            // A changed binding reaches a running pod within a minute, and a client may try that
+            // long.
             Duration::from_mins(3),
             || self.client(&[verb, &first, &last]).map(|_| Some(())),
         )
     }
 
-    /// Orders a one-shot act.
-    pub fn order(&self, name: &str, act: &Value) -> Result<()> {
-        let mut spec = act.clone();
+    /// Creates a DatabaseOperation with `action` as its spec.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a kubectl command fails or a required object does not exist.
+    pub fn order(&self, name: &str, action: &Value) -> Result<()> {
+        let mut spec = action.clone();
         spec["databaseName"] = json!(self.name);
         let object = json!({
             "apiVersion": "backlot.dev/v1beta1",
@@ -434,13 +552,21 @@ impl Database {
         self.kubectl.apply(&object.to_string()).map(drop)
     }
 
-    /// Waits until an act is done; fails when it never will be.
+    /// Waits until a DatabaseOperation is complete.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the operation fails or takes longer than two minutes.
     pub fn wait_complete(&self, operation: &str) -> Result<()> {
         self.kubectl
             .wait_complete("databaseoperation", operation, Duration::from_mins(2))
     }
 
     /// Deletes the Database and waits until it and its pods are gone.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a kubectl command fails or a required object does not exist.
     pub fn delete(&self) -> Result<()> {
         self.kubectl.run(&[
             "delete",
@@ -459,20 +585,20 @@ impl Database {
         })
     }
 
-    /// What a person would look at when something went wrong.
-    pub fn story(&self) -> String {
+    /// Returns the Database, its pods and claims, events and recent logs, for a failure report.
+    pub fn diagnostics(&self) -> String {
         let selector = format!("backlot.dev/database={}", self.name);
         let look = |arguments: &[&str]| {
             self.kubectl
                 .run(arguments)
                 .unwrap_or_else(|error| error.to_string())
         };
-        let mut story = look(&["get", "database", &self.name, "-o", "yaml"]);
-        story += &look(&["get", "pods,pvc", "-l", &selector, "-o", "wide"]);
-        story += &look(&["get", "events", "--sort-by", ".lastTimestamp"]);
-        story += &look(&[
+        let mut diagnostics = look(&["get", "database", &self.name, "-o", "yaml"]);
+        diagnostics += &look(&["get", "pods,pvc", "-l", &selector, "-o", "wide"]);
+        diagnostics += &look(&["get", "events", "--sort-by", ".lastTimestamp"]);
+        diagnostics += &look(&[
             "logs", "-l", &selector, "-c", "engine", "--tail", "25", "--prefix",
         ]);
-        story
+        diagnostics
     }
 }

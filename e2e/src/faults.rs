@@ -1,4 +1,4 @@
-//! What tests and benchmarks do to members. Each fails unless the restart, the full volume or the drain was seen.
+//! Fault injection for tests and benchmarks. Each function verifies that its fault took effect.
 
 use std::fs;
 use std::io::Read as _;
@@ -9,14 +9,18 @@ use anyhow::{Context as _, Result, ensure};
 use crate::database::{Database, LIMIT};
 use crate::kubectl::{Kubectl, wait_for};
 
-/// Sets `$engine` to its process. The agent's keeper is a container's first process, its pilot the keeper's first
-/// child, and the engine is what was launched.
+/// Sets `$engine` to the process IDs of the children of the agent's `launch` process.
 const FIND_ENGINE: &str = "engine=$(for of in /proc/[0-9]*; do
     case $(tr '\\0' ' ' <$of/cmdline) in *' launch '*) cat $of/task/*/children ;; esac
 done 2>/dev/null)";
 
-/// Does something to a member's engine, whose process is `$engine`, and waits until it was started anew.
-pub fn restart_by(database: &Database, member: &str, act: &str) -> Result<()> {
+/// Runs the shell command `action` with the engine's process ID in `$engine`, and waits until the
+/// engine has restarted.
+///
+/// # Errors
+///
+/// Fails if the fault cannot be injected or its effect is not observed.
+pub fn restart_by(database: &Database, member: &str, action: &str) -> Result<()> {
     let starts = || -> Result<(String, usize)> {
         let log = database.kubectl.run(&["logs", member, "-c", "engine"])?;
         let restarts = "jsonpath={.status.containerStatuses[*].restartCount}";
@@ -26,8 +30,8 @@ pub fn restart_by(database: &Database, member: &str, act: &str) -> Result<()> {
         Ok((restarts, log.matches("the engine was started").count()))
     };
     let before = starts()?;
-    let script = format!("{FIND_ENGINE}; {act}");
-    // Whoever runs it may be killed, too: that the engine starts again is the proof.
+    let script = format!("{FIND_ENGINE}; {action}");
+    // The script may be killed too, so only the restart shows whether it worked.
     drop(shell(database, member, &script));
     wait_for("the engine's next start", LIMIT, || {
         Ok((starts()? != before).then_some(()))
@@ -35,6 +39,10 @@ pub fn restart_by(database: &Database, member: &str, act: &str) -> Result<()> {
 }
 
 /// Runs a script in a member's container.
+///
+/// # Errors
+///
+/// Fails if the script cannot be started or exits with an error.
 pub fn shell(database: &Database, member: &str, script: &str) -> Result<String> {
     let exec = ["exec", member, "-c", "engine", "--", "sh", "-c", script];
     database.kubectl.run(&exec)
@@ -54,6 +62,10 @@ fn volume_path(database: &Database, member: &str) -> Result<String> {
 }
 
 /// Resizes a file on a member's first volume so that the volume is at least `percent` full.
+///
+/// # Errors
+///
+/// Fails if the fault cannot be injected or its effect is not observed.
 pub fn fill_to(database: &Database, member: &str, percent: u8) -> Result<()> {
     let path = volume_path(database, member)?;
     let script = format!(
@@ -64,13 +76,18 @@ pub fn fill_to(database: &Database, member: &str, percent: u8) -> Result<()> {
     shell(database, member, &script).map(drop)
 }
 
-/// Freezes the file system of a member's first volume while `act` runs. Works on the local cluster only.
+/// Freezes the file system of a member's first volume while `action` runs. Works on the local
+/// cluster only.
 ///
 /// The volume is thawed after five minutes at the latest, and also if this process is killed.
+///
+/// # Errors
+///
+/// Fails if `action` fails, or the volume cannot be frozen or thawed.
 pub fn with_frozen_volume(
     database: &Database,
     member: &str,
-    act: impl FnOnce() -> Result<()>,
+    action: impl FnOnce() -> Result<()>,
 ) -> Result<()> {
     // Only a loop device is frozen, never a file system of the host.
     const FREEZE: &str = r#"trap '' INT TERM HUP PIPE
@@ -78,7 +95,7 @@ pub fn with_frozen_volume(
         echo; read -rt 300; fsfreeze -u /dev/fd/9/"#;
     let pod = database.kubectl.get("pod", member)?.context("no pod")?;
     let uid = pod["metadata"]["uid"].as_str().context("no UID")?;
-    let keeper = fs::read_dir("/proc")?
+    let supervisor = fs::read_dir("/proc")?
         .flatten()
         .map(|entry| entry.path())
         .find(|process| {
@@ -87,10 +104,10 @@ pub fn with_frozen_volume(
             };
             has("cgroup", uid) && has("cmdline", "\0keeper")
         });
-    let keeper = keeper.context("the member has no process on this machine")?;
+    let supervisor = supervisor.context("the member has no process on this machine")?;
     let volume = format!(
         "{}/root{}",
-        keeper.display(),
+        supervisor.display(),
         volume_path(database, member)?
     );
     let mut freezer = Command::new("setsid")
@@ -105,13 +122,17 @@ pub fn with_frozen_volume(
         .read_exact(&mut [0]);
     let outcome = frozen
         .context("the volume was not frozen")
-        .and_then(|()| act());
+        .and_then(|()| action());
     // Waiting closes the script's standard input.
     ensure!(freezer.wait()?.success(), "fsfreeze failed for {volume}");
     outcome
 }
 
-/// Fills a member's first volume and kills its engine; answers the file that takes the room.
+/// Fills a member's first volume and kills its engine. Returns the path of the filler file.
+///
+/// # Errors
+///
+/// Fails if the fault cannot be injected or its effect is not observed.
 pub fn fill(database: &Database, member: &str) -> Result<String> {
     let path = volume_path(database, member)?;
     let shell = |script: &str| shell(database, member, script);
@@ -123,12 +144,16 @@ pub fn fill(database: &Database, member: &str) -> Result<String> {
     let free = shell(&format!("df -Pk {path} | awk 'END {{ print $4 }}'"))?;
     let free: u64 = free.trim().parse()?;
     ensure!(free < 4096, "the volume has {free} KiB left");
-    // Its next start finds no room either.
+    // Force the engine to start on the full volume.
     drop(shell(&format!("{FIND_ENGINE}; kill -KILL $engine")));
     Ok(format!("{path}/ballast"))
 }
 
-/// Drains a node, and then lets it take pods again.
+/// Drains a node and then uncordons it.
+///
+/// # Errors
+///
+/// Fails if the fault cannot be injected or its effect is not observed.
 pub fn drain(kubectl: &Kubectl, node: &str) -> Result<()> {
     let options = [
         "--ignore-daemonsets",

@@ -24,14 +24,19 @@ const DIAL_IN_PORT: u16 = 30444;
 
 /// A local cluster on which Backlot is installed.
 pub struct Site {
-    /// Its name in the fleet.
+    /// Name of the site in the fleet.
     pub name: &'static str,
     /// The cluster.
     pub cluster: Layout,
 }
 
 impl Site {
-    /// `east` on the local cluster of this name, and `west` on one beside it. Neither need run.
+    /// Returns the sites `east`, on the local cluster `cluster`, and `west`, on a sibling cluster.
+    /// Starts neither.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the layout of a cluster cannot be determined.
     pub fn two(cluster: &str) -> Result<[Self; 2]> {
         let east = Self {
             name: "east",
@@ -41,13 +46,21 @@ impl Site {
         Ok([east, west])
     }
 
-    /// One more beside this one.
+    /// Returns a site on the sibling cluster `CLUSTER-name`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the layout of the cluster cannot be determined.
     pub fn beside(&self, name: &'static str) -> Result<Self> {
         let cluster = Layout::new(&format!("{}-{name}", self.cluster.name))?;
         Ok(Self { name, cluster })
     }
 
     /// Starts the cluster, and installs Backlot with these types and without a hub.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a command against the site fails or times out.
     pub fn start(&self, profiles: &[Profile]) -> Result<()> {
         xtask(&["cluster", "up", "--name", &self.cluster.name])?;
         let mut install = vec!["install", "--cluster", &self.cluster.name];
@@ -55,12 +68,16 @@ impl Site {
         xtask(&install).map(drop)
     }
 
-    /// Sees to it that the hub runs here, and that the other site is connected.
-    pub fn gather(&self, other: &Self) -> Result<()> {
+    /// Ensures that the hub runs at this site and that `other` is connected to it.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a command against the site fails or times out.
+    pub fn connect_site(&self, other: &Self) -> Result<()> {
         if self.kubectl(HUB).get("deployment", HUB)?.is_none() {
             self.become_hub()?;
         }
-        // A new installation removes the dialler, and leaves the Secrets.
+        // A reinstallation removes the Deployment `backlot-dial` but keeps the Secrets.
         if self.kubectl(HUB).get("secret", other.name)?.is_none()
             || other
                 .kubectl(SYSTEM)
@@ -74,6 +91,10 @@ impl Site {
     }
 
     /// Removes the hub.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a command against the site fails or times out.
     pub fn remove_hub(&self) -> Result<()> {
         self.helm(&json!({"hub": {"enabled": false}, "site": {"access": "None"}}))?;
         self.kubectl(HUB).remove_namespace()
@@ -84,7 +105,11 @@ impl Site {
         Kubectl::with(self.cluster.environment(), namespace)
     }
 
-    /// The command line, with spaces between the arguments.
+    /// Builds a `backlot` command from space-separated arguments.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the path of the CLI is unknown.
     pub fn command_line(&self, arguments: &str) -> Result<Command> {
         let mut command = Command::new(program("backlot")?);
         command
@@ -93,12 +118,20 @@ impl Site {
         Ok(command)
     }
 
-    /// Runs it, and answers what it prints.
+    /// Runs `backlot` with space-separated arguments and returns its output.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a command against the site fails or times out.
     pub fn backlot(&self, arguments: &str) -> Result<String> {
         capture(&mut self.command_line(arguments)?)
     }
 
     /// Changes values of the chart, and waits for its pods.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a command against the site fails or times out.
     pub fn helm(&self, values: &Value) -> Result<()> {
         let file = tempfile::NamedTempFile::new()?;
         std::fs::write(&file, values.to_string())?;
@@ -114,6 +147,10 @@ impl Site {
     }
 
     /// Runs the hub here, with this cluster as its first site.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a command against the site fails or times out.
     pub fn become_hub(&self) -> Result<()> {
         let service = |port| json!({"enabled": true, "type": "NodePort", "nodePort": port});
         self.helm(&json!({
@@ -124,6 +161,10 @@ impl Site {
     }
 
     /// Joins a hub by dialling in, with a new token.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a command against the site fails or times out.
     pub fn dial_in(&self, hub: &Self) -> Result<()> {
         peer(&self.cluster, &hub.cluster)?;
         let token = run("od", ["-An", "-N16", "-tx1", "/dev/urandom"])?.replace([' ', '\n'], "");
@@ -140,14 +181,22 @@ impl Site {
         hub.wait_for_site(self.name, "Connected")
     }
 
-    /// Of a hub: makes or replaces the Secret of a site.
+    /// Creates or replaces the Secret of a site on this hub.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a command against the site fails or times out.
     pub fn add_site(&self, site: &str, entries: &Value) -> Result<()> {
         let metadata = json!({"name": site, "labels": {"backlot.dev/site": site}});
         let secret = json!({"apiVersion": "v1", "kind": "Secret", "metadata": metadata, "stringData": entries});
         self.kubectl(HUB).apply(&secret.to_string()).map(drop)
     }
 
-    /// Of a hub: waits for these words in the row of a site.
+    /// Waits until this hub's table row for `site` contains `words`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a command against the site fails or times out.
     pub fn wait_for_site(&self, site: &str, words: &str) -> Result<()> {
         wait_for(
             &format!("site {site}: {words}"),
@@ -160,7 +209,11 @@ impl Site {
         )
     }
 
-    /// Of a hub: the address of its page, for this machine.
+    /// Returns the URL at which the host reaches this hub's web UI.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a command against the site fails or times out.
     pub fn page(&self) -> Result<String> {
         Ok(format!(
             "https://{}:{PAGE_PORT}",
@@ -168,7 +221,12 @@ impl Site {
         ))
     }
 
-    /// Of a hub: a token of the account `default/dba`, which may do everything with the fleet.
+    /// Returns a token of the ServiceAccount `default/dba`, which has full access to this hub's
+    /// fleet.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a command against the site fails or times out.
     pub fn dba(&self) -> Result<String> {
         let binding = json!({"apiVersion": "rbac.authorization.k8s.io/v1", "kind": "ClusterRoleBinding", "metadata": {"name": "dba"},
             "roleRef": {"kind": "ClusterRole", "name": "backlot-fleet-edit"},
@@ -177,7 +235,11 @@ impl Site {
         self.token("default", "dba")
     }
 
-    /// A token of an account, which is made if need be.
+    /// Returns a token of a ServiceAccount, and creates the account if necessary.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a command against the site fails or times out.
     pub fn token(&self, namespace: &str, account: &str) -> Result<String> {
         let kubectl = self.kubectl(namespace);
         if kubectl.get("serviceaccount", account)?.is_none() {
@@ -189,7 +251,11 @@ impl Site {
             .to_owned())
     }
 
-    /// A kubeconfig for this cluster with these credentials.
+    /// Returns a kubeconfig for this cluster with the credentials `user`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the cluster's kubeconfig cannot be read.
     pub fn kubeconfig(&self, user: Value) -> Result<Value> {
         let mut file: Value = serde_json::from_slice(&std::fs::read(self.cluster.kubeconfig())?)?;
         file["users"][0]["user"] = user;
@@ -197,6 +263,10 @@ impl Site {
     }
 
     /// Creates a Database, and its namespace.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a command against the site fails or times out.
     pub fn create(
         &self,
         namespace: &str,
@@ -218,13 +288,17 @@ impl Site {
         Ok(database)
     }
 
-    /// Adds another build of a type's image to its class as [`PATCHED`], and answers that image.
+    /// Adds another build of a type's image to its class as [`PATCHED`], and returns that image.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a command against the site fails or times out.
     pub fn offer_patch(&self, profile: &Profile) -> Result<String> {
         let (class, kubectl) = (&profile.class, self.kubectl(SYSTEM));
         let image = xtask(&[
             "image",
             "load",
-            &format!("{class}@{}", profile.offers.version),
+            &format!("{class}@{}", profile.capabilities.version),
             "--cluster",
             &self.cluster.name,
         ])?;
@@ -239,7 +313,11 @@ impl Site {
         Ok(image)
     }
 
-    /// Of a hub: creates a DatabaseRollout.
+    /// Creates a DatabaseRollout on this hub.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a command against the site fails or times out.
     pub fn roll_out(&self, name: &str, spec: &Value) -> Result<()> {
         let rollout = json!({"apiVersion": "backlot.dev/v1beta1", "kind": "DatabaseRollout", "metadata": {"name": name}, "spec": spec});
         self.kubectl(HUB).apply(&rollout.to_string()).map(drop)

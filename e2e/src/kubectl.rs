@@ -23,7 +23,7 @@ impl Kubectl {
         Self::with(vec![], namespace)
     }
 
-    /// As [`Kubectl::new`], with other variables, such as PATH and KUBECONFIG, than this process has.
+    /// Like [`Kubectl::new`], but overrides environment variables such as `PATH` and `KUBECONFIG`.
     pub fn with(environment: Vec<(&'static str, OsString)>, namespace: impl Into<String>) -> Self {
         Self {
             namespace: namespace.into(),
@@ -31,7 +31,7 @@ impl Kubectl {
         }
     }
 
-    /// kubectl, not yet started; a request ends after a minute.
+    /// Builds a kubectl command with a request timeout of one minute.
     pub fn command(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new("kubectl");
         command
@@ -51,10 +51,11 @@ impl Kubectl {
         command
     }
 
-    /// Runs kubectl with `input` on its standard input; answers its standard output.
+    /// Runs kubectl with `input` on standard input, and returns its standard output.
     ///
     /// # Errors
-    /// When it cannot be run or exits with another code than 0; the text is what it said.
+    ///
+    /// Fails if kubectl cannot be started or exits with an error.
     pub fn run_with(&self, arguments: &[&str], input: &str) -> Result<String> {
         let mut child = self
             .command(arguments)
@@ -66,7 +67,7 @@ impl Kubectl {
                 "start kubectl; `eval \"$(cargo xtask cluster env)\"` puts it into the PATH",
             )?;
         if let Some(mut stdin) = child.stdin.take() {
-            // A program that does not read its input to the end is judged by its exit code.
+            // kubectl may exit without reading all input. Its exit code decides the result.
             let _ = stdin.write_all(input.as_bytes());
         }
         let output = child.wait_with_output()?;
@@ -84,17 +85,29 @@ impl Kubectl {
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     }
 
-    /// Runs kubectl; answers its standard output.
+    /// Runs kubectl and returns its standard output.
+    ///
+    /// # Errors
+    ///
+    /// Fails if kubectl cannot be started or exits with an error.
     pub fn run(&self, arguments: &[&str]) -> Result<String> {
         self.run_with(arguments, "")
     }
 
     /// Applies manifests (YAML or JSON).
+    ///
+    /// # Errors
+    ///
+    /// Fails if kubectl cannot be started or exits with an error.
     pub fn apply(&self, manifest: &str) -> Result<String> {
         self.run_with(&["apply", "-f", "-"], manifest)
     }
 
-    /// An object; `None` when there is none.
+    /// Fetches an object, or returns `None` if it does not exist.
+    ///
+    /// # Errors
+    ///
+    /// Fails if kubectl cannot be started or exits with an error.
     pub fn get(&self, kind: &str, name: &str) -> Result<Option<Value>> {
         let text = self.run(&["get", kind, name, "--ignore-not-found", "-o", "json"])?;
         if text.trim().is_empty() {
@@ -104,7 +117,11 @@ impl Kubectl {
         }
     }
 
-    /// Objects by label selector.
+    /// Lists the objects that match a label selector.
+    ///
+    /// # Errors
+    ///
+    /// Fails if kubectl cannot be started or exits with an error.
     pub fn list(&self, kind: &str, selector: &str) -> Result<Vec<Value>> {
         let list: Value =
             serde_json::from_str(&self.run(&["get", kind, "-l", selector, "-o", "json"])?)?;
@@ -112,6 +129,10 @@ impl Kubectl {
     }
 
     /// Patches an object by a merge patch.
+    ///
+    /// # Errors
+    ///
+    /// Fails if kubectl cannot be started or exits with an error.
     pub fn patch(&self, kind: &str, name: &str, patch: &Value) -> Result<()> {
         self.run(&[
             "patch",
@@ -125,10 +146,21 @@ impl Kubectl {
         .map(drop)
     }
 
-    /// Waits for these words in the first condition of an object, for its present spec.
-    pub fn wait_says(&self, kind: &str, name: &str, words: &str, limit: Duration) -> Result<()> {
+    /// Waits until an object's first condition refers to the current generation and its message
+    /// contains `words`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the wait times out.
+    pub fn wait_for_message(
+        &self,
+        kind: &str,
+        name: &str,
+        words: &str,
+        limit: Duration,
+    ) -> Result<()> {
         wait_for(words, limit, || {
-            let object = self.get(kind, name)?.context("it is gone")?;
+            let object = self.get(kind, name)?.context("the object does not exist")?;
             let ready = &object["status"]["conditions"][0];
             let is_present = ready["observedGeneration"] == object["metadata"]["generation"];
             if !is_present || !ready["message"].to_string().contains(words) {
@@ -156,7 +188,7 @@ impl Kubectl {
                 .spawn()?;
             let output = BufReader::new(watch.stdout.take().context("no output")?);
             let versions = serde_json::Deserializer::from_reader(output).into_iter();
-            let mut outcome = Err(anyhow!("it cannot be read"));
+            let mut outcome = Err(anyhow!("the object cannot be read"));
             for version in versions.map_while(Result::ok) {
                 outcome = check(&version);
                 if outcome.is_ok() {
@@ -169,7 +201,11 @@ impl Kubectl {
         })
     }
 
-    /// Waits until an Operation or a DatabaseBackup is `Complete`. Fails at once if it is `Failed`.
+    /// Waits until a DatabaseOperation or DatabaseBackup is `Complete`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the object is `Failed` or `limit` expires.
     pub fn wait_complete(&self, kind: &str, name: &str, limit: Duration) -> Result<()> {
         self.watch_until(&format!("{kind}/{name}"), limit, |object| {
             let conditions = &object["status"]["conditions"];
@@ -185,7 +221,11 @@ impl Kubectl {
         })?
     }
 
-    /// Makes the namespace, with Pod Security *restricted* enforced, if it is not there.
+    /// Creates the namespace if necessary, and enforces the `restricted` Pod Security Standard.
+    ///
+    /// # Errors
+    ///
+    /// Fails if kubectl cannot be started or exits with an error.
     pub fn make_namespace(&self) -> Result<()> {
         let name = &self.namespace;
         let labels = serde_json::json!({"pod-security.kubernetes.io/enforce": "restricted"});
@@ -193,11 +233,12 @@ impl Kubectl {
         self.apply(&body.to_string()).map(drop)
     }
 
-    /// Deletes the namespace with its Databases and all their data: the policy is taken up before
-    /// anything goes, so that no volume outlives them.
+    /// Deletes the namespace, its Databases and all their data. First waits for the operator to
+    /// apply `deletionPolicy: Delete`, so that no volume is retained.
     ///
     /// # Errors
-    /// When it is not gone within some minutes.
+    ///
+    /// Fails if the deletion fails or times out.
     pub fn remove_namespace(&self) -> Result<()> {
         if self.get("namespace", &self.namespace)?.is_none() {
             return Ok(());
@@ -215,7 +256,7 @@ impl Kubectl {
         }
         for database in databases.lines() {
             wait_for(
-                &format!("deletionPolicy of {database} taken up"),
+                &format!("the deletion finalizer on {database}"),
                 Duration::from_mins(3),
                 || {
                     let finalizers =
@@ -232,26 +273,26 @@ impl Kubectl {
     }
 }
 
-/// Repeats `look` every half second until it answers something or `limit` is over; a failing look
-/// is a look without an answer.
+/// Calls `poll` every half second until it returns a value. Errors are retried.
 ///
 /// # Errors
-/// After `limit`, with what the last look failed with.
+///
+/// Fails if `limit` expires. The message includes the error of the last call.
 pub fn wait_for<T>(
     what: &str,
     limit: Duration,
-    mut look: impl FnMut() -> Result<Option<T>>,
+    mut poll: impl FnMut() -> Result<Option<T>>,
 ) -> Result<T> {
     let start = Instant::now();
     let mut last;
     loop {
-        match look() {
+        match poll() {
             Ok(Some(found)) => return Ok(found),
             Ok(None) => last = String::new(),
             Err(error) => last = format!(" ({error:#})"),
         }
         if start.elapsed() > limit {
-            bail!("{what}: not within {} s{last}", limit.as_secs());
+            bail!("{what}: timed out after {} s{last}", limit.as_secs());
         }
         sleep(Duration::from_millis(500));
     }

@@ -1,6 +1,14 @@
-//! What the end-to-end tests and the demo do with a cluster: they use it as a person would, through
-//! kubectl and the binding Secrets. Invariant: nothing here knows a database engine; what differs
-//! by type is data beside its image (`images/<type>/test/`).
+//! Support code for the end-to-end tests and the demo. It accesses a cluster as a user would,
+//! through kubectl and binding Secrets.
+//!
+//! This crate is independent of database engines. Engine-specific test data is in
+//! `images/<type>/test/`.
+//!
+//! ```
+//! let page = "Run:\n```sh\nmake demo\n```\n";
+//! let blocks: Vec<_> = backlot_e2e::markdown::blocks(page).collect();
+//! assert_eq!(blocks, [("sh", "make demo")]);
+//! ```
 
 pub mod application;
 pub mod browser;
@@ -8,12 +16,12 @@ pub mod cluster;
 pub mod database;
 pub mod faults;
 pub mod fleet;
-pub mod knocker;
 pub mod kubectl;
 pub mod link;
 pub mod load;
 pub mod markdown;
 pub mod outside;
+pub mod probe;
 pub mod profile;
 pub mod refusal;
 pub mod registry;

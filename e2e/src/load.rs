@@ -1,38 +1,45 @@
-//! A Database that is changed while an application writes. After each change it is whole, and has every confirmed record.
+//! Changes a Database under write load. After each change, the Database must be healthy and contain
+//! every acknowledged record.
 
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
 
-use crate::cluster::{Scene, backlot_with};
+use crate::cluster::{Fixture, backlot_with};
 use crate::database::{Database, LIMIT, now_milliseconds};
 use crate::kubectl::wait_for;
 use crate::profile::Profile;
 
-/// A Database in use.
+/// A Database under write load.
 pub struct Load {
     /// The Database, named after its type.
     pub database: Database,
-    /// How many members it is to have.
+    /// Expected number of members.
     pub members: u32,
-    /// The last record that was confirmed.
+    /// The last acknowledged record.
     last: u32,
 }
 
 impl Load {
-    /// One that is ready, with `spec` laid over the type's.
-    pub fn new(scene: &Scene, profile: &Profile, spec: &Value) -> Result<Self> {
-        let mut database = Database::new(&scene.kubectl, &profile.class, profile);
-        // Clients that start anew for each record would take the machine from the engines.
+    /// Creates a ready Database with a client. Top-level fields of `spec` override the profile's
+    /// defaults.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a command fails or the Database does not reach the expected state.
+    pub fn new(fixture: &Fixture, profile: &Profile, spec: &Value) -> Result<Self> {
+        let mut database = Database::new(&fixture.kubectl, &profile.class, profile);
+        // The client starts a process for each record. A shorter pause would starve the engines of
+        // CPU.
         database.pause = Duration::from_millis(500);
         let mut object = database.manifest(profile.members);
         for (field, value) in spec.as_object().into_iter().flatten() {
             object["spec"][field] = value.clone();
         }
-        scene.kubectl.apply(&object.to_string())?;
+        fixture.kubectl.apply(&object.to_string())?;
         database.wait_ready(profile.members)?;
-        database.start_client(&scene.image("client")?)?;
+        database.start_client(&fixture.image("client")?)?;
         database.write(1, 20)?;
         Ok(Self {
             database,
@@ -41,7 +48,11 @@ impl Load {
         })
     }
 
-    /// Runs a command of `backlot` in its namespace.
+    /// Runs a `backlot` command in the Database's namespace.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a command fails or the Database does not reach the expected state.
     pub fn backlot(&self, command: &str, arguments: &[&str], input: &str) -> Result<String> {
         let own = [
             command,
@@ -52,12 +63,20 @@ impl Load {
         backlot_with(&[&own, arguments].concat(), input)
     }
 
-    /// The same for a command that takes the Database's name first.
+    /// Like [`Self::backlot`], with the Database's name as the first argument.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a command fails or the Database does not reach the expected state.
     pub fn order(&self, command: &str, arguments: &[&str]) -> Result<String> {
         self.backlot(command, &[&[&*self.database.name], arguments].concat(), "")
     }
 
-    /// Its objects of a kind.
+    /// Lists the Database's objects of one kind.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a command fails or the Database does not reach the expected state.
     pub fn list(&self, kind: &str) -> Result<Vec<Value>> {
         self.database.kubectl.list(
             kind,
@@ -65,7 +84,11 @@ impl Load {
         )
     }
 
-    /// What tells one run of each member's container from another.
+    /// Returns the members' container IDs, which change with every container restart.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a command fails or the Database does not reach the expected state.
     pub fn containers(&self) -> Result<Vec<Value>> {
         let pods = self.list("pods")?;
         Ok(pods
@@ -75,18 +98,27 @@ impl Load {
     }
 
     /// Waits until `Progressing` has one of these reasons for the present spec.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a command fails or the Database does not reach the expected state.
     pub fn wait_for_reason(&self, reasons: &[&str]) -> Result<()> {
         wait_for(&reasons.join(" or "), LIMIT, || {
             let (_, reason, message) = self
                 .database
                 .condition("Progressing")?
-                .context("not seen yet")?;
+                .context("the operator has not observed the spec yet")?;
             ensure!(reasons.contains(&&*reason), "{reason}: {message}");
             Ok(Some(()))
         })
     }
 
-    /// Waits for the plan, and approves what it waits for; answers how many approvals that took.
+    /// Waits for the current change and approves up to two pending plans. Returns the number of
+    /// approvals.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a command fails or the Database does not reach the expected state.
     pub fn approve_all(&self) -> Result<usize> {
         let (mut outcome, mut approvals) = (self.order("wait", &[]), 0);
         while outcome
@@ -95,19 +127,27 @@ impl Load {
             && approvals < 2
         {
             let hash = self.database.get()?["status"]["pendingPlan"]["hash"].clone();
-            outcome = self.order("approve", &[hash.as_str().context("no plan waits")?]);
+            outcome = self.order("approve", &[hash.as_str().context("no plan is pending")?]);
             approvals += 1;
         }
         outcome.map(|_| approvals)
     }
 
-    /// Has the application write.
+    /// Starts the background writer and returns the start time.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a command fails or the Database does not reach the expected state.
     pub fn begin(&self) -> Result<Instant> {
         self.database.start_writing(self.last + 1)?;
         Ok(Instant::now())
     }
 
-    /// Has it write on, if it has ended with its node.
+    /// Restarts the background writer if a node failure has killed it.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a command fails or the Database does not reach the expected state.
     pub fn resume(&self) -> Result<()> {
         let script = r#"flock -n /tmp/writing true || exit 0
             last=$(tail -n 1 /tmp/written | cut -d ' ' -f 2)
@@ -122,22 +162,27 @@ impl Load {
         })
     }
 
-    /// Waits until it is whole, reads all back, and prints a line.
-    pub fn end(&mut self, what: &str, begun: Instant) -> Result<()> {
+    /// Waits until the Database is healthy, stops the writer, verifies all records and prints a
+    /// summary.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a command fails or the Database does not reach the expected state.
+    pub fn end(&mut self, what: &str, started: Instant) -> Result<()> {
         let database = &self.database;
         database.wait_ready(self.members)?;
-        let seconds = begun.elapsed().as_secs();
+        let seconds = started.elapsed().as_secs();
         self.resume()?;
-        let whole = now_milliseconds()?;
-        wait_for("a write after it", LIMIT, || {
+        let healthy_at = now_milliseconds()?;
+        wait_for("a write after the change", LIMIT, || {
             Ok(database
                 .written()?
                 .last()
-                .filter(|it| it.0 > whole)
+                .filter(|it| it.0 > healthy_at)
                 .copied())
         })?;
         let written = database.stop_writing()?;
-        let start = now_milliseconds()? - u64::try_from(begun.elapsed().as_millis())?;
+        let start = now_milliseconds()? - u64::try_from(started.elapsed().as_millis())?;
         let times: Vec<_> = [start]
             .into_iter()
             .chain(written.iter().map(|it| it.0))
@@ -162,15 +207,32 @@ impl Load {
         Ok(())
     }
 
-    /// Does something between [`Self::begin`] and [`Self::end`].
-    pub fn during(&mut self, what: &str, act: impl FnOnce(&mut Self) -> Result<()>) -> Result<()> {
-        let begun = self.begin()?;
-        let outcome = act(self).and_then(|()| self.end(what, begun));
-        outcome
-            .with_context(|| format!("{}: {what}\n{}", self.database.name, self.database.story()))
+    /// Runs `action` between [`Self::begin`] and [`Self::end`].
+    ///
+    /// # Errors
+    ///
+    /// Fails if a command fails or the Database does not reach the expected state.
+    pub fn during(
+        &mut self,
+        what: &str,
+        action: impl FnOnce(&mut Self) -> Result<()>,
+    ) -> Result<()> {
+        let started = self.begin()?;
+        let outcome = action(self).and_then(|()| self.end(what, started));
+        outcome.with_context(|| {
+            format!(
+                "{}: {what}\n{}",
+                self.database.name,
+                self.database.diagnostics()
+            )
+        })
     }
 
-    /// Gives all members volumes of another StorageClass.
+    /// Moves all members to volumes of the StorageClass `class`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a command fails or the Database does not reach the expected state.
     pub fn move_to(&self, class: &str) -> Result<()> {
         self.database
             .edit(&json!({"storage": {"storageClassName": class}, "deletionPolicy": "Delete"}))?;
@@ -187,22 +249,30 @@ impl Load {
             .collect();
         ensure!(
             !classes.is_empty() && classes.iter().all(|it| *it == class),
-            "claims are of {classes:?}"
+            "unexpected StorageClasses: {classes:?}"
         );
         Ok(())
     }
 
-    /// The type's memory and so many MiB more.
+    /// Returns the profile's memory plus `more`, in MiB.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the profile's memory is neither `1Gi` nor given in `Mi`.
     pub fn memory(&self, more: u64) -> Result<u64> {
         let mib = self.database.profile.memory.replace("1Gi", "1024Mi");
         Ok(mib.trim_end_matches("Mi").parse::<u64>()? + more)
     }
 
-    /// Fails unless every member's container has this limit, as its kernel says.
+    /// Checks that the cgroup memory limit of every member is `mib` MiB.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a command fails or the Database does not reach the expected state.
     pub fn has_memory(&self, mib: u64) -> Result<()> {
         for member in self.database.members()? {
-            let look = "cat /sys/fs/cgroup/memory.max 2>/dev/null || cat /sys/fs/cgroup/memory/memory.limit_in_bytes";
-            let limit = crate::faults::shell(&self.database, &member, look)?;
+            let script = "cat /sys/fs/cgroup/memory.max 2>/dev/null || cat /sys/fs/cgroup/memory/memory.limit_in_bytes";
+            let limit = crate::faults::shell(&self.database, &member, script)?;
             ensure!(
                 limit.trim() == (mib << 20).to_string(),
                 "{member} has {limit} bytes"

@@ -1,4 +1,5 @@
-//! What is beside a cluster: programs in its network, and a machine that is not part of it, with a DNS server.
+//! Infrastructure outside Kubernetes: daemons in the cluster's network, and an external host with a
+//! DNS server.
 
 use std::fs;
 use std::process::{Child, Command, Stdio};
@@ -9,28 +10,34 @@ use backlot_dev_cluster::{CONTROL_PLANE, Layout, cache, packages};
 use serde_json::json;
 use tempfile::TempDir;
 
-use crate::cluster::Scene;
+use crate::cluster::Fixture;
 use crate::database::Database;
 use crate::kubectl::Kubectl;
 
-/// Address of the machine outside.
+/// Address of the external host.
 pub const MACHINE: &str = "10.0.0.50";
-/// Addresses of load balancers (RFC 5737). Nodes take them by the rules of kube-proxy, as behind a real one that passes packets on.
+/// Prefix of load balancer addresses (RFC 5737). Nodes accept them through kube-proxy rules, as
+/// with a pass-through load balancer.
 const BALANCERS: &str = "192.0.2";
 /// `exposure.domain` of `cargo xtask install`.
 const DOMAIN: &str = "db.test";
-/// The newest that builds with Go 1.26.
+/// The newest external-dns version that builds with Go 1.26.
 const EXTERNAL_DNS: &str = "v0.21.0";
-/// Its experimental definitions still serve the version of `TLSRoute` that this external-dns reads.
+/// The experimental CRDs of this release still serve the `TLSRoute` version that external-dns
+/// reads.
 const GATEWAY_API: &str = "sigs.k8s.io/gateway-api@v1.5.1";
-/// From conda-forge; Debian has no Gateway.
+/// Installed from conda-forge, because Debian has no Gateway API implementation.
 const TRAEFIK: &str = "3.7.1";
 
-/// A program in a network namespace. It ends with this value.
+/// A process in a network namespace, which is killed on drop.
 pub struct Daemon(Child);
 
 impl Daemon {
-    /// Starts it; what it says goes into the cluster's logs.
+    /// Starts the process and sends its output to the cluster's log directory.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a required program cannot be run or exits with an error.
     pub fn start(cluster: &Layout, name: &str, command: &mut Command) -> Result<Self> {
         let log = fs::File::create(cluster.logs().join(format!("{name}.log")))?;
         let child = command
@@ -59,7 +66,8 @@ fn ip(arguments: &str) -> Result<()> {
     run("ip", arguments.split(' ')).map(drop)
 }
 
-/// A machine on the nodes' wire that knows no route to pods or Services, with BIND, which external-dns keeps.
+/// A host on the node network without routes to pods or Services. It runs BIND, whose zone
+/// external-dns updates.
 pub struct Outside {
     cluster: Layout,
     network: String,
@@ -68,12 +76,16 @@ pub struct Outside {
 }
 
 impl Outside {
-    /// Makes it, for the Services of a scene.
-    pub fn new(scene: &Scene) -> Result<Self> {
+    /// Creates the host and publishes DNS records for the fixture's namespace.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a required program cannot be run or exits with an error.
+    pub fn new(fixture: &Fixture) -> Result<Self> {
         packages::ensure(&[("named", "bind9")])?;
-        let cluster = Layout::new(&scene.cluster)?;
+        let cluster = Layout::new(&fixture.cluster)?;
         let (wire, network) = (cluster.network(), format!("{}-outside", cluster.network()));
-        // That of a test that was killed.
+        // Remove the leftovers of a killed test.
         drop(ip(&format!("-n {wire} link delete outside")));
         drop(ip(&format!("netns delete {network}")));
         ip(&format!("netns add {network}"))?;
@@ -83,21 +95,21 @@ impl Outside {
             daemons: vec![],
             files: TempDir::new()?,
         };
-        let door = outside.cluster.node("node-1")?.address();
+        let router = outside.cluster.node("node-1")?.address();
         for arguments in [
             format!("-n {wire} link add outside type veth peer name eth0 netns {network}"),
             format!("-n {wire} link set outside master br0 up"),
             format!("-n {network} address add {MACHINE}/24 dev eth0"),
             format!("-n {network} link set eth0 up"),
             format!("-n {network} link set lo up"),
-            format!("-n {network} route add {BALANCERS}.0/24 via {door}"),
+            format!("-n {network} route add {BALANCERS}.0/24 via {router}"),
         ] {
             ip(&arguments)?;
         }
         outside.daemons = vec![
             outside.bind()?,
-            outside.gateway(scene)?,
-            outside.external_dns(scene)?,
+            outside.gateway(fixture)?,
+            outside.external_dns(fixture)?,
         ];
         Ok(outside)
     }
@@ -122,8 +134,9 @@ impl Outside {
         )
     }
 
-    /// The Gateway that `cargo xtask install` names, on the machine of the control plane.
-    fn gateway(&self, scene: &Scene) -> Result<Daemon> {
+    /// Starts the Gateway that `cargo xtask install` configures, in the control plane's network
+    /// namespace.
+    fn gateway(&self, fixture: &Fixture) -> Result<Daemon> {
         let traefik = packages::from_conda_forge("traefik", TRAEFIK)?;
         let module = run("go", ["mod", "download", "-json", GATEWAY_API])?;
         let module: serde_json::Value = serde_json::from_str(&module)?;
@@ -136,12 +149,12 @@ impl Outside {
             .map(|it| it.path().display().to_string())
         {
             if file.contains("k8s.io_") && !file.contains("_vap_") && !file.contains("x-k8s.io_") {
-                scene
+                fixture
                     .kubectl
                     .run(&["apply", "--server-side", "-f", &file])?;
             }
         }
-        scene
+        fixture
             .kubectl
             .run(&["wait", "crd", "--all", "--for=condition=Established"])?;
         let listener = json!({"name": "tls", "protocol": "TLS", "port": 8443, "tls": {"mode": "Passthrough"}, "allowedRoutes": {"namespaces": {"from": "All"}}});
@@ -173,7 +186,7 @@ impl Outside {
         Daemon::start(&self.cluster, "traefik", &mut command)
     }
 
-    fn external_dns(&self, scene: &Scene) -> Result<Daemon> {
+    fn external_dns(&self, fixture: &Fixture) -> Result<Daemon> {
         let folder = cache()?.join(format!("tools/external-dns-{EXTERNAL_DNS}"));
         if !folder.join("external-dns").exists() {
             let mut go = Command::new("go");
@@ -186,7 +199,7 @@ impl Outside {
             "--source=service --source=gateway-tlsroute --namespace={} --annotation-prefix=external-dns.kubernetes.io/ --policy=sync --interval=2s \
              --txt-owner-id=test --provider=rfc2136 --rfc2136-host={MACHINE} --rfc2136-port=53 --rfc2136-zone={DOMAIN} \
              --rfc2136-insecure --rfc2136-tsig-axfr --metrics-address=127.0.0.1:0",
-            scene.kubectl.namespace
+            fixture.kubectl.namespace
         );
         let mut command = within(&self.cluster.network());
         command
@@ -197,7 +210,11 @@ impl Outside {
         Daemon::start(&self.cluster, "external-dns", &mut command)
     }
 
-    /// Gives it routes to pods.
+    /// Adds routes from the external host to the pod networks.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a required program cannot be run or exits with an error.
     pub fn route_to_pods(&self) -> Result<()> {
         let mut nodes = self.cluster.nodes().into_iter();
         nodes.try_for_each(|node| {
@@ -210,8 +227,12 @@ impl Outside {
         })
     }
 
-    /// Does what a cloud does: each Service that wants a load balancer gets an address.
-    pub fn give_balancers(database: &Database) -> Result<()> {
+    /// Assigns an address to each `LoadBalancer` Service, as a cloud provider would.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a required program cannot be run or exits with an error.
+    pub fn assign_load_balancer_ips(database: &Database) -> Result<()> {
         let services = database.kubectl.list(
             "services",
             &format!("backlot.dev/database={}", database.name),
@@ -236,8 +257,12 @@ impl Outside {
         Ok(())
     }
 
-    /// Runs a script with the files of an application's pod, in this machine's network and with its DNS server. The binding is
-    /// the pod's, with the entries `external-…` in the place of the others.
+    /// Runs a script with the client pod's file system and the external host's network and DNS
+    /// server. The binding's `external-*` entries replace their internal counterparts.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a required program cannot be run or exits with an error.
     pub fn run(&self, application: &Database, script: &str) -> Result<String> {
         let (kubectl, pod) = (&application.kubectl, application.client_pod());
         let own = kubectl.run(&["exec", pod, "--", "readlink", "/proc/1/ns/mnt"])?;
@@ -246,7 +271,7 @@ impl Outside {
             fs::read_link(it.path().join("ns/mnt")).is_ok_and(|link| link.as_os_str() == own.trim())
         });
         let process = process.context("the pod has no process")?.file_name();
-        // Mounts of its own, so that the pod stays as it is.
+        // A private mount namespace leaves the pod unchanged.
         let script = format!(
             r"echo nameserver {MACHINE} > /tmp/resolver && mount --bind /tmp/resolver /etc/resolv.conf &&
             outside=$(mktemp -d) && cp -L /bindings/db/* $outside && cd $outside &&

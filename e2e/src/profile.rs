@@ -1,5 +1,5 @@
-//! What a generic test needs to know of a type, as data beside its image:
-//! `images/<type>/test/e2e.json` and `images/<type>/test/client`.
+//! Per-engine data for generic tests, read from `images/<type>/test/e2e.json` and
+//! `images/<type>/test/client`.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -15,7 +15,7 @@ use backlot_standard::metrics::Panel;
 use backlot_standard::refusal::Refusals;
 use serde::Deserialize;
 
-/// Facts of a type for generic tests.
+/// The test parameters of one database type.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Profile {
@@ -27,50 +27,53 @@ pub struct Profile {
     /// Size of a member's volume; 512Mi when absent.
     #[serde(skip)]
     pub storage: Option<String>,
-    /// The size that backups need, where that is more.
+    /// Volume size for backup tests, if the default is too small.
     #[serde(default)]
     pub storage_for_backups: Option<String>,
-    /// Members at first.
+    /// Initial number of members.
     pub members: u32,
-    /// Members after growing.
+    /// Number of members after scaling out.
     pub grown: u32,
-    /// Members after shrinking.
+    /// Number of members after scaling in.
     pub shrunk: u32,
     /// A setting that is refused, with a part of the message.
     pub refused: Refused,
-    /// Whether a person decides about a member that is lost with its volume: others may lack what it had.
+    /// Whether a lost volume requires manual intervention, because other members may lack its data.
     #[serde(default)]
     pub lost_needs_a_person: bool,
-    /// Whether the engine refuses writes to all copies as soon as one has no room: reads go on.
+    /// Whether the engine refuses all writes as soon as one replica's volume is full. Reads
+    /// continue.
     #[serde(default)]
     pub full_stops_writes: bool,
-    /// A shell command that damages a member's data so that its engine cannot start with it, where members repair that
-    /// by themselves.
+    /// A shell command that corrupts a member's data so that the engine cannot start. Set only for
+    /// types that repair this automatically.
     #[serde(default)]
     pub damage: Option<String>,
     /// A mask that leaves the records 1 to 10 only, where the type applies masks.
     #[serde(default)]
     pub mask: Option<String>,
-    /// Two versions of the engine, the older first; one of them is the image's own. Without them an upgrade is to
-    /// another build of the same version.
+    /// Two versions of the engine, the older first; one of them is the image's own. Without them an
+    /// upgrade is to another build of the same version.
     #[serde(default)]
     pub upgrade: Option<[String; 2]>,
-    /// What `backlot connect` gives the engine's shell on standard input, and a part of the answer, once record 1 is written.
+    /// Input for `backlot connect`, and a substring of the expected output after record 1 is
+    /// written.
     #[serde(default)]
     pub shell: Option<[String; 2]>,
-    /// Where the type has accounts: a grant with which `test/client` can write, and one with which it can only read that.
+    /// For types with accounts: a read-write grant and a read-only grant for the data of
+    /// `test/client`.
     #[serde(default)]
     pub grants: Option<[Grant; 2]>,
-    /// Objects that can be declared, each of which may need those before it.
+    /// DatabaseObjects to test. Each may depend on earlier ones.
     #[serde(default)]
-    pub objects: Vec<Declared>,
+    pub objects: Vec<ObjectCase>,
     /// The workloads of `test/stress.py` that the soak runs.
     #[serde(default)]
     pub stress: BTreeMap<String, StressSettings>,
-    /// What the image's manifest says of changes.
+    /// Capabilities from the image manifest.
     #[serde(skip)]
-    pub offers: Offers,
-    /// How its data is backed up, by the image's manifest.
+    pub capabilities: Capabilities,
+    /// The `backup` section of the image manifest.
     #[serde(skip)]
     pub backup: Option<backlot_standard::backup::Backup>,
     /// What the demo shows with this type; types that show nothing are left out of it.
@@ -101,46 +104,48 @@ pub struct StressSettings {
     pub scale_in_refusal: Option<String>,
 }
 
-/// What a manifest says of changes.
+/// Capabilities from an image manifest.
 #[derive(Clone, Debug, Default)]
-pub struct Offers {
+pub struct Capabilities {
     /// The engine's version.
     pub version: String,
     /// Whether one member is the leader.
     pub has_leader: bool,
-    /// Who elects the leader.
+    /// The party that elects the leader.
     pub elections: Elections,
     /// The error texts of refused clients.
     pub refusals: Refusals,
-    /// From where it is upgraded.
+    /// Supported upgrade paths.
     pub upgrade: Upgrade,
-    /// What it takes more of while it runs.
+    /// Resources that can be increased without a restart.
     pub resize: Vec<Resource>,
-    /// Its links.
+    /// Supported link topologies.
     pub links: Links,
-    /// Its maintenance.
+    /// Maintenance tasks.
     pub tasks: Vec<Task>,
-    /// Panels of its own on a dashboard.
+    /// Engine-specific dashboard panels.
     pub panels: Vec<Panel>,
-    /// What it tells clients of its members.
+    /// How the engine advertises its members to clients.
     pub discovery: Option<Told>,
-    /// Whether an issuer of cert-manager may sign for it.
+    /// Whether certificates may come from a cert-manager issuer.
     pub takes_issuers: bool,
-    /// Whether it can replace a secret of its own.
+    /// Whether the image can rotate at least one of its secrets.
     pub rotates: bool,
-    /// Whether it has TLS, and restarts for a stage of it.
+    /// Whether a TLS stage requires a restart. `None` if the image does not support TLS.
     pub tls_restarts: Option<bool>,
 }
 
-/// An object that can be declared.
+/// A test case for a DatabaseObject.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct Declared {
-    /// `kind`, `name` and `config` of its spec.
+pub struct ObjectCase {
+    /// The spec fields `type`, `name` and `config`.
     pub spec: serde_json::Value,
-    /// What the engine's shell is given to change it by hand, and a part of what its condition says then.
+    /// Input for the engine's shell that causes drift, and a substring of the resulting condition
+    /// message.
     pub by_hand: [String; 2],
-    /// What the shell is given to look for it, and a part of the answer while it is there.
+    /// Input for the engine's shell that queries the object, and a substring of the output if the
+    /// object exists.
     pub seen: [String; 2],
 }
 
@@ -165,7 +170,8 @@ pub enum DemoStep {
     Configure,
     /// Cut the power of the leader's node while records are written.
     LoseLeader,
-    /// Back up, lose all records by a mistake, and restore the second before. The type's client needs `drop`.
+    /// Back up, drop all records, and restore to the second before. The type's client must support
+    /// `drop`.
     Restore,
     /// Kill a member's pod.
     Kill,
@@ -180,10 +186,11 @@ pub fn checkout() -> PathBuf {
 }
 
 impl Profile {
-    /// The profile of a type.
+    /// Reads the profile of a type.
     ///
     /// # Errors
-    /// When the type has none, or it is not valid.
+    ///
+    /// Fails if a required file in `images/` is missing or invalid.
     pub fn read(class: &str) -> Result<Self> {
         let read = |file: &str| {
             let path = checkout().join("images").join(class).join(file);
@@ -203,7 +210,7 @@ impl Profile {
             live,
             restart,
             backup: manifest.backup,
-            offers: Offers {
+            capabilities: Capabilities {
                 has_leader,
                 elections: manifest.elections,
                 refusals: manifest.refusals,
@@ -222,7 +229,7 @@ impl Profile {
         })
     }
 
-    /// The types that the tests of `make test` fit in the time for: those with a file `test/quick`.
+    /// Returns whether `make test` includes the type, which a file `test/quick` indicates.
     pub fn is_quick(&self) -> bool {
         checkout()
             .join("images")
@@ -231,32 +238,37 @@ impl Profile {
             .is_file()
     }
 
-    /// The family of its link, if it has one.
+    /// Returns the first link topology that the type supports.
     pub fn family(&self) -> Option<backlot_standard::link::Family> {
-        Some(self.offers.links.offered().next()?.0)
+        Some(self.capabilities.links.offered().next()?.0)
     }
 
-    /// Whether clients outside the Kubernetes cluster can use it.
+    /// Returns whether clients outside the Kubernetes cluster can use the type.
     pub fn can_be_exposed(&self) -> bool {
-        self.offers.discovery != Some(Told::Name)
+        self.capabilities.discovery != Some(Told::Name)
     }
 
-    /// Whether the agents elect its leader.
+    /// Returns whether the agents elect the leader.
     pub fn agents_elect(&self) -> bool {
-        self.offers.elections == Elections::Agent
+        self.capabilities.elections == Elections::Agent
     }
 
-    /// Whether it can be mirrored.
+    /// Returns whether the type supports the Mirror topology.
     pub fn mirrors(&self) -> bool {
-        self.offers.links.mirror.is_some()
+        self.capabilities.links.mirror.is_some()
     }
 
-    /// The component that copies for a mirror, where the engine does not.
+    /// Returns the component that replicates to a mirror, if the engine has no built-in
+    /// replication.
     pub fn worker(&self) -> Option<&str> {
-        self.offers.links.mirror.as_ref()?.worker.as_deref()
+        self.capabilities.links.mirror.as_ref()?.worker.as_deref()
     }
 
     /// The profiles of every type that has one, by name.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a required file in `images/` is missing or invalid.
     pub fn all() -> Result<Vec<Self>> {
         let mut names: Vec<_> = std::fs::read_dir(checkout().join("images"))?
             .filter_map(|entry| Some(entry.ok()?.path()))
@@ -267,16 +279,22 @@ impl Profile {
         names.iter().map(|name| Self::read(name)).collect()
     }
 
-    /// A script in the type's folder `test` that only some types have. `copy-zones` runs in a member and prints the
-    /// zones of each object's copies, one object a line. `session` runs in an application's pod, writes over one
-    /// connection, and prints a number for each write that is confirmed. `once`, of types with TLS, tries one write there.
+    /// Reads an optional script from the type's `test` directory.
+    ///
+    /// `copy-zones` runs in a member and prints the replica zones of one object per line. `session`
+    /// runs in the client pod, writes over one connection and prints a number for each acknowledged
+    /// write. `once` attempts one write from the client pod, for types with TLS.
     pub fn script(&self, name: &str) -> Option<String> {
         let folder = checkout().join("images").join(&self.class).join("test");
         std::fs::read_to_string(folder.join(name)).ok()
     }
 
-    /// The type's client as a shell script: `write FROM TO`, `verify FROM TO`; it reads the binding in
-    /// `/bindings/db`. On a mirror it has the writer's password in `PEER_PASSWORD`.
+    /// The type's client as a shell script: `write FROM TO`, `verify FROM TO`; it reads the binding
+    /// in `/bindings/db`. On a mirror it has the writer's password in `PEER_PASSWORD`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a required file in `images/` is missing or invalid.
     pub fn client(&self) -> Result<String> {
         if self.client_needs_own_image() {
             return Ok(r#"exec /db/test/workload "$@""#.to_owned());
@@ -285,7 +303,8 @@ impl Profile {
         script.with_context(|| format!("images/{}/test/client cannot be read", self.class))
     }
 
-    /// Whether `test/client` is no shell script, but the image's own workload in Python, which needs its libraries.
+    /// Returns whether `test/client` is the image's Python workload, which needs the image's
+    /// libraries.
     pub fn client_needs_own_image(&self) -> bool {
         let script = self.script("client");
         script.is_some_and(|script| script.starts_with("#!/usr/bin/python"))

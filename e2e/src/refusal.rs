@@ -7,9 +7,13 @@ use backlot_standard::refusal::reports_missing_records;
 use crate::database::Database;
 
 /// Fails unless `outcome` is an error that contains `words`.
+///
+/// # Errors
+///
+/// Fails if the operation succeeded or failed for a different reason.
 pub fn fails_with<T>(outcome: Result<T>, words: &str) -> Result<()> {
     let Err(error) = outcome else {
-        bail!("it did not fail with `{words}`")
+        bail!("expected a failure with `{words}`, but the call succeeded")
     };
     ensure!(
         format!("{error:#}").contains(words),
@@ -19,6 +23,10 @@ pub fn fails_with<T>(outcome: Result<T>, words: &str) -> Result<()> {
 }
 
 /// Fails unless `read` reached a server that lacks the record.
+///
+/// # Errors
+///
+/// Fails if the operation succeeded or failed for a different reason.
 pub fn expect_missing<T>(record: u32, read: Result<T>) -> Result<()> {
     match read {
         Ok(_) => bail!("record {record} exists, but must not"),
@@ -29,15 +37,23 @@ pub fn expect_missing<T>(record: u32, read: Result<T>) -> Result<()> {
 
 impl Database {
     /// Fails unless a client's `outcome` is this refusal.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the operation succeeded or failed for a different reason.
     pub fn expect_refusal<T>(&self, expected: Refusal, outcome: Result<T>) -> Result<()> {
         self.profile
-            .offers
+            .capabilities
             .refusals
             .check(expected, outcome)
             .map_err(Error::msg)
     }
 
     /// Fails unless the database answers that it does not have the record.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the operation succeeded or failed for a different reason.
     pub fn verify_missing(&self, record: u32) -> Result<()> {
         let number = record.to_string();
         expect_missing(record, self.client(&["verify", &number, &number]))

@@ -29,6 +29,10 @@ pub struct Registry {
 
 impl Registry {
     /// Starts the registry in the control plane's network namespace, and makes the nodes trust it.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a setup command fails or the registry does not listen within a minute.
     pub fn start(cluster: &Layout) -> Result<Self> {
         packages::ensure(&[
             ("docker-registry", "docker-registry"),

@@ -10,11 +10,19 @@ use crate::fleet::SYSTEM;
 use crate::kubectl::Kubectl;
 
 /// Creates a store that is named after the namespace, and returns its name.
+///
+/// # Errors
+///
+/// Fails if a kubectl command fails or times out.
 pub fn create(kubectl: &Kubectl) -> Result<String> {
     create_with_size(kubectl, "1Gi")
 }
 
 /// Like [`create`], on a claim of this size.
+///
+/// # Errors
+///
+/// Fails if a kubectl command fails or times out.
 pub fn create_with_size(kubectl: &Kubectl, size: &str) -> Result<String> {
     let name = kubectl.namespace.clone();
     let metadata = json!({"name": name, "namespace": SYSTEM});
@@ -32,6 +40,10 @@ pub fn create_with_size(kubectl: &Kubectl, size: &str) -> Result<String> {
 }
 
 /// Like [`create`], and waits until the store is Ready.
+///
+/// # Errors
+///
+/// Fails if a kubectl command fails or times out.
 pub fn make(kubectl: &Kubectl) -> Result<String> {
     let name = create(kubectl)?;
     kubectl.run(&[
@@ -44,7 +56,11 @@ pub fn make(kubectl: &Kubectl) -> Result<String> {
     Ok(name)
 }
 
-/// Removes it with its backups.
+/// Deletes the store and its backups.
+///
+/// # Errors
+///
+/// Fails if a kubectl command fails or times out.
 pub fn remove(kubectl: &Kubectl) -> Result<()> {
     let delete = [
         "delete",
@@ -61,7 +77,8 @@ fn of_operator(kubectl: &Kubectl) -> Kubectl {
     other
 }
 
-/// A whole second that lies between what was written and what will be.
+/// Returns a whole-second timestamp that separates earlier writes from later ones. Sleeps for three
+/// seconds.
 pub fn moment() -> String {
     sleep(Duration::from_secs(2));
     let now = jiff::Timestamp::now().strftime("%FT%TZ").to_string();

@@ -21,7 +21,8 @@ use crate::registry::{self, Registry};
 /// The version of cosign that is tested, and that `make sign` installs.
 pub const COSIGN_VERSION: &str = "3.0.4";
 
-/// Runs `$1` as `nobody`. The subordinate IDs for rootless podman exist only in this mount namespace.
+/// Runs `$1` as `nobody`. The subordinate IDs for rootless podman exist only in this mount
+/// namespace.
 const AS_NOBODY: &str = r#"
     mount --bind "$HOME/subordinate-ids" /etc/subuid
     mount --bind "$HOME/subordinate-ids" /etc/subgid
@@ -50,6 +51,10 @@ pub struct Workstation {
 }
 
 /// Runs `test` with a new cluster, which is removed afterwards. Skips it outside the e2e runner.
+///
+/// # Errors
+///
+/// Fails if a command or file operation fails.
 pub fn with_workstation(name: &str, test: impl FnOnce(&Workstation) -> Result<()>) -> Result<()> {
     if std::env::var_os(XTASK).is_none() {
         println!("skipped: {XTASK} is not set; run `make qualify`");
@@ -112,6 +117,10 @@ impl Workstation {
     }
 
     /// Copies a program into the user's `PATH`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a command or file operation fails.
     pub fn add_program(&self, file: &Path) -> Result<()> {
         let name = file.file_name().context("the program has no file name")?;
         fs::copy(file, self.home.path().join("bin").join(name))
@@ -130,6 +139,10 @@ impl Workstation {
     }
 
     /// Runs shell commands as the user, in the checkout, and returns their output.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a command or file operation fails.
     pub fn shell(&self, commands: &str) -> Result<String> {
         let (home, host) = (self.home.path(), &self.registry.host);
         let mut shell = Command::new("unshare");

@@ -1,10 +1,11 @@
-//! The scenarios of docs/acceptance.md. All types that are named go through each together, under writes.
+//! The scenarios of docs/acceptance.md. All selected types run each scenario together, under write
+//! load.
 
 use std::thread::{scope, sleep};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, anyhow, ensure};
-use backlot_e2e::cluster::{Scene, profiles, scene};
+use backlot_e2e::cluster::{Fixture, fixture, profiles};
 use backlot_e2e::database::{Database, LIMIT, now_milliseconds};
 use backlot_e2e::faults::{fill, shell};
 use backlot_e2e::kubectl::{Kubectl, wait_for};
@@ -12,11 +13,12 @@ use backlot_e2e::load::Load;
 use backlot_standard::changes::Forbidden;
 use serde_json::{Value, json};
 
-/// Environment variable: only scenarios that have one of these words in their name, with commas between.
+/// Environment variable with comma-separated words. Only scenarios whose name contains one of them
+/// run.
 const ONLY: &str = "BACKLOT_E2E_SCENARIOS";
 const NODES: [&str; 3] = ["node-1", "node-2", "node-3"];
 
-type Scenario = fn(&Scene, &mut [Load]) -> Result<()>;
+type Scenario = fn(&Fixture, &mut [Load]) -> Result<()>;
 
 const SCENARIOS: [(&str, Scenario); 7] = [
     ("volume to full", volume_to_full),
@@ -28,12 +30,12 @@ const SCENARIOS: [(&str, Scenario); 7] = [
         "scale, upgrade and reconfigure, operator killed",
         everything_at_once,
     ),
-    ("1 GiB more a hundred times", a_hundred_times_more),
+    ("1 GiB more a hundred times", grow_volumes_repeatedly),
 ];
 
 #[test]
-fn no_scenario_loses_what_durability_promises() -> Result<()> {
-    let Some(scene) = scene("accept")? else {
+fn scenarios_preserve_durability() -> Result<()> {
+    let Some(fixture) = fixture("accept")? else {
         return Ok(());
     };
     let only = std::env::var(ONLY).unwrap_or_default();
@@ -42,69 +44,74 @@ fn no_scenario_loses_what_durability_promises() -> Result<()> {
     ensure!(!chosen.is_empty(), "{ONLY} names no scenario");
     let mut loads = vec![];
     for profile in profiles()? {
-        let class = scene.class_with_two_versions(&profile)?;
+        let class = fixture.class_with_two_versions(&profile)?;
         loads.push(Load::new(
-            &scene,
+            &fixture,
             &profile,
             &json!({"className": class, "version": "old"}),
         )?);
     }
     for (name, scenario) in &chosen {
-        let begun = Instant::now();
+        let started = Instant::now();
         each(&mut loads, |load| load.begin().map(drop))?;
-        scenario(&scene, &mut loads).context(*name)?;
-        each(&mut loads, |load| load.end(name, begun)).context(*name)?;
+        scenario(&fixture, &mut loads).context(*name)?;
+        each(&mut loads, |load| load.end(name, started)).context(*name)?;
     }
-    scene.clean_up()
+    fixture.clean_up()
 }
 
-/// Does something with all at once.
-fn each(loads: &mut [Load], act: impl Fn(&mut Load) -> Result<()> + Sync) -> Result<()> {
-    let act = &|load: &mut Load| act(load).with_context(|| load.database.story());
+/// Runs `action` on all databases concurrently.
+fn each(loads: &mut [Load], action: impl Fn(&mut Load) -> Result<()> + Sync) -> Result<()> {
+    let action = &|load: &mut Load| action(load).with_context(|| load.database.diagnostics());
     scope(|threads| {
         let all: Vec<_> = loads
             .iter_mut()
-            .map(|load| threads.spawn(move || act(load)))
+            .map(|load| threads.spawn(move || action(load)))
             .collect();
         all.into_iter()
             .try_for_each(|it| it.join().map_err(|_| anyhow!("a thread panicked"))?)
     })
 }
 
-fn volumes_have(load: &Load, size: &str) -> Result<()> {
+fn wait_for_volume_size(load: &Load, size: &str) -> Result<()> {
     wait_for(&format!("volumes of {size}"), LIMIT, || {
         let sizes = load
             .list("pvc")?
             .into_iter()
             .map(|claim| claim["status"]["capacity"]["storage"].clone());
         let sizes: Vec<Value> = sizes.collect();
-        ensure!(sizes.iter().all(|it| it == size), "they have {sizes:?}");
+        ensure!(
+            sizes.iter().all(|it| it == size),
+            "the volumes have sizes {sizes:?}"
+        );
         Ok(Some(()))
     })
 }
 
-/// One volume has no room, and its engine is killed. All grow by one step, and by no more.
-fn volume_to_full(_: &Scene, loads: &mut [Load]) -> Result<()> {
+/// Fills one volume and kills its engine. All volumes must grow by exactly one increment.
+fn volume_to_full(_: &Fixture, loads: &mut [Load]) -> Result<()> {
     each(loads, |load| {
         let database = &load.database;
         let member = database.members()?.pop().context("no member")?;
         let ballast = fill(database, &member)?;
         database
             .edit(&json!({"storage": {"autoGrow": {"increment": "512Mi", "maxSize": "4Gi"}}}))?;
-        volumes_have(load, "1Gi")?;
+        wait_for_volume_size(load, "1Gi")?;
         database.wait_ready(load.members)?;
-        volumes_have(load, "1Gi")?;
+        wait_for_volume_size(load, "1Gi")?;
         shell(database, &member, &format!("rm {ballast}"))?;
         database.edit(&json!({"storage": {"autoGrow": null, "size": "1Gi"}}))
     })
 }
 
-/// Until Kubernetes has noticed, and the Databases too.
-fn reboot(scene: &Scene, nodes: &[&str]) -> Result<()> {
-    nodes.iter().try_for_each(|node| scene.kill_node(node))?;
+/// Powers the nodes off long enough for Kubernetes and the Databases to notice, then restarts them.
+fn reboot(fixture: &Fixture, nodes: &[&str]) -> Result<()> {
+    nodes.iter().try_for_each(|node| fixture.kill_node(node))?;
     sleep(Duration::from_secs(25));
-    nodes.iter().try_for_each(|node| scene.restore_node(node))?;
-    // What status says is of before as long as no operator runs.
+    nodes
+        .iter()
+        .try_for_each(|node| fixture.restore_node(node))?;
+    // The status is stale until the operator runs again.
     let operator = Kubectl::new("backlot-system");
     operator.run(&[
         "wait",
@@ -123,10 +130,10 @@ fn reboot(scene: &Scene, nodes: &[&str]) -> Result<()> {
         .map(drop)
 }
 
-/// Waits until every member says this of itself.
-fn all_say(load: &Load, what: &str, holds: impl Fn(&Value) -> bool) -> Result<()> {
+/// Waits until the status that each agent reports satisfies `holds`.
+fn wait_for_member_status(load: &Load, what: &str, holds: impl Fn(&Value) -> bool) -> Result<()> {
     wait_for(what, LIMIT, || {
-        // Each look is an exec in every member.
+        // Each poll runs an exec in every member.
         sleep(Duration::from_secs(3));
         let seen: Value = serde_json::from_str(&load.order("top", &["-o", "json"])?)?;
         let members = seen.as_object().context("no members")?.values();
@@ -137,16 +144,16 @@ fn all_say(load: &Load, what: &str, holds: impl Fn(&Value) -> bool) -> Result<()
     })
 }
 
-/// Until every member says so itself, and then the Database.
-fn is_whole(load: &Load) -> Result<()> {
+/// Waits until every agent reports readiness, and then until the Database does.
+fn wait_until_healthy(load: &Load) -> Result<()> {
     load.resume()?;
-    all_say(load, "every member serves", |it| {
+    wait_for_member_status(load, "every member serves", |it| {
         it["health"]["ready"] == true
     })?;
     load.database.wait_ready(load.members)
 }
 
-fn node_dies_during_a_resize(scene: &Scene, loads: &mut [Load]) -> Result<()> {
+fn node_dies_during_a_resize(fixture: &Fixture, loads: &mut [Load]) -> Result<()> {
     each(loads, |load| {
         let memory = format!("{}Mi", load.memory(64)?);
         load.database.edit(
@@ -154,20 +161,20 @@ fn node_dies_during_a_resize(scene: &Scene, loads: &mut [Load]) -> Result<()> {
         )?;
         load.wait_for_reason(&["VolumeExpanding", "Updating", "Resizing"])
     })?;
-    reboot(scene, &NODES[1..2])?;
+    reboot(fixture, &NODES[1..2])?;
     each(loads, |load| {
-        is_whole(load)?;
-        volumes_have(load, "1280Mi")?;
+        wait_until_healthy(load)?;
+        wait_for_volume_size(load, "1280Mi")?;
         load.has_memory(load.memory(64)?)
     })
 }
 
-fn all_nodes_rebooted(scene: &Scene, loads: &mut [Load]) -> Result<()> {
+fn all_nodes_rebooted(fixture: &Fixture, loads: &mut [Load]) -> Result<()> {
     sleep(Duration::from_secs(5));
     let cut = now_milliseconds()?;
-    reboot(scene, &NODES)?;
+    reboot(fixture, &NODES)?;
     each(loads, |load| {
-        is_whole(load)?;
+        wait_until_healthy(load)?;
         let database = &load.database;
         if !database
             .wait_true("Available")?
@@ -175,7 +182,8 @@ fn all_nodes_rebooted(scene: &Scene, loads: &mut [Load]) -> Result<()> {
         {
             return Ok(());
         }
-        // That level does not promise the last moment. Nodes end one after the other, within some seconds.
+        // Async durability may lose the latest writes. The nodes stop one at a time, within a few
+        // seconds.
         let last = database
             .written()?
             .into_iter()
@@ -195,8 +203,8 @@ fn all_nodes_rebooted(scene: &Scene, loads: &mut [Load]) -> Result<()> {
 }
 
 /// The member waits for its node, and the others take writes meanwhile.
-fn cordon_and_delete(scene: &Scene, loads: &mut [Load]) -> Result<()> {
-    scene.kubectl.run(&["cordon", NODES[0]])?;
+fn cordon_and_delete(fixture: &Fixture, loads: &mut [Load]) -> Result<()> {
+    fixture.kubectl.run(&["cordon", NODES[0]])?;
     let outcome = each(loads, |load| {
         let (database, members) = (&load.database, load.database.members()?);
         let member = members
@@ -215,24 +223,24 @@ fn cordon_and_delete(scene: &Scene, loads: &mut [Load]) -> Result<()> {
             Ok((database.written()?.len() > before).then_some(()))
         })
     });
-    scene.kubectl.run(&["uncordon", NODES[0]])?;
+    fixture.kubectl.run(&["uncordon", NODES[0]])?;
     outcome
 }
 
-fn rolling_reboot(scene: &Scene, loads: &mut [Load]) -> Result<()> {
+fn rolling_reboot(fixture: &Fixture, loads: &mut [Load]) -> Result<()> {
     for node in NODES {
-        reboot(scene, &[node])?;
-        each(loads, |load| is_whole(load))?;
+        reboot(fixture, &[node])?;
+        each(loads, |load| wait_until_healthy(load))?;
     }
     Ok(())
 }
 
-/// One edit; two where the image forbids new members during an upgrade.
-fn everything_at_once(_: &Scene, loads: &mut [Load]) -> Result<()> {
+/// Uses one edit, or two if the image forbids new members during an upgrade.
+fn everything_at_once(_: &Fixture, loads: &mut [Load]) -> Result<()> {
     let is_forbidden = |load: &Load| {
         load.database
             .profile
-            .offers
+            .capabilities
             .upgrade
             .forbids
             .contains(&Forbidden::Membership)
@@ -251,7 +259,7 @@ fn everything_at_once(_: &Scene, loads: &mut [Load]) -> Result<()> {
         }
         Ok(())
     })?;
-    // Whenever a member has taken the new image up.
+    // Kill the operator once per Database, when its rolling update has started.
     let (operator, mut killed_at) = (Kubectl::new("backlot-system"), vec![]);
     wait_for("every upgrade has begun", LIMIT, || {
         let is_updating = |load: &Load| {
@@ -283,7 +291,7 @@ fn everything_at_once(_: &Scene, loads: &mut [Load]) -> Result<()> {
         load.database.wait_true("UpToDate")?;
         let profile = &load.database.profile;
         let settings = profile.live.iter().chain(&profile.restart);
-        all_say(load, "settings are in force", |it| {
+        wait_for_member_status(load, "settings are in force", |it| {
             settings
                 .clone()
                 .all(|(key, value)| it["config"]["applied"][key] == *value)
@@ -291,8 +299,8 @@ fn everything_at_once(_: &Scene, loads: &mut [Load]) -> Result<()> {
     })
 }
 
-/// An edit a second, however far volumes are. No member restarts.
-fn a_hundred_times_more(_: &Scene, loads: &mut [Load]) -> Result<()> {
+/// Increases the size every second without waiting for the volumes. No member may restart.
+fn grow_volumes_repeatedly(_: &Fixture, loads: &mut [Load]) -> Result<()> {
     each(loads, |load| {
         let before = load.containers()?;
         for gib in 2..=101 {
@@ -300,13 +308,13 @@ fn a_hundred_times_more(_: &Scene, loads: &mut [Load]) -> Result<()> {
                 .edit(&json!({"storage": {"size": format!("{gib}Gi")}}))?;
             sleep(Duration::from_secs(1));
         }
-        volumes_have(load, "101Gi")?;
+        wait_for_volume_size(load, "101Gi")?;
         ensure!(load.containers()? == before, "a member was restarted");
         Ok(())
     })
 }
 
-/// Of the types that are small enough for one machine to have twenty.
+/// Uses only types that are small enough to run twenty databases on one machine.
 #[test]
 fn twenty_databases_are_changed_at_once() -> Result<()> {
     let mut types = profiles()?;
@@ -315,27 +323,27 @@ fn twenty_databases_are_changed_at_once() -> Result<()> {
         println!("skipped: none of the types is small enough");
         return Ok(());
     }
-    let Some(scene) = scene("twenty")? else {
+    let Some(fixture) = fixture("twenty")? else {
         return Ok(());
     };
     let mut all = vec![];
     for (number, profile) in (0..20).zip(types.iter().cycle()) {
         let (database, members) = (
-            Database::new(&scene.kubectl, &format!("db{number}"), profile),
+            Database::new(&fixture.kubectl, &format!("db{number}"), profile),
             if number < 3 { 3 } else { 1 },
         );
-        scene
+        fixture
             .kubectl
             .apply(&database.manifest(members).to_string())?;
         all.push((database, members));
     }
-    let client = scene.image("client")?;
+    let client = fixture.image("client")?;
     for (database, members) in &all {
         database.wait_ready(*members)?;
         database.start_client(&client)?;
         database.write(1, 10)?;
     }
-    let begun = Instant::now();
+    let started = Instant::now();
     for (database, _) in &all {
         database.edit(
             &json!({"podMetadata": {"labels": {"wave": "2"}}, "storage": {"size": "640Mi"}}),
@@ -345,11 +353,11 @@ fn twenty_databases_are_changed_at_once() -> Result<()> {
         .try_for_each(|(database, members)| database.wait_ready(*members))?;
     println!(
         "twenty databases were changed in {} s",
-        begun.elapsed().as_secs()
+        started.elapsed().as_secs()
     );
     let members: u32 = all.iter().map(|(_, members)| members).sum();
-    ensure!(scene.kubectl.list("pods", "wave=2")?.len() == members as usize);
+    ensure!(fixture.kubectl.list("pods", "wave=2")?.len() == members as usize);
     all.iter()
         .try_for_each(|(database, _)| database.verify(1, 10))?;
-    scene.clean_up()
+    fixture.clean_up()
 }

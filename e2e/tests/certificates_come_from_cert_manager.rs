@@ -1,4 +1,5 @@
-//! cert-manager's own controllers sign for a Database: from the start, at a renewal, and by another authority.
+//! The real cert-manager controllers issue a Database's certificates: initially, on renewal and
+//! after a CA change.
 
 use std::fs;
 use std::process::Command;
@@ -6,66 +7,72 @@ use std::process::Command;
 use anyhow::{Context as _, Result, ensure};
 use backlot_dev_cluster::process::{capture, passed_through};
 use backlot_dev_cluster::{Layout, cache};
-use backlot_e2e::cluster::{Scene, profiles, scene};
+use backlot_e2e::cluster::{Fixture, fixture, profiles};
 use backlot_e2e::database::{Database, LIMIT};
-use backlot_e2e::knocker::Knocker;
 use backlot_e2e::kubectl::wait_for;
 use backlot_e2e::outside::{Daemon, within};
+use backlot_e2e::probe::WriteProbe;
 use backlot_e2e::profile::checkout;
 use backlot_e2e::refusal::Refusal;
 use serde_json::json;
 use tempfile::TempDir;
 
 #[test]
-fn an_issuer_signs_renews_and_changes_its_authority_without_a_failed_write() -> Result<()> {
-    for profile in profiles()?.iter().filter(|it| it.offers.takes_issuers) {
-        let Some(scene) = scene(&format!("issuer-{}", profile.class))? else {
+fn issuance_renewal_and_ca_rotation_fail_no_write() -> Result<()> {
+    for profile in profiles()?
+        .iter()
+        .filter(|it| it.capabilities.takes_issuers)
+    {
+        let Some(fixture) = fixture(&format!("issuer-{}", profile.class))? else {
             return Ok(());
         };
-        let _running = cert_manager(&scene)?;
-        let database = Database::new(&scene.kubectl, &profile.class, profile);
+        let _running = cert_manager(&fixture)?;
+        let database = Database::new(&fixture.kubectl, &profile.class, profile);
         let mut object = database.manifest(profile.members);
         object["spec"]["tls"] = json!({"issuerRef": {"name": "house"}, "duration": "2m", "rotation": {"overlap": "20s"}});
-        scene.kubectl.apply(&object.to_string())?;
-        wait_for("it tells of the missing issuer", LIMIT, || {
+        fixture.kubectl.apply(&object.to_string())?;
+        wait_for("the report of the missing issuer", LIMIT, || {
             Ok(database
-                .story()
+                .diagnostics()
                 .contains("Issuer house has not signed")
                 .then_some(()))
         })?;
 
-        let first = authority(&scene)?;
+        let first = replace_ca(&fixture)?;
         let issuer = json!({"apiVersion": "cert-manager.io/v1", "kind": "Issuer", "metadata": {"name": "house"}, "spec": {"ca": {"secretName": "house"}}});
-        scene.kubectl.apply(&issuer.to_string())?;
+        fixture.kubectl.apply(&issuer.to_string())?;
         database.wait_ready(profile.members)?;
-        database.start_client(&scene.image("client")?)?;
+        database.start_client(&fixture.image("client")?)?;
         database.write(1, 20)?;
-        ensure!(trusted(&database)? == first, "clients trust another");
+        ensure!(
+            trusted(&database)? == first,
+            "the binding has an unexpected CA"
+        );
 
-        let knocker = Knocker::new(&database)?;
+        let probe = WriteProbe::new(&database)?;
         let end = || anyhow::Ok(database.get()?["status"]["tls"]["notAfter"].clone());
-        knocker.unharmed("a renewal", || {
+        probe.without_failed_writes("a renewal", || {
             let before = end()?;
             wait_for("another certificate", LIMIT, || {
                 Ok((end()? != before).then_some(()))
             })
         })?;
-        knocker.keep()?;
-        knocker.unharmed("another authority", || {
-            let second = authority(&scene)?;
-            wait_for("only the new one is trusted", LIMIT, || {
+        probe.keep()?;
+        probe.without_failed_writes("CA rotation", || {
+            let second = replace_ca(&fixture)?;
+            wait_for("a binding with only the new CA", LIMIT, || {
                 database.refresh_binding()?;
                 Ok((trusted(&database)? == second).then_some(()))
             })
         })?;
-        knocker.expect_refusal(Refusal::Certificate, "/tmp/kept")?;
+        probe.expect_refusal(Refusal::Certificate, "/tmp/kept")?;
         database.verify(1, 20)?;
-        scene.clean_up()?;
+        fixture.clean_up()?;
     }
     Ok(())
 }
 
-fn cert_manager(scene: &Scene) -> Result<Daemon> {
+fn cert_manager(fixture: &Fixture) -> Result<Daemon> {
     let go = |arguments: &[&str]| {
         let mut go = Command::new("go");
         go.current_dir(checkout().join("dev/cert-manager"))
@@ -83,13 +90,13 @@ fn cert_manager(scene: &Scene) -> Result<Daemon> {
         "github.com/cert-manager/cert-manager",
     ]))?;
     let definitions = format!("{}/deploy/crds", module.trim());
-    scene
+    fixture
         .kubectl
         .run(&["apply", "--server-side", "-f", &definitions])?;
-    scene
+    fixture
         .kubectl
         .run(&["wait", "--for=condition=Established", "-f", &definitions])?;
-    let cluster = Layout::new(&scene.cluster)?;
+    let cluster = Layout::new(&fixture.cluster)?;
     let mut command = within(&cluster.network());
     Daemon::start(
         &cluster,
@@ -98,8 +105,8 @@ fn cert_manager(scene: &Scene) -> Result<Daemon> {
     )
 }
 
-/// Puts a new authority into the issuer's Secret, and answers its certificate.
-fn authority(scene: &Scene) -> Result<String> {
+/// Stores a new CA in the issuer's Secret and returns its certificate.
+fn replace_ca(fixture: &Fixture) -> Result<String> {
     let folder = TempDir::new()?;
     let request = "req -x509 -newkey rsa:2048 -noenc -days 1 -keyout key -out certificate -subj";
     let name = format!(
@@ -115,7 +122,7 @@ fn authority(scene: &Scene) -> Result<String> {
     let read = |file| fs::read_to_string(folder.path().join(file));
     let entries = json!({"tls.crt": read("certificate")?, "tls.key": read("key")?});
     let secret = json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "house"}, "stringData": entries});
-    scene.kubectl.apply(&secret.to_string())?;
+    fixture.kubectl.apply(&secret.to_string())?;
     Ok(read("certificate")?)
 }
 

@@ -1,7 +1,8 @@
-//! What `backlot plan` says is what happens, when it is allowed to; and every command works on a real Database.
+//! The operator executes the plan that `backlot plan` shows, after approval and in the maintenance
+//! window. Also runs the CLI commands against a real Database.
 
 use anyhow::{Context as _, Result, ensure};
-use backlot_e2e::cluster::{profiles, scene};
+use backlot_e2e::cluster::{fixture, profiles};
 use backlot_e2e::faults::shell;
 use backlot_e2e::load::Load;
 use backlot_standard::changes::Resource;
@@ -10,15 +11,15 @@ use serde_json::{Value, json};
 #[test]
 fn a_plan_is_shown_approved_and_carried_out_in_its_window() -> Result<()> {
     for profile in profiles()? {
-        let Some(scene) = scene(&format!("plan-{}", profile.class))? else {
+        let Some(fixture) = fixture(&format!("plan-{}", profile.class))? else {
             return Ok(());
         };
         let spec = json!({"resources": {"limits": {"memory": profile.memory, "cpu": "600m"}}});
-        let mut load = Load::new(&scene, &profile, &spec)?;
+        let mut load = Load::new(&fixture, &profile, &spec)?;
         load.during("commands", |it| commands(it))?;
         load.during("more CPU and memory", |it| resize(it))?;
         load.during("a plan, approved, in its window", |it| plan(it))?;
-        scene.clean_up()?;
+        fixture.clean_up()?;
     }
     Ok(())
 }
@@ -31,27 +32,30 @@ fn commands(load: &Load) -> Result<()> {
         ("events", "joined"),
         ("logs", "[pod/"),
     ] {
-        let said = load.order(command, &[])?;
-        ensure!(said.contains(part), "{command} says: {said}");
+        let output = load.order(command, &[])?;
+        ensure!(
+            output.contains(part),
+            "unexpected output of {command}: {output}"
+        );
     }
     if let Some([input, part]) = &profile.shell {
-        let said = load.backlot("connect", &[name], &format!("{input}\n"))?;
-        ensure!(said.contains(part), "the shell says: {said}");
+        let output = load.backlot("connect", &[name], &format!("{input}\n"))?;
+        ensure!(output.contains(part), "unexpected shell output: {output}");
     }
-    for task in &profile.offers.tasks {
+    for task in &profile.capabilities.tasks {
         ensure!(
             load.order("maintain", &[&task.name])?
-                .contains("was done on")
+                .contains("completed on")
         );
     }
     let unknown = load.order("maintain", &["nothing"]);
-    ensure!(unknown.is_err_and(|error| error.to_string().contains("there is no nothing")));
+    ensure!(unknown.is_err_and(|error| error.to_string().contains("unknown task nothing")));
     Ok(())
 }
 
 fn resize(load: &Load) -> Result<()> {
     let (database, before) = (&load.database, load.containers()?);
-    let takes = |what| database.profile.offers.resize.contains(&what);
+    let takes = |what| database.profile.capabilities.resize.contains(&what);
     let mib = load.memory(if takes(Resource::Memory) { 32 } else { 0 })?;
     database
         .edit(&json!({"resources": {"limits": {"cpu": "700m", "memory": format!("{mib}Mi")}}}))?;
@@ -70,7 +74,7 @@ fn resize(load: &Load) -> Result<()> {
     let resizes_in_place = takes(Resource::Cpu) && resources.contains("pods/resize");
     ensure!(
         (load.containers()? == before) == resizes_in_place,
-        "who restarts is not as the manifest says"
+        "container restarts do not match `resize` in the manifest"
     );
     Ok(())
 }
@@ -83,7 +87,7 @@ fn plan(load: &Load) -> Result<()> {
     ensure!(refused.is_err_and(|error| error.to_string().contains("would be refused")));
     ensure!(
         database.get()?["spec"]["config"].is_null(),
-        "it was applied"
+        "the refused spec was applied"
     );
 
     object["spec"]["config"] = json!({});

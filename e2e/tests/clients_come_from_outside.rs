@@ -1,29 +1,30 @@
-//! A client on another machine gets in by the binding alone, through a name that external-dns has put into a real DNS server:
-//! before, during and after the loss of the leader, and no longer when the way is closed.
+//! An external client connects with only the binding, through a name that external-dns publishes in
+//! a real DNS server. Access works before, during and after a failover, and ends when the exposure
+//! is removed.
 
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
-use backlot_e2e::cluster::{profiles, scene};
+use backlot_e2e::cluster::{fixture, profiles};
 use backlot_e2e::database::{Database, LIMIT};
-use backlot_e2e::knocker::Knocker;
 use backlot_e2e::kubectl::wait_for;
 use backlot_e2e::load::Load;
 use backlot_e2e::outside::{MACHINE, Outside};
+use backlot_e2e::probe::WriteProbe;
 use backlot_standard::binding::Told;
 use serde_json::{Value, json};
 
 #[test]
 fn a_client_outside_connects_by_name_before_during_and_after_a_failover() -> Result<()> {
     for profile in profiles()?.iter().filter(|it| it.can_be_exposed()) {
-        let Some(scene) = scene(&format!("outside-{}", profile.class))? else {
+        let Some(fixture) = fixture(&format!("outside-{}", profile.class))? else {
             return Ok(());
         };
         let mode = profile
-            .offers
+            .capabilities
             .tls_restarts
             .map_or("Disabled", |_| "Required");
-        let load = Load::new(&scene, profile, &json!({"tls": {"mode": mode}}))?;
+        let load = Load::new(&fixture, profile, &json!({"tls": {"mode": mode}}))?;
         let keep = [
             "exec",
             "-i",
@@ -33,45 +34,45 @@ fn a_client_outside_connects_by_name_before_during_and_after_a_failover() -> Res
             "-c",
             "cat > /tmp/client",
         ];
-        scene.kubectl.run_with(&keep, &profile.client()?)?;
-        let mut visitor = Visitor {
-            outside: Outside::new(&scene)?,
+        fixture.kubectl.run_with(&keep, &profile.client()?)?;
+        let mut client = ExternalClient {
+            outside: Outside::new(&fixture)?,
             load: &load,
             last: 20,
         };
-        visitor
-            .tries_every_way()
-            .with_context(|| load.database.story())?;
-        load.database.verify(1, visitor.last)?;
-        scene.clean_up()?;
+        client
+            .test_exposure_types()
+            .with_context(|| load.database.diagnostics())?;
+        load.database.verify(1, client.last)?;
+        fixture.clean_up()?;
     }
     Ok(())
 }
 
-struct Visitor<'a> {
+struct ExternalClient<'a> {
     outside: Outside,
     load: &'a Load,
-    /// The last record that was confirmed.
+    /// The last acknowledged record.
     last: u32,
 }
 
-impl Visitor<'_> {
-    fn tries_every_way(&mut self) -> Result<()> {
+impl ExternalClient<'_> {
+    fn test_exposure_types(&mut self) -> Result<()> {
         let database = &self.load.database;
-        if database.profile.offers.discovery != Some(Told::Address) {
+        if database.profile.capabilities.discovery != Some(Told::Address) {
             self.through_a_load_balancer()?;
             database.edit(
                 &json!({"exposure": {"type": "NodePort", "perMember": true, "sourceRanges": null}}),
             )?;
-            self.outlives_the_leader("NodePort")?;
-            if database.profile.offers.tls_restarts.is_some() {
+            self.test_failover("NodePort")?;
+            if database.profile.capabilities.tls_restarts.is_some() {
                 database.edit(&json!({"exposure": {"type": "TLSRoute"}}))?;
-                self.outlives_the_leader("TLSRoute")?;
+                self.test_failover("TLSRoute")?;
             }
         }
         self.outside.route_to_pods()?;
         database.edit(&json!({"exposure": {"type": "PodAddress", "perMember": true}}))?;
-        self.outlives_the_leader("PodAddress")?;
+        self.test_failover("PodAddress")?;
         database.edit(&json!({"exposure": null}))?;
         database.wait_ready(self.load.members)?;
         self.until("the name is gone", "getent hosts $(cat host); [ $? = 2 ]")?;
@@ -99,14 +100,17 @@ impl Visitor<'_> {
                 .is_some_and(|it| it.0 == "False"),
             "Ready without a load balancer"
         );
-        Outside::give_balancers(database)?;
-        self.outlives_the_leader("LoadBalancer")?;
-        let knock =
+        Outside::assign_load_balancer_ips(database)?;
+        self.test_failover("LoadBalancer")?;
+        let connect =
             "getent hosts $(cat host) && timeout 3 bash -c ': < /dev/tcp/$(cat host)/$(cat port)'";
-        self.until("it is let in", knock)?;
+        self.until("a connection from an allowed source", connect)?;
         allow("10.9.0.0/16")?;
         // Packets from other sources are dropped, so `timeout` ends the attempt.
-        self.until("it is kept out", &format!("{knock}; [ $? = 124 ]"))
+        self.until(
+            "a timeout from a blocked source",
+            &format!("{connect}; [ $? = 124 ]"),
+        )
     }
 
     fn until(&self, what: &str, script: &str) -> Result<()> {
@@ -125,14 +129,14 @@ impl Visitor<'_> {
         )
     }
 
-    fn outlives_the_leader(&mut self, way: &str) -> Result<()> {
+    fn test_failover(&mut self, exposure: &str) -> Result<()> {
         let database = &self.load.database;
         database.wait_ready(self.load.members)?;
-        has_its_binding(database)?;
+        wait_for_external_binding(database)?;
         self.until("the name is known", "getent hosts $(cat host)")?;
         self.write()?;
         if database.profile.script("once").is_some() {
-            Knocker::new(database)?;
+            WriteProbe::new(database)?;
             self.until("a client that checks the name", "sh /tmp/once /bindings/db")?;
         }
         let lost = database
@@ -141,28 +145,28 @@ impl Visitor<'_> {
         database
             .kubectl
             .run(&["delete", "pod", &lost, "--grace-period=0", "--force"])?;
-        let begun = Instant::now();
-        // The pod that was deleted may take one more.
+        let started = Instant::now();
+        // The deleted pod may still accept one write.
         self.write()?;
         wait_for("another pod", LIMIT, || database.node_of(&lost).map(Some))?;
         self.write()?;
-        let seconds = begun.elapsed().as_secs_f32();
+        let seconds = started.elapsed().as_secs_f32();
         database.wait_ready(self.load.members)?;
         self.write()?;
         self.until(
-            "all is there",
+            "all records",
             &format!("sh /tmp/client verify 1 {}", self.last),
         )?;
         println!(
-            "{:<14} {way:<13} {seconds:>5.1} s until two writes were done after the loss of {lost}",
+            "{:<14} {exposure:<13} {seconds:>5.1} s until two writes were done after the loss of {lost}",
             database.name
         );
         Ok(())
     }
 }
 
-/// Waits until the application's pod has the binding with the address that status tells.
-fn has_its_binding(database: &Database) -> Result<()> {
+/// Waits until the binding in the client pod has the external address from the status.
+fn wait_for_external_binding(database: &Database) -> Result<()> {
     let address = database.get()?["status"]["externalAddress"].clone();
     database.refresh_binding()?;
     let read = "cd /bindings/db; echo $(cat external-host):$(cat external-port)";

@@ -1,7 +1,8 @@
 //! Stock clients with persistent connections resume after every leader change.
 //!
-//! They connect through the Database's Service, and through a Service `late` that the test moves only when the
-//! former leader has long been a follower, as a slow kube-proxy or an absent operator would.
+//! They connect through the Database's Service, and through a Service `late` that the test moves
+//! only when the former leader has long been a follower, as a slow kube-proxy or an absent operator
+//! would.
 
 use std::collections::BTreeMap;
 use std::process::Command;
@@ -10,7 +11,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, ensure};
 use backlot_dev_cluster::cache;
 use backlot_dev_cluster::process::passed_through;
-use backlot_e2e::cluster::{Scene, profiles, scene};
+use backlot_e2e::cluster::{Fixture, fixture, profiles};
 use backlot_e2e::database::{Database, LIMIT};
 use backlot_e2e::faults::restart_by;
 use backlot_e2e::kubectl::wait_for;
@@ -25,11 +26,11 @@ fn stock_clients_resume_however_late_the_route_moves() -> Result<()> {
         let Some(clients) = profile.script("clients.js") else {
             continue;
         };
-        let Some(scene) = scene(&format!("resume-{}", profile.class))? else {
+        let Some(fixture) = fixture(&format!("resume-{}", profile.class))? else {
             return Ok(());
         };
-        let image = scene.image("node-client")?;
-        let database = Database::new(&scene.kubectl, "db", &profile);
+        let image = fixture.image("node-client")?;
+        let database = Database::new(&fixture.kubectl, "db", &profile);
         database.create()?;
         database.wait_ready(profile.members)?;
         move_late_service(&database)?;
@@ -53,8 +54,8 @@ fn stock_clients_resume_however_late_the_route_moves() -> Result<()> {
                 restart_by(&database, leader, &block)
             })?;
         }
-        resume_after_node_loss(&scene, &database)?;
-        scene.clean_up()?;
+        resume_after_node_loss(&fixture, &database)?;
+        fixture.clean_up()?;
     }
     Ok(())
 }
@@ -77,14 +78,15 @@ fn resume_after(database: &Database, what: &str, fault: impl Fn(&str) -> Result<
     std::thread::sleep(ROUTE_DELAY);
     let leader = move_late_service(database)?;
     let moved = Instant::now();
-    wait_for_progress(database).with_context(|| format!("after {what}\n{}", database.story()))?;
+    wait_for_progress(database)
+        .with_context(|| format!("after {what}\n{}", database.diagnostics()))?;
     let took = moved.elapsed();
     println!("{what} ({former} to {leader}): all clients worked {took:.1?} after the route moved");
     Ok(())
 }
 
 /// The lost node closes no connection, so this depends on the connection reaper.
-fn resume_after_node_loss(scene: &Scene, database: &Database) -> Result<()> {
+fn resume_after_node_loss(fixture: &Fixture, database: &Database) -> Result<()> {
     let leader_node = || database.node_of(&wait_for("a leader", LIMIT, || database.leader())?);
     if !database.has_client_away_from(&leader_node()?) {
         resume_after(database, "leaving the clients' node", |_| {
@@ -93,12 +95,12 @@ fn resume_after_node_loss(scene: &Scene, database: &Database) -> Result<()> {
         })?;
     }
     let node = leader_node()?;
-    scene.kill_node(&node)?;
+    fixture.kill_node(&node)?;
     let lost = Instant::now();
     // The reaper knows only the Database's own Service.
     let resumed = wait_for_progress_of(database, |name| !name.starts_with("late"));
     let took = lost.elapsed();
-    scene.restore_node(&node)?;
+    fixture.restore_node(&node)?;
     resumed.context("after a node loss")?;
     println!("a node loss: all clients worked after {took:.1?}");
     database.wait_ready(database.profile.members).map(drop)

@@ -1,7 +1,9 @@
-//! Every kind of pod runs on a cluster with a `LimitRange`, assigned user IDs, required labels, tainted nodes and an
-//! injected volume. The policies reject a pod that lacks any default, so each working feature proves its pods.
+//! Every kind of pod runs on a cluster with a `LimitRange`, assigned user IDs, required labels,
+//! tainted nodes and an injected volume. The policies reject a pod that lacks any default, so each
+//! working feature proves its pods.
 //!
-//! This test taints all nodes and changes the Helm release, so it needs the cluster to itself. It restores both.
+//! This test taints all nodes and changes the Helm release, so it needs the cluster to itself. It
+//! restores both.
 
 use std::fs;
 use std::path::Path;
@@ -11,7 +13,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use backlot_dev_cluster::process::capture;
 use backlot_dev_cluster::{Layout, packages};
-use backlot_e2e::cluster::{Scene, backlot, backlot_with, profiles, scene};
+use backlot_e2e::cluster::{Fixture, backlot, backlot_with, fixture, profiles};
 use backlot_e2e::database::Database;
 use backlot_e2e::fleet::SYSTEM;
 use backlot_e2e::kubectl::{Kubectl, wait_for};
@@ -30,28 +32,28 @@ const TIMEOUT: Duration = Duration::from_mins(4);
 
 #[test]
 fn every_kind_of_pod_runs_under_company_policies() -> Result<()> {
-    let Some(scene) = scene("company")? else {
+    let Some(fixture) = fixture("company")? else {
         return Ok(());
     };
     let Some(profile) = profiles()?.into_iter().find(|it| it.backup.is_some()) else {
         println!("skipped: none of the selected types supports backups");
-        return scene.clean_up();
+        return fixture.clean_up();
     };
     invalid_values_are_rejected()?;
-    let database = Database::new(&scene.kubectl, "db", &profile);
-    let (store, client_image) = (scene.kubectl.namespace.clone(), scene.image("client")?);
+    let database = Database::new(&fixture.kubectl, "db", &profile);
+    let (store, client_image) = (fixture.kubectl.namespace.clone(), fixture.image("client")?);
     let files = tempfile::tempdir()?;
-    let (_injector, ca_bundle) = start_injector(&scene, files.path())?;
+    let (_injector, ca_bundle) = start_injector(&fixture, files.path())?;
     let original_values = files.path().join("values.json");
     fs::write(&original_values, helm("get values backlot --output json")?)?;
 
-    let outcome = enforce_policies(&scene, &ca_bundle)
-        .and_then(|()| chart_pods_are_admitted(&scene))
+    let outcome = enforce_policies(&fixture, &ca_bundle)
+        .and_then(|()| chart_pods_are_admitted(&fixture))
         .and_then(|()| wrong_values_are_reported_and_corrected(&database, &store, &client_image))
         .and_then(|()| auxiliary_pods_run(&database, &store, &client_image))
         .and_then(|()| user_id_change_is_refused())
         .and_then(|()| metadata(&database, "pod", "db-0"));
-    let removed = remove_policies(&scene);
+    let removed = remove_policies(&fixture);
     upgrade(&format!(
         "--reset-values --set allow.userIdChange=true --values {}",
         original_values.display()
@@ -60,8 +62,8 @@ fn every_kind_of_pod_runs_under_company_policies() -> Result<()> {
     removed?;
 
     metadata_is_removed_without_a_restart(&database, &pod_before)?;
-    scene.clean_up()?;
-    store::remove(&scene.kubectl)
+    fixture.clean_up()?;
+    store::remove(&fixture.kubectl)
 }
 
 fn helm(arguments: &str) -> Result<String> {
@@ -133,7 +135,7 @@ fn invalid_values_are_rejected() -> Result<()> {
 }
 
 /// Starts the webhook next to the API server, and returns it with its base64-encoded certificate.
-fn start_injector(scene: &Scene, directory: &Path) -> Result<(Daemon, String)> {
+fn start_injector(fixture: &Fixture, directory: &Path) -> Result<(Daemon, String)> {
     packages::ensure(&[("openssl", "openssl"), ("python3", "python3")])?;
     let openssl = |arguments: &str| {
         capture(
@@ -145,7 +147,7 @@ fn start_injector(scene: &Scene, directory: &Path) -> Result<(Daemon, String)> {
     openssl(
         "req -x509 -newkey ed25519 -nodes -subj /CN=injector -addext subjectAltName=IP:10.0.0.1 -keyout key -out crt",
     )?;
-    let cluster = Layout::new(&scene.cluster)?;
+    let cluster = Layout::new(&fixture.cluster)?;
     let mut command = within(&cluster.network());
     command
         .current_dir(directory)
@@ -161,19 +163,19 @@ fn start_injector(scene: &Scene, directory: &Path) -> Result<(Daemon, String)> {
     ))
 }
 
-fn enforce_policies(scene: &Scene, ca_bundle: &str) -> Result<()> {
-    scene
+fn enforce_policies(fixture: &Fixture, ca_bundle: &str) -> Result<()> {
+    fixture
         .kubectl
         .apply(&CLUSTER_POLICIES.replace("CA_BUNDLE", ca_bundle.trim()))?;
-    run(&scene.kubectl, "label nodes --all --overwrite pool=data")?;
+    run(&fixture.kubectl, "label nodes --all --overwrite pool=data")?;
     run(
-        &scene.kubectl,
+        &fixture.kubectl,
         "taint nodes --all --overwrite pool=data:NoSchedule",
     )?;
-    for namespace in [SYSTEM, &scene.kubectl.namespace] {
+    for namespace in [SYSTEM, &fixture.kubectl.namespace] {
         Kubectl::new(namespace).apply(NAMESPACE_POLICIES)?;
         run(
-            &scene.kubectl,
+            &fixture.kubectl,
             &format!("label namespace {namespace} company=enforced"),
         )?;
     }
@@ -181,7 +183,7 @@ fn enforce_policies(scene: &Scene, ca_bundle: &str) -> Result<()> {
 }
 
 /// Attempts every step, even if an earlier one fails.
-fn remove_policies(scene: &Scene) -> Result<()> {
+fn remove_policies(fixture: &Fixture) -> Result<()> {
     let system = Kubectl::new(SYSTEM);
     let delete = |manifest| system.run_with(&["delete", "--ignore-not-found", "-f", "-"], manifest);
     let results = [
@@ -189,7 +191,7 @@ fn remove_policies(scene: &Scene) -> Result<()> {
             &system,
             &format!(
                 "label namespace {SYSTEM} {} company-",
-                scene.kubectl.namespace
+                fixture.kubectl.namespace
             ),
         ),
         run(&system, "taint nodes --all pool-"),
@@ -201,7 +203,7 @@ fn remove_policies(scene: &Scene) -> Result<()> {
 }
 
 /// Submits the operator, hub and site pods as dry runs. Without the values each must be rejected.
-fn chart_pods_are_admitted(scene: &Scene) -> Result<()> {
+fn chart_pods_are_admitted(fixture: &Fixture) -> Result<()> {
     let template =
         "template deploy/chart --set hub.enabled=true,site.access=View,site.dialSecret=hub";
     for (command, is_compliant) in [
@@ -219,23 +221,22 @@ fn chart_pods_are_admitted(scene: &Scene) -> Result<()> {
             pod["kind"] = json!("Pod");
             pod["metadata"]["name"] = deployment["metadata"]["name"].take();
             pod["spec"]["serviceAccountName"] = json!("databases");
-            wait_for("the expected admission decision", TIMEOUT, || {
-                match scene
-                    .kubectl
-                    .run_with(&["create", "--dry-run=server", "-f", "-"], &pod.to_string())
-                {
-                    Err(error) if !is_compliant && error.to_string().contains("cost-center") => {
-                        Ok(Some(()))
-                    }
-                    result => result.map(|_| is_compliant.then_some(())),
+            wait_for("the expected admission decision", TIMEOUT, || match fixture
+                .kubectl
+                .run_with(&["create", "--dry-run=server", "-f", "-"], &pod.to_string())
+            {
+                Err(error) if !is_compliant && error.to_string().contains("cost-center") => {
+                    Ok(Some(()))
                 }
+                result => result.map(|_| is_compliant.then_some(())),
             })?;
         }
     }
     Ok(())
 }
 
-/// A member, an inspection pod and a mover are blocked by wrong values, and start once those are corrected.
+/// A member, an inspection pod and a mover are blocked by wrong values, and start once those are
+/// corrected.
 fn wrong_values_are_reported_and_corrected(
     database: &Database,
     store: &str,

@@ -1,60 +1,61 @@
-//! TLS is turned on for a Database that serves, is renewed, gets another authority, and outlives its certificate.
+//! Enables TLS on a running Database, renews its certificate, rotates its CA and lets the
+//! certificate expire.
 
 use std::thread::sleep;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use backlot_e2e::cluster::{profiles, scene};
+use backlot_e2e::cluster::{fixture, profiles};
 use backlot_e2e::database::{Database, LIMIT};
 use backlot_e2e::faults::shell;
-use backlot_e2e::knocker::Knocker;
 use backlot_e2e::kubectl::{Kubectl, wait_for};
 use backlot_e2e::load::Load;
+use backlot_e2e::probe::WriteProbe;
 use backlot_e2e::refusal::Refusal;
 use serde_json::{Value, json};
 
 #[test]
-fn tls_comes_and_changes_without_a_restart_or_a_failed_write() -> Result<()> {
+fn tls_changes_cause_no_restart_or_failed_write() -> Result<()> {
     for profile in profiles()?.iter().filter(|it| it.script("once").is_some()) {
-        let Some(scene) = scene(&format!("tls-{}", profile.class))? else {
+        let Some(fixture) = fixture(&format!("tls-{}", profile.class))? else {
             return Ok(());
         };
-        let load = Load::new(&scene, profile, &json!({"tls": {"mode": "Disabled"}}))?;
+        let load = Load::new(&fixture, profile, &json!({"tls": {"mode": "Disabled"}}))?;
         let (database, containers) = (&load.database, load.containers()?);
-        let knocker = Knocker::new(database)?;
+        let probe = WriteProbe::new(database)?;
         let edit = |tls: Value| {
             database.edit(&json!({"tls": tls}))?;
             database.wait_ready(load.members)?;
             database.refresh_binding()
         };
-        knocker.unharmed("Optional", || edit(json!({"mode": "Optional"})))?;
-        knocker.once("/bindings/db clear")?;
-        knocker.unharmed("Required", || edit(json!({"mode": "Required"})))?;
-        knocker.expect_refusal(Refusal::Plaintext, "/bindings/db clear")?;
-        knocker.keep()?;
-        knocker.unharmed("another authority", || {
+        probe.without_failed_writes("Optional", || edit(json!({"mode": "Optional"})))?;
+        probe.once("/bindings/db clear")?;
+        probe.without_failed_writes("Required", || edit(json!({"mode": "Required"})))?;
+        probe.expect_refusal(Refusal::Plaintext, "/bindings/db clear")?;
+        probe.keep()?;
+        probe.without_failed_writes("CA rotation", || {
             edit(json!({"rotation": {"requestId": "1", "overlap": "20s"}}))?;
-            says(database, "a new authority")?;
+            wait_for_tls_message(database, "a new CA")?;
             database.refresh_binding()?;
-            says(database, "refused$")
+            wait_for_tls_message(database, "refused$")
         })?;
-        knocker.expect_refusal(Refusal::Certificate, "/tmp/kept")?;
-        knocker.unharmed("two renewals", || {
+        probe.expect_refusal(Refusal::Certificate, "/tmp/kept")?;
+        probe.without_failed_writes("two renewals", || {
             renewed(database, || edit(json!({"duration": "1m"})))?;
             renewed(database, || Ok(()))
         })?;
         ensure!(load.containers()? == containers, "a member was restarted");
-        expires(&load, &knocker).with_context(|| database.story())?;
+        expires(&load, &probe).with_context(|| database.diagnostics())?;
         edit(json!({"mode": "Disabled"}))?;
-        knocker.once("/bindings/db clear")?;
+        probe.once("/bindings/db clear")?;
         database.verify(1, 20)?;
-        scene.clean_up()?;
+        fixture.clean_up()?;
     }
     Ok(())
 }
 
-/// Waits for these words in the condition `Encrypted`; `$` is its end.
-fn says(database: &Database, words: &str) -> Result<()> {
+/// Waits until the message of `Encrypted` contains `words`. A `$` matches the end of the message.
+fn wait_for_tls_message(database: &Database, words: &str) -> Result<()> {
     wait_for(words, LIMIT, || {
         Ok((database.wait_true("Encrypted")? + "$")
             .contains(words)
@@ -62,18 +63,19 @@ fn says(database: &Database, words: &str) -> Result<()> {
     })
 }
 
-/// Until members were seen to serve another certificate than before `act`.
-fn renewed(database: &Database, act: impl FnOnce() -> Result<()>) -> Result<()> {
+/// Runs `action` and waits until the members serve a new certificate.
+fn renewed(database: &Database, action: impl FnOnce() -> Result<()>) -> Result<()> {
     let end = || anyhow::Ok(database.get()?["status"]["tls"]["notAfter"].clone());
     let before = end()?;
-    act()?;
+    action()?;
     wait_for("another certificate", LIMIT, || {
         Ok((end()? != before).then_some(()))
     })
 }
 
-/// Nobody renews it, and then the leader is lost: the others elect one, and it finds that one when it is back.
-fn expires(load: &Load, knocker: &Knocker<'_>) -> Result<()> {
+/// Lets the certificate expire without an operator, then kills the leader. The other members must
+/// elect a leader, and the former leader must rejoin.
+fn expires(load: &Load, probe: &WriteProbe<'_>) -> Result<()> {
     let (database, operator) = (&load.database, Kubectl::new("backlot-system"));
     let leader = database
         .leader()?
@@ -92,23 +94,23 @@ fn expires(load: &Load, knocker: &Knocker<'_>) -> Result<()> {
     scale(&json!(0))?;
     let without = || {
         sleep(Duration::from_secs(75));
-        knocker.expect_refusal(Refusal::Certificate, "/bindings/db")?;
+        probe.expect_refusal(Refusal::Certificate, "/bindings/db")?;
         let before = load.containers()?;
         // The command may end with the container.
         drop(shell(database, &leader, "kill 1"));
         wait_for("every member serves again", Duration::from_mins(3), || {
             let seen: Value = serde_json::from_str(&load.order("top", &["-o", "json"])?)?;
             let members = seen.as_object().context("no members")?.values();
-            let well = members
+            let ready = members
                 .filter(|it| it["status"]["health"]["ready"] == true)
                 .count();
-            Ok((load.containers()? != before && well == load.members as usize).then_some(()))
+            Ok((load.containers()? != before && ready == load.members as usize).then_some(()))
         })
     };
     let outcome = without();
     scale(&replicas)?;
     outcome?;
     wait_for("clients are served again", LIMIT, || {
-        knocker.once("/bindings/db").map(Some)
+        probe.once("/bindings/db").map(Some)
     })
 }

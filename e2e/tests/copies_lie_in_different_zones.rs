@@ -1,20 +1,25 @@
-//! Members are spread over the zones, are told theirs before they first start, and engines that place copies of
-//! data by zones do.
+//! Members are spread across zones and receive their zone before they first start. Zone-aware
+//! engines place replicas in different zones.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context as _, Result, ensure};
-use backlot_e2e::cluster::{profiles, scene};
+use backlot_e2e::cluster::{fixture, profiles};
 use backlot_e2e::database::Database;
 use serde_json::json;
 
 #[test]
 fn members_and_copies_of_data_lie_in_different_zones() -> Result<()> {
-    let Some(scene) = scene("zones")? else {
+    let Some(fixture) = fixture("zones")? else {
         return Ok(());
     };
     for profile in profiles()? {
-        let database = Database::in_use(&scene, &format!("db-{}", profile.class), &profile, 20)?;
+        let database = Database::create_with_records(
+            &fixture,
+            &format!("db-{}", profile.class),
+            &profile,
+            20,
+        )?;
         members(&database).with_context(|| profile.class.clone())?;
         if let Some(script) = profile.script("copy-zones") {
             database.edit(&json!({"members": profile.grown}))?;
@@ -23,10 +28,10 @@ fn members_and_copies_of_data_lie_in_different_zones() -> Result<()> {
         }
         database.delete()?;
     }
-    scene.clean_up()
+    fixture.clean_up()
 }
 
-/// Each member has the zone of its node on record, and as many are used as there are.
+/// Checks that the status records each member's zone and that all available zones are used.
 fn members(database: &Database) -> Result<()> {
     let status = database.get()?["status"].clone();
     let groups = status["groups"].as_array().cloned().unwrap_or_default();
@@ -41,7 +46,7 @@ fn members(database: &Database) -> Result<()> {
         let zone = &node["metadata"]["labels"]["topology.kubernetes.io/zone"];
         ensure!(
             !zone.is_null() && member["zone"] == *zone,
-            "{name} lies in zone {zone}, and is told {}",
+            "{name} is in zone {zone}, but the status has {}",
             member["zone"]
         );
         zones.insert(name.to_owned(), zone.to_string());
@@ -51,13 +56,13 @@ fn members(database: &Database) -> Result<()> {
     Ok(())
 }
 
-/// No two copies of an object are in one zone, by the engine's own word.
+/// Checks that the engine reports no two replicas of an object in the same zone.
 fn copies(database: &Database, script: &str) -> Result<()> {
     let member = database.members()?.pop().context("no members")?;
     let inside = ["exec", &member, "-c", "engine", "--", "sh", "-c", script];
-    let said = database.kubectl.run(&inside)?;
-    ensure!(!said.trim().is_empty(), "no copies are told");
-    for line in said.lines() {
+    let output = database.kubectl.run(&inside)?;
+    ensure!(!output.trim().is_empty(), "the engine reported no replicas");
+    for line in output.lines() {
         let zones: Vec<&str> = line.split_whitespace().collect();
         let different: BTreeSet<_> = zones.iter().collect();
         ensure!(

@@ -1,7 +1,7 @@
 //! A member whose engine cannot start with its data is rebuilt automatically.
 
 use anyhow::{Context as _, Result};
-use backlot_e2e::cluster::{profiles, scene};
+use backlot_e2e::cluster::{fixture, profiles};
 use backlot_e2e::database::{Database, LIMIT};
 use backlot_e2e::faults::restart_by;
 use backlot_e2e::kubectl::wait_for;
@@ -12,11 +12,11 @@ fn a_corrupt_member_is_rebuilt() -> Result<()> {
         let Some(damage) = &profile.damage else {
             continue;
         };
-        let Some(fixture) = scene(&format!("corrupt-{}", profile.class))? else {
+        let Some(fixture) = fixture(&format!("corrupt-{}", profile.class))? else {
             return Ok(());
         };
-        let database = Database::in_use(&fixture, "db", &profile, 50)?;
-        corrupt(&database, damage).with_context(|| database.story())?;
+        let database = Database::create_with_records(&fixture, "db", &profile, 50)?;
+        corrupt(&database, damage).with_context(|| database.diagnostics())?;
         fixture.clean_up()?;
     }
     Ok(())

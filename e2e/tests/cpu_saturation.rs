@@ -6,7 +6,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
-use backlot_e2e::cluster::{profiles, scene};
+use backlot_e2e::cluster::{fixture, profiles};
 use backlot_e2e::database::{Database, now_milliseconds};
 use backlot_e2e::kubectl::wait_for;
 use serde_json::json;
@@ -17,17 +17,17 @@ fn a_busy_leader_is_not_replaced() -> Result<()> {
         let Some(load) = profile.script("saturate") else {
             continue;
         };
-        let Some(scene) = scene(&format!("busy-{}", profile.class))? else {
+        let Some(fixture) = fixture(&format!("busy-{}", profile.class))? else {
             return Ok(());
         };
-        let database = Database::new(&scene.kubectl, "db", &profile);
+        let database = Database::new(&fixture.kubectl, "db", &profile);
         let mut manifest = database.manifest(profile.members);
         manifest["spec"]["resources"] = json!({"limits": {"cpu": "250m", "memory": "600Mi"}});
-        scene.kubectl.apply(&manifest.to_string())?;
+        fixture.kubectl.apply(&manifest.to_string())?;
         database.wait_ready(profile.members)?;
-        database.start_client(&scene.image("client")?)?;
-        saturate(&database, &load).with_context(|| database.story())?;
-        scene.clean_up()?;
+        database.start_client(&fixture.image("client")?)?;
+        saturate(&database, &load).with_context(|| database.diagnostics())?;
+        fixture.clean_up()?;
     }
     Ok(())
 }

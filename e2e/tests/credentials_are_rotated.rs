@@ -1,13 +1,14 @@
-//! A Database's own keys and passwords are replaced under load; afterwards the old ones open nothing, and failover and backups work.
+//! Rotates a Database's internal keys and passwords under load. Afterwards, the old credentials are
+//! rejected, and failover and backups still work.
 
 use std::time::Instant;
 
 use anyhow::{Context as _, Result, ensure};
-use backlot_e2e::cluster::{Scene, profiles, scene};
+use backlot_e2e::cluster::{Fixture, fixture, profiles};
 use backlot_e2e::database::{Database, LIMIT};
-use backlot_e2e::knocker::Knocker;
 use backlot_e2e::kubectl::wait_for;
 use backlot_e2e::load::Load;
+use backlot_e2e::probe::WriteProbe;
 use backlot_e2e::refusal::Refusal;
 use backlot_e2e::store;
 use serde_json::json;
@@ -15,34 +16,34 @@ use serde_json::json;
 #[test]
 fn keys_and_passwords_are_replaced_without_a_restart_or_a_failed_write() -> Result<()> {
     for profile in profiles()?.iter().filter(|it| it.script("once").is_some()) {
-        let Some(scene) = scene(&format!("rotation-{}", profile.class))? else {
+        let Some(fixture) = fixture(&format!("rotation-{}", profile.class))? else {
             return Ok(());
         };
-        let load = Load::new(&scene, profile, &json!({}))?;
+        let load = Load::new(&fixture, profile, &json!({}))?;
         let database = &load.database;
         let has_log = profile.backup.as_ref().is_some_and(|it| it.spool.is_some());
         if has_log {
-            let store = store::make(&scene.kubectl)?;
+            let store = store::make(&fixture.kubectl)?;
             database.edit(&json!({"backup": {"storeName": store, "logArchive": true}}))?;
             database.wait_true("Protected")?;
             database.wait_ready(load.members)?;
         }
         let containers = load.containers()?;
         let secret = || {
-            let secret = scene
+            let secret = fixture
                 .kubectl
                 .get("secret", &format!("{}-cluster", database.name))?;
             anyhow::Ok(secret.context("no Secret")?["data"].clone())
         };
-        let (knocker, before) = (Knocker::new(database)?, secret()?);
-        knocker.keep()?;
-        knocker.unharmed("keys and passwords", || rotate(&load, "1", "24h"))?;
-        knocker.once("/tmp/kept").context("no overlap")?;
+        let (probe, before) = (WriteProbe::new(database)?, secret()?);
+        probe.keep()?;
+        probe.without_failed_writes("keys and passwords", || rotate(&load, "1", "24h"))?;
+        probe.once("/tmp/kept").context("no overlap")?;
         rotate(&load, "2", "0s")?;
-        if profile.offers.rotates {
-            knocker.expect_refusal(Refusal::Authentication, "/tmp/kept")?;
+        if profile.capabilities.rotates {
+            probe.expect_refusal(Refusal::Authentication, "/tmp/kept")?;
         } else {
-            knocker.once("/tmp/kept")?;
+            probe.once("/tmp/kept")?;
         }
         ensure!(
             secret()?["ca.key"] != before["ca.key"],
@@ -54,35 +55,36 @@ fn keys_and_passwords_are_replaced_without_a_restart_or_a_failed_write() -> Resu
         database.write(21, 40)?;
         database.verify(1, 40)?;
         if has_log {
-            is_archived(&scene, database)?;
+            is_archived(&fixture, database)?;
         }
-        scene.clean_up()?;
-        store::remove(&scene.kubectl)?;
+        fixture.clean_up()?;
+        store::remove(&fixture.kubectl)?;
     }
     Ok(())
 }
 
 fn rotate(load: &Load, request: &str, overlap: &str) -> Result<()> {
-    let (database, begun) = (&load.database, Instant::now());
+    let (database, started) = (&load.database, Instant::now());
     database.edit(&json!({"rotation": {"requestId": request, "overlap": overlap}}))?;
     database.wait_ready(load.members)?;
-    let said = wait_for("the rotation's end", LIMIT, || {
-        let said = database.get()?["status"]["rotation"]["message"].to_string();
-        Ok((said.contains("replaced:") || said.contains("works until")).then_some(said))
+    let message = wait_for("the rotation's end", LIMIT, || {
+        let message = database.get()?["status"]["rotation"]["message"].to_string();
+        Ok((message.contains("replaced:") || message.contains("works until")).then_some(message))
     })?;
     println!(
-        "{:<14} {:>3} s  {said}",
+        "{:<14} {:>3} s  {message}",
         database.name,
-        begun.elapsed().as_secs()
+        started.elapsed().as_secs()
     );
     database.refresh_binding()
 }
 
-/// What was written afterwards is in the store, by an archiver with the new keys.
-fn is_archived(scene: &Scene, database: &Database) -> Result<()> {
-    let from = json!({"storeName": scene.kubectl.namespace, "targetTime": store::moment()});
+/// Checks that writes after the rotation are archived, which requires the archiver to have the new
+/// keys.
+fn is_archived(fixture: &Fixture, database: &Database) -> Result<()> {
+    let from = json!({"storeName": fixture.kubectl.namespace, "targetTime": store::moment()});
     let copy = database.restore("copy", &from)?;
     copy.wait_true("Restored")?;
-    copy.start_client(&scene.image("client")?)?;
+    copy.start_client(&fixture.image("client")?)?;
     copy.verify(1, 40)
 }

@@ -1,25 +1,31 @@
-//! What an edit promises is in force in every member: read back from pods, cgroups and file systems,
-//! while an application's data stays. An edit that cannot work costs one member, and one that Kubernetes
-//! refuses costs none; taking it back repairs all.
+//! An edit takes effect in every member's pod, cgroup and file system without data loss. An
+//! unworkable edit takes down at most one member, and an edit that Kubernetes rejects takes down
+//! none. Reverting the edit recovers the Database.
 
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use backlot_e2e::cluster::{profiles, scene};
+use backlot_e2e::cluster::{fixture, profiles};
 use backlot_e2e::database::Database;
 use backlot_e2e::kubectl::wait_for;
 use serde_json::json;
 
-/// Room on a volume of 768Mi that one of 512Mi cannot have, in KiB; file systems take their share.
+/// A size in KiB that a 768Mi volume exceeds despite file system overhead, and a 512Mi volume
+/// cannot reach.
 const LEAST_KIB: u64 = 600 << 10;
 
 #[test]
 fn memory_and_storage_reach_every_member_and_a_wrong_size_harms_one() -> Result<()> {
-    let Some(scene) = scene("edits")? else {
+    let Some(fixture) = fixture("edits")? else {
         return Ok(());
     };
     for profile in profiles()? {
-        let database = Database::in_use(&scene, &format!("db-{}", profile.class), &profile, 20)?;
+        let database = Database::create_with_records(
+            &fixture,
+            &format!("db-{}", profile.class),
+            &profile,
+            20,
+        )?;
         let mib = mib(&profile.memory)? + 64;
         database.edit(&json!({
             "resources": {"limits": {"memory": format!("{mib}Mi")}},
@@ -27,7 +33,7 @@ fn memory_and_storage_reach_every_member_and_a_wrong_size_harms_one() -> Result<
         }))?;
         database.wait_ready(profile.members)?;
         for member in database.members()? {
-            in_force(&database, &member, mib)
+            check_applied(&database, &member, mib)
                 .with_context(|| format!("{member} of {}", profile.class))?;
         }
         database.verify(1, 20)?;
@@ -36,7 +42,7 @@ fn memory_and_storage_reach_every_member_and_a_wrong_size_harms_one() -> Result<
         database.verify(1, 20)?;
         database.delete()?;
     }
-    scene.clean_up()
+    fixture.clean_up()
 }
 
 fn mib(memory: &str) -> Result<u64> {
@@ -46,13 +52,13 @@ fn mib(memory: &str) -> Result<u64> {
     Ok(number.parse()?)
 }
 
-/// The container's own limit, and the size of its first volume, as seen from inside.
-fn in_force(database: &Database, member: &str, mib: u64) -> Result<()> {
-    let look = "cat /sys/fs/cgroup/memory.max 2>/dev/null \
+/// Checks the memory limit and the size of the first volume from inside the container.
+fn check_applied(database: &Database, member: &str, mib: u64) -> Result<()> {
+    let script = "cat /sys/fs/cgroup/memory.max 2>/dev/null \
                 || cat /sys/fs/cgroup/memory/memory.limit_in_bytes; \
                 df -k | sort -k2 -n | grep -F \"$(dirname \"$(ls -d /*/.backlot /*/*/.backlot \
                 /*/*/*/.backlot 2>/dev/null | head -n 1)\")\" | awk '{print $2}' | head -n 1";
-    let inside = ["exec", member, "-c", "engine", "--", "sh", "-c", look];
+    let inside = ["exec", member, "-c", "engine", "--", "sh", "-c", script];
     let seen = database.kubectl.run(&inside)?;
     let numbers: Vec<u64> = seen
         .split_whitespace()
@@ -98,7 +104,8 @@ fn impossible_edits(database: &Database, mib: u64) -> Result<()> {
     unschedulable(database)
 }
 
-/// A scheduling failure that the operator cannot foresee stops the update after one member. A revert recovers it.
+/// A scheduling failure that the operator cannot foresee stops the update after one member. A
+/// revert recovers it.
 fn unschedulable(database: &Database) -> Result<()> {
     let limits = json!({
         "apiVersion": "v1",
@@ -114,10 +121,10 @@ fn unschedulable(database: &Database) -> Result<()> {
         Duration::from_mins(3),
         || {
             let degraded = database.condition("Degraded")?;
-            let is_told = |(status, reason, _): &(String, String, String)| {
+            let is_reported = |(status, reason, _): &(String, String, String)| {
                 status == "True" && ["PodNotStarting", "UpdateStopped"].contains(&reason.as_str())
             };
-            Ok(degraded.filter(is_told).map(|_| ()))
+            Ok(degraded.filter(is_reported).map(|_| ()))
         },
     )?;
     let selector = format!("backlot.dev/database={}", database.name);
@@ -133,7 +140,7 @@ fn unschedulable(database: &Database) -> Result<()> {
     database.wait_ready(database.profile.members)
 }
 
-/// More than the namespace allows a container: the next pod is refused before a present one goes.
+/// Exceeds the namespace's `LimitRange`. The update must be refused before any pod is deleted.
 fn not_allowed(database: &Database, mib: u64) -> Result<()> {
     let most = format!("{}Mi", mib + 32);
     let limits = json!({
@@ -146,10 +153,10 @@ fn not_allowed(database: &Database, mib: u64) -> Result<()> {
     let before = pods(database)?;
     database.edit(&json!({"resources": {"limits": {"memory": format!("{}Mi", mib + 64)}}}))?;
     let minutes = Duration::from_mins(3);
-    wait_for("the refusal is told", minutes, || {
+    wait_for("the refusal in the status", minutes, || {
         let degraded = database.condition("Degraded")?;
-        let told = degraded.filter(|(_, reason, _)| reason == "UpdateRefused");
-        Ok(told.filter(|(_, _, message)| message.contains(&most)))
+        let refusal = degraded.filter(|(_, reason, _)| reason == "UpdateRefused");
+        Ok(refusal.filter(|(_, _, message)| message.contains(&most)))
     })?;
     ensure!(pods(database)? == before, "a member was taken down");
     database.edit(&json!({"resources": {"limits": {"memory": format!("{mib}Mi")}}}))?;

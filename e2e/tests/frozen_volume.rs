@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
-use backlot_e2e::cluster::{profiles, scene};
+use backlot_e2e::cluster::{fixture, profiles};
 use backlot_e2e::database::Database;
 use backlot_e2e::faults::with_frozen_volume;
 use backlot_e2e::kubectl::wait_for;
@@ -14,12 +14,12 @@ const LIMIT: Duration = Duration::from_secs(30 + 10);
 #[test]
 fn a_frozen_volume_is_reported_and_causes_a_failover() -> Result<()> {
     for profile in profiles()? {
-        let Some(scene) = scene(&format!("frozen-{}", profile.class))? else {
+        let Some(fixture) = fixture(&format!("frozen-{}", profile.class))? else {
             return Ok(());
         };
-        let database = Database::in_use(&scene, "db", &profile, 20)?;
-        freeze(&database).with_context(|| database.story())?;
-        scene.clean_up()?;
+        let database = Database::create_with_records(&fixture, "db", &profile, 20)?;
+        freeze(&database).with_context(|| database.diagnostics())?;
+        fixture.clean_up()?;
     }
     Ok(())
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use backlot_dev_cluster::process::capture;
-use backlot_e2e::cluster::{profiles, scene};
+use backlot_e2e::cluster::{fixture, profiles};
 use backlot_e2e::database::{Database, LIMIT};
 use backlot_e2e::kubectl::{Kubectl, wait_for};
 use backlot_e2e::profile::checkout;
@@ -62,7 +62,8 @@ impl Checker {
     }
 }
 
-/// An admission policy that rejects new objects of one resource in one namespace, until it is dropped.
+/// An admission policy that rejects new objects of one resource in one namespace, until it is
+/// dropped.
 struct Policy<'a>(&'a Kubectl);
 
 impl<'a> Policy<'a> {
@@ -108,10 +109,10 @@ impl Drop for Policy<'_> {
 #[test]
 fn gitops_tools_read_the_true_health() -> Result<()> {
     for profile in profiles()? {
-        let Some(scene) = scene(&format!("gitops-{}", profile.class))? else {
+        let Some(fixture) = fixture(&format!("gitops-{}", profile.class))? else {
             return Ok(());
         };
-        let (kubectl, checker) = (&scene.kubectl, Checker::build()?);
+        let (kubectl, checker) = (&fixture.kubectl, Checker::build()?);
         let database = Database::new(kubectl, "db", &profile);
         let manifest = database.manifest(profile.members).to_string();
         let created = kubectl.run_with(&["create", "-f-", "-ojson"], &manifest)?;
@@ -129,7 +130,7 @@ fn gitops_tools_read_the_true_health() -> Result<()> {
         }
         failures(&checker, &database)?;
         rolling_change(&checker, &database)?;
-        scene.clean_up()?;
+        fixture.clean_up()?;
     }
     Ok(())
 }
@@ -189,7 +190,7 @@ fn rolling_change(checker: &Checker, database: &Database) -> Result<()> {
     let health = wait_for("the end of the change", LIMIT, || {
         Ok(Some(checker.health(&database.get()?)?).filter(|it| it != IN_PROGRESS))
     })?;
-    ensure!(health == CURRENT, "{health}: {}", database.story());
+    ensure!(health == CURRENT, "{health}: {}", database.diagnostics());
     for member in database.members()? {
         let pod = kubectl
             .get("pod", &member)?

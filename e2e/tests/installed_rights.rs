@@ -1,43 +1,42 @@
-//! What the chart permits: the operator's own account writes only what the operator makes, and
-//! people use databases with the roles that Kubernetes has for them.
+//! Tests the chart's RBAC rules and admission policies. The operator can write only Backlot's
+//! objects, and users get access through the built-in Kubernetes roles.
 
 use anyhow::{Context as _, Result, ensure};
-use backlot_e2e::cluster::{profiles, scene};
+use backlot_e2e::cluster::{fixture, profiles};
 use backlot_e2e::database::Database;
 use backlot_e2e::kubectl::Kubectl;
 use serde_json::{Value, json};
 
 /// The account that the operator's pods run under.
 const OPERATOR: &str = "system:serviceaccount:backlot-system:backlot-operator";
-/// What a thief of its token can try, with nothing changed.
+/// kubectl arguments that simulate a stolen operator token in a dry run.
 const AS_OPERATOR: &[&str] = &["--as", OPERATOR, "--dry-run=server"];
-/// Whoever may create any pod or Secret here owns the cluster.
-const PRECIOUS: &str = "kube-system";
+/// A namespace in which creating arbitrary pods or Secrets gives control of the cluster.
+const PRIVILEGED_NAMESPACE: &str = "kube-system";
 
 #[test]
-fn a_stolen_token_of_the_operator_makes_no_pod_that_takes_the_node_or_another_account() -> Result<()>
-{
-    let Some(scene) = scene("stolen-token")? else {
+fn operator_token_cannot_create_privileged_pods() -> Result<()> {
+    let Some(fixture) = fixture("stolen-token")? else {
         return Ok(());
     };
     let profile = profiles()?.into_iter().next().context("no types")?;
-    let database = Database::new(&scene.kubectl, "db", &profile);
+    let database = Database::new(&fixture.kubectl, "db", &profile);
     database.create()?;
     database.wait_ready(profile.members)?;
     let member = database.members()?.pop().context("no members")?;
-    let made = scene.kubectl.get("pod", &member)?.context("no pod")?;
+    let made = fixture.kubectl.get("pod", &member)?.context("no pod")?;
     let pod = json!({
         "apiVersion": "v1",
         "kind": "Pod",
         "metadata": {"name": "db-0", "labels": made["metadata"]["labels"]},
         "spec": made["spec"],
     });
-    // The pod as the operator makes it is the measure: only the one change is refused.
+    // The unmodified pod is accepted, so each refusal below is caused by its one change.
     create(&pod)?;
     let token = json!({"sources": [{"serviceAccountToken": {"path": "token"}}]});
     let privileged = json!({"privileged": true, "allowPrivilegeEscalation": true});
     let capable = json!({"allowPrivilegeEscalation": false, "capabilities": {"add": ["NET_RAW"]}});
-    for (place, value, said) in [
+    for (place, value, expected) in [
         ("/metadata/labels", json!({}), "managed-by=backlot"),
         ("/spec/hostNetwork", json!(true), "share no namespace"),
         ("/spec/hostPID", json!(true), "share no namespace"),
@@ -58,7 +57,7 @@ fn a_stolen_token_of_the_operator_makes_no_pod_that_takes_the_node_or_another_ac
             json!(true),
             "no volumes but",
         ),
-        // An account of Kubernetes' own that may give itself every right.
+        // A built-in ServiceAccount that can grant itself any permission.
         (
             "/spec/serviceAccountName",
             json!("clusterrole-aggregation-controller"),
@@ -80,10 +79,11 @@ fn a_stolen_token_of_the_operator_makes_no_pod_that_takes_the_node_or_another_ac
             "no privileges",
         ),
     ] {
-        refused(create(&changed(&pod, place, &value)?), said).with_context(|| place.to_owned())?;
+        refused(create(&changed(&pod, place, &value)?), expected)
+            .with_context(|| place.to_owned())?;
     }
     movers_get_no_token_for_kubernetes(&pod)?;
-    scene.clean_up()
+    fixture.clean_up()
 }
 
 fn movers_get_no_token_for_kubernetes(pod: &Value) -> Result<()> {
@@ -118,8 +118,8 @@ fn movers_get_no_token_for_kubernetes(pod: &Value) -> Result<()> {
 }
 
 #[test]
-fn a_stolen_token_of_the_operator_changes_nothing_that_backlot_did_not_make() -> Result<()> {
-    let Some(scene) = scene("stolen-token")? else {
+fn operator_token_cannot_modify_unmanaged_objects() -> Result<()> {
+    let Some(fixture) = fixture("stolen-token")? else {
         return Ok(());
     };
     let secret = |kind: &str, labels: &Value| {
@@ -141,7 +141,7 @@ fn a_stolen_token_of_the_operator_changes_nothing_that_backlot_did_not_make() ->
     let token = secret("kubernetes.io/service-account-token", &ours);
     refused(create(&token), "only Secrets of type")?;
 
-    let kubectl = &scene.kubectl;
+    let kubectl = &fixture.kubectl;
     let database = Database::new(kubectl, "theirs", &profiles()?.swap_remove(0));
     kubectl.apply(&database.manifest(1).to_string())?;
     for tried in ["delete db theirs", "label db theirs backlot.dev/verifies=x"] {
@@ -161,21 +161,22 @@ fn a_stolen_token_of_the_operator_changes_nothing_that_backlot_did_not_make() ->
         let outcome = kubectl.run(&[tried, AS_OPERATOR].concat());
         refused(outcome, "managed-by=backlot").with_context(|| tried.join(" "))?;
     }
-    scene.clean_up()
+    fixture.clean_up()
 }
 
 #[test]
-fn a_stolen_token_of_the_operator_lets_go_of_nobodys_volume() -> Result<()> {
-    let Some(scene) = scene("stolen-volume")? else {
+fn operator_token_cannot_release_unmanaged_volumes() -> Result<()> {
+    let Some(fixture) = fixture("stolen-volume")? else {
         return Ok(());
     };
-    let kubectl = &scene.kubectl;
-    // Kept on purpose. Volumes are in no namespace: it has the name of this one.
+    let kubectl = &fixture.kubectl;
+    // An intentionally retained volume. Volumes are cluster-scoped, so it is named after the
+    // namespace.
     let name = kubectl.namespace.as_str();
     kubectl.apply(&volume(name).to_string())?;
     let keep = json!({"persistentVolumeReclaimPolicy": "Retain"});
     let ours = json!({"annotations": {"backlot.dev/retained": "true"}});
-    for (patch, said) in [
+    for (patch, expected) in [
         (
             json!({"spec": {"persistentVolumeReclaimPolicy": "Delete"}}),
             "lets go only",
@@ -199,10 +200,10 @@ fn a_stolen_token_of_the_operator_lets_go_of_nobodys_volume() -> Result<()> {
             &patch,
         ];
         let outcome = kubectl.run(&[&tried[..], AS_OPERATOR].concat());
-        refused(outcome, said).with_context(|| patch.clone())?;
+        refused(outcome, expected).with_context(|| patch.clone())?;
     }
     kubectl.run(&["delete", "persistentvolume", name])?;
-    scene.clean_up()
+    fixture.clean_up()
 }
 
 /// A volume that outlives its claim.
@@ -221,11 +222,11 @@ fn volume(name: &str) -> Value {
 }
 
 #[test]
-fn who_may_edit_a_namespace_may_edit_its_databases_and_who_may_view_it_sees_them() -> Result<()> {
-    let Some(scene) = scene("people")? else {
+fn edit_and_view_roles_cover_databases() -> Result<()> {
+    let Some(fixture) = fixture("people")? else {
         return Ok(());
     };
-    let kubectl = &scene.kubectl;
+    let kubectl = &fixture.kubectl;
     for (user, role) in [("ann", "edit"), ("bob", "view")] {
         let (role, name) = (format!("--clusterrole={role}"), format!("--user={user}"));
         kubectl.run(&["create", "rolebinding", user, &role, &name])?;
@@ -261,16 +262,17 @@ fn who_may_edit_a_namespace_may_edit_its_databases_and_who_may_view_it_sees_them
     for what in ["databases/status", "databaseclasses"] {
         ensure!(!may("ann", "update", what), "edit may update {what}");
     }
-    scene.clean_up()
+    fixture.clean_up()
 }
 
-/// Has the API server judge an object that the operator's account would create; none is made.
+/// Creates an object as the operator, in a server-side dry run.
 fn create(object: &Value) -> Result<String> {
     let arguments = ["create", "--dry-run=server", "--as", OPERATOR, "-f", "-"];
-    Kubectl::new(PRECIOUS).run_with(&arguments, &object.to_string())
+    Kubectl::new(PRIVILEGED_NAMESPACE).run_with(&arguments, &object.to_string())
 }
 
-/// The object with `value` at `place`, a JSON pointer; `-` after the last element of a list.
+/// Returns a copy of `object` with `value` at the JSON pointer `place`. A final `-` appends to a
+/// list.
 fn changed(object: &Value, place: &str, value: &Value) -> Result<Value> {
     let mut object = object.clone();
     let (parent, key) = place.rsplit_once('/').context("not a pointer")?;
@@ -282,10 +284,13 @@ fn changed(object: &Value, place: &str, value: &Value) -> Result<Value> {
     Ok(object)
 }
 
-/// Fails unless the policy of the chart refused it, with these words.
-fn refused(outcome: Result<String>, said: &str) -> Result<()> {
-    let error = outcome.err().context("it was permitted")?.to_string();
-    let is_by_policy = error.contains("ValidatingAdmissionPolicy") && error.contains(said);
+/// Checks that an admission policy rejected the request with the expected message.
+fn refused(outcome: Result<String>, expected: &str) -> Result<()> {
+    let error = outcome
+        .err()
+        .context("the request was accepted")?
+        .to_string();
+    let is_by_policy = error.contains("ValidatingAdmissionPolicy") && error.contains(expected);
     ensure!(is_by_policy, "refused for another reason: {error}");
     Ok(())
 }

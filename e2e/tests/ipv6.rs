@@ -1,6 +1,7 @@
 //! EndpointSlices follow dual-stack and IPv6-only pods, and are emptied when the Database stops.
 //!
-//! This test changes the pod network, so it needs the cluster to itself. Services and DNS remain IPv4.
+//! This test changes the pod network, so it needs the cluster to itself. Services and DNS remain
+//! IPv4.
 
 use std::fs;
 use std::path::PathBuf;
@@ -9,7 +10,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use backlot_dev_cluster::Layout;
 use backlot_dev_cluster::process::capture;
-use backlot_e2e::cluster::{profiles, scene};
+use backlot_e2e::cluster::{fixture, profiles};
 use backlot_e2e::database::Database;
 use backlot_e2e::fleet::SYSTEM;
 use backlot_e2e::kubectl::{Kubectl, wait_for};
@@ -106,13 +107,13 @@ fn stop(database: &Database, family: &str) -> Result<()> {
 #[test]
 fn routes_follow_the_address_family_of_pods() -> Result<()> {
     for profile in profiles()? {
-        let Some(scene) = scene(&format!("ipv6-{}", profile.class))? else {
+        let Some(fixture) = fixture(&format!("ipv6-{}", profile.class))? else {
             return Ok(());
         };
-        let (kubectl, cluster) = (&scene.kubectl, Layout::new(&scene.cluster)?);
+        let (kubectl, cluster) = (&fixture.kubectl, Layout::new(&fixture.cluster)?);
         let network = PodNetwork::prepare(&cluster)?;
         network.enable_ipv6(true)?;
-        // It needs IPv4 for the API server, and IPv6 for the member.
+        // The operator needs IPv4 for the API server, and IPv6 for the member.
         restart_operator()?;
         let database = Database::new(kubectl, "db", &profile);
         kubectl.apply(&database.manifest(1).to_string())?;
@@ -141,7 +142,7 @@ fn routes_follow_the_address_family_of_pods() -> Result<()> {
             stop(&database, "IPv6")?;
         }
         drop(network);
-        scene.clean_up()?;
+        fixture.clean_up()?;
     }
     Ok(())
 }

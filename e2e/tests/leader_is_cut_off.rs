@@ -1,17 +1,18 @@
-//! A leader that is cut off from everything but its applications confirms nothing to them once another one leads, not
-//! even in sessions that are open and wait for no copy. The best peer's did: `cloudnative-pg`, issue 11280.
+//! A partitioned leader that its clients can still reach acknowledges no write after another member
+//! becomes leader. This includes open sessions that do not wait for replication (compare
+//! `cloudnative-pg` issue 11280).
 
 use std::thread::sleep;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use backlot_e2e::cluster::{Scene, profiles, scene};
+use backlot_e2e::cluster::{Fixture, fixture, profiles};
 use backlot_e2e::database::{Database, LIMIT, now_milliseconds};
 use backlot_e2e::kubectl::wait_for;
 
-/// Far longer than an election.
+/// Duration of the partition, which is much longer than an election.
 const CUT: Duration = Duration::from_secs(20);
-/// Milliseconds from a confirmation until a client has noted it.
+/// Maximum delay in milliseconds between an acknowledgement and the client's log entry.
 const NOTED: u64 = 500;
 
 #[test]
@@ -20,19 +21,19 @@ fn a_leader_that_is_cut_off_commits_nothing_more_for_its_open_sessions() -> Resu
         let Some(session) = profile.script("session") else {
             continue;
         };
-        let Some(scene) = scene(&format!("cut-{}", profile.class))? else {
+        let Some(fixture) = fixture(&format!("cut-{}", profile.class))? else {
             return Ok(());
         };
-        let database = Database::in_use(&scene, "db", &profile, 50)?;
-        cut_off(&scene, &database, &session).with_context(|| database.story())?;
-        scene.clean_up()?;
+        let database = Database::create_with_records(&fixture, "db", &profile, 50)?;
+        cut_off(&fixture, &database, &session).with_context(|| database.diagnostics())?;
+        fixture.clean_up()?;
     }
     Ok(())
 }
 
-fn cut_off(scene: &Scene, database: &Database, session: &str) -> Result<()> {
-    let leader = database.leader()?.context("nobody leads")?;
-    let (node, image) = (database.node_of(&leader)?, scene.image("client")?);
+fn cut_off(fixture: &Fixture, database: &Database, session: &str) -> Result<()> {
+    let leader = database.leader()?.context("the database has no leader")?;
+    let (node, image) = (database.node_of(&leader)?, fixture.image("client")?);
     let beside = database.with_client("beside");
     beside.start_client_on(&image, &node)?;
     beside.start_session(session)?;
@@ -44,11 +45,11 @@ fn cut_off(scene: &Scene, database: &Database, session: &str) -> Result<()> {
         })?;
     }
 
-    scene.partition(&node)?;
+    fixture.partition(&node)?;
     let cut = now_milliseconds()?;
     sleep(CUT);
     let elsewhere = database.stop_writing();
-    scene.heal(&node)?;
+    fixture.heal(&node)?;
     let elsewhere = elsewhere?;
     let in_session = wait_for("the node", LIMIT, || beside.written().map(Some))?;
 
@@ -59,7 +60,8 @@ fn cut_off(scene: &Scene, database: &Database, session: &str) -> Result<()> {
         last > cut,
         "the session did not outlive the cut, so it proves nothing"
     );
-    // Others may lead as soon as the lease is over, long before a client has given up the old leader.
+    // Another member may lead as soon as the lease expires, long before clients abandon the old
+    // leader.
     let lease = database.get()?["status"]["groups"][0]["leaseMilliseconds"].as_u64();
     let lease = lease.context("status has no lease")?;
     ensure!(

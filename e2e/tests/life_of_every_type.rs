@@ -1,33 +1,33 @@
-//! One test for all types: what a cluster goes through from creation to being taken back. No type
-//! has a special case.
+//! The lifecycle of a Database, from creation to the adoption of retained volumes. The same test
+//! runs for all types.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
 
 use anyhow::{Context as _, Result, ensure};
-use backlot_e2e::cluster::{Scene, profiles, scene};
+use backlot_e2e::cluster::{Fixture, fixture, profiles};
 use backlot_e2e::database::{Database, LIMIT};
 use backlot_e2e::kubectl::wait_for;
 use backlot_e2e::profile::Profile;
 use serde_json::{Value, json};
 
 #[test]
-fn every_type_is_created_grown_configured_broken_shrunk_and_taken_back() -> Result<()> {
+fn every_type_completes_its_lifecycle() -> Result<()> {
     for profile in profiles()? {
-        let Some(scene) = scene(&format!("life-{}", profile.class))? else {
+        let Some(fixture) = fixture(&format!("life-{}", profile.class))? else {
             return Ok(());
         };
-        live(&scene, &profile).with_context(|| profile.class.clone())?;
-        scene.clean_up()?;
+        live(&fixture, &profile).with_context(|| profile.class.clone())?;
+        fixture.clean_up()?;
     }
     Ok(())
 }
 
-fn live(scene: &Scene, profile: &Profile) -> Result<()> {
-    let database = Database::new(&scene.kubectl, "db", profile);
+fn live(fixture: &Fixture, profile: &Profile) -> Result<()> {
+    let database = Database::new(&fixture.kubectl, "db", profile);
     let step = |what: &str, work: &dyn Fn() -> Result<()>| -> Result<()> {
         let start = Instant::now();
-        work().with_context(|| format!("{what}\n{}", database.story()))?;
+        work().with_context(|| format!("{what}\n{}", database.diagnostics()))?;
         println!(
             "{:<12} {:>6.1} s  {what}",
             profile.class,
@@ -40,7 +40,7 @@ fn live(scene: &Scene, profile: &Profile) -> Result<()> {
         database.wait_ready(profile.members)
     })?;
     step("write and read through the binding", &|| {
-        database.start_client(&scene.image("client")?)?;
+        database.start_client(&fixture.image("client")?)?;
         database.write(1, 50)?;
         database.verify(1, 50)
     })?;
@@ -85,7 +85,7 @@ fn live(scene: &Scene, profile: &Profile) -> Result<()> {
     })?;
     step(
         "delete with Retain keeps volumes, and the same name takes them back",
-        &|| take_back(scene, &database),
+        &|| take_back(fixture, &database),
     )
 }
 
@@ -101,19 +101,19 @@ fn restart_all(database: &Database, key: &str, value: &str) -> Result<()> {
     database.verify(1, 100)
 }
 
-fn take_back(scene: &Scene, database: &Database) -> Result<()> {
+fn take_back(fixture: &Fixture, database: &Database) -> Result<()> {
     let members = database.profile.shrunk;
     let mut manifest = database.manifest(members);
     manifest["spec"] = database.get()?["spec"].clone();
     database.delete()?;
-    let claims = scene.kubectl.list("pvc", "backlot.dev/database=db")?;
+    let claims = fixture.kubectl.list("pvc", "backlot.dev/database=db")?;
     ensure!(!claims.is_empty(), "no claim was retained");
-    scene.kubectl.apply(&manifest.to_string())?;
+    fixture.kubectl.apply(&manifest.to_string())?;
     database.wait_ready(members)?;
     database.verify(1, 120)
 }
 
-/// How often each member's agent has started its engine, which it restarts within the container.
+/// Counts the engine starts of each member. The agent restarts the engine within the container.
 fn starts(database: &Database) -> Result<Vec<usize>> {
     let log = |member: &String| database.kubectl.run(&["logs", member, "-c", "engine"]);
     database
@@ -143,10 +143,10 @@ fn lose_pod(database: &Database) -> Result<()> {
     database.verify(1, 100)
 }
 
-/// Writes go on before the lost leader is back, where another one can lead.
+/// For types with failover, writes must continue before the lost leader returns.
 fn lose_leader(database: &Database) -> Result<()> {
     if database.has_failover()? {
-        let leader = database.leader()?.context("nobody leads")?;
+        let leader = database.leader()?.context("the database has no leader")?;
         let delete = ["delete", "pod", &leader, "--grace-period=0", "--force"];
         database.kubectl.run(&delete)?;
     }
@@ -155,8 +155,7 @@ fn lose_leader(database: &Database) -> Result<()> {
     database.verify(1, 110)
 }
 
-/// Takes the last member's claims and its pod away at once, as a machine does that burns down with
-/// its disk.
+/// Simulates the loss of the last member's machine and disk.
 fn lose_volume(database: &Database) -> Result<()> {
     let profile = &database.profile;
     let victim = last(database)?;
@@ -164,10 +163,10 @@ fn lose_volume(database: &Database) -> Result<()> {
     let lost = before.get(&victim).context("no volume")?;
     let claims = database.lose_volume(&victim)?;
     if profile.lost_needs_a_person {
-        wait_for("the loss to be said", LIMIT, || {
+        wait_for("the reason VolumeLost", LIMIT, || {
             let degraded = database.condition("Degraded")?;
-            let said = degraded.filter(|(_, reason, _)| reason == "VolumeLost");
-            Ok(said.map(drop))
+            let loss = degraded.filter(|(_, reason, _)| reason == "VolumeLost");
+            Ok(loss.map(drop))
         })?;
         for claim in &claims {
             let is_empty_one = database.kubectl.get("pvc", claim)?.is_some();
@@ -188,7 +187,7 @@ fn lose_volume(database: &Database) -> Result<()> {
     database.verify(1, 110)
 }
 
-/// The volumes that members have joined with, by member.
+/// Returns the volume incarnation of each member from the status.
 fn volumes_on_record(database: &Database) -> Result<BTreeMap<String, String>> {
     let groups = database.get()?["status"]["groups"].clone();
     let groups = groups.as_array().cloned().unwrap_or_default();

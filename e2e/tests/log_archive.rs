@@ -1,4 +1,5 @@
-//! The log archive survives a damaged or full store, a stop and a deletion, and is usable without Kubernetes.
+//! The log archive survives a damaged or full store, a stop and a deletion, and is usable without
+//! Kubernetes.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -6,7 +7,7 @@ use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
 use backlot_dev_cluster::checkout;
-use backlot_e2e::cluster::{Scene, backlot, profiles, program, scene};
+use backlot_e2e::cluster::{Fixture, backlot, fixture, profiles, program};
 use backlot_e2e::database::{Database, LIMIT};
 use backlot_e2e::fleet::SYSTEM;
 use backlot_e2e::kubectl::{Kubectl, wait_for};
@@ -15,8 +16,8 @@ use serde_json::json;
 
 #[test]
 fn a_stop_under_writes_is_restored_despite_a_damaged_backup() -> Result<()> {
-    with_source("stop", 3, |scene, source, toolbox| {
-        let store = &scene.kubectl.namespace;
+    with_source("stop", 3, |fixture, source, toolbox| {
+        let store = &fixture.kubectl.namespace;
         toolbox.shell("touch /tmp/before")?;
         backlot(&["backup", "source", "--namespace", store])?;
         toolbox.shell(
@@ -34,23 +35,23 @@ fn a_stop_under_writes_is_restored_despite_a_damaged_backup() -> Result<()> {
             .1;
         ensure!(
             source.get()?["status"]["stop"]["logArchived"] == true,
-            source.story()
+            source.diagnostics()
         );
         let copy = source.restore("copy", &json!({"storeName": store}))?;
         println!("{last} records; {}", copy.wait_true("Restored")?);
-        copy.start_client(&scene.image("client")?)?;
+        copy.start_client(&fixture.image("client")?)?;
         copy.verify(1, last)
     })
 }
 
 #[test]
 fn a_full_store_causes_a_reported_gap_but_no_outage() -> Result<()> {
-    with_source("full", 1, |scene, source, _| {
+    with_source("full", 1, |fixture, source, _| {
         let set_quota = |size| {
             let patch = json!({"spec": {"quota": {"perNamespace": size}}});
-            scene
+            fixture
                 .kubectl
-                .patch("backupstore", &scene.kubectl.namespace, &patch)
+                .patch("backupstore", &fixture.kubectl.namespace, &patch)
         };
         set_quota("1Mi")?;
         faults::shell(source, "source-0", &script(source, "fill")?)?;
@@ -74,16 +75,16 @@ fn a_full_store_causes_a_reported_gap_but_no_outage() -> Result<()> {
         source.edit(&json!({"backup": {"verify": "Daily"}}))?;
         wait_for("a verified restore, and its Database gone", LIMIT, || {
             let is_verified = source.get()?["status"]["backup"]["lastVerificationTime"].is_string();
-            let trials = scene.kubectl.list("databases", "backlot.dev/verifies")?;
-            Ok((is_verified && trials.is_empty()).then_some(()))
+            let verifications = fixture.kubectl.list("databases", "backlot.dev/verifies")?;
+            Ok((is_verified && verifications.is_empty()).then_some(()))
         })
     })
 }
 
 #[test]
 fn an_asynchronous_database_keeps_its_last_writes_across_a_stop() -> Result<()> {
-    with_source("async", 3, |scene, source, _| {
-        let namespace = &scene.kubectl.namespace;
+    with_source("async", 3, |fixture, source, _| {
+        let namespace = &fixture.kubectl.namespace;
         source.edit(&json!({"durability": "Async"}))?;
         source.wait_ready(3)?;
         source.start_writing(11)?;
@@ -95,7 +96,7 @@ fn an_asynchronous_database_keeps_its_last_writes_across_a_stop() -> Result<()> 
             .1;
         let copy = source.restore("copy", &json!({"storeName": namespace}))?;
         copy.wait_true("Restored")?;
-        copy.start_client(&scene.image("client")?)?;
+        copy.start_client(&fixture.image("client")?)?;
         copy.verify(1, last)?;
         backlot(&["start", "source", "--namespace", namespace])?;
         source.verify(1, last)?;
@@ -105,39 +106,39 @@ fn an_asynchronous_database_keeps_its_last_writes_across_a_stop() -> Result<()> 
 
 #[test]
 fn a_deleted_database_is_recovered_without_kubernetes() -> Result<()> {
-    with_source("delete", 1, |scene, source, toolbox| {
+    with_source("delete", 1, |fixture, source, toolbox| {
         source.edit(&json!({"deletionPolicy": "Retain"}))?;
         source.write(11, 50)?;
-        scene
+        fixture
             .kubectl
             .run(&["delete", "database/source", "--timeout=5m"])?;
-        recover_fifty_records(scene, source, toolbox)
+        recover_fifty_records(fixture, source, toolbox)
     })
 }
 
 #[test]
 fn a_foreground_deletion_archives_the_last_writes() -> Result<()> {
-    with_source("cascade", 1, |scene, source, toolbox| {
+    with_source("cascade", 1, |fixture, source, toolbox| {
         source.write(11, 50)?;
-        scene.kubectl.run(&[
+        fixture.kubectl.run(&[
             "delete",
             "database/source",
             "--cascade=foreground",
             "--timeout=5m",
         ])?;
-        recover_fifty_records(scene, source, toolbox)
+        recover_fifty_records(fixture, source, toolbox)
     })
 }
 
 #[test]
 fn a_namespace_deletion_archives_the_last_writes() -> Result<()> {
-    with_source("namespace", 3, |scene, source, toolbox| {
-        let namespace = &scene.kubectl.namespace;
+    with_source("namespace", 3, |fixture, source, toolbox| {
+        let namespace = &fixture.kubectl.namespace;
         source.write(11, 50)?;
-        scene
+        fixture
             .kubectl
             .run(&["delete", "namespace", namespace, "--timeout=5m"])?;
-        recover_fifty_records(scene, source, toolbox)
+        recover_fifty_records(fixture, source, toolbox)
     })
 }
 
@@ -156,10 +157,10 @@ fn an_archiver_that_fails_during_the_shutdown_is_reported() -> Result<()> {
 
 #[test]
 fn a_vanished_repository_is_replaced_without_a_log_archive() -> Result<()> {
-    with_source("vanish", 1, |scene, source, toolbox| {
+    with_source("vanish", 1, |fixture, source, toolbox| {
         source.edit(&json!({"backup": {"logArchive": false}}))?;
         source.wait_ready(1)?;
-        let mut backups = scene
+        let mut backups = fixture
             .kubectl
             .list("databasebackups", "backlot.dev/scheduled")?;
         let snapshot = backups.pop().context("no backup")?["status"]["result"]["snapshot"].take();
@@ -170,7 +171,7 @@ fn a_vanished_repository_is_replaced_without_a_log_archive() -> Result<()> {
             json!({"status": {"backup": {"lastCheck": expired}}})
         );
         let check = || {
-            scene.kubectl.run(&[
+            fixture.kubectl.run(&[
                 "patch",
                 "database/source",
                 "--subresource=status",
@@ -182,14 +183,14 @@ fn a_vanished_repository_is_replaced_without_a_log_archive() -> Result<()> {
                 Ok((check != expired).then(|| check["result"].take()))
             })
         };
-        ensure!(check()? == "Present", source.story());
+        ensure!(check()? == "Present", source.diagnostics());
         toolbox.shell("rm -r /store/*/source/*")?;
-        ensure!(check()? == "Damaged", source.story());
+        ensure!(check()? == "Damaged", source.diagnostics());
         wait_for_reason(source, "ArchiveDamaged")?;
         source.wait_true("Protected")?;
-        let copy = source.restore("copy", &json!({"storeName": scene.kubectl.namespace}))?;
+        let copy = source.restore("copy", &json!({"storeName": fixture.kubectl.namespace}))?;
         copy.wait_true("Restored")?;
-        copy.start_client(&scene.image("client")?)?;
+        copy.start_client(&fixture.image("client")?)?;
         copy.verify(1, 10)
     })
 }
@@ -204,7 +205,7 @@ fn wait_for_reason(source: &Database, reason: &str) -> Result<()> {
 }
 
 /// Follows the guide for a recovery without Kubernetes, and counts the records.
-fn recover_fifty_records(scene: &Scene, source: &Database, toolbox: &Toolbox) -> Result<()> {
+fn recover_fifty_records(fixture: &Fixture, source: &Database, toolbox: &Toolbox) -> Result<()> {
     let restic = Path::new("/usr/bin/restic");
     if !restic.exists() {
         let installed = Command::new(checkout().join("dev/install-packages"))
@@ -222,7 +223,7 @@ fn recover_fifty_records(scene: &Scene, source: &Database, toolbox: &Toolbox) ->
         .collect();
     let variables = format!(
         "cd /tmp; export HOME=/tmp PATH=$PATH:/tmp STORE=/store RESTIC_ROOT=/store SECRET=/secret DATABASE={}/source",
-        scene.kubectl.namespace
+        fixture.kubectl.namespace
     );
     toolbox.shell(&format!("{variables}\n{}", steps.join("\n")))?;
     let count = toolbox.shell(&script(source, "count")?)?;
@@ -242,27 +243,31 @@ fn script(source: &Database, command: &str) -> Result<String> {
 fn with_source(
     name: &str,
     members: u32,
-    test: impl Fn(&Scene, &Database, &Toolbox) -> Result<()>,
+    test: impl Fn(&Fixture, &Database, &Toolbox) -> Result<()>,
 ) -> Result<()> {
     for profile in profiles()?
         .iter()
         .filter(|it| it.script("archive").is_some())
     {
-        let Some(scene) = scene(&format!("archive-{name}-{}", profile.class))? else {
+        let Some(fixture) = fixture(&format!("archive-{name}-{}", profile.class))? else {
             return Ok(());
         };
-        let source = Database::new(&scene.kubectl, "source", profile);
+        let source = Database::new(&fixture.kubectl, "source", profile);
         let mut manifest = source.manifest(members);
         manifest["spec"]["backup"] =
-            json!({"storeName": store::make(&scene.kubectl)?, "logArchive": true});
-        scene.kubectl.apply(&manifest.to_string())?;
+            json!({"storeName": store::make(&fixture.kubectl)?, "logArchive": true});
+        fixture.kubectl.apply(&manifest.to_string())?;
         source.wait_ready(members)?;
-        source.start_client(&scene.image("client")?)?;
+        source.start_client(&fixture.image("client")?)?;
         source.wait_true("Protected")?;
         source.write(1, 10)?;
-        test(&scene, &source, &Toolbox::start(&scene, &profile.class)?)?;
-        scene.clean_up()?;
-        store::remove(&scene.kubectl)?;
+        test(
+            &fixture,
+            &source,
+            &Toolbox::start(&fixture, &profile.class)?,
+        )?;
+        fixture.clean_up()?;
+        store::remove(&fixture.kubectl)?;
     }
     Ok(())
 }
@@ -274,14 +279,14 @@ struct Toolbox {
 }
 
 impl Toolbox {
-    fn start(scene: &Scene, class: &str) -> Result<Self> {
-        let mut kubectl = scene.kubectl.clone();
+    fn start(fixture: &Fixture, class: &str) -> Result<Self> {
+        let mut kubectl = fixture.kubectl.clone();
         let name = std::mem::replace(&mut kubectl.namespace, SYSTEM.to_owned());
         let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": {
             "terminationGracePeriodSeconds": 0,
             "securityContext": {"runAsUser": 65532, "runAsNonRoot": true, "seccompProfile": {"type": "RuntimeDefault"}},
             "containers": [{
-                "name": "tools", "image": scene.image(class)?, "command": ["sleep", "3600"],
+                "name": "tools", "image": fixture.image(class)?, "command": ["sleep", "3600"],
                 "securityContext": {"allowPrivilegeEscalation": false, "capabilities": {"drop": ["ALL"]}},
                 "volumeMounts": (["store", "secret", "tmp"].map(|it| json!({"name": it, "mountPath": format!("/{it}")}))),
             }],

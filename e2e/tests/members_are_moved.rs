@@ -1,18 +1,19 @@
-//! Members get other volumes while an application writes: by order, for other nodes, another class, a smaller size.
+//! Moves members to new volumes under write load: by a rebuild, or after a change of nodes,
+//! StorageClass or size.
 
 use anyhow::{Context as _, Result, ensure};
-use backlot_e2e::cluster::{profiles, scene};
+use backlot_e2e::cluster::{fixture, profiles};
 use backlot_e2e::load::Load;
 use serde_json::json;
 
 #[test]
 fn every_member_is_replaced_and_no_record_is_lost() -> Result<()> {
     for profile in profiles()? {
-        let Some(scene) = scene(&format!("move-{}", profile.class))? else {
+        let Some(fixture) = fixture(&format!("move-{}", profile.class))? else {
             return Ok(());
         };
         let spec = json!({"storage": {"size": "768Mi"}, "deletionPolicy": "Delete"});
-        let mut load = Load::new(&scene, &profile, &spec)?;
+        let mut load = Load::new(&fixture, &profile, &spec)?;
         if profile.is_quick() {
             load.during("a member that is down is rebuilt", |it| {
                 rebuild_one_that_is_down(it)
@@ -23,7 +24,7 @@ fn every_member_is_replaced_and_no_record_is_lost() -> Result<()> {
         if profile.is_quick() {
             load.during("the only member is rebuilt", rebuild_the_only_one)?;
         }
-        scene.clean_up()?;
+        fixture.clean_up()?;
     }
     Ok(())
 }
@@ -35,7 +36,7 @@ fn rebuild_one_that_is_down(load: &Load) -> Result<()> {
         .iter()
         .find(|it| Some(*it) != leader.as_ref())
         .context("no follower")?;
-    // Its agent takes a volume with another stamp for somebody else's, and starts no engine on it.
+    // The agent does not start the engine on a volume that is stamped with another cluster UID.
     let spoil = r#"sed -i "s/$BACKLOT_CLUSTER_UID/another/" /*/.backlot/identity.json"#;
     backlot_e2e::faults::shell(database, member, spoil)?;
     database.kubectl.run(&["delete", "pod", member])?;
@@ -51,7 +52,7 @@ fn rebuild_one_that_is_down(load: &Load) -> Result<()> {
     Ok(())
 }
 
-/// Only the member whose volume is on the node that is no longer wanted moves.
+/// Only the member whose volume is on the excluded node moves.
 fn other_nodes(load: &Load) -> Result<()> {
     let (database, key) = (&load.database, &load.database.kubectl.namespace);
     let before = database.members()?;
@@ -109,6 +110,9 @@ fn rebuild_the_only_one(load: &mut Load) -> Result<()> {
     load.order("wait", &[])?;
     let before = load.database.members()?;
     load.order("rebuild", &[&before[0]])?;
-    ensure!(load.database.members()? != before, "it is still there");
+    ensure!(
+        load.database.members()? != before,
+        "the member was not replaced"
+    );
     Ok(())
 }

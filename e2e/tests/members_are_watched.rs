@@ -1,6 +1,8 @@
-//! A real Prometheus reads every member with what the chart makes, and nobody reads without its certificate; every panel of a
-//! type's dashboard has numbers, and alerts fire when they should. The Prometheus operator is not run: its types check the
-//! chart's objects, and this test does its work.
+//! A real Prometheus scrapes every member with the chart's configuration, and scrapes without the
+//! client certificate fail. Every dashboard panel has data, and alerts fire as expected.
+//!
+//! The Prometheus Operator does not run. The test validates the chart's objects against its types
+//! and generates the scrape configuration itself.
 
 use std::fs;
 use std::path::Path;
@@ -10,7 +12,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use backlot_dev_cluster::process::capture;
 use backlot_dev_cluster::{Layout, packages};
-use backlot_e2e::cluster::{Scene, backlot, profiles, scene};
+use backlot_e2e::cluster::{Fixture, backlot, fixture, profiles};
 use backlot_e2e::database::Database;
 use backlot_e2e::faults::restart_by;
 use backlot_e2e::kubectl::{Kubectl, wait_for};
@@ -23,20 +25,20 @@ use tempfile::TempDir;
 #[test]
 fn prometheus_reads_every_member_and_every_panel_has_numbers() -> Result<()> {
     for profile in profiles()? {
-        let Some(scene) = scene(&format!("watched-{}", profile.class))? else {
+        let Some(fixture) = fixture(&format!("watched-{}", profile.class))? else {
             return Ok(());
         };
-        watch(&scene, &profile)?;
-        scene.clean_up()?;
+        watch(&fixture, &profile)?;
+        fixture.clean_up()?;
     }
     Ok(())
 }
 
-fn watch(scene: &Scene, profile: &Profile) -> Result<()> {
-    let database = Database::in_use(scene, "db", profile, 20)?;
-    let prometheus = Prometheus::start(scene)?;
+fn watch(fixture: &Fixture, profile: &Profile) -> Result<()> {
+    let database = Database::create_with_records(fixture, "db", profile, 20)?;
+    let prometheus = Prometheus::start(fixture)?;
     let (name, members) = (
-        format!("{}/db", scene.kubectl.namespace),
+        format!("{}/db", fixture.kubectl.namespace),
         profile.members as usize,
     );
     for (job, series) in [("members", members), ("engines", members), ("strangers", 0)] {
@@ -52,7 +54,11 @@ fn watch(scene: &Scene, profile: &Profile) -> Result<()> {
     let panels = dashboard["panels"].as_array().context("no panels")?;
     let is_shown = |title: &str| panels.iter().any(|it| it["title"] == title);
     ensure!(
-        profile.offers.panels.iter().all(|it| is_shown(&it.title)),
+        profile
+            .capabilities
+            .panels
+            .iter()
+            .all(|it| is_shown(&it.title)),
         "a panel of the manifest is missing"
     );
     for panel in panels {
@@ -75,9 +81,9 @@ fn watch(scene: &Scene, profile: &Profile) -> Result<()> {
         .run(&["logs", &member, "-c", "engine"])?
         .lines()
     {
-        let said: Value = serde_json::from_str(line).with_context(|| line.to_owned())?;
+        let output: Value = serde_json::from_str(line).with_context(|| line.to_owned())?;
         ensure!(
-            said["database"] == "db" && said["member"] == *member,
+            output["database"] == "db" && output["member"] == *member,
             "{line}"
         );
     }
@@ -89,7 +95,7 @@ fn watch(scene: &Scene, profile: &Profile) -> Result<()> {
     Ok(())
 }
 
-/// Has the makers' own types read it.
+/// Validates an object against its upstream Go types.
 fn fits_its_schema(object: &Value) -> Result<()> {
     let mut go = Command::new("go");
     capture(
@@ -106,10 +112,10 @@ struct Prometheus {
 }
 
 impl Prometheus {
-    fn start(scene: &Scene) -> Result<Self> {
+    fn start(fixture: &Fixture) -> Result<Self> {
         packages::ensure(&[("prometheus", "prometheus")])?;
         let (cluster, files, chart) = (
-            Layout::new(&scene.cluster)?,
+            Layout::new(&fixture.cluster)?,
             TempDir::new()?,
             checkout().join("deploy/chart"),
         );
@@ -143,7 +149,7 @@ impl Prometheus {
                 jobs.push(job(
                     &object["spec"],
                     endpoint,
-                    &scene.kubectl,
+                    &fixture.kubectl,
                     files.path(),
                 )?);
             }
@@ -176,7 +182,7 @@ impl Prometheus {
         })
     }
 
-    /// Waits until a query has so many series.
+    /// Waits until `query` returns exactly `series` series.
     fn has(&self, query: &str, series: usize) -> Result<()> {
         wait_for(
             &format!("{series} of {query}"),
@@ -200,7 +206,7 @@ impl Prometheus {
     }
 }
 
-/// The job that the Prometheus operator makes of an endpoint of a `PodMonitor`.
+/// Builds the scrape job that the Prometheus Operator would generate for a `PodMonitor` endpoint.
 fn job(spec: &Value, endpoint: &Value, own: &Kubectl, folder: &Path) -> Result<Value> {
     let keep = |label: &str, value: &Value| json!({"action": "keep", "source_labels": [format!("__meta_kubernetes_pod_{label}")], "regex": value});
     let labels = spec["selector"]["matchLabels"]
@@ -244,7 +250,7 @@ fn job(spec: &Value, endpoint: &Value, own: &Kubectl, folder: &Path) -> Result<V
     Ok(job)
 }
 
-/// What Prometheus discovers of a pod. Debian builds it without that part.
+/// Emulates Kubernetes service discovery for a pod, which Debian's Prometheus build omits.
 fn targets(pod: &Value) -> Vec<Value> {
     let (metadata, address) = (
         &pod["metadata"],

@@ -1,9 +1,10 @@
-//! A namespace that is restored under another name does not affect the original. No network policy is copied.
+//! A namespace that is restored under another name does not affect the original. No network policy
+//! is copied.
 
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use backlot_e2e::cluster::{Scene, profiles, scene};
+use backlot_e2e::cluster::{Fixture, fixture, profiles};
 use backlot_e2e::database::Database;
 use backlot_e2e::kubectl::{Kubectl, wait_for};
 use serde_json::{Value, json};
@@ -15,21 +16,21 @@ const LIMIT: Duration = Duration::from_mins(3);
 #[test]
 fn a_restored_copy_is_independent_of_the_original() -> Result<()> {
     for profile in profiles()? {
-        let namespace = |prefix| scene(&format!("{prefix}-{}", profile.class));
+        let namespace = |prefix| fixture(&format!("{prefix}-{}", profile.class));
         let (Some(source), Some(target)) = (namespace("original")?, namespace("copy")?) else {
             return Ok(());
         };
-        let original = Database::in_use(&source, "db", &profile, 20)?;
+        let original = Database::create_with_records(&source, "db", &profile, 20)?;
         let copy = Database::new(&target.kubectl, "db", &profile);
         restore_and_check(&original, &copy, &target)
-            .with_context(|| original.story() + &copy.story())?;
+            .with_context(|| original.diagnostics() + &copy.diagnostics())?;
         target.clean_up()?;
         source.clean_up()?;
     }
     Ok(())
 }
 
-fn restore_and_check(original: &Database, copy: &Database, target: &Scene) -> Result<()> {
+fn restore_and_check(original: &Database, copy: &Database, target: &Fixture) -> Result<()> {
     let members = original.profile.members;
     let term = || anyhow::Ok(original.get()?["status"]["groups"][0]["epoch"].take());
     let term_before = term()?;
@@ -56,7 +57,7 @@ fn restore_and_check(original: &Database, copy: &Database, target: &Scene) -> Re
             "this engine should be relocatable"
         );
         copy.kubectl
-            .wait_says("database", "db", "copied from namespace", LIMIT)?;
+            .wait_for_message("database", "db", "copied from namespace", LIMIT)?;
     } else {
         copy.wait_ready(members)?;
         copy.start_client(&target.image("client")?)?;

@@ -1,52 +1,53 @@
-//! What people order: another leader, without the loss of a write, and to go on without a majority that is lost
-//! for good. For every type whose members' agents elect.
+//! Tests switchover without data loss and recovery from a permanent loss of quorum, for every type
+//! whose agents elect the leader.
 
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use backlot_e2e::cluster::{Scene, profiles, scene};
+use backlot_e2e::cluster::{Fixture, fixture, profiles};
 use backlot_e2e::database::{Database, LIMIT};
 use backlot_e2e::kubectl::wait_for;
 use serde_json::json;
 
 #[test]
-fn people_move_the_leader_and_give_up_a_lost_majority() -> Result<()> {
+fn switchover_and_quorum_recovery_work() -> Result<()> {
     for profile in profiles()? {
-        let Some(scene) = scene(&format!("act-{}", profile.class))? else {
+        let Some(fixture) = fixture(&format!("act-{}", profile.class))? else {
             return Ok(());
         };
-        let database = Database::in_use(&scene, "db", &profile, 50)?;
+        let database = Database::create_with_records(&fixture, "db", &profile, 50)?;
         if database.has_elections()? {
             for (name, part) in PARTS {
-                part(&scene, &database).with_context(|| format!("{name}\n{}", database.story()))?;
+                part(&fixture, &database)
+                    .with_context(|| format!("{name}\n{}", database.diagnostics()))?;
             }
         }
-        scene.clean_up()?;
+        fixture.clean_up()?;
     }
     Ok(())
 }
 
-type Part = fn(&Scene, &Database) -> Result<()>;
+type Part = fn(&Fixture, &Database) -> Result<()>;
 
 const PARTS: &[(&str, Part)] = &[
     ("switchover", move_leader),
     (
         "switchover towards a member that has just died",
-        move_leader_to_the_dead,
+        switch_over_to_failed_member,
     ),
     ("recovery of a lost majority", recover_quorum),
     ("forced leader", force_leader),
 ];
 
-/// A member that follows.
+/// Returns a member that is not the leader.
 fn follower(database: &Database) -> Result<String> {
-    let leader = database.leader()?.context("nobody leads")?;
+    let leader = database.leader()?.context("the database has no leader")?;
     let mut members = database.members()?;
     members.retain(|member| *member != leader);
     members.pop().context("no followers")
 }
 
-fn move_leader(_: &Scene, database: &Database) -> Result<()> {
+fn move_leader(_: &Fixture, database: &Database) -> Result<()> {
     let to = follower(database)?;
     database.start_writing(51)?;
     database.order("move", &json!({"switchover": {"to": to}}))?;
@@ -67,13 +68,14 @@ fn move_leader(_: &Scene, database: &Database) -> Result<()> {
     database.wait_ready(database.profile.members)
 }
 
-/// The best peer lost confirmed rows by this.
-fn move_leader_to_the_dead(scene: &Scene, database: &Database) -> Result<()> {
+/// A switchover to a failed member must lose no acknowledged write. Another operator lost rows in
+/// this scenario.
+fn switch_over_to_failed_member(fixture: &Fixture, database: &Database) -> Result<()> {
     let to = follower(database)?;
     let node = database.node_of(&to)?;
-    database.start_client_away_from(&scene.image("client")?, &node)?;
+    database.start_client_away_from(&fixture.image("client")?, &node)?;
     database.start_writing(1001)?;
-    scene.kill_node(&node)?;
+    fixture.kill_node(&node)?;
     database.order("move-to-the-dead", &json!({"switchover": {"to": to}}))?;
     std::thread::sleep(Duration::from_secs(15));
     let written = database.stop_writing()?;
@@ -81,13 +83,13 @@ fn move_leader_to_the_dead(scene: &Scene, database: &Database) -> Result<()> {
     let (first, last) = first.zip(last).context("nothing was written")?;
     ensure!(last.0 - first.0 > 8000, "writes did not go on: {written:?}");
     database.verify(first.1, last.1)?;
-    scene.restore_node(&node)?;
+    fixture.restore_node(&node)?;
     database.wait_ready(database.profile.members)?;
     database.verify(first.1, last.1)
 }
 
 /// Two of three members are lost with their volumes.
-fn recover_quorum(_: &Scene, database: &Database) -> Result<()> {
+fn recover_quorum(_: &Fixture, database: &Database) -> Result<()> {
     let members = database.members()?;
     ensure!(members.len() == 3, "this needs three members");
     for member in &members[..2] {
@@ -104,7 +106,7 @@ fn recover_quorum(_: &Scene, database: &Database) -> Result<()> {
 }
 
 /// Two of three members lose their election state, and one of those two is chosen to lead.
-fn force_leader(_: &Scene, database: &Database) -> Result<()> {
+fn force_leader(_: &Fixture, database: &Database) -> Result<()> {
     let members = database.members()?;
     for member in &members[..2] {
         backlot_e2e::faults::shell(database, member, "rm /*/.backlot/election")?;

@@ -1,20 +1,20 @@
-//! With the operator away, databases live: a container that ends starts its engine again from the
-//! last view, and the operator's return restarts nothing.
+//! Databases keep running without the operator. A restarted container starts its engine from the
+//! last view, and the operator restarts nothing when it returns.
 
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use backlot_e2e::cluster::{profiles, scene};
+use backlot_e2e::cluster::{fixture, profiles};
 use backlot_e2e::database::Database;
 use backlot_e2e::kubectl::{Kubectl, wait_for};
 
 #[test]
 fn members_restart_by_themselves_and_the_operators_return_restarts_nothing() -> Result<()> {
-    let Some(scene) = scene("operator-away")? else {
+    let Some(fixture) = fixture("operator-away")? else {
         return Ok(());
     };
     let profile = profiles()?.into_iter().next().context("no types")?;
-    let database = Database::in_use(&scene, "db", &profile, 20)?;
+    let database = Database::create_with_records(&fixture, "db", &profile, 20)?;
     let operator = Kubectl::new("backlot-system");
     operator.run(&["scale", "deployment/backlot-operator", "--replicas=0"])?;
     let result = while_away(&database, &operator);
@@ -28,14 +28,14 @@ fn members_restart_by_themselves_and_the_operators_return_restarts_nothing() -> 
     ])?;
     let before = pods(&database)?;
     database.wait_ready(profile.members)?;
-    // Long enough for several passes over the database.
+    // Allow time for several reconciles.
     std::thread::sleep(Duration::from_secs(15));
     ensure!(
         pods(&database)? == before,
         "the operator's return changed a pod"
     );
     database.verify(1, 20)?;
-    scene.clean_up()
+    fixture.clean_up()
 }
 
 fn while_away(database: &Database, operator: &Kubectl) -> Result<()> {

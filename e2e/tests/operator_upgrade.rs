@@ -1,31 +1,30 @@
-//! Another build of the operator restarts no member, runs the members that the earlier one made,
-//! and can be taken back.
+//! An operator upgrade restarts no member, manages existing members and can be rolled back.
 
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use backlot_e2e::cluster::{Scene, profiles, scene};
+use backlot_e2e::cluster::{Fixture, fixture, profiles};
 use backlot_e2e::database::Database;
 use backlot_e2e::kubectl::Kubectl;
 use serde_json::{Value, json};
 
 #[test]
 fn another_build_of_the_operator_restarts_nothing() -> Result<()> {
-    let Some(scene) = scene("other-operator")? else {
+    let Some(fixture) = fixture("other-operator")? else {
         return Ok(());
     };
     let profile = profiles()?.into_iter().next().context("no types")?;
-    let database = Database::in_use(&scene, "db", &profile, 20)?;
-    let (own, other) = (scene.image("operator")?, scene.image("operator-other")?);
+    let database = Database::create_with_records(&fixture, "db", &profile, 20)?;
+    let (own, other) = (fixture.image("operator")?, fixture.image("operator-other")?);
     ensure!(own != other, "both builds have the digest of {own}");
-    let outcome = with_both(&scene, &database, &own, &other);
-    // Other tests on this cluster want the checkout's own build.
+    let outcome = with_both(&fixture, &database, &own, &other);
+    // Other tests on this cluster need the original build.
     run(&own)?;
     outcome?;
-    scene.clean_up()
+    fixture.clean_up()
 }
 
-fn with_both(scene: &Scene, database: &Database, own: &str, other: &str) -> Result<()> {
+fn with_both(fixture: &Fixture, database: &Database, own: &str, other: &str) -> Result<()> {
     let (members, grown) = (database.profile.members, database.profile.grown);
     let before = pods(database)?;
     run(other)?;
@@ -34,7 +33,7 @@ fn with_both(scene: &Scene, database: &Database, own: &str, other: &str) -> Resu
     database.edit(&json!({"members": grown}))?;
     database.wait_ready(grown)?;
     database.write(21, 40)?;
-    let images = agent_images(scene)?;
+    let images = agent_images(fixture)?;
     ensure!(
         images.contains(&own.to_owned()) && images.contains(&other.to_owned()),
         "agents are of {images:?}"
@@ -46,11 +45,11 @@ fn with_both(scene: &Scene, database: &Database, own: &str, other: &str) -> Resu
     );
     run(own)?;
     settle(database, grown)?;
-    ensure!(pods(database)? == mixed, "the way back changed a pod");
+    ensure!(pods(database)? == mixed, "the rollback changed a pod");
     database.verify(1, 40)
 }
 
-/// Has the operator's Deployment run this build.
+/// Updates the operator's Deployment to `image` and waits for the rollout.
 fn run(image: &str) -> Result<()> {
     let operator = Kubectl::new("backlot-system");
     let deployment = operator
@@ -59,7 +58,7 @@ fn run(image: &str) -> Result<()> {
     let before = deployment["spec"]["template"]["spec"]["containers"][0]["image"]
         .as_str()
         .unwrap_or_default();
-    // The image is named twice: as the operator's own and as that of new members' agents.
+    // The image appears twice: as the operator image and as the agent image for new members.
     let template = deployment["spec"]["template"]
         .to_string()
         .replace(before, image);
@@ -79,13 +78,13 @@ fn run(image: &str) -> Result<()> {
         .map(drop)
 }
 
-/// Long enough for several passes over the database by the new leader.
+/// Gives the new operator time for several reconciles, then waits until the Database is ready.
 fn settle(database: &Database, members: u32) -> Result<()> {
     std::thread::sleep(Duration::from_secs(20));
     database.wait_ready(members)
 }
 
-/// Pods with their containers.
+/// Returns the UID and container ID of each pod.
 fn pods(database: &Database) -> Result<Vec<String>> {
     let pods = database
         .kubectl
@@ -100,8 +99,8 @@ fn pods(database: &Database) -> Result<Vec<String>> {
 }
 
 /// Images from which the members' agents were copied.
-fn agent_images(scene: &Scene) -> Result<Vec<String>> {
-    let pods = scene.kubectl.list("pods", "backlot.dev/database=db")?;
+fn agent_images(fixture: &Fixture) -> Result<Vec<String>> {
+    let pods = fixture.kubectl.list("pods", "backlot.dev/database=db")?;
     let image = |pod: &Value| {
         Some(
             pod["spec"]["initContainers"][0]["image"]

@@ -1,31 +1,32 @@
-//! A Database is restarted under writes, stopped, and started as the same cluster, all from the command line.
+//! A Database is restarted under writes, stopped, and started as the same cluster, all from the
+//! command line.
 
 use std::time::Instant;
 
 use anyhow::{Context as _, Result, ensure};
-use backlot_e2e::cluster::{backlot, profiles, scene};
+use backlot_e2e::cluster::{backlot, fixture, profiles};
 use backlot_e2e::database::Database;
 use serde_json::{Value, json};
 
 #[test]
 fn a_restart_and_a_stop_lose_nothing() -> Result<()> {
     for profile in profiles()? {
-        let Some(scene) = scene(&format!("stop-{}", profile.class))? else {
+        let Some(fixture) = fixture(&format!("stop-{}", profile.class))? else {
             return Ok(());
         };
         let (database, kubectl) = (
-            Database::in_use(&scene, "db", &profile, 50)?,
-            &scene.kubectl,
+            Database::create_with_records(&fixture, "db", &profile, 50)?,
+            &fixture.kubectl,
         );
         let run = |command: &str| {
             let start = Instant::now();
-            let said = backlot(&[command, "db", "-n", &kubectl.namespace, "--timeout=15m"]);
+            let output = backlot(&[command, "db", "-n", &kubectl.namespace, "--timeout=15m"]);
             println!(
                 "{:<12} {:>4} s  {command}",
                 profile.class,
                 start.elapsed().as_secs()
             );
-            said.map_err(|error| error.context(database.story()))
+            output.map_err(|error| error.context(database.diagnostics()))
         };
         let uids = |kind: &str| -> Result<Vec<Value>> {
             let all = kubectl.list(kind, "backlot.dev/database=db")?;
@@ -61,10 +62,10 @@ fn a_restart_and_a_stop_lose_nothing() -> Result<()> {
         database.wait_ready(profile.members)?;
         database.write(last + 1, last + 10)?;
         database.verify(1, last + 10)?;
-        ensure!(uids("pvc")? == claims, "it has other volumes");
+        ensure!(uids("pvc")? == claims, "the claims were replaced");
         println!("{}", run("status")?);
         ensure!(backlot(&["explain", &profile.class])?.contains("DEFAULT"));
-        scene.clean_up()?;
+        fixture.clean_up()?;
     }
     Ok(())
 }

@@ -1,8 +1,8 @@
-//! An in-place restore keeps the Database serving until the restored cluster is verified. An impossible one fails
-//! without touching a member.
+//! An in-place restore keeps the Database serving until the restored cluster is verified. An
+//! impossible one fails without touching a member.
 
 use anyhow::{Result, ensure};
-use backlot_e2e::cluster::{backlot, profiles, scene};
+use backlot_e2e::cluster::{backlot, fixture, profiles};
 use backlot_e2e::database::{Database, LIMIT};
 use backlot_e2e::kubectl::wait_for;
 use backlot_e2e::store;
@@ -24,11 +24,11 @@ fn pods(database: &Database) -> Result<Vec<Value>> {
 fn the_old_members_serve_until_the_restored_data_is_verified() -> Result<()> {
     for mut profile in profiles()?.into_iter().filter(|it| it.backup.is_some()) {
         profile.storage = profile.storage_for_backups.take();
-        let Some(scene) = scene(&format!("switch-{}", profile.class))? else {
+        let Some(fixture) = fixture(&format!("switch-{}", profile.class))? else {
             return Ok(());
         };
-        let (kubectl, store) = (&scene.kubectl, store::create(&scene.kubectl)?);
-        let database = Database::in_use(&scene, "orders", &profile, 10)?;
+        let (kubectl, store) = (&fixture.kubectl, store::create(&fixture.kubectl)?);
+        let database = Database::create_with_records(&fixture, "orders", &profile, 10)?;
         backlot(&[
             "backup",
             "orders",
@@ -85,13 +85,14 @@ fn the_old_members_serve_until_the_restored_data_is_verified() -> Result<()> {
             claims >= 2 * old_pods.len(),
             "only {claims} claims are left"
         );
-        scene.clean_up()?;
+        fixture.clean_up()?;
         store::remove(kubectl)?;
     }
     Ok(())
 }
 
-/// Waits for the Operation, and checks that the old pods stay until the staged data is verified.
+/// Waits for the DatabaseOperation, and checks that the old pods stay until the staged data is
+/// verified.
 fn wait_for_switch(database: &Database, old_pods: &[Value]) -> Result<()> {
     let kubectl = &database.kubectl;
     wait_for("the staged data is verified", LIMIT, || {

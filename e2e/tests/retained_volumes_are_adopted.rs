@@ -1,8 +1,8 @@
-//! Retained volumes are enough to recover a Database after its namespace is deleted. Objects that are recreated
-//! without status adopt their pods and repeat nothing.
+//! Retained volumes are enough to recover a Database after its namespace is deleted. Objects that
+//! are recreated without status adopt their pods and repeat nothing.
 
 use anyhow::{Context as _, Result, ensure};
-use backlot_e2e::cluster::{backlot, profiles, scene};
+use backlot_e2e::cluster::{backlot, fixture, profiles};
 use backlot_e2e::database::{Database, LIMIT};
 use backlot_e2e::kubectl::{Kubectl, wait_for};
 use serde_json::{Value, json};
@@ -10,11 +10,11 @@ use serde_json::{Value, json};
 #[test]
 fn a_database_outlives_its_namespace() -> Result<()> {
     for profile in profiles()? {
-        let Some(scene) = scene(&format!("adopt-{}", profile.class))? else {
+        let Some(fixture) = fixture(&format!("adopt-{}", profile.class))? else {
             return Ok(());
         };
-        let kubectl = &scene.kubectl;
-        let database = Database::in_use(&scene, "orders", &profile, 10)?;
+        let kubectl = &fixture.kubectl;
+        let database = Database::create_with_records(&fixture, "orders", &profile, 10)?;
         let uid = database.get()?["status"]["clusterUid"].take();
         let uid = uid.as_str().context("no cluster UID")?;
         let adopt = || {
@@ -45,12 +45,12 @@ fn a_database_outlives_its_namespace() -> Result<()> {
         println!("{}", adopt()?);
         database.create()?;
         database.wait_ready(profile.members)?;
-        database.start_client(&scene.image("client")?)?;
+        database.start_client(&fixture.image("client")?)?;
         database.write(11, 12)?;
         database.verify(1, 12)?;
 
         recreate_without_status(&database)?;
-        scene.clean_up()?;
+        fixture.clean_up()?;
     }
     Ok(())
 }

@@ -1,29 +1,30 @@
-//! No password appears where it could be read by others: arguments, environment, logs, events,
-//! status, the audit log. That tells who has edited a Database, and who has read its keys.
+//! No password appears in arguments, environment variables, logs, events, status or the audit log.
+//! The audit log records who edited a Database and who read its keys.
 
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use backlot_dev_cluster::Layout;
-use backlot_e2e::cluster::{Scene, profiles, scene};
+use backlot_e2e::cluster::{Fixture, fixture, profiles};
 use backlot_e2e::database::Database;
 use backlot_e2e::kubectl::wait_for;
 use serde_json::Value;
 
 #[test]
 fn no_password_leaves_its_secret() -> Result<()> {
-    let Some(scene) = scene("canary")? else {
+    let Some(fixture) = fixture("canary")? else {
         return Ok(());
     };
     for profile in profiles()? {
-        let database = Database::in_use(&scene, &format!("db-{}", profile.class), &profile, 5)?;
+        let database =
+            Database::create_with_records(&fixture, &format!("db-{}", profile.class), &profile, 5)?;
         let canaries = canaries(&database)?;
         ensure!(
             !canaries.is_empty(),
             "{} has no generated secret",
             profile.class
         );
-        let audit = ("the audit log".to_owned(), audit(&scene, &database)?);
+        let audit = ("the audit log".to_owned(), audit(&fixture, &database)?);
         for (place, text) in places(&database)?.into_iter().chain([audit]) {
             for (name, canary) in &canaries {
                 ensure!(
@@ -34,11 +35,12 @@ fn no_password_leaves_its_secret() -> Result<()> {
             }
         }
     }
-    scene.clean_up()
+    fixture.clean_up()
 }
 
-/// The log, once it has what `alice` has done.
-fn audit(scene: &Scene, database: &Database) -> Result<String> {
+/// Edits the Database and reads its Secret as `alice`. Returns the audit log once it contains both
+/// requests.
+fn audit(fixture: &Fixture, database: &Database) -> Result<String> {
     let (name, secret) = (&*database.name, format!("{}-cluster", database.name));
     let alice = |arguments: &[&str]| {
         database
@@ -54,7 +56,7 @@ fn audit(scene: &Scene, database: &Database) -> Result<String> {
         r#"{"spec": {"deletionPolicy": "Delete"}}"#,
     ])?;
     alice(&["get", "secret", &secret, "-o", "yaml"])?;
-    let file = Layout::new(&scene.cluster)?.logs().join("audit.log");
+    let file = Layout::new(&fixture.cluster)?.logs().join("audit.log");
     wait_for("the audit log has both", Duration::from_secs(30), || {
         let log = std::fs::read_to_string(&file)?;
         let events = log
@@ -62,7 +64,7 @@ fn audit(scene: &Scene, database: &Database) -> Result<String> {
             .filter_map(|it| serde_json::from_str::<Value>(it).ok());
         let hers = |it: &Value| {
             it["impersonatedUser"]["username"] == "alice"
-                && it["objectRef"]["namespace"] == scene.kubectl.namespace
+                && it["objectRef"]["namespace"] == fixture.kubectl.namespace
         };
         let hers: Vec<_> = events.filter(hers).collect();
         let edited = hers.iter().any(|it| {

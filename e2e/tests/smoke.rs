@@ -5,15 +5,15 @@
 use std::time::Instant;
 
 use anyhow::{Context as _, Result};
-use backlot_e2e::cluster::{Scene, profiles, scene};
+use backlot_e2e::cluster::{Fixture, fixture, profiles};
 use backlot_e2e::database::{Database, LIMIT};
-use backlot_e2e::knocker::Knocker;
 use backlot_e2e::kubectl::wait_for;
+use backlot_e2e::probe::WriteProbe;
 use backlot_e2e::refusal::Refusal;
 use backlot_e2e::store;
 use serde_json::json;
 
-type Step = fn(&Scene, &Database) -> Result<()>;
+type Step = fn(&Fixture, &Database) -> Result<()>;
 
 /// Records that the database holds before the first step.
 const RECORDS: u32 = 20;
@@ -21,10 +21,10 @@ const RECORDS: u32 = 20;
 #[test]
 fn tls_accounts_recovery_and_failover_work() -> Result<()> {
     for profile in profiles()? {
-        let Some(scene) = scene(&format!("smoke-{}", profile.class))? else {
+        let Some(fixture) = fixture(&format!("smoke-{}", profile.class))? else {
             return Ok(());
         };
-        let database = Database::in_use(&scene, "db", &profile, RECORDS)?;
+        let database = Database::create_with_records(&fixture, "db", &profile, RECORDS)?;
         let archives_log = profile.backup.as_ref().is_some_and(|it| it.spool.is_some());
         let steps: [(&str, bool, Step); 4] = [
             ("TLS", profile.script("once").is_some(), tls_is_required),
@@ -42,7 +42,8 @@ fn tls_accounts_recovery_and_failover_work() -> Result<()> {
         ];
         for (name, _, step) in steps.into_iter().filter(|(_, applies, _)| *applies) {
             let started = Instant::now();
-            step(&scene, &database).with_context(|| format!("{name}\n{}", database.story()))?;
+            step(&fixture, &database)
+                .with_context(|| format!("{name}\n{}", database.diagnostics()))?;
             println!(
                 "{:<12} {:>4} s  {name}",
                 profile.class,
@@ -50,46 +51,46 @@ fn tls_accounts_recovery_and_failover_work() -> Result<()> {
             );
         }
         database.verify(1, RECORDS)?;
-        scene.clean_up()?;
-        store::remove(&scene.kubectl)?;
+        fixture.clean_up()?;
+        store::remove(&fixture.kubectl)?;
     }
     Ok(())
 }
 
-fn tls_is_required(_: &Scene, database: &Database) -> Result<()> {
+fn tls_is_required(_: &Fixture, database: &Database) -> Result<()> {
     database.wait_true("Encrypted")?;
-    let client = Knocker::new(database)?;
+    let client = WriteProbe::new(database)?;
     client.once("/bindings/db")?;
     client.expect_refusal(Refusal::Plaintext, "/bindings/db clear")?;
     Ok(())
 }
 
-fn grants_are_enforced(scene: &Scene, database: &Database) -> Result<()> {
+fn grants_are_enforced(fixture: &Fixture, database: &Database) -> Result<()> {
     let [write, read] = database.profile.grants.as_ref().context("no grants")?;
     let connect_as = |name: &str, grant| {
         let account = json!({
             "apiVersion": "backlot.dev/v1beta1", "kind": "DatabaseAccount", "metadata": {"name": name},
             "spec": {"databaseName": database.name, "grants": [grant]},
         });
-        scene.kubectl.apply(&account.to_string())?;
-        scene
+        fixture.kubectl.apply(&account.to_string())?;
+        fixture
             .kubectl
-            .wait_says("databaseaccount", name, "can connect", LIMIT)?;
+            .wait_for_message("databaseaccount", name, "can connect", LIMIT)?;
         let application = database.with_binding(&format!("{name}-account"));
-        application.start_client(&scene.image("client")?)?;
+        application.start_client(&fixture.image("client")?)?;
         anyhow::Ok(application)
     };
     let writer = connect_as("writer", write)?;
     writer.write(1, RECORDS)?;
-    Knocker::new(&writer)?.once("/bindings/db")?;
+    WriteProbe::new(&writer)?.once("/bindings/db")?;
     let reader = connect_as("reader", read)?;
     reader.verify(1, RECORDS)?;
-    Knocker::new(&reader)?.expect_refusal(Refusal::Authorization, "/bindings/db")?;
+    WriteProbe::new(&reader)?.expect_refusal(Refusal::Authorization, "/bindings/db")?;
     Ok(())
 }
 
-fn recovery_stops_at_the_target_time(scene: &Scene, database: &Database) -> Result<()> {
-    let store = store::make(&scene.kubectl)?;
+fn recovery_stops_at_the_target_time(fixture: &Fixture, database: &Database) -> Result<()> {
+    let store = store::make(&fixture.kubectl)?;
     database.edit(&json!({"backup": {"storeName": store, "logArchive": true}}))?;
     database.wait_true("Protected")?;
     database.wait_ready(database.profile.members)?;
@@ -102,7 +103,7 @@ fn recovery_stops_at_the_target_time(scene: &Scene, database: &Database) -> Resu
         &json!({"storeName": store, "targetTime": target_time}),
     )?;
     restored.wait_true("Restored")?;
-    restored.start_client(&scene.image("client")?)?;
+    restored.start_client(&fixture.image("client")?)?;
     restored.verify(1, RECORDS)?;
     restored.verify(101, 110)?;
     restored.verify_missing(111)?;
@@ -110,11 +111,11 @@ fn recovery_stops_at_the_target_time(scene: &Scene, database: &Database) -> Resu
 }
 
 /// The leader's node is cordoned, so its pod cannot return before another member has taken over.
-fn writes_continue_without_the_leader(scene: &Scene, database: &Database) -> Result<()> {
+fn writes_continue_without_the_leader(fixture: &Fixture, database: &Database) -> Result<()> {
     let old_leader = database.leader()?.context("the database has no leader")?;
     let node = database.node_of(&old_leader)?;
     let fail_over = || {
-        scene
+        fixture
             .kubectl
             .run(&["delete", "pod", &old_leader, "--grace-period=0", "--force"])?;
         wait_for("a new leader", LIMIT, || {
@@ -123,9 +124,9 @@ fn writes_continue_without_the_leader(scene: &Scene, database: &Database) -> Res
         database.write(201, 210)?;
         database.verify(1, RECORDS)
     };
-    scene.kubectl.run(&["cordon", &node])?;
+    fixture.kubectl.run(&["cordon", &node])?;
     let outcome = fail_over();
-    scene.kubectl.run(&["uncordon", &node])?;
+    fixture.kubectl.run(&["uncordon", &node])?;
     outcome?;
     database.wait_ready(database.profile.members)?;
     database.verify(201, 210)

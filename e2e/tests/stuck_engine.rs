@@ -4,7 +4,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
-use backlot_e2e::cluster::{profiles, scene};
+use backlot_e2e::cluster::{fixture, profiles};
 use backlot_e2e::database::Database;
 use backlot_e2e::faults::shell;
 use backlot_e2e::kubectl::wait_for;
@@ -17,11 +17,11 @@ fn a_stuck_leader_is_reported_and_replaced() -> Result<()> {
         let Some(script) = profile.script("block") else {
             continue;
         };
-        let Some(fixture) = scene(&format!("stuck-{}", profile.class))? else {
+        let Some(fixture) = fixture(&format!("stuck-{}", profile.class))? else {
             return Ok(());
         };
-        let database = Database::in_use(&fixture, "db", &profile, 20)?;
-        block_leader(&database, &script).with_context(|| database.story())?;
+        let database = Database::create_with_records(&fixture, "db", &profile, 20)?;
+        block_leader(&database, &script).with_context(|| database.diagnostics())?;
         fixture.clean_up()?;
     }
     Ok(())

@@ -1,7 +1,7 @@
-//! The tutorial, typed as it stands: its commands succeed in this order, and print what it shows.
+//! Executes `docs/tutorial.md` and checks the output that it shows.
 //!
-//! Of `docs/tutorial.md`, blocks marked `sh` are typed, `text` must be among what the last of them
-//! printed, and `yaml` becomes the file that its first line names.
+//! `sh` blocks are run in order. A `text` block must appear in the output of the preceding `sh`
+//! block. A `yaml` block is saved to the file named in its first line.
 
 use std::fs;
 use std::path::Path;
@@ -9,12 +9,12 @@ use std::process::Command;
 use std::time::Instant;
 
 use anyhow::{Context as _, Result, bail, ensure};
-use backlot_e2e::cluster::{Scene, profiles, scene};
+use backlot_e2e::cluster::{Fixture, fixture, profiles};
 use backlot_e2e::markdown::blocks;
 use backlot_e2e::profile::checkout;
 
 #[test]
-fn the_tutorial_ends_well_for_who_types_it() -> Result<()> {
+fn tutorial_works_as_written() -> Result<()> {
     let text = fs::read_to_string(checkout().join("docs/tutorial.md"))?;
     let is_installed = |class: &str| text.contains(&format!("\n  className: {class}\n"));
     if !profiles()?
@@ -24,23 +24,23 @@ fn the_tutorial_ends_well_for_who_types_it() -> Result<()> {
         println!("skipped: the tutorial's class is not among the types under test");
         return Ok(());
     }
-    let Some(scene) = scene("tutorial")? else {
+    let Some(fixture) = fixture("tutorial")? else {
         return Ok(());
     };
-    let folder = std::env::temp_dir().join(&scene.kubectl.namespace);
+    let folder = std::env::temp_dir().join(&fixture.kubectl.namespace);
     fs::create_dir_all(&folder)?;
-    let outcome = follow(&text, &folder, &scene);
+    let outcome = follow(&text, &folder, &fixture);
     fs::remove_dir_all(&folder)?;
     outcome?;
-    scene.clean_up()
+    fixture.clean_up()
 }
 
-fn follow(text: &str, folder: &Path, scene: &Scene) -> Result<()> {
-    // People have a namespace chosen; so has this copy of the configuration.
+fn follow(text: &str, folder: &Path, fixture: &Fixture) -> Result<()> {
+    // The tutorial assumes a default namespace, so set one in a copy of the kubeconfig.
     let config = folder.join("kubeconfig");
     fs::copy(std::env::var("KUBECONFIG")?, &config)?;
     let choose = "kubectl config set-context --current --namespace";
-    shell(&format!("{choose} {}", scene.kubectl.namespace), folder)?;
+    shell(&format!("{choose} {}", fixture.kubectl.namespace), folder)?;
     let mut printed = String::new();
     let mut typed = 0;
     for (language, block) in blocks(text) {
@@ -66,7 +66,7 @@ fn follow(text: &str, folder: &Path, scene: &Scene) -> Result<()> {
     Ok(())
 }
 
-/// Types commands into a shell; answers what they print.
+/// Runs shell commands and returns their output.
 fn shell(commands: &str, folder: &Path) -> Result<String> {
     let output = Command::new("bash")
         .args(["-euo", "pipefail", "-c", commands])
@@ -75,9 +75,9 @@ fn shell(commands: &str, folder: &Path) -> Result<String> {
         .output()?;
     let printed = String::from_utf8_lossy(&output.stdout).into_owned();
     if !output.status.success() {
-        let said = String::from_utf8_lossy(&output.stderr);
+        let stderr = String::from_utf8_lossy(&output.stderr);
         bail!(
-            "{}\nended with {}\n{printed}{said}",
+            "{}\nended with {}\n{printed}{stderr}",
             commands.trim(),
             output.status
         );
@@ -107,7 +107,7 @@ fn words(line: &str) -> Vec<&str> {
                 .all(|c| c.is_ascii_digit() || ".dhms".contains(c))
     };
     let comparable = |word| match str::rsplit_once(word, '-') {
-        // A list of objects, such as `pod/orders-0`, is compared to the letter.
+        // Object references such as `pod/orders-0` are compared exactly.
         Some((database, ordinal)) if is_number(ordinal) && !database.contains('/') => database,
         _ if is_measure(word) => "0",
         _ => word,
@@ -116,7 +116,7 @@ fn words(line: &str) -> Vec<&str> {
 }
 
 #[test]
-fn what_is_shown_must_have_been_printed() {
+fn shown_output_is_compared_with_actual_output() {
     let printed = "NAME READY AGE\norders 3/3 52s\ncart 1/1 3d4h\n";
     assert!(compare("orders   3/3   2m", printed).is_ok());
     assert!(compare("orders   2/3   2m", printed).is_err());

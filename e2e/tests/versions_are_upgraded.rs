@@ -1,7 +1,8 @@
-//! Members go from one real version of their engine to another under writes; back as long as the image says that they can.
+//! Upgrades between two real engine versions under write load, and rolls back before the image's
+//! point of no return.
 
 use anyhow::{Context as _, Result, ensure};
-use backlot_e2e::cluster::{profiles, scene};
+use backlot_e2e::cluster::{fixture, profiles};
 use backlot_e2e::database::LIMIT;
 use backlot_e2e::kubectl::wait_for;
 use backlot_e2e::load::Load;
@@ -9,18 +10,18 @@ use backlot_standard::changes::PointOfNoReturn;
 use serde_json::json;
 
 #[test]
-fn an_upgrade_can_be_taken_back_until_its_point_of_no_return() -> Result<()> {
+fn upgrade_can_be_rolled_back_until_its_point_of_no_return() -> Result<()> {
     for profile in profiles()? {
         let Some([old, new]) = &profile.upgrade else {
             println!("{}: skipped, it has one version", profile.class);
             continue;
         };
-        let Some(scene) = scene("versions")? else {
+        let Some(fixture) = fixture("versions")? else {
             return Ok(());
         };
-        let class = scene.class_with_two_versions(&profile)?;
+        let class = fixture.class_with_two_versions(&profile)?;
         let mut load = Load::new(
-            &scene,
+            &fixture,
             &profile,
             &json!({"className": class, "version": "old"}),
         )?;
@@ -33,13 +34,13 @@ fn an_upgrade_can_be_taken_back_until_its_point_of_no_return() -> Result<()> {
             "{behind:?}"
         );
         let point = profile
-            .offers
+            .capabilities
             .upgrade
             .from(old)
             .map(|range| range.point_of_no_return);
         if point != Some(PointOfNoReturn::FirstMember) {
-            load.during("begun and taken back", |it| {
-                take_back(it, point, [old, new])
+            load.during("upgrade started and rolled back", |it| {
+                roll_back(it, point, [old, new])
             })?;
         }
         load.during(&format!("{old} → {new}"), |load| {
@@ -52,7 +53,7 @@ fn an_upgrade_can_be_taken_back_until_its_point_of_no_return() -> Result<()> {
         })?;
         load.database.edit(&json!({"version": "old"}))?;
         if point == Some(PointOfNoReturn::None) {
-            load.during("back after it", |load| {
+            load.during("downgrade after the upgrade", |load| {
                 load.order("wait", &[]).and_then(|_| runs(load, old))
             })?;
         } else {
@@ -62,7 +63,7 @@ fn an_upgrade_can_be_taken_back_until_its_point_of_no_return() -> Result<()> {
             );
             runs(&load, new)?;
         }
-        scene.clean_up()?;
+        fixture.clean_up()?;
     }
     Ok(())
 }
@@ -83,7 +84,7 @@ fn runs(load: &Load, version: &str) -> Result<()> {
     })
 }
 
-fn take_back(load: &Load, point: Option<PointOfNoReturn>, [old, new]: [&String; 2]) -> Result<()> {
+fn roll_back(load: &Load, point: Option<PointOfNoReturn>, [old, new]: [&String; 2]) -> Result<()> {
     let database = &load.database;
     database.edit(&json!({"version": "new"}))?;
     if point == Some(PointOfNoReturn::LastMember) {

@@ -1,4 +1,4 @@
-//! The one way in which these commands start cargo.
+//! Starts Cargo for all `xtask` commands.
 
 use std::env;
 use std::ffi::OsStr;
@@ -7,10 +7,10 @@ use std::process::Command;
 
 use backlot_e2e::profile::checkout;
 
-/// cargo in the checkout, as if a person had started it.
+/// Returns a Cargo command in the checkout, without the variables that `cargo run` sets.
 ///
-/// `cargo run` describes this package in the environment. Build scripts watch those variables, that of `ring` for
-/// one: handed on, they would have everything above it compiled anew, and once more by the next command of a person.
+/// Build scripts such as that of `ring` track those variables. Inheriting them would cause a
+/// rebuild, and another one at the user's next Cargo command.
 pub fn cargo() -> Command {
     command(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()))
 }
@@ -29,6 +29,10 @@ pub fn command(program: impl AsRef<OsStr>) -> Command {
 }
 
 /// Builds `backlot`, which tests and demos find beside this program.
+///
+/// # Errors
+///
+/// Fails if the build fails.
 pub fn build_command_line() -> anyhow::Result<()> {
     backlot_dev_cluster::process::passed_through(
         cargo().args(["build", "--quiet", "--locked", "--bin", "backlot"]),
@@ -36,6 +40,10 @@ pub fn build_command_line() -> anyhow::Result<()> {
 }
 
 /// Builds every binary and every test.
+///
+/// # Errors
+///
+/// Fails if the build fails.
 pub fn build_tests() -> anyhow::Result<()> {
     backlot_dev_cluster::process::passed_through(
         cargo().args(["build", "--locked", "--bins", "--tests"]),
@@ -43,6 +51,10 @@ pub fn build_tests() -> anyhow::Result<()> {
 }
 
 /// Path of this program. Unlike `current_exe`, it stays valid after Cargo has replaced the file.
+///
+/// # Errors
+///
+/// Fails if the path of the current executable is unknown.
 pub fn xtask() -> anyhow::Result<PathBuf> {
     Ok(env::current_exe()?.with_file_name("xtask"))
 }

@@ -22,6 +22,10 @@ pub struct Images {
 impl Images {
     /// Calls `deliver` concurrently for the operator and each class. It must make the named image
     /// available to the cluster and return its pinned reference.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `deliver` fails for any image.
     pub fn deliver(
         classes: &[String],
         deliver: impl Fn(&str) -> Result<String> + Sync,
@@ -35,6 +39,10 @@ impl Images {
     }
 
     /// Sets `image` and `classes` in chart values.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the operator image has no digest or an engine version cannot be read.
     pub fn pin(&self, store: &Store, values: &mut Value) -> Result<()> {
         let (repository, digest) = self
             .operator
@@ -52,6 +60,10 @@ impl Images {
 }
 
 /// Packages the chart into `folder` with `images` in its default values, and returns the archive.
+///
+/// # Errors
+///
+/// Fails if the chart cannot be copied, pinned or packaged.
 pub fn package(store: &Store, images: &Images, version: &str, folder: &Path) -> Result<PathBuf> {
     let copy = tempfile::tempdir()?;
     let chart = copy.path().join("backlot");

@@ -1,4 +1,5 @@
-//! The demo of a fleet: two clusters in one view, a patch for all in waves, mirrors, and a site that is cut off.
+//! The demo of a fleet: two clusters in one view, a patch for all in waves, mirrors, and a site
+//! that is cut off.
 
 use anyhow::Result;
 use backlot_dev_cluster::process::passed_through;
@@ -9,43 +10,47 @@ use backlot_e2e::link::{Link, Side};
 use backlot_e2e::profile::Profile;
 use serde_json::json;
 
-use crate::demo::{Story, example};
+use crate::demo::{Timeline, example};
 use crate::install::{Types, client_image, install, local_cluster};
 
-/// Runs the demo on the local clusters `demo-east` and `demo-west`, which it makes anew.
+/// Recreates the local clusters `demo-east` and `demo-west`, and runs the demo on them.
+///
+/// # Errors
+///
+/// Fails if a demo step fails.
 pub fn run(types: &Types) -> Result<()> {
-    let (mut story, mut profiles) = (Story::new(), types.profiles()?);
+    let (mut timeline, mut profiles) = (Timeline::new(), types.profiles()?);
     if !types.are_named() {
         profiles.truncate(2);
     }
     let mirrored = mirrored(types)?;
     let site = |name| local_cluster(&format!("demo-{name}")).map(|cluster| Site { name, cluster });
     let (east, west, mut databases) = (site("east")?, site("west")?, vec![]);
-    story.step("build the command line", crate::cargo::build_command_line)?;
+    timeline.step("build the command line", crate::cargo::build_command_line)?;
     for site in [&east, &west] {
-        story.step(
+        timeline.step(
             &format!(
                 "{}: start a Kubernetes, install Backlot, create databases",
                 site.name
             ),
             || {
-                databases.extend(furnish(site, &profiles, &mirrored)?);
+                databases.extend(set_up(site, &profiles, &mirrored)?);
                 Ok(())
             },
         )?;
     }
-    story.step("east gets the hub, and west dials in", || {
-        east.gather(&west)?;
+    timeline.step("east gets the hub, and west dials in", || {
+        east.connect_site(&west)?;
         show_all(&east, "fleetdatabases")
     })?;
-    story.step("the classes offer a patched image; who is behind?", || {
+    timeline.step("the classes offer a patched image; who is behind?", || {
         for profile in &profiles {
             east.offer_patch(profile)?;
             west.offer_patch(profile)?;
         }
         show(&east, "fleet --behind")
     })?;
-    story.step(
+    timeline.step(
         "patch all in waves: a canary, then one at a time per site",
         || patch(&east, &profiles),
     )?;
@@ -54,20 +59,20 @@ pub fn run(types: &Types) -> Result<()> {
         .map(|it| Link::new(&east, [&west, &east], it))
         .collect();
     for link in &links {
-        story.step(
+        timeline.step(
             &format!("mirror {} from west to east, 30 ms away", link.name),
             || {
-                link.furnish(&client_image()?)?;
+                link.set_up(&client_image()?)?;
                 link.begin()?;
                 show(&east, &format!("fleet link {}", link.name))
             },
         )?;
     }
-    cut_off(&mut story, [&east, &west], &databases, &links)?;
+    cut_off(&mut timeline, [&east, &west], &databases, &links)?;
     for link in &links {
-        switch_over_and_back(&mut story, link)?;
+        switch_over_and_back(&mut timeline, link)?;
     }
-    story.print();
+    timeline.print();
     east.dba()?;
     println!(
         "The page: {} (with a certificate of its own). To look around:",
@@ -81,7 +86,8 @@ pub fn run(types: &Types) -> Result<()> {
     Ok(())
 }
 
-/// Unless types are named: one whose engine copies by itself, and one that has a worker for it.
+/// Selects the types to mirror. The default is one with built-in replication and one with a
+/// replication worker.
 fn mirrored(types: &Types) -> Result<Vec<Profile>> {
     let chosen = types.profiles()?.into_iter().filter(Profile::mirrors);
     if types.are_named() {
@@ -96,22 +102,22 @@ fn mirrored(types: &Types) -> Result<Vec<Profile>> {
 }
 
 fn cut_off(
-    story: &mut Story,
+    timeline: &mut Timeline,
     [east, west]: [&Site; 2],
     databases: &[Database],
     links: &[Link<'_>],
 ) -> Result<()> {
-    story.step("cut west off", || {
+    timeline.step("cut west off", || {
         cut(&east.cluster, &west.cluster)?;
         east.wait_for_site(west.name, "Unreachable")?;
         links
             .iter()
-            .try_for_each(|it| it.wait_says("SiteUnreachable"))?;
+            .try_for_each(|it| it.wait_for_message("SiteUnreachable"))?;
         show_all(east, "fleetdatabases")?;
         show_all(east, "databaselinks")
     })?;
-    story.step(
-        "at both sites the records are still there, and new ones are taken",
+    timeline.step(
+        "both sites still have all records and accept writes",
         || {
             links.iter().try_for_each(|it| it.write(Side::Source))?;
             databases
@@ -119,20 +125,20 @@ fn cut_off(
                 .try_for_each(|it| it.write(11, 20).and_then(|()| it.verify(1, 20)))
         },
     )?;
-    story.step("connect west again: the mirrors catch up", || {
-        east.gather(west)?;
+    timeline.step("connect west again: the mirrors catch up", || {
+        east.connect_site(west)?;
         links
             .iter()
-            .try_for_each(|it| it.flows_from(Side::Source))?;
+            .try_for_each(|it| it.wait_for_replication(Side::Source))?;
         show_all(east, "fleetdatabases")?;
         show_all(east, "databaselinks")?;
         show(east, "fleet usage")
     })
 }
 
-fn switch_over_and_back(story: &mut Story, link: &Link<'_>) -> Result<()> {
+fn switch_over_and_back(timeline: &mut Timeline, link: &Link<'_>) -> Result<()> {
     let name = &link.name;
-    story.step(
+    timeline.step(
         &format!("{name}: switch over to east and back, while records are written"),
         || {
             let writes = link.under_writes(|| {
@@ -154,8 +160,9 @@ fn switch_over_and_back(story: &mut Story, link: &Link<'_>) -> Result<()> {
     )
 }
 
-/// Each type once in `staging` and once in `shop`; answers the latter, with records.
-fn furnish(site: &Site, profiles: &[Profile], mirrored: &[Profile]) -> Result<Vec<Database>> {
+/// Creates each type in the namespaces `staging` and `shop`. Returns the Databases in `shop`, which
+/// contain records.
+fn set_up(site: &Site, profiles: &[Profile], mirrored: &[Profile]) -> Result<Vec<Database>> {
     down(&site.cluster)?;
     up(&site.cluster, Options::default())?;
     install(&site.cluster, &Types::of(&[profiles, mirrored].concat()))?;

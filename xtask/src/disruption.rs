@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use backlot_e2e::application::wait_for_write;
-use backlot_e2e::cluster::{Scene, xtask};
+use backlot_e2e::cluster::{Fixture, xtask};
 use backlot_e2e::database::{Database, condition, now_milliseconds};
 use backlot_e2e::faults;
 use backlot_e2e::kubectl::wait_for;
@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 /// A database, and the member that a disruption is aimed at.
 pub struct Target<'a> {
     /// The cluster.
-    pub scene: &'a Scene,
+    pub fixture: &'a Fixture,
     /// The database. Its client pod is not on `node`.
     pub database: &'a Database,
     /// The member.
@@ -53,7 +53,7 @@ impl Disruption {
 }
 
 /// The quotes in the pattern keep the script from matching itself.
-const STOP_PILOT: &str = "for of in /proc/[0-9]*; do
+const STOP_RUNTIME: &str = "for of in /proc/[0-9]*; do
     case $(tr '\\0' ' ' <$of/cmdline) in *exe' pilot '*) kill -STOP ${of#/proc/} ;; esac
 done 2>/dev/null";
 const SPIN_FOR_A_MINUTE: &str = "for one in 1 2 3 4; do
@@ -70,7 +70,7 @@ pub const FAILOVERS: &[Disruption] = &[
     always("engine-kill", |it| it.signal(KILL_ENGINE)),
     always("engine-hang", |it| it.signal("kill -STOP $engine")),
     always("container-kill", |it| it.signal("kill -9 -1")),
-    always("agent-hang", |it| it.signal(STOP_PILOT)).only_if(Profile::agents_elect),
+    always("agent-hang", |it| it.signal(STOP_RUNTIME)).only_if(Profile::agents_elect),
     always("pod-delete", |it| it.delete_pod(&["--wait=false"])),
     always("pod-force-delete", |it| {
         it.delete_pod(&["--grace-period=0", "--force"])
@@ -134,8 +134,17 @@ pub const OTHERS: &[Disruption] = &[
 ];
 
 impl<'a> Target<'a> {
-    /// Aims at the leader, or else at the first member. Moves the client pod off that member's node.
-    pub fn leader(scene: &'a Scene, database: &'a Database, client_image: &str) -> Result<Self> {
+    /// Aims at the leader, or else at the first member. Moves the client pod off that member's
+    /// node.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the Database cannot be read or does not reach the expected state.
+    pub fn leader(
+        fixture: &'a Fixture,
+        database: &'a Database,
+        client_image: &str,
+    ) -> Result<Self> {
         let first = database.members()?.into_iter().next();
         let member = database
             .leader()?
@@ -146,7 +155,7 @@ impl<'a> Target<'a> {
             database.start_client_away_from(client_image, &node)?;
         }
         Ok(Self {
-            scene,
+            fixture,
             database,
             member,
             scale_in_refusal: None,
@@ -154,7 +163,11 @@ impl<'a> Target<'a> {
         })
     }
 
-    /// Creates an Operation and waits for it to complete.
+    /// Creates a DatabaseOperation and waits for it to complete.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the Database cannot be read or does not reach the expected state.
     pub fn operate(&self, action: &Value) -> Result<()> {
         let name = format!("operation-{}", now_milliseconds()?);
         self.database.order(&name, action)?;
@@ -191,7 +204,7 @@ impl<'a> Target<'a> {
             xtask(&[
                 "cluster",
                 "--name",
-                &self.scene.cluster,
+                &self.fixture.cluster,
                 command,
                 &self.node,
             ])
@@ -229,6 +242,10 @@ impl<'a> Target<'a> {
 pub const RECOVERY_TIMEOUT: Duration = Duration::from_mins(6);
 
 /// Waits until every member is ready and no change is pending. A workload may leave it Degraded.
+///
+/// # Errors
+///
+/// Fails if the Database cannot be read or does not reach the expected state.
 pub fn wait_until_settled(database: &Database) -> Result<()> {
     watch(database, |object| {
         let (status, members) = (&object["status"], &object["spec"]["members"]);
@@ -248,6 +265,10 @@ pub fn wait_until_settled(database: &Database) -> Result<()> {
 }
 
 /// Waits until a condition has the expected status.
+///
+/// # Errors
+///
+/// Fails if the Database cannot be read or does not reach the expected state.
 pub fn wait_for_condition(database: &Database, kind: &str, expected: &str) -> Result<()> {
     watch(database, |object| {
         let found = condition(object, kind);
@@ -294,13 +315,13 @@ fn fill_volume(target: &Target<'_>) -> Result<()> {
 }
 
 fn lose_node_without_api(target: &Target<'_>) -> Result<()> {
-    let outcome = target.scene.without_api_server(|| {
-        target.scene.kill_node(&target.node)?;
+    let outcome = target.fixture.without_api_server(|| {
+        target.fixture.kill_node(&target.node)?;
         sleep(Duration::from_secs(15));
         Ok(())
     });
     let outcome = outcome.and_then(|()| wait_for_write(target.database));
-    target.scene.restore_node(&target.node).and(outcome)
+    target.fixture.restore_node(&target.node).and(outcome)
 }
 
 fn kill_all_engines(target: &Target<'_>) -> Result<()> {

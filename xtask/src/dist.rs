@@ -22,6 +22,10 @@ pub fn default_to_release_profile() {
 }
 
 /// Writes `target/dist`.
+///
+/// # Errors
+///
+/// Fails if a build fails or a file cannot be written.
 pub fn run() -> Result<()> {
     default_to_release_profile();
     let store = Store::open()?;
@@ -99,7 +103,7 @@ pub fn run() -> Result<()> {
     Ok(())
 }
 
-/// What Krew needs to install the archive of the program `name`, whose digest this is.
+/// Returns the Krew manifest for the archive of the binary `name`.
 fn krew_manifest(name: &str, sha256: &str) -> Value {
     let home = env!("CARGO_PKG_REPOSITORY");
     let arch = if std::env::consts::ARCH == "aarch64" {
@@ -151,7 +155,7 @@ fn bill_of_materials(kind: &str, name: &str, roots: &[String]) -> Result<Value> 
         let node = nodes
             .get(&id)
             .context("cargo metadata has no such package")?;
-        // Neither what tests need nor what only builds.
+        // Exclude dev and build dependencies.
         let is_inside = |dependency: &Value| {
             list(&dependency["dep_kinds"])
                 .iter()

@@ -51,7 +51,7 @@ pub fn scope(scenario: &str) -> Scope {
         | "tutorial" => Once,
         "accounts_are_kept" => PerEngine(|it| it.grants.is_some()),
         "backups_are_restored" | "restores_switch_last" => PerEngine(|it| it.backup.is_some()),
-        "certificates_come_from_cert_manager" => PerEngine(|it| it.offers.takes_issuers),
+        "certificates_come_from_cert_manager" => PerEngine(|it| it.capabilities.takes_issuers),
         "clients_come_from_outside" => PerEngine(Profile::can_be_exposed),
         "clients_resume" => PerEngine(|it| it.script("clients.js").is_some()),
         "connections_are_encrypted" | "credentials_are_rotated" => {
@@ -59,7 +59,7 @@ pub fn scope(scenario: &str) -> Scope {
         }
         "corrupt_member" => PerEngine(|it| it.damage.is_some()),
         "cpu_saturation" => PerEngine(|it| it.script("saturate").is_some()),
-        "leader_dies" => PerEngine(|it| it.offers.has_leader),
+        "leader_dies" => PerEngine(|it| it.capabilities.has_leader),
         "leader_is_cut_off" => PerEngine(|it| it.script("session").is_some()),
         "links_lose_no_write" => PerEngine(|it| it.family().is_some()),
         "log_archive" => PerEngine(|it| it.script("archive").is_some()),
@@ -71,6 +71,10 @@ pub fn scope(scenario: &str) -> Scope {
 }
 
 /// Names of all scenarios, sorted.
+///
+/// # Errors
+///
+/// Fails if `e2e/tests` cannot be read.
 pub fn scenarios() -> Result<Vec<String>> {
     let mut names = vec![];
     for entry in fs::read_dir(checkout().join("e2e/tests"))? {
@@ -84,6 +88,10 @@ pub fn scenarios() -> Result<Vec<String>> {
 }
 
 /// Runs the scenarios. A temporary cluster is removed even if they fail.
+///
+/// # Errors
+///
+/// Fails if the cluster setup or a scenario fails.
 pub fn run(arguments: &Arguments) -> Result<()> {
     // A worker removes the clusters with its name if it has to kill this process.
     let name = (arguments.cluster.clone())
@@ -97,6 +105,10 @@ pub fn run(arguments: &Arguments) -> Result<()> {
 }
 
 /// Removes the local cluster `name` and the clusters `name-*` that scenarios create beside it.
+///
+/// # Errors
+///
+/// Fails if a cluster cannot be removed.
 pub fn remove_clusters(name: &str) -> Result<()> {
     let folder = cache()?.join("clusters");
     fs::create_dir_all(&folder)?;

@@ -30,7 +30,7 @@ pub struct Arguments {
     pub types: Types,
 }
 
-/// Which types a command is about.
+/// The database types that a command applies to.
 #[derive(Args, Clone, Debug)]
 pub struct Types {
     /// Only these types; without it those whose tests are quick (images/<type>/test/quick).
@@ -64,6 +64,10 @@ impl Types {
     }
 
     /// Names of the chosen types. A type that is chosen by name needs no test profile.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a profile cannot be read.
     pub fn names(&self) -> Result<Vec<String>> {
         if self.are_named() {
             return Ok(self.types.clone());
@@ -76,6 +80,10 @@ impl Types {
     }
 
     /// Profiles of the chosen types.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a selected type has no valid profile.
     pub fn profiles(&self) -> Result<Vec<Profile>> {
         let mut all = Profile::all()?;
         if let Some(unknown) = self
@@ -94,6 +102,10 @@ impl Types {
 }
 
 /// The local cluster of this name.
+///
+/// # Errors
+///
+/// Fails if `CLUSTER` selects another provider or the layout cannot be determined.
 pub fn local_cluster(name: &str) -> Result<Layout> {
     if let Ok(provider) = std::env::var("CLUSTER")
         && provider != "local"
@@ -113,23 +125,35 @@ pub fn kubectl(cluster: &Layout, namespace: &str) -> Kubectl {
 
 /// Builds what is missing, loads it into the cluster, installs the chart, waits until every class
 /// is usable.
+///
+/// # Errors
+///
+/// Fails if an image cannot be built or delivered, or the installation fails.
 pub fn run(arguments: &Arguments) -> Result<()> {
     install(&local_cluster(&arguments.cluster)?, &arguments.types)
 }
 
 /// The image of the client pods, pinned.
+///
+/// # Errors
+///
+/// Fails if the image cannot be built.
 pub fn client_image() -> Result<String> {
     Ok(image::build(&image::Store::open()?, "client")?.pinned())
 }
 
 /// As [`run`], for callers that have the cluster at hand.
+///
+/// # Errors
+///
+/// Fails if an image cannot be built or delivered, or the installation fails.
 pub fn install(cluster: &Layout, types: &Types) -> Result<()> {
     let start = Instant::now();
     let store = image::Store::open()?;
     let load = |name: &str| Ok(image::load(&store, &cluster.name, name)?.pinned());
     let (images, client) = deliver_with_client(&types.profiles()?, load)?;
     let mut values = json!({
-        // Nodes are lost often here, and nobody waits for them.
+        // Tests often remove nodes, so replace their members quickly.
         "replaceAfterSeconds": 10,
         "certManager": true,
         "connectionReaper": {"enabled": true, "netnsDirectory": cluster.pod_networks(), "env": [
@@ -138,7 +162,7 @@ pub fn install(cluster: &Layout, types: &Types) -> Result<()> {
         ]},
         "exposure": {"domain": "db.test", "types": ["LoadBalancer", "NodePort", "PodAddress", "TLSRoute"],
             "gateway": {"namespace": NAMESPACE, "name": "outside", "port": 8443}},
-        // There is no operator of Prometheus here.
+        // The local cluster has no Prometheus Operator.
         "metrics": {"enabled": true, "podMonitors": false},
     });
     images.pin(&store, &mut values)?;
@@ -152,6 +176,10 @@ pub fn install(cluster: &Layout, types: &Types) -> Result<()> {
 }
 
 /// Like [`Images::deliver`], and also delivers and returns the client image.
+///
+/// # Errors
+///
+/// Fails if `deliver` fails for any image.
 pub fn deliver_with_client(
     profiles: &[Profile],
     deliver: impl Fn(&str) -> Result<String> + Sync,
@@ -164,6 +192,10 @@ pub fn deliver_with_client(
 }
 
 /// Installs or upgrades the checkout's chart, then waits for the operator and its classes.
+///
+/// # Errors
+///
+/// Fails if an image cannot be built or delivered, or the installation fails.
 pub fn install_chart(kubectl: &Kubectl, values: &Value) -> Result<()> {
     let chart = checkout().join("deploy/chart");
     kubectl.make_namespace()?;

@@ -38,13 +38,13 @@ enum Command {
     Image(image::Command),
     /// Install the operator and the database classes on a local cluster.
     Install(install::Arguments),
-    /// Make what people get: `backlot` as one static binary, with checksums and a bill of materials.
+    /// Build the static release binaries, with checksums and SBOMs.
     Dist,
     /// Publish the operator image, database images and Helm chart to a registry.
     Push(push::Arguments),
     /// Sign the results of `push` and `dist` with cosign.
     Sign(sign::Arguments),
-    /// Print numbers, measured on a local cluster.
+    /// Run benchmarks.
     Bench(bench::Arguments),
     /// Check formatting, lints, workflows and dependencies.
     Lint,
@@ -64,7 +64,7 @@ enum Command {
     E2e(e2e::Arguments),
     /// Cross stress workloads with every lifecycle operation and fault, on a local cluster.
     Soak(soak::Arguments),
-    /// Break the rules of elections one by one: a test must notice each.
+    /// Run mutation tests on the election rules.
     Mutants,
     /// One operator, several databases: create, use, change, break, verify.
     Demo(demo::Arguments),
@@ -76,10 +76,10 @@ fn main() -> ExitCode {
     match run(Arguments::parse().command) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            let story = format!("{error:#}");
-            eprintln!("error: {story}");
-            // What was seen meanwhile may stand between the step and the reason.
-            if story.lines().count() > 20 {
+            let message = format!("{error:#}");
+            eprintln!("error: {message}");
+            // Long diagnostics can separate the failed step from its cause, so repeat both.
+            if message.lines().count() > 20 {
                 eprintln!("\nin short: {error}: {}", error.root_cause());
             }
             ExitCode::FAILURE
@@ -114,7 +114,7 @@ mod tests {
     use clap::CommandFactory as _;
 
     #[test]
-    fn every_commands_arguments_fit_together() {
+    fn cli_definition_is_valid() {
         super::Arguments::command().debug_assert();
     }
 }

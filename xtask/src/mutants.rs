@@ -1,5 +1,4 @@
-//! `cargo xtask mutants`: breaks the rules of elections one after the other, and expects that a test
-//! notices each. Tests that cannot fail prove nothing.
+//! `cargo xtask mutants`: breaks one election rule at a time and expects a test to fail for each.
 
 use std::fs;
 use std::path::Path;
@@ -19,7 +18,11 @@ struct Mutant {
     replace: String,
 }
 
-/// Tests every mutant in a copy of the crate; fails if one lives.
+/// Tests every mutant in a copy of the crate.
+///
+/// # Errors
+///
+/// Fails if a mutant cannot be applied, does not compile or survives.
 pub fn run() -> Result<()> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let list = fs::read_to_string(root.join(CRATE).join("tests/mutants.yaml"))?;
@@ -48,7 +51,7 @@ pub fn run() -> Result<()> {
         let lives = test(copy.path(), &[])?.status.success();
         println!(
             "{} {}",
-            if lives { "LIVES   " } else { "noticed " },
+            if lives { "SURVIVED" } else { "detected" },
             mutant.name
         );
         fs::write(&file, source)?;
@@ -56,12 +59,16 @@ pub fn run() -> Result<()> {
             living.push(mutant.name.as_str());
         }
     }
-    ensure!(living.is_empty(), "no test notices: {}", living.join("; "));
-    println!("all {} are noticed", mutants.len());
+    ensure!(
+        living.is_empty(),
+        "surviving mutants: {}",
+        living.join("; ")
+    );
+    println!("all {} mutants were detected", mutants.len());
     Ok(())
 }
 
-/// The crate alone, with the workspace's versions of what it depends on.
+/// Creates a workspace with only the election crate and the same dependency versions.
 fn workspace_of_one(root: &Path, copy: &Path) -> Result<()> {
     let manifest = fs::read_to_string(root.join("Cargo.toml"))?;
     let is_ours = |line: &&str| line.starts_with("backlot-") && line.contains("path = ");
@@ -87,7 +94,7 @@ fn workspace_of_one(root: &Path, copy: &Path) -> Result<()> {
     Ok(())
 }
 
-/// What the tests say that are quick to fail.
+/// Runs the fast test targets and returns their output.
 fn test(copy: &Path, arguments: &[&str]) -> Result<Output> {
     let tests = ["--lib", "--test", "rules", "--test", "simulation"];
     let output = crate::cargo::cargo()

@@ -9,6 +9,10 @@ use anyhow::Result;
 const BATCH_SIZE: usize = 5;
 
 /// Applies `work` to several items at a time. Returns the results in order, or the first error.
+///
+/// # Errors
+///
+/// Fails if `work` fails for any item.
 pub fn map<T: Sync, R: Send>(items: &[T], work: impl Fn(&T) -> Result<R> + Sync) -> Result<Vec<R>> {
     let mut results = Vec::new();
     for batch in items.chunks(BATCH_SIZE) {

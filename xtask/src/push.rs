@@ -31,6 +31,10 @@ pub struct Arguments {
 }
 
 /// Requires an explicit host, since a container engine would otherwise push to Docker Hub.
+///
+/// # Errors
+///
+/// Fails if `text` is not a lowercase host and path without a scheme.
 pub fn parse_registry(text: &str) -> Result<String> {
     let host = text.split('/').next().unwrap_or_default();
     let is_allowed =
@@ -45,6 +49,10 @@ pub fn parse_registry(text: &str) -> Result<String> {
 }
 
 /// Publishes the images first, so that a published chart never refers to a missing image.
+///
+/// # Errors
+///
+/// Fails if a build or push fails.
 pub fn run(arguments: &Arguments) -> Result<()> {
     let Arguments {
         registry,

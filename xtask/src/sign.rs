@@ -20,6 +20,10 @@ pub struct Arguments {
 }
 
 /// Signs every published artifact by digest, and the checksums of the release files.
+///
+/// # Errors
+///
+/// Fails if there is nothing to sign or cosign fails.
 pub fn run(arguments: &Arguments) -> Result<()> {
     let published = checkout().join(crate::push::PUBLISHED);
     let checksums = checkout().join("target/dist/SHA256SUMS");

@@ -1,6 +1,6 @@
-//! No module needs itself: the modules of one folder import each other in one direction only.
+//! Sibling modules must not form import cycles.
 //!
-//! A parent may use what is in its folder, and what is in the folder may use the parent's own items.
+//! A parent and its children may use each other's items.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -18,7 +18,7 @@ type Modules = BTreeMap<ModulePath, Vec<String>>;
 /// What each module of a folder imports from its neighbours.
 type Imports = BTreeMap<String, BTreeSet<String>>;
 
-/// Paths into the own crate that a module names.
+/// Collects the crate-internal paths that a module refers to.
 struct Named<'a> {
     module: &'a [String],
     found: BTreeSet<ModulePath>,
@@ -69,7 +69,7 @@ impl<'ast> Visit<'ast> for Named<'_> {
         visit::visit_path(self, path);
     }
 
-    /// Tests inside a module may import whom they like.
+    /// Skips test modules, which may import anything.
     fn visit_item_mod(&mut self, item: &'ast ItemMod) {
         if item.ident != "tests" {
             visit::visit_item_mod(self, item);
@@ -94,7 +94,7 @@ fn modules(folder: &Path, path: &[String], found: &mut Modules) {
     }
 }
 
-/// For each folder, who of its modules imports whom.
+/// Builds the import graph of each directory's modules.
 fn imports(modules: &Modules) -> BTreeMap<ModulePath, Imports> {
     let mut folders: BTreeMap<ModulePath, Imports> = BTreeMap::new();
     for (module, texts) in modules {
@@ -122,8 +122,8 @@ fn imports(modules: &Modules) -> BTreeMap<ModulePath, Imports> {
     folders
 }
 
-/// Modules that need each other, one set for each circle.
-fn circles(imports: &Imports) -> BTreeSet<BTreeSet<String>> {
+/// Returns the set of modules in each cycle.
+fn cycles(imports: &Imports) -> BTreeSet<BTreeSet<String>> {
     let needs = |start: &String| {
         let (mut known, mut open) = (BTreeSet::new(), vec![start]);
         while let Some(module) = open.pop() {
@@ -136,10 +136,10 @@ fn circles(imports: &Imports) -> BTreeSet<BTreeSet<String>> {
         .keys()
         .map(|module| (module, needs(module)))
         .collect();
-    let in_circle = all
+    let in_cycle = all
         .iter()
         .filter(|(module, needs)| needs.contains(**module));
-    in_circle
+    in_cycle
         .map(|(module, needs)| {
             let back = |other: &&String| all.get(other).is_some_and(|it| it.contains(*module));
             needs.iter().filter(back).cloned().collect()
@@ -148,7 +148,7 @@ fn circles(imports: &Imports) -> BTreeSet<BTreeSet<String>> {
 }
 
 #[test]
-fn no_module_needs_itself() {
+fn modules_have_no_import_cycles() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
     let crates = ["crates", "test"]
         .into_iter()
@@ -164,20 +164,20 @@ fn no_module_needs_itself() {
                 .unwrap()
                 .join("src")
                 .join(folder.join("/"));
-            for circle in circles(&imports) {
-                let names: Vec<_> = circle.into_iter().collect();
+            for cycle in cycles(&imports) {
+                let names: Vec<_> = cycle.into_iter().collect();
                 found.push(format!("{}: {}", place.display(), names.join(" ")));
             }
         }
     }
     assert_eq!(
         found, [""; 0],
-        "Move what both need into a module of its own, or hand it in as an argument."
+        "Import cycle: move the shared code into its own module, or pass it as an argument."
     );
 }
 
 #[test]
-fn a_circle_is_found_and_a_parent_is_none() {
+fn cycles_are_detected_but_parent_imports_are_allowed() {
     let module = |path: &str, text: &str| {
         let path = path
             .split('/')
@@ -197,7 +197,7 @@ fn a_circle_is_found_and_a_parent_is_none() {
     ];
     let found = imports(&all.into());
     assert_eq!(
-        circles(&found[&vec![]]),
+        cycles(&found[&vec![]]),
         [["a", "b", "c"].map(str::to_owned).into()].into()
     );
     assert!(!found.contains_key(&vec!["c".to_owned()]));

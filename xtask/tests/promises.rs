@@ -1,23 +1,23 @@
-//! A promise that names its test must have one.
+//! Checks that every test named in the self-healing table of `docs/failover.md` exists.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
-const PROMISES: &str = "docs/failover.md";
+const DOCUMENT: &str = "docs/failover.md";
 const HEADING: &str = "## What heals by itself";
 
 #[test]
-fn every_test_that_shows_a_promise_exists() {
+fn every_documented_test_exists() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    let text = fs::read_to_string(root.join(PROMISES)).unwrap();
+    let text = fs::read_to_string(root.join(DOCUMENT)).unwrap();
     let (_, section) = text.split_once(HEADING).unwrap();
     let section = section.split("\n## ").next().unwrap();
     let rows = section.lines().filter(|line| line.starts_with("| "));
     let mut sources = String::new();
     read(&root.join("crates"), &mut sources);
-    // Steps of tests with real engines, in the file's own words.
+    // Short names refer to step functions in these end-to-end tests.
     let steps = ["members_heal.rs", "life_of_every_type.rs"]
         .map(|file| fs::read_to_string(root.join("e2e/tests").join(file)).unwrap());
     sources.push_str(&fs::read_to_string(root.join("e2e/tests/operator_unavailable.rs")).unwrap());
@@ -36,7 +36,7 @@ fn every_test_that_shows_a_promise_exists() {
             let is_there = places
                 .iter()
                 .any(|text| text.contains(&format!("fn {name}(")));
-            assert!(is_there, "{PROMISES} names {name}, which is no test");
+            assert!(is_there, "{DOCUMENT} names {name}, which is no test");
             seen += 1;
         }
     }

@@ -14,11 +14,12 @@ use std::process::Command;
 
 use serde_json::Value;
 
-/// Largest file that belongs into a repository of text.
+/// Maximum size of a tracked file.
 const MAX_FILE_BYTES: u64 = 256 << 10;
 
-/// What each crate may depend on in the workspace; for `conform` and `kubeio` see docs/adr/0009 and 0012.
-const ARROWS: &str = "
+/// What each crate may depend on in the workspace; for `conform` and `kubeio` see docs/adr/0009 and
+/// 0012.
+const ALLOWED_DEPENDENCIES: &str = "
 standard:
 api: standard
 core: api standard
@@ -41,7 +42,7 @@ dev-cluster:
 xtask: dev-cluster e2e standard
 ";
 
-/// What the pure crates must not reach for: IO, clocks, chance, the environment.
+/// APIs that the pure crates must not use: IO, clocks, randomness and the environment.
 const IMPURE: &[&str] = &[
     "tokio::",
     "std::env",
@@ -62,7 +63,7 @@ const IMPURE: &[&str] = &[
 const ENGINES: &str = "cassandra consul couchbase elasticsearch kafka mongodb opensearch postgres postgresql \
                        rabbitmq redis zookeeper";
 
-/// Where engines may be named: their images, data and promises of tests, and text for people.
+/// Paths that may name engines: images, examples, test results and documentation.
 const ENGINES_ALLOWED: &[&str] = &[
     "images/",
     "examples/",
@@ -83,7 +84,7 @@ const FORBIDDEN: &str = "
     TODO FIXME XXX HACK
 ";
 
-/// Names that say nothing about what is inside.
+/// File names that do not describe their content.
 const EMPTY_NAMES: &str = "util utils common helper helpers manager misc";
 
 fn root() -> PathBuf {
@@ -120,7 +121,7 @@ fn files() -> Vec<String> {
         .collect()
 }
 
-/// Files of text with their content; lock files and checksums are written by tools.
+/// Returns the name and content of each text file, except lock files and the license.
 fn texts() -> impl Iterator<Item = (String, String)> {
     let written_by_tools = |name: &str| {
         let locks = ["Cargo.lock", "go.sum", "package-lock.json"];
@@ -152,7 +153,7 @@ fn assert_none(findings: &[String], remedy: &str) {
 }
 
 #[test]
-fn arrows_between_crates_are_those_of_the_architecture() {
+fn crate_dependencies_match_the_architecture() {
     let output = Command::new(env!("CARGO"))
         .args(["metadata", "--format-version=1", "--no-deps", "--offline"])
         .current_dir(root())
@@ -173,9 +174,11 @@ fn arrows_between_crates_are_those_of_the_architecture() {
     let mut findings = vec![];
     for package in packages {
         let name = short(package["name"].as_str().unwrap());
-        let mut rows = ARROWS.lines().filter_map(|row| row.split_once(':'));
+        let mut rows = ALLOWED_DEPENDENCIES
+            .lines()
+            .filter_map(|row| row.split_once(':'));
         let Some((_, allowed)) = rows.find(|(known, _)| *known == name) else {
-            findings.push(format!("{name} has no row in ARROWS"));
+            findings.push(format!("{name} has no row in ALLOWED_DEPENDENCIES"));
             continue;
         };
         for dependency in package["dependencies"].as_array().unwrap() {
@@ -189,12 +192,12 @@ fn arrows_between_crates_are_those_of_the_architecture() {
     }
     assert_none(
         &findings,
-        "Move the code to the crate that may know it; a new arrow needs a record in docs/adr.",
+        "Move the code to a crate that may have this dependency, or justify it in docs/adr.",
     );
 }
 
 #[test]
-fn pure_crates_do_no_io_and_ask_no_clock() {
+fn pure_crates_use_no_io_or_clock() {
     let mut findings = vec![];
     for (name, text) in texts() {
         let pure = ["api", "core", "election", "member", "standard"];
@@ -254,7 +257,7 @@ fn names_engines_on_purpose(name: &str) -> bool {
 }
 
 #[test]
-fn no_word_or_path_that_does_not_belong() {
+fn no_forbidden_words_or_paths() {
     let mut findings = vec![];
     for (name, text) in texts().filter(|(name, _)| name != "xtask/tests/tidy.rs") {
         for (number, line) in text.lines().enumerate() {
@@ -300,7 +303,7 @@ fn only_text_of_a_readable_size_is_tracked() {
 }
 
 #[test]
-fn names_of_files_say_what_is_inside() {
+fn file_names_are_descriptive() {
     let findings: Vec<String> = files()
         .into_iter()
         .filter(|name| {
@@ -314,18 +317,18 @@ fn names_of_files_say_what_is_inside() {
 }
 
 #[test]
-fn every_rust_file_opens_with_what_it_is() {
+fn every_rust_file_has_module_docs() {
     let findings: Vec<String> = texts()
         .filter(|(name, text)| {
             extension(name) == "rs" && !name.ends_with("_tests.rs") && !text.starts_with("//! ")
         })
         .map(|(name, _)| name)
         .collect();
-    assert_none(&findings, "Open it with `//! What it is.`");
+    assert_none(&findings, "Start the file with a `//!` module comment.");
 }
 
 #[test]
-fn local_links_in_documents_lead_somewhere() {
+fn local_links_resolve() {
     let mut findings = vec![];
     for (name, text) in texts().filter(|(name, _)| extension(name) == "md") {
         for target in text
@@ -347,7 +350,7 @@ fn local_links_in_documents_lead_somewhere() {
 }
 
 #[test]
-fn what_the_architecture_points_at_is_there() {
+fn architecture_references_exist() {
     let text = fs::read_to_string(root().join("ARCHITECTURE.md")).unwrap();
     let (_, section) = text.split_once("## Where do I").unwrap();
     let rows = section
@@ -385,7 +388,7 @@ fn what_the_architecture_points_at_is_there() {
     );
 }
 
-/// Lines that are no comment, with their numbers, up to the module's own tests.
+/// Returns the numbered non-comment lines before the module's tests.
 fn lines_of_code(text: &str) -> impl Iterator<Item = (usize, &str)> {
     let code = text
         .lines()
@@ -396,7 +399,7 @@ fn lines_of_code(text: &str) -> impl Iterator<Item = (usize, &str)> {
 }
 
 #[test]
-fn the_checks_themselves_find_what_they_look_for() {
+fn matchers_detect_violations() {
     assert!(
         contains_at_word_start("see /Users/x", "/Users/")
             && contains_at_word_start("\"/home/me\"", "/home/")

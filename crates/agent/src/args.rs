@@ -216,7 +216,7 @@ fn settings(mut arguments: impl Iterator<Item = OsString>) -> Result<Settings, A
             "--pilot" => settings.runtime = value.into(),
             "--listen" => settings.listen = parse_value(&flag, &value)?,
             "--silence-ms" => {
-                settings.ping_timeout = Duration::from_millis(parse_value(&flag, &value)?)
+                settings.ping_timeout = Duration::from_millis(parse_value(&flag, &value)?);
             }
             _ => return Err(ArgumentError::Flag(flag)),
         }

@@ -1,7 +1,7 @@
 //! `backlot adopt`: recreates the claims and the Secret of a Database from its retained volumes.
 //!
-//! Invariants: it can be repeated; it binds no volume that another claim uses, and replaces no Secret except an older
-//! copy of the same cluster's.
+//! Invariants: the command is idempotent. It never binds a volume that another claim uses, and only
+//! replaces a Secret that is an older copy from the same cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,14 +24,14 @@ use kube::api::{DeleteParams, ListParams, Patch, PatchParams, PostParams};
 use kube::{Api, Client, ResourceExt as _};
 use serde_json::json;
 
-use crate::cluster::Named;
+use crate::cluster::DatabaseRef;
 use crate::kubectl::Kubectl;
 
 /// Arguments of `backlot adopt`.
 #[derive(Args, Debug)]
 pub struct Arguments {
     #[command(flatten)]
-    named: Named,
+    database_ref: DatabaseRef,
     /// Which cluster to adopt, if several Databases of this name have left volumes.
     #[arg(long)]
     cluster_uid: Option<String>,
@@ -40,11 +40,11 @@ pub struct Arguments {
     operator_namespace: String,
 }
 
-/// What a cluster has left.
+/// The retained volumes and Secret copy of a deleted database cluster.
 struct Retained {
     cluster_uid: String,
     escrow: Escrow,
-    /// Its members' volumes, by claim name.
+    /// Member volumes, by claim name.
     volumes: BTreeMap<String, PersistentVolume>,
 }
 
@@ -53,7 +53,7 @@ fn claim_ref(volume: &PersistentVolume) -> Option<&ObjectReference> {
 }
 
 impl Retained {
-    /// Selects the volumes of one cluster from those of a Database's name.
+    /// Selects one cluster's volumes from all volumes labelled with the Database's name.
     fn select(mut all: Vec<PersistentVolume>, namespace: &str, uid: Option<&str>) -> Result<Self> {
         all.retain(|volume| {
             claim_ref(volume).is_some_and(|it| it.namespace.as_deref() == Some(namespace))
@@ -80,8 +80,8 @@ impl Retained {
         // A claim name is used again when a member is replaced.
         all.sort_by_key(PersistentVolume::creation_timestamp);
         let own = all.into_iter().filter(|it| belongs_to(it, &cluster_uid));
-        let named = own.filter_map(|it| Some((claim_ref(&it)?.name.clone()?, it)));
-        let volumes = named
+        let by_claim = own.filter_map(|it| Some((claim_ref(&it)?.name.clone()?, it)));
+        let volumes = by_claim
             .filter(|(name, _)| escrow.claims.contains(name))
             .collect();
         Ok(Self {
@@ -95,18 +95,23 @@ impl Retained {
 struct Adoption {
     client: Client,
     kubectl: Kubectl,
-    named: Named,
+    database_ref: DatabaseRef,
     platform: Platform,
     retained: Retained,
 }
 
-/// Runs the command.
+/// Recreates the claims and the Secret.
+///
+/// # Errors
+///
+/// Fails if no single cluster matches, an existing object conflicts, no volume has a usable key, or
+/// an API request fails.
 pub async fn adopt(client: Client, kubectl: Kubectl, arguments: Arguments) -> Result<()> {
-    let named = arguments.named;
+    let database_ref = arguments.database_ref;
     let selector =
-        ListParams::default().labels(&format!("{}={}", labels::DATABASE, named.database));
+        ListParams::default().labels(&format!("{}={}", labels::DATABASE, database_ref.database));
     let volumes = Api::all(client.clone()).list(&selector).await?.items;
-    let namespace = named
+    let namespace = database_ref
         .namespace
         .as_deref()
         .unwrap_or(client.default_namespace());
@@ -115,14 +120,17 @@ pub async fn adopt(client: Client, kubectl: Kubectl, arguments: Arguments) -> Re
         platform: crate::platform::read(&client, &arguments.operator_namespace).await?,
         client,
         kubectl,
-        named,
+        database_ref,
     };
     Box::pin(adoption.run()).await
 }
 
 impl Adoption {
     async fn run(&self) -> Result<()> {
-        let (database, secrets) = (&self.named.database, self.named.api::<Secret>(&self.client));
+        let (database, secrets) = (
+            &self.database_ref.database,
+            self.database_ref.api::<Secret>(&self.client),
+        );
         let name = names::cluster_secret(database);
         let existing = secrets.get_opt(&name).await?;
         ensure!(
@@ -152,9 +160,10 @@ impl Adoption {
         Ok(())
     }
 
-    /// Creates the claim, and points the volume at it. The volume is never available to other claims.
+    /// Creates the claim, and points the volume at it. The volume is never available to other
+    /// claims.
     async fn bind(&self, name: &str, volume: &PersistentVolume) -> Result<()> {
-        let claims = self.named.api::<PersistentVolumeClaim>(&self.client);
+        let claims = self.database_ref.api::<PersistentVolumeClaim>(&self.client);
         let claim = if let Some(claim) = claims.get_opt(name).await? {
             claim
         } else {
@@ -224,20 +233,21 @@ impl Adoption {
         )
     }
 
-    /// Reads the stored cluster view through the member's pod if it runs, or else through a temporary pod.
+    /// Reads the stored cluster view through the member's pod if it runs, or else through a
+    /// temporary pod.
     async fn read_view(
         &self,
         member: &str,
         image: &DatabaseImageSpec,
         mount: &str,
     ) -> Result<ClusterView> {
-        let pods = self.named.api::<Pod>(&self.client);
+        let pods = self.database_ref.api::<Pod>(&self.client);
         let file = format!("{mount}/{STATE_DIR}/view.json");
         let read = async |pod: &str, container: &str| {
             let command = ["exec", pod, "-c", container, "--", "cat", &file];
             let text = self
                 .kubectl
-                .capture(self.named.namespace.as_deref(), &command, "")
+                .capture(self.database_ref.namespace.as_deref(), &command, "")
                 .await?;
             anyhow::Ok(serde_json::from_str(
                 &serde_json::from_str::<SignedView>(&text)?.payload,
@@ -248,14 +258,14 @@ impl Adoption {
         }
         // An existing Database contributes its tolerations and labels.
         let database = match self
-            .named
+            .database_ref
             .api::<Database>(&self.client)
-            .get_opt(&self.named.database)
+            .get_opt(&self.database_ref.database)
             .await?
         {
             Some(database) => database,
             None => Database::new(
-                &self.named.database,
+                &self.database_ref.database,
                 serde_json::from_value(json!({"className": ""}))?,
             ),
         };
@@ -269,7 +279,7 @@ impl Adoption {
             .create(&PostParams::default(), &serde_json::from_value(pod)?)
             .await?
             .name_any();
-        let view = match crate::connect::started(&pods, &pod).await {
+        let view = match crate::connect::wait_until_running(&pods, &pod).await {
             Ok(()) => read(&pod, "shell").await,
             Err(error) => Err(error),
         };

@@ -16,71 +16,83 @@ use kube::{Api, Client, ResourceExt as _};
 use serde_json::json;
 use tokio::time::sleep;
 
-use crate::cluster::{LOOK, Named};
-use crate::table::{table, word};
+use crate::cluster::{DatabaseRef, POLL_INTERVAL};
+use crate::table::{display_value, table};
 
-/// Time in which a pod starts.
-const START: Duration = Duration::from_mins(2);
+/// How long the listing pod may stay Pending.
+const POD_START_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// Arguments of `backlot backup`.
 #[derive(Args, Debug)]
-pub struct Order {
+pub struct BackupArguments {
     #[command(flatten)]
-    named: Named,
-    /// Name of the BackupStore; that of the Database when absent.
+    database_ref: DatabaseRef,
+    /// Name of the BackupStore. Defaults to the Database's store.
     #[arg(long)]
     store: Option<String>,
-    /// Name of a VolumeSnapshotClass: make a volume snapshot instead.
+    /// Take a volume snapshot with this VolumeSnapshotClass instead of using a store.
     #[arg(long, conflicts_with = "store")]
     volume_snapshot_class: Option<String>,
 }
 
 /// Arguments of `backlot backups`.
 #[derive(Args, Debug)]
-pub struct Question {
+pub struct QueryArguments {
     /// Name of the BackupStore.
     #[arg(long)]
     store: String,
-    /// Only those of this namespace.
+    /// Only list backups from this namespace.
     #[arg(long, short)]
     namespace: Option<String>,
-    /// Where the operator runs.
+    /// Namespace of the operator.
     #[arg(long, default_value = "backlot-system")]
     operator_namespace: String,
 }
 
-/// Creates a DatabaseBackup and tells what becomes of it. It goes on when this program is ended.
-pub async fn order(client: Client, order: Order) -> Result<()> {
+/// Creates a DatabaseBackup and prints its progress. The backup continues if the CLI exits.
+///
+/// # Errors
+///
+/// Fails if the backup or an API request fails.
+pub async fn create(client: Client, arguments: BackupArguments) -> Result<()> {
     let spec = DatabaseBackupSpec {
-        store_name: order.store,
-        ..DatabaseBackupSpec::new(order.named.database.clone(), order.volume_snapshot_class)
+        store_name: arguments.store,
+        ..DatabaseBackupSpec::new(
+            arguments.database_ref.database.clone(),
+            arguments.volume_snapshot_class,
+        )
     };
     let conditions = |it: DatabaseBackup| it.status.unwrap_or_default().conditions;
-    order
-        .named
-        .order(&client, DatabaseBackup::new("", spec), conditions)
+    arguments
+        .database_ref
+        .create_and_wait(&client, DatabaseBackup::new("", spec), conditions)
         .await
 }
 
-/// Prints the backups in a store, as a pod finds them that reaches it as movers do.
-pub async fn list(client: Client, question: Question) -> Result<()> {
+/// Lists the backups in a store, using a temporary pod with the same access as a mover.
+///
+/// # Errors
+///
+/// Fails if the store or operator is not found, or the pod does not complete the listing.
+pub async fn list(client: Client, arguments: QueryArguments) -> Result<()> {
     let store = Api::<BackupStore>::all(client.clone())
-        .get(&question.store)
+        .get(&arguments.store)
         .await?;
-    let own = &question.operator_namespace;
-    let deployments = Api::<Deployment>::namespaced(client.clone(), own);
+    let operator_namespace = &arguments.operator_namespace;
+    let deployments = Api::<Deployment>::namespaced(client.clone(), operator_namespace);
     let operator = deployments.get_opt("backlot-operator").await?;
     let operator = operator.and_then(|it| it.spec?.template.spec);
-    let operator =
-        operator.with_context(|| format!("--operator-namespace: no operator runs in {own}"))?;
+    let operator = operator.with_context(|| {
+        format!("--operator-namespace: no operator runs in {operator_namespace}")
+    })?;
     let image = operator.containers.first().and_then(|it| it.image.as_ref());
     let pod = listing_pod(
         &store,
-        question.namespace,
+        arguments.namespace,
         image.context("the operator has no image")?,
-        &crate::platform::read(&client, own).await?,
+        &crate::platform::read(&client, operator_namespace).await?,
     );
-    let pods = Api::<Pod>::namespaced(client, own);
+    let pods = Api::<Pod>::namespaced(client, operator_namespace);
     let pod = serde_json::from_value(pod)?;
     let name = pods.create(&PostParams::default(), &pod).await?.name_any();
     let printed = tokio::select! {
@@ -93,37 +105,40 @@ pub async fn list(client: Client, question: Question) -> Result<()> {
 
 async fn print(pods: &Api<Pod>, name: &str) -> Result<()> {
     let start = Instant::now();
-    let ended = loop {
+    let termination_message = loop {
         let pod = pods.get(name).await?;
         if has_mover_ended(&pod) {
             break termination(&pod, MOVER_CONTAINER).and_then(|it| it.message.clone());
         }
         let status = pod.status.unwrap_or_default();
         match status.phase.as_deref() {
-            Some("Pending") if start.elapsed() > START => {
-                let said = status
+            Some("Pending") if start.elapsed() > POD_START_TIMEOUT => {
+                let message = status
                     .conditions
                     .into_iter()
                     .flatten()
                     .find_map(|it| it.message);
-                bail!("the pod {name} did not start: {}", said.unwrap_or_default())
+                bail!(
+                    "the pod {name} did not start: {}",
+                    message.unwrap_or_default()
+                )
             }
-            _ => sleep(LOOK).await,
+            _ => sleep(POLL_INTERVAL).await,
         }
     };
-    let of_mover = LogParams {
+    let log_params = LogParams {
         container: Some(MOVER_CONTAINER.to_owned()),
         ..LogParams::default()
     };
-    let log = pods.logs(name, &of_mover).await?;
+    let log = pods.logs(name, &log_params).await?;
     let listed = log
         .lines()
         .filter_map(|line| serde_json::from_str(line).ok());
     print!("{}", text(listed));
-    match ended.and_then(|said| serde_json::from_str(&said).ok()) {
+    match termination_message.and_then(|message| serde_json::from_str(&message).ok()) {
         Some(Outcome::Done) => Ok(()),
-        Some(Outcome::Failed(why)) => bail!("the list is not whole: {why}"),
-        _ => bail!("the list is not whole: its pod was ended"),
+        Some(Outcome::Failed(why)) => bail!("the backup list is incomplete: {why}"),
+        _ => bail!("the backup list is incomplete: the listing pod was terminated. Try again"),
     }
 }
 
@@ -148,14 +163,14 @@ fn text(backups: impl Iterator<Item = Listed>) -> String {
             taken.completion_time.0.to_string(),
             format!("{} {}", it.engine, it.version),
             taken.bytes.div_ceil(1 << 20).to_string(),
-            word(&json!(taken.consistency)),
+            display_value(&json!(taken.consistency)),
             it.log_until.map_or("-".to_owned(), |time| time.to_string()),
             format!("{:.8}", it.cluster_uid),
         ]
     };
     let rows: Vec<_> = backups.map(row).collect();
     if rows.is_empty() {
-        return "No backups were found; mind the store's prefix.\n".to_owned();
+        return "No backups were found. Check the prefix of the BackupStore.\n".to_owned();
     }
     table(head, rows)
 }

@@ -1,4 +1,4 @@
-//! Which cluster, namespace and Database a command is about, and how it waits for the operator.
+//! Selects the Kubernetes cluster, namespace and Database for a command, and waits for results.
 
 use std::fmt::Debug;
 use std::process::ExitCode;
@@ -17,71 +17,78 @@ use serde::de::DeserializeOwned;
 
 use crate::kubectl::Kubectl;
 
-/// Pause between two looks.
-pub const LOOK: Duration = Duration::from_secs(1);
+/// Interval between status polls.
+pub const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Exit code when `--timeout` has passed.
-const LATE: u8 = 3;
-/// Exit code of [`Held`].
-const HELD: u8 = 4;
+const EXIT_TIMEOUT: u8 = 3;
+/// Exit code for [`PlanBlocked`].
+const EXIT_PLAN_BLOCKED: u8 = 4;
 
-/// Nothing is wrong, but a plan waits for an approval or a backup.
+/// A plan is waiting for approval or for a backup. This is not a failure of the Database.
 #[derive(Debug)]
-pub struct Held;
+pub struct PlanBlocked;
 
-impl std::fmt::Display for Held {
-    fn fmt(&self, to: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        to.write_str("the plan waits for you")
+impl std::fmt::Display for PlanBlocked {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.write_str("the plan is waiting for approval or for a backup")
     }
 }
 
-impl std::error::Error for Held {}
+impl std::error::Error for PlanBlocked {}
 
-/// Where the cluster is, and how long a command may take.
+/// Options shared by all commands that connect to Kubernetes.
 #[derive(Args, Debug)]
-pub struct Way {
-    /// Context of the kubeconfig; the current one when absent.
+pub struct ClusterOptions {
+    /// The kubeconfig context to use. Defaults to the current context.
     #[arg(long, global = true)]
     context: Option<String>,
-    /// Stop waiting after this long, e.g. 90s or 10m, with exit code 3. What was ordered goes on.
+    /// Stop waiting after this long, e.g. 90s or 10m, and exit with code 3. The requested change
+    /// continues in the cluster.
     #[arg(long, global = true)]
     timeout: Option<jiff::SignedDuration>,
 }
 
-/// A Database.
+/// The name and namespace of a Database.
 #[derive(Args, Clone, Debug)]
-pub struct Named {
-    /// Name of the Database; `db/` may stand before it.
+pub struct DatabaseRef {
+    /// Name of the Database, optionally prefixed with `db/`.
     #[arg(value_parser = without_kind)]
     pub database: String,
-    /// Its namespace; that of your context when absent.
+    /// Namespace of the Database. Defaults to the namespace of the context.
     #[arg(long, short)]
     pub namespace: Option<String>,
 }
 
-/// The name in `db/NAME` or `NAME`.
+/// Extracts the name from `db/NAME` or `NAME`.
+///
+/// # Errors
+///
+/// Fails if the prefix is not a name of the Database kind.
 pub fn without_kind(text: &str) -> Result<String> {
     match text.split_once('/') {
         None => Ok(text.to_owned()),
         Some(("db" | "database" | "database.backlot.dev", name)) => Ok(name.to_owned()),
-        Some(_) => bail!("give its name alone, and the namespace by -n"),
+        Some(_) => bail!("expected NAME or db/NAME. Use -n to set the namespace"),
     }
 }
 
-impl Way {
-    /// Does something with the cluster. Exit code 0: done. 1: it failed. 3: it takes too long. 4: [`Held`].
+impl ClusterOptions {
+    /// Connects to Kubernetes and runs `work`. Returns exit code 0 on success, 1 on failure, 3 on
+    /// timeout and 4 for [`PlanBlocked`].
     pub fn run<F: Future<Output = Result<()>>>(
         mut self,
         work: impl FnOnce(Client, Kubectl) -> F,
     ) -> ExitCode {
-        let limit = self.take_limit();
+        let timeout = self.take_timeout();
         let context = self.context.clone();
         let all = async { work(self.client().await?, Kubectl { context }).await };
         let mut runtime = tokio::runtime::Builder::new_current_thread();
         let runtime = runtime.enable_all().build();
-        let done = runtime.map(|it| it.block_on(async { tokio::time::timeout(limit, all).await }));
+        let done =
+            runtime.map(|it| it.block_on(async { tokio::time::timeout(timeout, all).await }));
         match done.unwrap_or_else(|error| Ok(Err(error.into()))) {
             Ok(Ok(())) => ExitCode::SUCCESS,
-            Ok(Err(error)) if error.is::<Held>() => ExitCode::from(HELD),
+            Ok(Err(error)) if error.is::<PlanBlocked>() => ExitCode::from(EXIT_PLAN_BLOCKED),
             Ok(Err(error)) => {
                 match error.downcast_ref() {
                     Some(kube::Error::Api(status)) => eprintln!("error: {}", status.message),
@@ -90,14 +97,16 @@ impl Way {
                 ExitCode::FAILURE
             }
             Err(_) => {
-                eprintln!("error: not done within --timeout; what was ordered goes on");
-                ExitCode::from(LATE)
+                eprintln!(
+                    "error: --timeout expired; any requested change continues in the cluster"
+                );
+                ExitCode::from(EXIT_TIMEOUT)
             }
         }
     }
 
-    /// The time that there is, for whoever keeps it.
-    pub fn take_limit(&mut self) -> Duration {
+    /// Removes and returns the timeout, which the caller must then enforce.
+    pub fn take_timeout(&mut self) -> Duration {
         self.timeout
             .take()
             .map_or(Duration::MAX, jiff::SignedDuration::unsigned_abs)
@@ -127,8 +136,8 @@ fn proxy_url(context: Option<String>) -> Option<String> {
     cluster.cluster?.proxy_url
 }
 
-impl Named {
-    /// Objects of a kind in its namespace.
+impl DatabaseRef {
+    /// Returns the API for kind `K` in the Database's namespace.
     pub fn api<K: Resource<Scope = NamespaceResourceScope, DynamicType = ()>>(
         &self,
         client: &Client,
@@ -140,13 +149,21 @@ impl Named {
         )
     }
 
-    /// The object.
+    /// Fetches the Database.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the Database does not exist or cannot be read.
     pub async fn get(&self, client: &Client) -> Result<Database> {
         Ok(self.api::<Database>(client).get(&self.database).await?)
     }
 
-    /// The object, unless it is stopped.
-    pub async fn running(&self, client: &Client) -> Result<Database> {
+    /// Fetches a Database that must be running.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the Database is stopped or cannot be read.
+    pub async fn get_running(&self, client: &Client) -> Result<Database> {
         let (database, name) = (self.get(client).await?, &self.database);
         if database.spec.stopped {
             bail!("{name} is stopped: kubectl backlot start {name}");
@@ -154,8 +171,12 @@ impl Named {
         Ok(database)
     }
 
-    /// Objects of a kind that belong to the Database's cluster.
-    pub async fn own<K>(&self, client: &Client, database: &Database) -> Result<Vec<K>>
+    /// Lists the objects of kind `K` that carry the Database's cluster UID.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the API request fails.
+    pub async fn list_owned<K>(&self, client: &Client, database: &Database) -> Result<Vec<K>>
     where
         K: Resource<Scope = NamespaceResourceScope, DynamicType = ()>
             + Clone
@@ -166,8 +187,13 @@ impl Named {
         Ok(self.api::<K>(client).list(&own).await?.items)
     }
 
-    /// Creates a DatabaseBackup or an Operation for it under a new name, and tells what becomes of that until it is over.
-    pub async fn order<K>(
+    /// Creates a DatabaseBackup or DatabaseOperation with a generated name, and prints its progress
+    /// until it finishes.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the object reports `Failed` or an API request fails.
+    pub async fn create_and_wait<K>(
         &self,
         client: &Client,
         mut object: K,
@@ -188,24 +214,24 @@ impl Named {
             .await?
             .name_any();
         println!("{}/{name} created", K::kind(&()).to_lowercase());
-        let mut news = News::default();
+        let mut progress = ProgressPrinter::default();
         loop {
             let conditions = conditions(api.get(&name).await?);
             if let Some(failed) = find(&conditions, "Failed").filter(|it| it.status == "True") {
                 bail!("{}", failed.message);
             }
             if let Some(complete) = find(&conditions, "Complete") {
-                news.tell(format!("{}: {}", complete.reason, complete.message));
+                progress.print(format!("{}: {}", complete.reason, complete.message));
                 if complete.status == "True" {
                     return Ok(());
                 }
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 }
 
-/// Selects what belongs to a Database's cluster.
+/// Returns the label selector for the objects of a Database's cluster.
 pub fn selector(database: &Database) -> String {
     let uid = database
         .status
@@ -214,18 +240,18 @@ pub fn selector(database: &Database) -> String {
     format!("{}={}", labels::CLUSTER_UID, uid.unwrap_or("none"))
 }
 
-/// The condition of this type.
+/// Finds the condition of type `kind`.
 pub fn find<'a>(conditions: &'a [Condition], kind: &str) -> Option<&'a Condition> {
     conditions.iter().find(|it| it.type_ == kind)
 }
 
-/// Prints a line unless it is the last one again.
+/// Prints progress lines, skipping consecutive duplicates.
 #[derive(Default)]
-pub struct News(String);
+pub struct ProgressPrinter(String);
 
-impl News {
-    /// Prints it, if it is new.
-    pub fn tell(&mut self, line: String) {
+impl ProgressPrinter {
+    /// Prints `line` if it differs from the previous line.
+    pub fn print(&mut self, line: String) {
         if line != self.0 {
             println!("{line}");
             self.0 = line;

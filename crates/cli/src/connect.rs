@@ -1,4 +1,4 @@
-//! `backlot connect`: the engine's own shell, in a pod that has the binding and nothing else.
+//! `backlot connect`: runs the engine's shell in a pod that only has the binding's credentials.
 
 use std::io::IsTerminal as _;
 use std::time::Duration;
@@ -15,17 +15,17 @@ use kube::{Api, Client, ResourceExt as _};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::timeout;
 
-use crate::cluster::{LOOK, Named};
+use crate::cluster::{DatabaseRef, POLL_INTERVAL};
 use crate::kubectl::Kubectl;
 
-/// Looks at a pod until it is given up; its image may have to be pulled.
-const ATTEMPTS: u32 = 300;
+/// Number of polls before giving up on a pod. Allows time for an image pull.
+const MAX_START_POLLS: u32 = 300;
 
 /// Arguments of `backlot connect`.
 #[derive(Args, Debug)]
 pub struct Arguments {
     #[command(flatten)]
-    named: Named,
+    database_ref: DatabaseRef,
     /// Namespace of the operator, whose pod defaults apply to the shell's pod.
     #[arg(long, default_value = "backlot-system")]
     operator_namespace: String,
@@ -34,38 +34,43 @@ pub struct Arguments {
     shell_args: Vec<String>,
 }
 
-/// Runs the shell, and removes its pod.
+/// Runs the shell in a temporary pod, then deletes the pod.
+///
+/// # Errors
+///
+/// Fails if the Database is not running, its image has no shell, or the session fails, times out or
+/// is interrupted.
 pub async fn connect(
     client: Client,
     kubectl: Kubectl,
     Arguments {
-        named,
+        database_ref,
         operator_namespace,
         shell_args,
     }: Arguments,
     limit: Duration,
 ) -> Result<()> {
-    let database = named.running(&client).await?;
+    let database = database_ref.get_running(&client).await?;
     let pinned = database.status.as_ref().and_then(|it| it.image.as_deref());
-    let pinned = pinned.context("it has no members yet")?;
+    let pinned = pinned.context("the Database has no members yet. Wait until it is ready")?;
     let images = Api::<DatabaseImage>::all(client.clone())
         .list(&ListParams::default())
         .await?;
     let image = images.iter().find(|image| class::is_kept(image, pinned));
     let image = &image
-        .context("its image is being inspected; try again")?
+        .context("the Database's image is still being inspected. Try again shortly")?
         .spec;
-    let (shell, name) = (&image.manifest.binding.shell, &named.database);
+    let (shell, name) = (&image.manifest.binding.shell, &database_ref.database);
     ensure!(
         !shell.is_empty(),
-        "the image of {name} has no shell; Secret {name}-binding has what a client needs"
+        "the image of {name} has no shell. Connect with your own client, using Secret {name}-binding"
     );
     let platform = crate::platform::read(&client, &operator_namespace).await?;
-    let api = named.api::<Pod>(&client);
+    let api = database_ref.api::<Pod>(&client);
     let pod = serde_json::from_value(build::shell_pod(&database, image, &platform))?;
     let pod = api.create(&PostParams::default(), &pod).await?.name_any();
     let session = async {
-        started(&api, &pod).await?;
+        wait_until_running(&api, &pod).await?;
         let terminal = if std::io::stdin().is_terminal() {
             "-it"
         } else {
@@ -75,9 +80,11 @@ pub async fn connect(
         let exec: Vec<_> = exec
             .chain(shell.iter().chain(&shell_args).map(String::as_str))
             .collect();
-        kubectl.pass(named.namespace.as_deref(), &exec).await
+        kubectl
+            .run_attached(database_ref.namespace.as_deref(), &exec)
+            .await
     };
-    let (mut hangup, mut end) = (
+    let (mut hangup, mut terminate) = (
         signal(SignalKind::hangup())?,
         signal(SignalKind::terminate())?,
     );
@@ -85,16 +92,20 @@ pub async fn connect(
         outcome = timeout(limit, session) => outcome.context("--timeout has passed").flatten(),
         _ = tokio::signal::ctrl_c() => Err(anyhow::anyhow!("interrupted")),
         _ = hangup.recv() => Err(anyhow::anyhow!("interrupted")),
-        _ = end.recv() => Err(anyhow::anyhow!("interrupted")),
+        _ = terminate.recv() => Err(anyhow::anyhow!("interrupted")),
     };
     api.delete(&pod, &DeleteParams::default()).await?;
     outcome
 }
 
-/// Waits until a pod runs.
-pub async fn started(api: &Api<Pod>, name: &str) -> Result<()> {
+/// Waits until a pod is running.
+///
+/// # Errors
+///
+/// Fails if the pod cannot be read or does not start within about five minutes.
+pub async fn wait_until_running(api: &Api<Pod>, name: &str) -> Result<()> {
     let mut trouble = None;
-    for _ in 0..ATTEMPTS {
+    for _ in 0..MAX_START_POLLS {
         let pod = api.get(name).await?;
         if pod
             .status
@@ -104,10 +115,12 @@ pub async fn started(api: &Api<Pod>, name: &str) -> Result<()> {
             return Ok(());
         }
         trouble = pods::trouble(&pod);
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     bail!(
-        "pod {name} does not start: {}",
-        trouble.as_deref().unwrap_or("is the binding there?")
+        "pod {name} did not start: {}",
+        trouble
+            .as_deref()
+            .unwrap_or("check that the Secrets and volumes it mounts exist")
     )
 }

@@ -1,4 +1,5 @@
-//! `backlot dashboard`: a Grafana dashboard with what the agent tells of every member, and the panels of a type's manifest.
+//! `backlot dashboard`: generates a Grafana dashboard from the agent's metrics and the panels in an
+//! image's manifest.
 
 use anyhow::Result;
 use backlot_standard::manifest::Manifest;
@@ -8,26 +9,30 @@ use serde_json::{Value, json};
 
 use crate::explain::Class;
 
-/// What every member has: title, metric, and unit.
-const COMMON: [(&str, &str, Unit); 4] = [
+/// Title, metric and unit of the panels that all database types share.
+const COMMON_PANELS: [(&str, &str, Unit); 4] = [
     ("Ready", "backlot_engine_ready", Unit::Number),
-    ("Takes writes", "backlot_engine_writable", Unit::Number),
-    ("Volumes in use", "backlot_volume_used_bytes", Unit::Bytes),
+    ("Writable", "backlot_engine_writable", Unit::Number),
+    ("Volume usage", "backlot_volume_used_bytes", Unit::Bytes),
     (
-        "Crashes since the container began",
+        "Crashes since container start",
         "backlot_engine_crashes_total",
         Unit::Number,
     ),
 ];
 
-/// Prints it as JSON.
+/// Prints the dashboard as JSON.
+///
+/// # Errors
+///
+/// Fails if the manifest of the class cannot be fetched.
 pub async fn print(client: Client, class: Class) -> Result<()> {
     println!("{:#}", dashboard(&*class.manifest(client).await?));
     Ok(())
 }
 
 fn dashboard(manifest: &Manifest) -> Value {
-    let common = COMMON.map(|(title, metric, unit)| Panel {
+    let common = COMMON_PANELS.map(|(title, metric, unit)| Panel {
         title: title.to_owned(),
         metric: metric.to_owned(),
         rate: false,
@@ -62,7 +67,7 @@ fn panel((index, panel): (usize, &Panel)) -> Value {
     if panel.rate {
         series = format!("rate({series}[$__rate_interval])");
     }
-    // Grafana's names.
+    // Grafana unit identifiers.
     let unit = match (panel.unit, panel.rate) {
         (Unit::Number, false) => "short",
         (Unit::Number, true) => "ops",

@@ -12,20 +12,25 @@ use kube::api::ListParams;
 use kube::{Api, Client, ResourceExt};
 use serde_json::json;
 
-use crate::table::{Output, table, word};
+use crate::table::{Output, display_value, table};
 
-/// A type, as people name it.
+/// Selects a DatabaseClass and one of its versions.
 #[derive(Args, Debug)]
 pub struct Class {
     /// Name of the DatabaseClass.
     class: String,
-    /// Version of the class; its default when absent.
+    /// Version of the class. Uses the default version if omitted.
     #[arg(long)]
     version: Option<String>,
 }
 
 impl Class {
-    /// The manifest of its image.
+    /// Fetches the image manifest of the selected version.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the class or version is unknown, the image has not been inspected, or an API
+    /// request fails.
     pub async fn manifest(&self, client: Client) -> Result<Shared<Manifest>> {
         let classes = Api::<DatabaseClass>::all(client.clone())
             .list(&ListParams::default())
@@ -36,7 +41,7 @@ impl Class {
             .with_context(|| {
                 let names: Vec<_> = classes.iter().map(ResourceExt::name_any).collect();
                 format!(
-                    "there is no class {}; there are: {}",
+                    "DatabaseClass {} not found. Available classes: {}",
                     self.class,
                     names.join(", ")
                 )
@@ -52,7 +57,7 @@ impl Class {
             .and_then(image_name_of);
         let image = image.with_context(|| {
         let (name, offered) = (&self.class, offered.join(", "));
-        format!("--version: {name} has {offered}; kubectl get databaseclass {name} says which can be used")
+        format!("--version: {name} has {offered}. To see which versions are usable, run: kubectl get databaseclass {name}")
     })?;
         Ok(Api::<DatabaseImage>::all(client)
             .get(&image)
@@ -64,41 +69,45 @@ impl Class {
 
 /// Arguments of `backlot explain`.
 #[derive(Args, Debug)]
-pub struct Question {
+pub struct QueryArguments {
     #[command(flatten)]
     class: Class,
-    /// Only settings with this in their name.
+    /// Only show settings whose name contains this text.
     part: Option<String>,
     #[command(flatten)]
     output: Output,
 }
 
-/// Prints them.
-pub async fn print(client: Client, question: Question) -> Result<()> {
-    let manifest = &question.class.manifest(client).await?;
+/// Prints the settings and capabilities of a class.
+///
+/// # Errors
+///
+/// Fails if the manifest cannot be fetched or no setting matches the filter.
+pub async fn print(client: Client, arguments: QueryArguments) -> Result<()> {
+    let manifest = &arguments.class.manifest(client).await?;
     let mut settings = manifest.config.clone();
-    if let Some(part) = &question.part {
+    if let Some(part) = &arguments.part {
         settings.retain(|key, _| key.contains(part));
         ensure!(!settings.is_empty(), "no setting has `{part}` in its name");
     }
     let data = json!({"settings": settings, "upgrade": manifest.upgrade, "resize": manifest.resize, "maintenance": manifest.maintenance,
         "tls": manifest.tls, "accounts": manifest.accounts, "objects": manifest.objects, "links": manifest.links});
-    let more = if question.part.is_none() {
-        changes(manifest)
+    let more = if arguments.part.is_none() {
+        capabilities(manifest)
     } else {
         String::new()
     };
-    question
+    arguments
         .output
         .print(&data, |_| text(settings.iter()) + &more)
 }
 
-/// What the type offers beside settings.
-fn changes(manifest: &Manifest) -> String {
+/// Describes the features that the image supports, other than settings.
+fn capabilities(manifest: &Manifest) -> String {
     let resize = manifest
         .resize
         .iter()
-        .map(|it| format!("More {} needs no restart.", word(&json!(it))));
+        .map(|it| format!("More {} needs no restart.", display_value(&json!(it))));
     let ranges = manifest.upgrade.ranges.iter().map(|range| {
         let point = point_of_no_return(range, &manifest.version).unwrap_or("none".to_owned());
         format!("Upgrade from {}. Point of no return: {point}.", range.from)
@@ -107,10 +116,10 @@ fn changes(manifest: &Manifest) -> String {
         .maintenance
         .iter()
         .map(|it| format!("Task {}: {}.", it.name, it.description));
-    let tls = manifest.tls.iter().map(|_| "It has TLS.".to_owned());
+    let tls = manifest.tls.iter().map(|_| "TLS is supported.".to_owned());
     let link = manifest
         .link()
-        .map(|(family, it)| format!("A link of the family {family:?} works by {}.", it.mechanism));
+        .map(|(family, it)| format!("Links with the {family:?} topology use {}.", it.mechanism));
     let grants = manifest.accounts.iter().flat_map(|it| &it.grants);
     let grants = grants.map(|it| {
         format!(
@@ -143,18 +152,25 @@ fn changes(manifest: &Manifest) -> String {
 
 fn text<'a>(settings: impl Iterator<Item = (&'a String, &'a Setting)>) -> String {
     let row = |(key, it): (&String, &Setting)| {
-        let default = it.default.as_ref().map_or("-".to_owned(), word);
+        let default = it.default.as_ref().map_or("-".to_owned(), display_value);
         [
             key.clone(),
-            word(&json!(it.kind)),
+            display_value(&json!(it.kind)),
             range(it),
             default,
-            word(&json!(it.apply)),
+            display_value(&json!(it.apply)),
             it.description.clone(),
         ]
     };
     table(
-        ["SETTING", "TYPE", "VALUES", "DEFAULT", "APPLIED", "WHAT"],
+        [
+            "SETTING",
+            "TYPE",
+            "VALUES",
+            "DEFAULT",
+            "APPLIED",
+            "DESCRIPTION",
+        ],
         settings.map(row),
     )
 }
@@ -167,9 +183,9 @@ fn range(setting: &Setting) -> String {
     };
     match (setting.minimum.map(show), setting.maximum.map(show)) {
         _ if !setting.allowed.is_empty() => setting.allowed.join("|"),
-        (Some(least), Some(most)) => format!("{least} to {most}"),
-        (Some(least), None) => format!("from {least}"),
-        (None, Some(most)) => format!("up to {most}"),
+        (Some(min), Some(max)) => format!("{min} to {max}"),
+        (Some(min), None) => format!("from {min}"),
+        (None, Some(max)) => format!("up to {max}"),
         (None, None) => "-".to_owned(),
     }
 }
@@ -181,20 +197,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_type_offers_looks_like_this() {
+    fn formats_capabilities() {
         let manifest = json!({
             "standard": "0.5", "engine": "acme", "version": "1.1.0", "ports": [], "binding": {"type": "acme", "port": "", "uri": ""},
             "resize": ["cpu"], "maintenance": [{"name": "compact", "description": "Gives room back"}],
             "upgrade": {"ranges": [{"from": "1.0", "pointOfNoReturn": "none"}]},
         });
         assert_eq!(
-            changes(&serde_json::from_value(manifest).unwrap()),
+            capabilities(&serde_json::from_value(manifest).unwrap()),
             "\nMore cpu needs no restart.\nUpgrade from 1.0. Point of no return: none.\nTask compact: Gives room back.\n"
         );
     }
 
     #[test]
-    fn it_looks_like_this() {
+    fn formats_settings_table() {
         let settings = json!({
             "cache": {"type": "bytes", "minimum": 1 << 20, "default": "64Mi", "apply": "live", "description": "Kept in memory"},
             "mode": {"type": "string", "enum": ["fast", "safe"]},
@@ -204,7 +220,7 @@ mod tests {
         assert_eq!(
             text(settings.iter()),
             "\
-SETTING   TYPE       VALUES          DEFAULT   APPLIED   WHAT
+SETTING   TYPE       VALUES          DEFAULT   APPLIED   DESCRIPTION
 cache     bytes      from 1Mi        64Mi      live      Kept in memory
 mode      string     fast|safe       -         restart
 pause     duration   1ms to 1000ms   -         restart

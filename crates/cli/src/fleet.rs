@@ -1,4 +1,4 @@
-//! `backlot fleet`: questions to the hub's view, and orders to its rollouts and links.
+//! `backlot fleet`: queries the hub's fleet view and controls rollouts and links.
 
 use anyhow::{Result, bail, ensure};
 use backlot_api::DatabaseRollout;
@@ -15,7 +15,7 @@ use kube::{Api, Client, Resource, ResourceExt as _};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::cluster::{LOOK, News};
+use crate::cluster::{POLL_INTERVAL, ProgressPrinter};
 use crate::link;
 use crate::table::{Output, table};
 
@@ -26,7 +26,7 @@ pub struct Arguments {
     command: Option<Command>,
     #[command(flatten)]
     query: Query,
-    /// Only this namespace; all when absent.
+    /// Only show this namespace. Defaults to all namespaces.
     #[arg(long, short, global = true)]
     namespace: Option<String>,
     #[command(flatten)]
@@ -36,34 +36,34 @@ pub struct Arguments {
 #[derive(Args, Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
 struct Query {
-    /// Only Databases of this site.
+    /// Only show Databases at this site.
     #[arg(long)]
     site: Option<String>,
-    /// Only those of this class.
+    /// Only show Databases of this class.
     #[arg(long)]
     class: Option<String>,
-    /// Only those that run an engine version before this one.
+    /// Only show Databases with an engine version older than this.
     #[arg(long, value_name = "VERSION")]
     below: Option<Version>,
-    /// Only those of which no backup was restored and found sound in the last eight days.
+    /// Only show Databases without a successful restore verification in the last eight days.
     #[arg(long)]
     unverified: bool,
-    /// Only those whose members are not in two zones.
+    /// Only show Databases whose members span fewer than two zones.
     #[arg(long)]
     one_zone: bool,
-    /// Only those that do not run what their class recommends.
+    /// Only show Databases that do not run the version their class recommends.
     #[arg(long)]
     behind: bool,
-    /// Only those that are neither ready nor stopped.
+    /// Only show Databases that are neither ready nor stopped.
     #[arg(long)]
     not_ready: bool,
 }
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// List the sites, and why one is away.
+    /// List the sites, with the reason for any that are unreachable.
     Sites,
-    /// Show what each namespace reserves now, or has in a month.
+    /// Show the resources that each namespace reserves now, or its usage in a month.
     Usage {
         /// `last`, `this`, or e.g. 2026-11.
         #[arg(long, value_parser = month)]
@@ -71,14 +71,14 @@ enum Command {
     },
     /// Show a link between two Databases, or switch it over.
     Link {
-        /// Its name, as in kubectl get dblink.
+        /// Name of the DatabaseLink.
         name: String,
         #[command(subcommand)]
         verb: Option<link::Verb>,
     },
-    /// Show what is left of a DatabaseRollout and what holds it up, or steer it.
+    /// Show the progress of a DatabaseRollout, or control it.
     Rollout {
-        /// Its name, as in kubectl get dbrollout.
+        /// Name of the DatabaseRollout.
         name: String,
         #[command(subcommand)]
         verb: Option<Verb>,
@@ -87,26 +87,30 @@ enum Command {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// Wait until it is complete; fails when it halts.
+    /// Wait until the rollout is complete. Fails if it halts.
     Wait,
-    /// Edit no further spec.
+    /// Stop updating further Databases.
     Pause,
-    /// Go on after a pause.
+    /// Resume a paused rollout.
     Resume,
-    /// Let the others follow the canaries.
+    /// Continue from the canaries to the remaining Databases.
     Promote,
-    /// Try those again that have failed or were refused.
+    /// Retry the Databases whose update failed or was refused.
     Retry,
-    /// Give the Databases back what they had.
+    /// Revert the rollout's changes to the Databases.
     Rollback,
-    /// Leave something as it is.
+    /// Exclude a site, namespace or Database from the rollout.
     Skip {
         /// SITE, SITE/NAMESPACE or SITE/NAMESPACE/NAME.
         place: String,
     },
 }
 
-/// Runs it.
+/// Runs `backlot fleet`.
+///
+/// # Errors
+///
+/// Fails if the arguments conflict, the hub is unavailable, or the requested action fails.
 pub async fn run(client: Client, arguments: Arguments) -> Result<()> {
     let Arguments {
         command,
@@ -119,7 +123,7 @@ pub async fn run(client: Client, arguments: Arguments) -> Result<()> {
     let now = Timestamp::now();
     ensure!(
         command.is_none() || filters.is_empty(),
-        "only the list of Databases takes filters"
+        "filters only apply to the list of Databases. Remove the filter or the subcommand"
     );
     match command {
         None => {
@@ -131,9 +135,9 @@ pub async fn run(client: Client, arguments: Arguments) -> Result<()> {
             let rows = all
                 .iter()
                 .map(|it| (it.address().to_string(), columns::database(it, now)));
-            let sum = format!("{} of {count} databases\n", all.len());
+            let footer = format!("{} of {count} databases\n", all.len());
             output.print(&all, |_| {
-                named_table("Database", columns::DATABASE, rows) + &sum
+                named_table("Database", columns::DATABASE, rows) + &footer
             })
         }
         Some(Command::Sites) => {
@@ -152,7 +156,7 @@ pub async fn run(client: Client, arguments: Arguments) -> Result<()> {
             all.retain(|it| it.spec.month == month);
             ensure!(
                 !all.is_empty(),
-                "the hub has counted nothing in {month} that you may see"
+                "the hub has no usage records for {month} that you have access to"
             );
             let team = |it: &FleetUsage| {
                 format!("{}/{}", it.spec.site, it.namespace().unwrap_or_default())
@@ -166,7 +170,7 @@ pub async fn run(client: Client, arguments: Arguments) -> Result<()> {
         Some(Command::Rollout { name, verb }) => {
             ensure!(
                 namespace.is_none(),
-                "a DatabaseRollout belongs to no namespace; leave -n out"
+                "a DatabaseRollout is cluster-scoped. Omit -n"
             );
             rollout(&Api::all(client), &name, verb, output).await
         }
@@ -188,13 +192,16 @@ impl Query {
     }
 }
 
-/// Or a typing mistake would read as "all is well".
+/// Warns about site and class filters that match nothing, so that the empty result of a typo is not
+/// mistaken for a healthy fleet.
 fn warn_of_unknown_names(filters: &[Filter], all: &[FleetDatabase], now: Timestamp) {
     for filter in filters {
         if let Filter::Site(name) | Filter::Class(name) = filter
             && !all.iter().any(|it| filter.matches(it, now))
         {
-            eprintln!("warning: no database that you see has the site or class {name}");
+            eprintln!(
+                "warning: no Database that you have access to matches the site or class {name}"
+            );
         }
     }
 }
@@ -219,7 +226,8 @@ fn named_table<const N: usize>(
     )
 }
 
-/// Lists, and prints the warnings that come with it, which `Api::list` drops: they name the sites that are away.
+/// Lists objects and prints the response's warnings, which name unreachable sites. `Api::list`
+/// would discard the warnings.
 async fn list<K: Resource<DynamicType = ()> + Clone + DeserializeOwned>(
     client: &Client,
     namespace: Option<&str>,
@@ -239,7 +247,7 @@ async fn list<K: Resource<DynamicType = ()> + Clone + DeserializeOwned>(
             "this cluster has no hub; choose another --context, or set the chart's hub.enabled"
         ),
         StatusCode::SERVICE_UNAVAILABLE => {
-            bail!("the hub does not answer; all sites go on without it")
+            bail!("the hub is unavailable. Check its pods; the sites keep running without it")
         }
         code => {
             let status: Value = serde_json::from_slice(&body).unwrap_or_default();
@@ -278,7 +286,7 @@ async fn rollout(
         &Patch::Merge(order.patch(&rollout)),
     )
     .await?;
-    println!("ordered; to follow it: kubectl backlot fleet rollout {name} wait");
+    println!("Rollout updated. To follow it, run: kubectl backlot fleet rollout {name} wait");
     Ok(())
 }
 
@@ -288,7 +296,7 @@ fn text(rollout: &DatabaseRollout) -> String {
         .as_ref()
         .filter(|it| !it.conditions.is_empty())
     else {
-        return "No hub has looked at it yet.\n".to_owned();
+        return "The hub has not processed this DatabaseRollout yet.\n".to_owned();
     };
     let rows = columns::targets(rollout)
         .into_iter()
@@ -303,21 +311,21 @@ fn text(rollout: &DatabaseRollout) -> String {
 }
 
 async fn wait(api: &Api<DatabaseRollout>, name: &str) -> Result<()> {
-    let mut news = News::default();
+    let mut progress = ProgressPrinter::default();
     loop {
         let rollout = api.get(name).await?;
         let status = rollout.status.clone().unwrap_or_default();
-        let is_judged = status
+        let is_observed = status
             .conditions
             .iter()
             .any(|it| it.observed_generation == rollout.metadata.generation);
-        if is_judged || is_over(&rollout) {
+        if is_observed || is_over(&rollout) {
             ensure!(!status.is("Halted"), status.summary);
-            news.tell(format!("{} {}", status.progress, status.summary));
+            progress.print(format!("{} {}", status.progress, status.summary));
             if status.is("Complete") {
                 return Ok(());
             }
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

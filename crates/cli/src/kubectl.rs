@@ -1,4 +1,4 @@
-//! kubectl, for what it does best: merging a file into an object, terminals, and logs.
+//! Runs kubectl to apply manifests, execute commands in pods and stream logs.
 
 use std::io::ErrorKind;
 use std::process::Stdio;
@@ -12,16 +12,16 @@ use kube::ResourceExt as _;
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 
-/// Time for a member's answer; one on a dead node never gives any.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// Timeout for querying a member. A member on a failed node never responds.
+const INSPECT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// kubectl with the context that was asked for.
+/// Runs kubectl with the selected context.
 #[derive(Clone, Debug)]
 pub struct Kubectl {
     pub context: Option<String>,
 }
 
-fn not_run(error: std::io::Error) -> anyhow::Error {
+fn spawn_error(error: std::io::Error) -> anyhow::Error {
     if error.kind() == ErrorKind::NotFound {
         anyhow!("this command needs kubectl in your PATH")
     } else {
@@ -29,11 +29,11 @@ fn not_run(error: std::io::Error) -> anyhow::Error {
     }
 }
 
-/// Before a field that it does not know, the API server quotes the whole object.
-fn gist(said: &str) -> &str {
-    let unknown = said.rsplit_once("strict decoding error: ");
+/// Shortens a kubectl error. The API server quotes the whole object before naming an unknown field.
+fn shorten_error(text: &str) -> &str {
+    let unknown = text.rsplit_once("strict decoding error: ");
     unknown
-        .map_or(said, |(_, fields)| fields)
+        .map_or(text, |(_, fields)| fields)
         .trim()
         .trim_start_matches("error: ")
 }
@@ -47,7 +47,11 @@ impl Kubectl {
         command
     }
 
-    /// Runs it with this input; answers what it prints.
+    /// Runs kubectl with `input` on stdin and returns its stdout.
+    ///
+    /// # Errors
+    ///
+    /// Fails if kubectl cannot be started, exits with an error or prints invalid UTF-8.
     pub async fn capture(
         &self,
         namespace: Option<&str>,
@@ -59,55 +63,62 @@ impl Kubectl {
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped());
-        let mut child = command.spawn().map_err(not_run)?;
+        let mut child = command.spawn().map_err(spawn_error)?;
         if let Some(mut stdin) = child.stdin.take() {
-            // If it does not read, it says why.
+            // If kubectl exits without reading its input, stderr has the reason.
             drop(stdin.write_all(input.as_bytes()).await);
         }
         let output = child.wait_with_output().await?;
-        let said = String::from_utf8_lossy(&output.stderr);
-        ensure!(output.status.success(), "{}", gist(&said));
+        let text = String::from_utf8_lossy(&output.stderr);
+        ensure!(output.status.success(), "{}", shorten_error(&text));
         Ok(String::from_utf8(output.stdout)?)
     }
 
-    /// Runs it on the person's own terminal.
-    pub async fn pass(&self, namespace: Option<&str>, arguments: &[&str]) -> Result<()> {
+    /// Runs kubectl attached to the user's terminal.
+    ///
+    /// # Errors
+    ///
+    /// Fails if kubectl cannot be started or exits with an error.
+    pub async fn run_attached(&self, namespace: Option<&str>, arguments: &[&str]) -> Result<()> {
         let status = self
             .command(namespace, arguments)
             .status()
             .await
-            .map_err(not_run)?;
+            .map_err(spawn_error)?;
         ensure!(
             status.success(),
-            "kubectl {} ended with {status}",
+            "kubectl {} failed with {status}",
             arguments.first().unwrap_or(&"")
         );
         Ok(())
     }
 
-    /// Asks members' agents. Those are left out that do not answer, or all if one may not `exec`.
+    /// Queries the agent of each member, omitting members that do not respond. The result is empty
+    /// if the user lacks `exec` permission.
     pub async fn inspect(&self, pods: &[Pod]) -> Inspections {
-        let ask = |pod: &Pod| {
+        let inspect_pod = |pod: &Pod| {
             let (name, namespace) = (pod.name_any(), pod.namespace());
             async move {
                 let exec = ["exec", &name, "-c", "engine", "--", AGENT_BINARY, "status"];
-                let said =
-                    tokio::time::timeout(PATIENCE, self.capture(namespace.as_deref(), &exec, ""))
-                        .await;
-                let inspection = serde_json::from_str(&said.ok()?.ok()?).ok()?;
+                let text = tokio::time::timeout(
+                    INSPECT_TIMEOUT,
+                    self.capture(namespace.as_deref(), &exec, ""),
+                )
+                .await;
+                let inspection = serde_json::from_str(&text.ok()?.ok()?).ok()?;
                 Some((name, inspection))
             }
         };
-        let answers = futures::future::join_all(pods.iter().map(ask)).await;
-        answers.into_iter().flatten().collect()
+        let inspections = futures::future::join_all(pods.iter().map(inspect_pod)).await;
+        inspections.into_iter().flatten().collect()
     }
 }
 
 #[cfg(test)]
 mod tests {
     #[test]
-    fn a_typo_is_told_in_one_line() {
-        let said = "The request is invalid: patch: Invalid value: \"{…}\": strict decoding error: unknown field \"spec.membrs\"\n";
-        assert_eq!(super::gist(said), "unknown field \"spec.membrs\"");
+    fn unknown_field_error_is_shortened() {
+        let text = "The request is invalid: patch: Invalid value: \"{…}\": strict decoding error: unknown field \"spec.membrs\"\n";
+        assert_eq!(super::shorten_error(text), "unknown field \"spec.membrs\"");
     }
 }

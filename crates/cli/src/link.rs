@@ -1,4 +1,4 @@
-//! `backlot fleet link`: shows a link, and edits its spec as a person would.
+//! `backlot fleet link`: shows a DatabaseLink, or patches its spec to switch over or reseed.
 
 use anyhow::{Context as _, Result, bail, ensure};
 use backlot_api::Reason;
@@ -8,29 +8,29 @@ use kube::api::{Patch, PatchParams};
 use kube::{Api, ResourceExt as _};
 use serde_json::{Value, json};
 
-use crate::cluster::{LOOK, News};
+use crate::cluster::{POLL_INTERVAL, ProgressPrinter};
 use crate::table::{Output, table};
 
-/// What can be done with a link.
+/// Subcommands of `backlot fleet link`.
 #[derive(Debug, Subcommand)]
 pub enum Verb {
-    /// Let the other Database take the writes, without losing one.
+    /// Make the other Database the writer, without losing writes.
     Switchover {
-        /// Its site, or `source` or `target`.
+        /// Site of the new writer, or `source` or `target`.
         to: String,
         /// Force a failover, losing unreplicated writes. Takes the link's confirmation token.
         #[arg(long, value_name = "TOKEN")]
         force: Option<String>,
     },
-    /// Replace the data of the one that is not the writer by a copy.
+    /// Discard the data of the Database that is not the writer, and copy the writer's data to it.
     Reseed {
         /// The confirmation token shown by `fleet link NAME`.
         token: String,
     },
 }
 
-/// Reasons that pass by themselves.
-const PASSING: [Reason; 7] = [
+/// Reasons of the Ready condition that clear without intervention.
+const TRANSIENT_REASONS: [Reason; 7] = [
     Reason::CatchingUp,
     Reason::Connecting,
     Reason::Lagging,
@@ -40,9 +40,13 @@ const PASSING: [Reason; 7] = [
     Reason::WaitingForSite,
 ];
 
-const STAYS: &str = "A switchover stays asked for, and begins when it can. To withdraw it, switch over to the present writer.";
+const PENDING_SWITCHOVER_HINT: &str = "A requested switchover stays pending and starts as soon as possible. To cancel it, switch over to the current writer.";
 
-/// Runs it.
+/// Shows the link, or applies `verb` and waits for the result.
+///
+/// # Errors
+///
+/// Fails if the request is invalid, the link reports a lasting problem, or an API request fails.
 pub async fn run(
     api: &Api<DatabaseLink>,
     name: &str,
@@ -50,34 +54,34 @@ pub async fn run(
     output: Output,
 ) -> Result<()> {
     let link = api.get(name).await?;
-    let status = link
-        .status
-        .as_ref()
-        .context("no hub has looked at it yet")?;
+    let status = link.status.as_ref().context(
+        "the hub has not processed this DatabaseLink yet. Check that the hub is running",
+    )?;
     let Some(verb) = verb else {
         return output.print(&link, |_| text(&link, status));
     };
-    let patch = json!({"metadata": {"uid": link.uid()}, "spec": edit(&link, status, &verb)?});
-    // Only an edit has the hub try again.
+    let patch = json!({"metadata": {"uid": link.uid()}, "spec": spec_patch(&link, status, &verb)?});
+    // The hub only retries an abandoned switchover after a spec change.
     let is_abandoned = status.abandoned_generation == link.metadata.generation;
     if let Some(decision) = status.decision.as_ref().filter(|_| is_abandoned) {
-        let back = Patch::Merge(json!({"spec": {"writer": decision.writer}}));
-        api.patch(name, &PatchParams::default(), &back).await?;
+        let reset_writer = Patch::Merge(json!({"spec": {"writer": decision.writer}}));
+        api.patch(name, &PatchParams::default(), &reset_writer)
+            .await?;
     }
     let edited = api
         .patch(name, &PatchParams::default(), &Patch::Merge(patch))
         .await?;
     let is_forced = matches!(verb, Verb::Switchover { force: Some(_), .. });
-    let mut news = News::default();
+    let mut progress = ProgressPrinter::default();
     loop {
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         let status = api
             .get(name)
             .await?
             .status
             .filter(|it| it.observed_generation >= edited.metadata.generation);
         let Some(status) = status else {
-            news.tell("it is in the link's spec, and waits for the hub".to_owned());
+            progress.print("DatabaseLink updated; waiting for the hub".to_owned());
             continue;
         };
         let reason = status
@@ -90,22 +94,22 @@ pub async fn run(
                 Reason::Replicating
             };
         ensure!(
-            is_done || PASSING.contains(&reason),
-            "{}\n{STAYS}",
+            is_done || TRANSIENT_REASONS.contains(&reason),
+            "{}\n{PENDING_SWITCHOVER_HINT}",
             status.summary
         );
-        news.tell(status.summary);
+        progress.print(status.summary);
         if is_done {
             return Ok(());
         }
     }
 }
 
-fn edit(link: &DatabaseLink, status: &DatabaseLinkStatus, verb: &Verb) -> Result<Value> {
-    let family = link.spec.topology;
+fn spec_patch(link: &DatabaseLink, status: &DatabaseLinkStatus, verb: &Verb) -> Result<Value> {
+    let topology = link.spec.topology;
     ensure!(
-        family == Family::Mirror,
-        "in a {family:?} both take writes. If a Stretch has lost its source, delete the LocalDatabaseLink of the target and confirm the promotion"
+        topology == Family::Mirror,
+        "both Databases of a {topology:?} link accept writes. If a Stretch has lost its source, delete the LocalDatabaseLink of the target and confirm the promotion"
     );
     let (token, spec) = match verb {
         Verb::Reseed { token } => (
@@ -118,7 +122,7 @@ fn edit(link: &DatabaseLink, status: &DatabaseLinkStatus, verb: &Verb) -> Result
             };
             let [side] = Side::BOTH.into_iter().filter(is_named).collect::<Vec<_>>()[..] else {
                 bail!(
-                    "say source ({}) or target ({})",
+                    "specify the new writer as source ({}) or target ({})",
                     link.spec.source,
                     link.spec.target
                 );
@@ -147,7 +151,7 @@ fn text(link: &DatabaseLink, status: &DatabaseLinkStatus) -> String {
         .filter(|it| it.status == "True");
     let (first, second) = match link.spec.topology {
         Family::Mirror => ("Writer", "Mirror"),
-        Family::Stretch => ("Writer", "Guest"),
+        Family::Stretch => ("Writer", "Stretch target"),
         Family::Peer => ("Peer", "Peer"),
     };
     let rows = [
@@ -172,7 +176,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_planned_switchover_takes_no_old_token_along() {
+    fn planned_switchover_clears_old_token() {
         let at = |site| json!({"site": site, "namespace": "shop", "name": "orders"});
         let spec = json!({"source": at("east"), "target": at("west"), "forceFailover": DataLossConfirmation::accept("now")});
         let link = DatabaseLink::new("geo", serde_json::from_value(spec).unwrap());
@@ -181,7 +185,7 @@ mod tests {
             ..DatabaseLinkStatus::default()
         };
         let switch = |to: &str, force: Option<&str>| {
-            edit(
+            spec_patch(
                 &link,
                 &status,
                 &Verb::Switchover {

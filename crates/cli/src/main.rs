@@ -1,16 +1,16 @@
-//! `backlot`: the command line. It parses what was typed, resolves what is meant, and runs it.
+//! `backlot`: the command-line client, also installed as the plugin `kubectl-backlot`.
 
-mod acts;
 mod adopt;
 mod backups;
 mod cluster;
 mod connect;
 mod dashboard;
+mod diagnostics;
 mod explain;
 mod fleet;
 mod kubectl;
 mod link;
-mod look;
+mod operations;
 mod plan;
 mod platform;
 mod report;
@@ -26,7 +26,7 @@ use clap_complete::Shell;
 use kube::Client;
 use serde_json::{Value, json};
 
-use crate::cluster::{Named, Way};
+use crate::cluster::{ClusterOptions, DatabaseRef};
 use crate::kubectl::Kubectl;
 
 /// One Kubernetes operator for every database.
@@ -39,113 +39,114 @@ struct Arguments {
 
 /// Arguments of a command that needs a cluster.
 #[derive(Args)]
-struct On<T: Args> {
+struct ClusterCommand<T: Args> {
     #[command(flatten)]
-    what: T,
+    arguments: T,
     #[command(flatten)]
-    way: Way,
+    options: ClusterOptions,
 }
 
-impl<T: Args> On<T> {
+impl<T: Args> ClusterCommand<T> {
     fn run<F: Future<Output = Result<()>>>(self, work: impl FnOnce(Client, T) -> F) -> ExitCode {
-        self.run_with(|client, _, what| work(client, what))
+        self.run_with(|client, _, arguments| work(client, arguments))
     }
 
     fn run_with<F: Future<Output = Result<()>>>(
         self,
         work: impl FnOnce(Client, Kubectl, T) -> F,
     ) -> ExitCode {
-        self.way
-            .run(|client, kubectl| work(client, kubectl, self.what))
+        self.options
+            .run(|client, kubectl| work(client, kubectl, self.arguments))
     }
 }
 
-impl On<Named> {
-    fn operate(self, act: Value) -> ExitCode {
-        self.run(|client, named| acts::operate(client, named, act))
+impl ClusterCommand<DatabaseRef> {
+    fn operate(self, spec: Value) -> ExitCode {
+        self.run(|client, database_ref| operations::operate(client, database_ref, spec))
     }
 }
 
 #[derive(Subcommand)]
 enum Command {
-    /// Show a Database: its members, what goes on, and what it waits for.
-    Status(On<look::Look>),
-    /// Show what an edit will do, before it is made: who restarts or moves, in which order, and what is refused.
-    Plan(On<plan::PlanArguments>),
+    /// Show the members, operations and conditions of a Database.
+    Status(ClusterCommand<diagnostics::ShowArguments>),
+    /// Preview a change: which members restart or move, in which order, and whether it is refused.
+    Plan(ClusterCommand<plan::PlanArguments>),
     /// Show the plan, then apply the file unless it would be refused.
-    Apply(On<plan::ApplyArguments>),
-    /// Let a plan begin that waits for a person, and wait for its end.
+    Apply(ClusterCommand<plan::ApplyArguments>),
+    /// Approve a pending plan and wait for it to complete.
     Approve {
         #[command(flatten)]
-        on: On<Named>,
-        /// Its hash, as plan and status show it.
+        common: ClusterCommand<DatabaseRef>,
+        /// Hash of the plan, as shown by `plan` and `status`.
         hash: String,
     },
-    /// List the settings of a type: values, defaults, and whether members restart for them.
-    Explain(On<explain::Question>),
-    /// Ask about the Databases of all sites, and steer rollouts. Your context must be the hub's cluster.
-    Fleet(On<fleet::Arguments>),
+    /// List the settings of a class: allowed values, defaults, and whether they require a restart.
+    Explain(ClusterCommand<explain::QueryArguments>),
+    /// Query Databases across sites, and control rollouts and links. Requires the hub's context.
+    Fleet(ClusterCommand<fleet::Arguments>),
     /// Print a Grafana dashboard for the Databases of a type.
-    Dashboard(On<explain::Class>),
-    /// Wait until a Database is as its spec says: ready with nothing in progress, or stopped.
-    Wait(On<Named>),
-    /// Give every member a new pod, one at a time.
-    Restart(On<Named>),
-    /// Have another member lead, without the loss of a write.
+    Dashboard(ClusterCommand<explain::Class>),
+    /// Wait until a Database matches its spec: ready with no change in progress, or stopped.
+    Wait(ClusterCommand<DatabaseRef>),
+    /// Perform a rolling restart, replacing one pod at a time.
+    Restart(ClusterCommand<DatabaseRef>),
+    /// Make another member the leader, without losing writes.
     Switchover {
         #[command(flatten)]
-        on: On<Named>,
-        /// Who is to lead; the follower with the most data when absent.
+        common: ClusterCommand<DatabaseRef>,
+        /// The new leader. Defaults to the most up-to-date follower.
         #[arg(long)]
         to: Option<String>,
     },
-    /// Have a new member with new volumes take the place of one.
+    /// Replace a member with a new member that has new volumes.
     Rebuild {
         #[command(flatten)]
-        on: On<Named>,
+        common: ClusterCommand<DatabaseRef>,
         /// The member, e.g. orders-1.
         member: String,
     },
-    /// Run a task of the type, as explain lists them.
+    /// Run a maintenance task. Use `explain` to list the available tasks.
     Maintain {
         #[command(flatten)]
-        on: On<Named>,
+        common: ClusterCommand<DatabaseRef>,
         /// Name of the task.
         task: String,
     },
-    /// Begin nothing more for a Database's Operations.
+    /// Cancel the unfinished operations of a Database. Steps that are already running finish.
     Cancel {
         #[command(flatten)]
-        on: On<Named>,
-        /// Only this one.
+        common: ClusterCommand<DatabaseRef>,
+        /// Only cancel this DatabaseOperation.
         operation: Option<String>,
     },
-    /// Open the engine's own shell, as the application, in a pod that goes with it.
-    Connect(On<connect::Arguments>),
+    /// Open the engine's shell in a temporary pod, with the application's credentials.
+    Connect(ClusterCommand<connect::Arguments>),
     /// Print the logs of all members, or of one.
-    Logs(On<look::Logs>),
-    /// Print what has happened to a Database and its members.
-    Events(On<look::Look>),
-    /// Show what members use of CPU, memory and volumes.
-    Top(On<look::Look>),
-    /// Print a script that completes commands and options in a shell.
+    Logs(ClusterCommand<diagnostics::Logs>),
+    /// Print the events of a Database and its members.
+    Events(ClusterCommand<diagnostics::ShowArguments>),
+    /// Show the CPU, memory and volume usage of each member.
+    Top(ClusterCommand<diagnostics::ShowArguments>),
+    /// Print a shell completion script.
     Completion {
         /// The shell.
         shell: Shell,
     },
-    /// Stop all members. Volumes and credentials stay.
-    Stop(On<Named>),
+    /// Stop all members. Volumes and credentials are kept.
+    Stop(ClusterCommand<DatabaseRef>),
     /// Start a Database that is stopped.
-    Start(On<Named>),
-    /// Recreate the claims and the Secret of a Database from its retained volumes, for example after its namespace
-    /// was deleted. For administrators: it patches the volumes.
-    Adopt(On<adopt::Arguments>),
-    /// Back up a Database now, and wait until that is complete.
-    Backup(On<backups::Order>),
-    /// List what a BackupStore has, also of Databases and namespaces that are gone. For administrators: it runs a
-    /// pod in the operator's namespace.
-    Backups(On<backups::Question>),
-    /// Download one archived log segment without Kubernetes, for use as an engine's restore command.
+    Start(ClusterCommand<DatabaseRef>),
+    /// Recreate the claims and the Secret of a Database from its retained volumes, for example
+    /// after its namespace was deleted. For administrators: it patches the volumes.
+    Adopt(ClusterCommand<adopt::Arguments>),
+    /// Back up a Database now and wait for the backup to complete.
+    Backup(ClusterCommand<backups::BackupArguments>),
+    /// List the backups in a BackupStore, including those of deleted Databases and namespaces. For
+    /// administrators: it runs a pod in the operator's namespace.
+    Backups(ClusterCommand<backups::QueryArguments>),
+    /// Download one archived log segment without Kubernetes, for use as an engine's restore
+    /// command.
     RestoreLog(restore_log::Arguments),
 }
 
@@ -154,10 +155,10 @@ fn main() -> ExitCode {
         eprintln!("warning: cannot remove the empty entries of NO_PROXY: {error}");
     }
     match Arguments::parse().command {
-        Command::Adopt(on) => on.run_with(adopt::adopt),
+        Command::Adopt(common) => common.run_with(adopt::adopt),
         Command::RestoreLog(arguments) => restore_log::run(&arguments),
-        Command::Backup(on) => on.run(backups::order),
-        Command::Backups(on) => on.run(backups::list),
+        Command::Backup(common) => common.run(backups::create),
+        Command::Backups(common) => common.run(backups::list),
         Command::Completion { shell } => {
             clap_complete::generate(
                 shell,
@@ -167,28 +168,40 @@ fn main() -> ExitCode {
             );
             ExitCode::SUCCESS
         }
-        Command::Status(on) => on.run_with(status::print),
-        Command::Plan(on) => on.run_with(plan::print),
-        Command::Apply(on) => on.run_with(plan::apply),
-        Command::Connect(mut on) => {
-            // It removes its pod also then.
-            let limit = on.way.take_limit();
-            on.run_with(|client, kubectl, what| connect::connect(client, kubectl, what, limit))
+        Command::Status(common) => common.run_with(status::print),
+        Command::Plan(common) => common.run_with(plan::print),
+        Command::Apply(common) => common.run_with(plan::apply),
+        Command::Connect(mut common) => {
+            // `connect` enforces the timeout itself, so that it can still delete its pod.
+            let timeout = common.options.take_timeout();
+            common.run_with(|client, kubectl, arguments| {
+                connect::connect(client, kubectl, arguments, timeout)
+            })
         }
-        Command::Logs(on) => on.run_with(look::logs),
-        Command::Top(on) => on.run_with(look::top),
-        Command::Events(on) => on.run(look::events),
-        Command::Approve { on, hash } => on.run(|it, named| plan::approve(it, named, hash)),
-        Command::Cancel { on, operation } => on.run(|it, named| acts::cancel(it, named, operation)),
-        Command::Rebuild { on, member } => on.operate(json!({"rebuild": {"member": member}})),
-        Command::Maintain { on, task } => on.operate(json!({"maintain": {"task": task}})),
-        Command::Fleet(on) => on.run(fleet::run),
-        Command::Explain(on) => on.run(explain::print),
-        Command::Dashboard(on) => on.run(dashboard::print),
-        Command::Wait(on) => on.run(acts::wait),
-        Command::Restart(on) => on.operate(json!({"restart": {}})),
-        Command::Switchover { on, to } => on.operate(json!({"switchover": {"to": to}})),
-        Command::Stop(on) => on.run(|it, named| acts::set_stopped(it, named, true)),
-        Command::Start(on) => on.run(|it, named| acts::set_stopped(it, named, false)),
+        Command::Logs(common) => common.run_with(diagnostics::logs),
+        Command::Top(common) => common.run_with(diagnostics::top),
+        Command::Events(common) => common.run(diagnostics::events),
+        Command::Approve { common, hash } => {
+            common.run(|it, database_ref| plan::approve(it, database_ref, hash))
+        }
+        Command::Cancel { common, operation } => {
+            common.run(|it, database_ref| operations::cancel(it, database_ref, operation))
+        }
+        Command::Rebuild { common, member } => {
+            common.operate(json!({"rebuild": {"member": member}}))
+        }
+        Command::Maintain { common, task } => common.operate(json!({"maintain": {"task": task}})),
+        Command::Fleet(common) => common.run(fleet::run),
+        Command::Explain(common) => common.run(explain::print),
+        Command::Dashboard(common) => common.run(dashboard::print),
+        Command::Wait(common) => common.run(operations::wait),
+        Command::Restart(common) => common.operate(json!({"restart": {}})),
+        Command::Switchover { common, to } => common.operate(json!({"switchover": {"to": to}})),
+        Command::Stop(common) => {
+            common.run(|it, database_ref| operations::set_stopped(it, database_ref, true))
+        }
+        Command::Start(common) => {
+            common.run(|it, database_ref| operations::set_stopped(it, database_ref, false))
+        }
     }
 }

@@ -1,4 +1,4 @@
-//! `plan`, `apply` and `approve`: what an edit will do, by the operator's own functions.
+//! The `plan`, `apply` and `approve` commands. Plans use the same logic as the operator.
 
 use std::path::{Path, PathBuf};
 
@@ -11,22 +11,22 @@ use kube::api::{Patch, PatchParams};
 use kube::{Client, ResourceExt as _};
 use serde_json::{Value, json};
 
-use crate::acts::wait;
-use crate::cluster::{Named, without_kind};
+use crate::cluster::{DatabaseRef, without_kind};
 use crate::kubectl::Kubectl;
+use crate::operations::wait;
 use crate::report::text;
 use crate::table::Output;
 
 /// Arguments of `backlot plan`.
 #[derive(Args, Debug)]
 pub struct PlanArguments {
-    /// A Database as it is: what is still to come for it.
+    /// Show the pending changes of this existing Database.
     #[arg(value_parser = without_kind, required_unless_present = "filename", conflicts_with = "filename")]
     database: Option<String>,
-    /// A file with Databases as you would apply it; - for standard input.
+    /// File with the Database manifests to preview, or - for standard input.
     #[arg(long, short)]
     filename: Option<PathBuf>,
-    /// Their namespace; that of your context when absent.
+    /// Namespace of the Databases. Defaults to the namespace of the context.
     #[arg(long, short)]
     namespace: Option<String>,
     #[command(flatten)]
@@ -36,24 +36,29 @@ pub struct PlanArguments {
 /// Arguments of `backlot apply`.
 #[derive(Args, Debug)]
 pub struct ApplyArguments {
-    /// A file with Databases; - for standard input. Their classes and namespaces must be there already.
+    /// File with Database manifests, or - for standard input. The classes and namespaces must
+    /// exist.
     #[arg(long, short)]
     filename: PathBuf,
-    /// Their namespace; that of your context when absent.
+    /// Namespace of the Databases. Defaults to the namespace of the context.
     #[arg(long, short)]
     namespace: Option<String>,
-    /// Wait until all are as their specs say.
+    /// Wait until every Database matches its spec.
     #[arg(long)]
     wait: bool,
 }
 
-/// Prints plans; fails if a spec would be refused.
+/// Prints the plan for each Database.
+///
+/// # Errors
+///
+/// Fails if a spec would be refused, or the file or cluster cannot be read.
 pub async fn print(client: Client, kubectl: Kubectl, arguments: PlanArguments) -> Result<()> {
     let namespace = arguments.namespace;
     let databases = match (arguments.filename, arguments.database) {
-        (Some(file), _) => merged(&kubectl, namespace.as_deref(), &read(&file)?).await?,
+        (Some(file), _) => dry_run_apply(&kubectl, namespace.as_deref(), &read(&file)?).await?,
         (None, database) => vec![
-            Named {
+            DatabaseRef {
                 database: database.unwrap_or_default(),
                 namespace,
             }
@@ -66,13 +71,17 @@ pub async fn print(client: Client, kubectl: Kubectl, arguments: PlanArguments) -
         .map(drop)
 }
 
-/// Prints plans, and applies the file unless a spec would be refused.
-pub async fn apply(client: Client, kubectl: Kubectl, edit: ApplyArguments) -> Result<()> {
-    let (file, namespace) = (read(&edit.filename)?, edit.namespace.as_deref());
+/// Prints the plans, then applies the file.
+///
+/// # Errors
+///
+/// Fails if a spec would be refused, or reading, applying or waiting fails.
+pub async fn apply(client: Client, kubectl: Kubectl, arguments: ApplyArguments) -> Result<()> {
+    let (file, namespace) = (read(&arguments.filename)?, arguments.namespace.as_deref());
     let plans = Box::pin(show(
         &client,
         &kubectl,
-        merged(&kubectl, namespace, &file).await?,
+        dry_run_apply(&kubectl, namespace, &file).await?,
         None,
     ))
     .await?;
@@ -82,36 +91,40 @@ pub async fn apply(client: Client, kubectl: Kubectl, edit: ApplyArguments) -> Re
             .capture(namespace, &["apply", "-f", "-"], &file)
             .await?
     );
-    for plan in plans.into_iter().filter(|_| edit.wait) {
-        let named = Named {
+    for plan in plans.into_iter().filter(|_| arguments.wait) {
+        let database_ref = DatabaseRef {
             database: plan.database,
             namespace: Some(plan.namespace),
         };
-        wait(client.clone(), named).await?;
+        wait(client.clone(), database_ref).await?;
     }
     Ok(())
 }
 
-/// Approves the plan that waits, if it is still the one with this hash, and waits until it is carried out.
-pub async fn approve(client: Client, named: Named, hash: String) -> Result<()> {
-    let held = named
+/// Approves the pending plan and waits for it to complete.
+///
+/// # Errors
+///
+/// Fails if no plan with this hash is pending, or the patch or [`wait`] fails.
+pub async fn approve(client: Client, database_ref: DatabaseRef, hash: String) -> Result<()> {
+    let pending = database_ref
         .get(&client)
         .await?
         .status
         .and_then(|it| it.pending_plan);
-    let name = &named.database;
-    let held = held.with_context(|| format!("no plan of {name} waits"))?;
+    let name = &database_ref.database;
+    let pending = pending.with_context(|| format!("Database {name} has no pending plan"))?;
     ensure!(
-        held.hash == hash,
-        "the plan that waits has another hash: see kubectl backlot plan {name}"
+        pending.hash == hash,
+        "the pending plan has a different hash. To review it, run: kubectl backlot plan {name}"
     );
     let patch = Patch::Merge(json!({"metadata": {"annotations": {labels::APPROVED: hash}}}));
-    named
+    database_ref
         .api::<Database>(&client)
         .patch(name, &PatchParams::default(), &patch)
         .await?;
-    println!("approved: {}", held.changes.join(", "));
-    wait(client, named).await
+    println!("approved: {}", pending.changes.join(", "));
+    wait(client, database_ref).await
 }
 
 fn read(file: &Path) -> Result<String> {
@@ -123,20 +136,24 @@ fn read(file: &Path) -> Result<String> {
     text.with_context(|| format!("--filename {}", file.display()))
 }
 
-/// The Databases of a file as the API server would have them; nothing is stored.
-async fn merged(kubectl: &Kubectl, namespace: Option<&str>, file: &str) -> Result<Vec<Database>> {
-    let tried = kubectl
+/// Returns the Databases in `file` as the API server would store them, using a dry run.
+async fn dry_run_apply(
+    kubectl: &Kubectl,
+    namespace: Option<&str>,
+    file: &str,
+) -> Result<Vec<Database>> {
+    let output = kubectl
         .capture(
             namespace,
             &["apply", "--dry-run=server", "-o", "json", "-f", "-"],
             file,
         )
         .await?;
-    let tried: Value = serde_json::from_str(&tried)?;
-    let mut objects = tried["items"]
+    let output: Value = serde_json::from_str(&output)?;
+    let mut objects = output["items"]
         .as_array()
         .cloned()
-        .unwrap_or_else(|| vec![tried]);
+        .unwrap_or_else(|| vec![output]);
     objects.retain(|it| {
         it["kind"] == "Database"
             && it["apiVersion"]
@@ -145,7 +162,7 @@ async fn merged(kubectl: &Kubectl, namespace: Option<&str>, file: &str) -> Resul
     });
     ensure!(
         !objects.is_empty(),
-        "--filename: there is no Database in it"
+        "--filename: the file contains no Database"
     );
     Ok(serde_json::from_value(objects.into())?)
 }
@@ -158,11 +175,11 @@ async fn show(
 ) -> Result<Vec<Report>> {
     let mut plans = vec![];
     for database in databases {
-        let named = Named {
+        let database_ref = DatabaseRef {
             database: database.name_any(),
             namespace: database.namespace(),
         };
-        let pods = named.own::<Pod>(client, &database).await?;
+        let pods = database_ref.list_owned::<Pod>(client, &database).await?;
         let inspections = kubectl.inspect(&pods).await;
         plans.push(plan(client, database, pods, inspections).await?);
     }

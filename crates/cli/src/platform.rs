@@ -8,7 +8,12 @@ use kube::{Api, Client};
 /// The chart lets every authenticated user read this object.
 const CONFIG_MAP: &str = "backlot-platform";
 
-/// The settings of the installation in `namespace`. Warns and returns no defaults if none is found there.
+/// Reads the settings of the installation in `namespace`. Warns and returns no defaults if the
+/// ConfigMap is missing or access is denied.
+///
+/// # Errors
+///
+/// Fails if the ConfigMap is invalid or the request fails for another reason.
 pub async fn read(client: &Client, namespace: &str) -> Result<Platform> {
     let api = Api::<ConfigMap>::namespaced(client.clone(), namespace);
     let data = match api.get(CONFIG_MAP).await {

@@ -1,10 +1,10 @@
-//! A plan in a terminal.
+//! Formats a plan for the terminal.
 
 use backlot_preview::{Report, STEP};
 
 use crate::table::table;
 
-/// The lines for people.
+/// Returns the plan as human-readable text.
 pub fn text(report: &Report) -> String {
     let (mut lines, steps) = (vec![report.headline()], report.steps());
     lines.extend(report.refused.iter().map(|why| format!("  {why}")));
@@ -57,18 +57,18 @@ mod tests {
     }
 
     #[test]
-    fn it_looks_like_this() {
+    fn formats_plan_as_text_and_yaml() {
         let mut report = report();
         assert_eq!(
             text(&report),
             "\
 cart: version 1.0.2 → 1.1.0, members 2 → 3
-STEP   ACTION    MEMBER   COPIES        WRITES                  FOR
-1      add       cart-2   up to 1.5Gi   go on
-2      restart   cart-1   -             go on                   version 1.0.2 → 1.1.0
+STEP   ACTION    MEMBER   COPIES        WRITES                  REASON
+1      add       cart-2   up to 1.5Gi   continue
+2      restart   cart-1   -             continue                version 1.0.2 → 1.1.0
 3      restart   cart-0   -             wait for a new leader   version 1.0.2 → 1.1.0
 Point of no return: when the first member runs 1.1.0: files are converted.
-It waits for: kubectl backlot approve cart 0123456789ab -n shop
+Approval required: kubectl backlot approve cart 0123456789ab -n shop
 "
         );
         report.preview.steps.drain(..2);

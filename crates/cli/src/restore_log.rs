@@ -11,7 +11,8 @@ use backlot_mover::store::{Store, credential};
 use backlot_mover::{Site, search, sentence};
 use clap::Args;
 
-/// Engines take lower exit codes for the end of the log, and would open with incomplete data.
+/// Exit code for errors. Engines treat lower codes as the end of the log, and would open with
+/// incomplete data.
 const ABORT_RECOVERY: u8 = 255;
 
 /// Arguments of `backlot restore-log`.

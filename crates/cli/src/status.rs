@@ -15,16 +15,16 @@ use serde::Serialize;
 use serde_json::json;
 
 use crate::cluster::find;
+use crate::diagnostics::ShowArguments;
 use crate::kubectl::Kubectl;
-use crate::look::Look;
-use crate::table::{table, word};
+use crate::table::{display_value, table};
 
-/// All that is shown.
+/// The data that `backlot status` displays.
 #[derive(Serialize)]
-struct Seen {
+struct Overview {
     database: Database,
     members: Inspections,
-    /// Those that are not over.
+    /// Unfinished operations.
     operations: Vec<DatabaseOperation>,
     #[serde(skip)]
     pods: Vec<Pod>,
@@ -32,53 +32,66 @@ struct Seen {
     claims: Vec<PersistentVolumeClaim>,
 }
 
-/// Prints it.
-pub async fn print(client: Client, kubectl: Kubectl, Look { named, output }: Look) -> Result<()> {
-    let database = named.get(&client).await?;
-    let pods = named.own(&client, &database).await?;
-    let mut operations = named
+/// Prints the status of a Database.
+///
+/// # Errors
+///
+/// Fails if an API request fails.
+pub async fn print(
+    client: Client,
+    kubectl: Kubectl,
+    ShowArguments {
+        database_ref,
+        output,
+    }: ShowArguments,
+) -> Result<()> {
+    let database = database_ref.get(&client).await?;
+    let pods = database_ref.list_owned(&client, &database).await?;
+    let mut operations = database_ref
         .api::<DatabaseOperation>(&client)
         .list(&ListParams::default())
         .await?
         .items;
-    operations.retain(|it| it.spec.database_name == named.database && !it.is_over());
-    let seen = Seen {
+    operations.retain(|it| it.spec.database_name == database_ref.database && !it.is_over());
+    let overview = Overview {
         members: kubectl.inspect(&pods).await,
-        claims: named.own(&client, &database).await?,
+        claims: database_ref.list_owned(&client, &database).await?,
         database,
         operations,
         pods,
     };
-    output.print(&seen, |wide| text(&seen, wide))
+    output.print(&overview, |wide| text(&overview, wide))
 }
 
 fn warning_line(warning: &backlot_api::database::Warning) -> String {
     format!("Warning from {}: {}", warning.member, warning.message)
 }
 
-fn text(seen: &Seen, wide: bool) -> String {
-    let database = &seen.database;
+fn text(overview: &Overview, wide: bool) -> String {
+    let database = &overview.database;
     let status = database.status.clone().unwrap_or_default();
     let (name, version) = (database.name_any(), status.version.unwrap_or_default());
     let summary = status
         .summary
         .as_deref()
-        .unwrap_or("the operator has not seen it yet");
+        .unwrap_or("not yet reconciled by the operator");
     let mut text = format!(
         "{name}   {} {version}   {summary}\n",
         database.spec.class_name
     );
     if status.observed_generation < database.metadata.generation {
-        text += "The last edit was not looked at yet; what follows is of before.\n";
+        text +=
+            "The latest spec change has not been reconciled yet; this status may be outdated.\n";
     }
     if let Some(address) = &status.external_address {
-        let _ = writeln!(text, "From outside: {address}");
+        let _ = writeln!(text, "External address: {address}");
     }
     let rows = status.groups.iter().flat_map(|group| {
         let members = group.members.iter().enumerate();
-        members.map(|(index, member)| row(seen, group, member, index == 0, status.leader.as_ref()))
+        members
+            .map(|(index, member)| row(overview, group, member, index == 0, status.leader.as_ref()))
     });
-    let more = |head| if wide { head } else { "" };
+    let wide_only = |head| if wide { head } else { "" };
     let head = [
         "COMPONENT",
         "MEMBER",
@@ -87,9 +100,9 @@ fn text(seen: &Seen, wide: bool) -> String {
         "BEHIND",
         "VERSION",
         "MEMORY",
-        more("CPU"),
+        wide_only("CPU"),
         "VOLUME",
-        more("STORAGECLASS"),
+        wide_only("STORAGECLASS"),
         "ZONE",
         "NODE",
     ];
@@ -103,15 +116,15 @@ fn text(seen: &Seen, wide: bool) -> String {
     let backup = status
         .backup
         .and_then(|it| Some(format!("Last backup: {:.0}", it.last_backup_time?.0)));
-    let operations = seen.operations.iter().map(|it| {
-        let said = it
+    let operations = overview.operations.iter().map(|it| {
+        let condition = it
             .status
             .as_ref()
             .and_then(|it| find(&it.conditions, "Complete"));
         format!(
             "databaseoperation/{}: {}",
             it.name_any(),
-            said.map_or("not seen yet", |it| &it.message)
+            condition.map_or("pending", |it| &it.message)
         )
     });
     let warnings = status.warnings.iter().map(warning_line);
@@ -145,11 +158,12 @@ fn conditions(all: &[Condition]) -> String {
             format!("{}: {}", it.reason, it.message),
         ]
     });
-    table(["CONDITION", "IS", "SINCE", "WHY"], rows)
+    table(["CONDITION", "STATUS", "SINCE", "MESSAGE"], rows)
 }
 
-/// How far a member's data is behind the leader's, in the engine's own unit. Each was measured within its last poll.
-fn behind(members: &Inspections, name: &str, leader: &str) -> Option<u64> {
+/// Returns how far a member lags behind the leader, in the engine's own unit. Each position comes
+/// from that member's latest poll.
+fn replication_lag(members: &Inspections, name: &str, leader: &str) -> Option<u64> {
     let position = |name: &str| members.get(name)?.status.role.as_ref()?.position.as_ref();
     let (own, leaders) = position(name).zip(position(leader))?;
     (name != leader && own.history == leaders.history)
@@ -157,14 +171,14 @@ fn behind(members: &Inspections, name: &str, leader: &str) -> Option<u64> {
 }
 
 fn row(
-    seen: &Seen,
+    overview: &Overview,
     group: &GroupStatus,
     member: &MemberRecord,
     is_first: bool,
     leader: Option<&String>,
 ) -> [String; 12] {
-    let (name, inspection) = (&member.name, seen.members.get(&member.name));
-    let pod = seen.pods.iter().find(|pod| pod.name_any() == *name);
+    let (name, inspection) = (&member.name, overview.members.get(&member.name));
+    let pod = overview.pods.iter().find(|pod| pod.name_any() == *name);
     let mut conditions = pod
         .iter()
         .filter_map(|pod| pod.status.as_ref()?.conditions.as_ref())
@@ -172,23 +186,29 @@ fn row(
     let is_ready = conditions.any(|it| it.type_ == "Ready" && it.status == "True");
     let ready = match pod {
         None => "no pod",
-        Some(pod) if pod.metadata.deletion_timestamp.is_some() => "stops",
+        Some(pod) if pod.metadata.deletion_timestamp.is_some() => "terminating",
         Some(_) if is_ready => "yes",
         Some(_) => "no",
     };
     let role = match (
-        word(&json!(member.state)),
+        display_value(&json!(member.state)),
         inspection.and_then(|it| it.status.role.as_ref()),
     ) {
         (state, _) if state != "joined" => state,
-        (_, Some(role)) => word(&json!(role.role)),
+        (_, Some(role)) => display_value(&json!(role.role)),
         _ if leader == Some(name) => "leader".to_owned(),
         (state, None) => state,
     };
-    // A record is ahead of its pod while that is replaced.
-    let runs = pod.map_or(member.revision, backlot_core::model::pods::revision);
-    let revision = group.revisions.iter().find(|it| it.number == runs);
-    let claim = seen.claims.iter().find(|claim| claim.name_any() == *name);
+    // While a pod is being replaced, the member record already has the new revision.
+    let running_revision = pod.map_or(member.revision, backlot_core::model::pods::revision);
+    let revision = group
+        .revisions
+        .iter()
+        .find(|it| it.number == running_revision);
+    let claim = overview
+        .claims
+        .iter()
+        .find(|claim| claim.name_any() == *name);
     let size = claim.and_then(|it| it.status.as_ref()?.capacity.as_ref()?.get("storage"));
     let used = inspection.and_then(|it| (it.used_bytes * 100).checked_div(it.volume_bytes));
     let used = used
@@ -204,7 +224,7 @@ fn row(
         Some(role),
         Some(ready.to_owned()),
         leader
-            .and_then(|leader| behind(&seen.members, name, leader))
+            .and_then(|leader| replication_lag(&overview.members, name, leader))
             .map(|it| it.to_string()),
         revision.map(|it| it.version.clone()),
         revision.map(|it| show_bytes(it.memory_bytes)),
@@ -225,10 +245,10 @@ mod tests {
     use serde_json::from_value;
 
     use super::*;
-    use crate::look::tests::inspection;
+    use crate::diagnostics::tests::inspection;
 
     #[test]
-    fn it_looks_like_this() {
+    fn formats_status() {
         let member = |name: &str| json!({"name": name, "ordinal": 0, "state": "Joined", "revision": 2, "zone": "a"});
         let revisions = json!([{"number": 1, "version": "1.0", "memoryBytes": 1 << 30}, {"number": 2, "version": "1.1", "memoryBytes": 1 << 30}]);
         let database = json!({
@@ -250,16 +270,18 @@ mod tests {
             ("cart-0", inspection("leader", 90)),
             ("cart-1", inspection("follower", 50)),
         ];
-        let seen = Seen {
+        let overview = Overview {
             database: from_value(database).unwrap(),
             members: members.map(|(name, it)| (name.to_owned(), it)).into(),
             operations: vec![],
             pods: from_value(pods).unwrap(),
             claims: from_value(claims).unwrap(),
         };
-        assert!(text(&seen, true).contains("MEMORY   CPU   VOLUME            STORAGECLASS   ZONE"));
+        assert!(
+            text(&overview, true).contains("MEMORY   CPU   VOLUME            STORAGECLASS   ZONE")
+        );
         assert_eq!(
-            text(&seen, false),
+            text(&overview, false),
             "cart   acme 1.0   Updating: cart-1 gets a new pod
 
 COMPONENT   MEMBER   ROLE       READY    BEHIND   VERSION   MEMORY   VOLUME            ZONE   NODE
@@ -268,8 +290,8 @@ data        cart-0   leader     yes      -        1.0       1Gi      20Gi, 25 % 
 
 Last change of leader: cart-1 → cart-0 at 2026-01-01T00:00:00Z
 
-CONDITION   IS      SINCE                  WHY
-Ready       False   2026-01-01T00:00:00Z   Updating: 1 of 2
+CONDITION   STATUS   SINCE                  MESSAGE
+Ready       False    2026-01-01T00:00:00Z   Updating: 1 of 2
 "
         );
     }

@@ -1,4 +1,4 @@
-//! The application of the Database under test: the image's own client, which writes and verifies
+//! Simulates an application: runs the image's test workload, which writes and verifies records
 //! through the binding.
 
 use std::collections::BTreeMap;
@@ -18,25 +18,25 @@ use crate::engine::LABEL;
 use crate::kit::Kit;
 use crate::world::NAMESPACE;
 
-/// Longest time of a call of the workload.
-const WORKLOAD: Duration = Duration::from_mins(5);
+/// Default timeout for one workload run.
+const WORKLOAD_TIMEOUT: Duration = Duration::from_mins(5);
 
-/// A server said that it lacks records that were acknowledged; no second try excuses that.
+/// The database reported that acknowledged records are missing. This error must not be retried.
 #[derive(Debug, thiserror::Error)]
 #[error("{0} acknowledged records are missing")]
-pub struct Lost(u64);
+pub struct RecordsLost(u64);
 
-/// What a workload connects with.
+/// Connection credentials for the workload.
 pub struct Client {
-    /// Whom it trusts, in PEM; without, it speaks clear text.
-    pub authority: Option<String>,
-    /// Who it is, if not the user of the Database's binding.
+    /// Trusted CA certificates in PEM format. `None` connects without TLS.
+    pub ca: Option<String>,
+    /// User name. Defaults to the user in the Database's binding.
     pub user: Option<String>,
     /// The password.
     pub password: String,
 }
 
-/// The number that a workload printed as `missing`, somewhere in `text`.
+/// Extracts the `missing` count from workload output embedded in `text`.
 pub fn missing_in(text: &str) -> Option<u64> {
     let (counts, _) = text.split_once('{')?.1.split_once('}')?;
     let counts: Value = serde_json::from_str(&format!("{{{counts}}}")).ok()?;
@@ -44,56 +44,93 @@ pub fn missing_in(text: &str) -> Option<u64> {
 }
 
 impl Kit {
-    /// Writes the records up to `records` through these members; an error unless all are
-    /// acknowledged.
+    /// Writes records 1 to `records` through the members that serve applications.
+    ///
+    /// # Errors
+    ///
+    /// Fails if any write is not acknowledged.
     pub fn write(&mut self, records: u32) -> Result<()> {
         let hosts = self.hosts(&self.bound_members());
-        self.workload("write", records, &hosts, &self.password()?, WORKLOAD)
-            .context("writing failed")?;
+        self.workload(
+            "write",
+            records,
+            &hosts,
+            &self.password()?,
+            WORKLOAD_TIMEOUT,
+        )
+        .context("writing failed")?;
         self.records = records;
         Ok(())
     }
 
-    /// Writes some records more. A workload begins at the first, and would bring back what was lost: so all are
-    /// looked for before that, as soon as somebody takes writes.
+    /// Waits until writes are accepted, verifies the existing records, then writes 20 more.
+    /// Verification comes first because the workload rewrites all records, which would hide a loss.
+    ///
+    /// # Errors
+    ///
+    /// Fails if writing or verification fails.
     pub fn write_more(&mut self) -> Result<()> {
         let hosts = self.hosts(&self.bound_members());
-        self.workload("write", 1, &hosts, &self.password()?, WORKLOAD)
+        self.workload("write", 1, &hosts, &self.password()?, WORKLOAD_TIMEOUT)
             .context("writing failed")?;
         self.verify()?;
         self.write(self.records + 20)
     }
 
     /// Reads back every acknowledged record.
+    ///
+    /// # Errors
+    ///
+    /// Fails if records are missing ([`RecordsLost`]) or cannot be read.
     pub fn verify(&self) -> Result<()> {
         self.verify_through(&self.bound_members())
     }
 
-    /// How many records are missing when only these members are asked; `None` when they do not
-    /// answer.
+    /// Counts the missing records when reading only through `members`. Returns `None` if the
+    /// workload reports no count.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the binding cannot be read.
     pub fn missing_through(&self, members: &[String], limit: Duration) -> Result<Option<u64>> {
-        let said = self.workload(
+        let stdout = self.workload(
             "verify",
             self.records,
             &self.hosts(members),
             &self.password()?,
             limit,
         );
-        Ok(missing_in(&said.unwrap_or_else(|error| error.to_string())))
+        Ok(missing_in(
+            &stdout.unwrap_or_else(|error| error.to_string()),
+        ))
     }
 
-    /// As [`Kit::verify`], through these members only.
+    /// Like [`Kit::verify`], but connects only to `members`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if records are missing or cannot be read.
     pub fn verify_through(&self, members: &[String]) -> Result<()> {
         let hosts = self.hosts(members);
-        self.workload("verify", self.records, &hosts, &self.password()?, WORKLOAD)
-            .map(drop)
-            .map_err(|error| match missing_in(&error.to_string()) {
-                Some(missing @ 1..) => error.context(Lost(missing)),
-                _ => error.context("acknowledged records cannot be read"),
-            })
+        self.workload(
+            "verify",
+            self.records,
+            &hosts,
+            &self.password()?,
+            WORKLOAD_TIMEOUT,
+        )
+        .map(drop)
+        .map_err(|error| match missing_in(&error.to_string()) {
+            Some(missing @ 1..) => error.context(RecordsLost(missing)),
+            _ => error.context("acknowledged records cannot be read"),
+        })
     }
 
-    /// Runs the image's workload in a container of its own, with TLS if the binding has it.
+    /// Runs the image's workload in its own container, with TLS if the binding has a CA.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the binding cannot be read, or the workload fails or times out.
     pub fn workload(
         &self,
         mode: &str,
@@ -103,14 +140,18 @@ impl Kit {
         limit: Duration,
     ) -> Result<String> {
         let client = Client {
-            authority: self.binding()?.remove(AUTHORITIES),
+            ca: self.binding()?.remove(AUTHORITIES),
             user: None,
             password: password.to_owned(),
         };
         self.workload_as(&client, (mode, records), hosts, limit)
     }
 
-    /// The same as this client.
+    /// Runs the workload with the credentials in `client` and returns its stdout.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the workload fails or times out.
     pub fn workload_as(
         &self,
         client: &Client,
@@ -118,8 +159,8 @@ impl Kit {
         hosts: &str,
         limit: Duration,
     ) -> Result<String> {
-        let authority = client.authority.as_deref().unwrap_or_default();
-        let authority = format!("WORKLOAD_CA={authority}");
+        let ca = client.ca.as_deref().unwrap_or_default();
+        let ca = format!("WORKLOAD_CA={ca}");
         let user = client.user.as_ref().map(|it| format!("WORKLOAD_USER={it}"));
         let hosts_file = self.world.machine(|machine| machine.hosts_file());
         let label = format!("{LABEL}={}", self.run);
@@ -148,7 +189,7 @@ impl Kit {
             &self.run,
         ]);
         arguments.extend(["--name", &container, "--volume", &volume, "--env", &hosts]);
-        arguments.extend(["--env", &authority, "--entrypoint", "/db/test/workload"]);
+        arguments.extend(["--env", &ca, "--entrypoint", "/db/test/workload"]);
         arguments.extend(user.iter().flat_map(|it| ["--env", it]));
         arguments.extend([&self.image, mode, &records]);
         let mut command = self.engine.command(arguments);
@@ -158,23 +199,24 @@ impl Kit {
             .stderr(Stdio::piped())
             .spawn()?;
         if let Some(mut input) = child.stdin.take() {
-            // A workload that wants no password may end before it reads one.
+            // A workload that needs no password may exit without reading stdin.
             drop(writeln!(input, "{}", client.password));
         }
-        let output = self.output_of(child, &container, limit)?;
-        let said = String::from_utf8_lossy(&output.stdout).trim().to_owned();
+        let output = self.wait_for_output(child, &container, limit)?;
+        let stdout = String::from_utf8_lossy(&output.stdout).trim().to_owned();
         if output.status.success() {
-            return Ok(said);
+            return Ok(stdout);
         }
-        let complaint = String::from_utf8_lossy(&output.stderr);
-        let complaint: Vec<&str> = complaint.trim().lines().rev().take(6).collect();
-        bail!(
-            "workload {mode} {records}: {said} {}",
-            complaint.join(" | ")
-        )
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        let stderr: Vec<&str> = stderr.trim().lines().rev().take(6).collect();
+        bail!("workload {mode} {records}: {stdout} {}", stderr.join(" | "))
     }
 
-    /// Fails unless the workload's `outcome` is this refusal. `attempt` describes what it tried.
+    /// Checks that the workload was refused. `attempt` describes what it tried.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `outcome` is a success or an error other than `expected`.
     pub fn expect_refusal<T>(
         &self,
         expected: Refusal,
@@ -185,8 +227,8 @@ impl Kit {
         checked.or_else(|why| bail!("{attempt}: {why}"))
     }
 
-    /// Waits for a client in a container, which is killed after `limit`.
-    fn output_of(&self, client: Child, container: &str, limit: Duration) -> Result<Output> {
+    /// Waits for a client container, and kills it after `limit`.
+    fn wait_for_output(&self, client: Child, container: &str, limit: Duration) -> Result<Output> {
         let (ended, watched) = mpsc::channel::<()>();
         let (engine, container) = (self.engine.clone(), container.to_owned());
         let watchdog = thread::spawn(move || {
@@ -200,7 +242,7 @@ impl Kit {
         Ok(output)
     }
 
-    /// Names of members, as the workload wants them.
+    /// Returns the space-separated DNS names of `members`, for `WORKLOAD_HOSTS`.
     pub fn hosts(&self, members: &[String]) -> String {
         let name = |member: &String| {
             let pod: Option<Pod> = self.world.server.get(NAMESPACE, member);
@@ -210,7 +252,11 @@ impl Kit {
         members.iter().map(name).collect::<Vec<_>>().join(" ")
     }
 
-    /// What an application gets to connect with.
+    /// Reads the Database's binding Secret.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the Database or its binding is missing or invalid.
     pub fn binding(&self) -> Result<BTreeMap<String, String>> {
         let status = self.database()?.status;
         let status = status.context("the Database has no status")?;
@@ -221,7 +267,11 @@ impl Kit {
         self.entries(&name)
     }
 
-    /// What a binding Secret has.
+    /// Reads the entries of the binding Secret `name`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the Secret is missing or a value is not UTF-8.
     pub fn entries(&self, name: &str) -> Result<BTreeMap<String, String>> {
         let secret: Option<Secret> = self.world.server.get(NAMESPACE, name);
         let data = secret.context("the binding Secret is missing")?.data;
@@ -231,12 +281,16 @@ impl Kit {
             .collect()
     }
 
-    /// The application's password; empty when the type has none.
+    /// Returns the application's password, or an empty string if the type has none.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the binding cannot be read.
     pub fn password(&self) -> Result<String> {
         Ok(self.binding()?.remove("password").unwrap_or_default())
     }
 
-    /// Values of all generated secrets, and passwords that accounts have had.
+    /// Returns the name and value of every generated secret, account password and former password.
     pub fn secret_values(&self) -> Vec<(String, String)> {
         let secrets: Vec<Secret> = self.world.server.list(NAMESPACE);
         let entries = secrets
@@ -248,7 +302,7 @@ impl Kit {
                     .strip_prefix("secret.")
                     .filter(|it| !["accounts.json", "rotation.json"].contains(it))?
                     .to_owned();
-                // Of the key for TLS a line that is in no other key.
+                // For the TLS key, use a PEM line that is unique to this key.
                 let record: Value = serde_json::from_slice(&value.0).unwrap_or_default();
                 let line = record["server"]["key"]
                     .as_str()
@@ -259,11 +313,12 @@ impl Kit {
                         .or(String::from_utf8(value.0).ok())?,
                 ))
             })
-            .chain(
-                self.passwords
-                    .iter()
-                    .map(|it| ("of an account, or of before".to_owned(), it.clone())),
-            )
+            .chain(self.passwords.iter().map(|it| {
+                (
+                    "(account password or former password)".to_owned(),
+                    it.clone(),
+                )
+            }))
             .collect()
     }
 }

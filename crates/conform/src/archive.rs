@@ -8,20 +8,24 @@ use anyhow::{Context as _, Result};
 
 use crate::engine::Engine;
 
-/// Largest file that is read.
-const LARGEST: u64 = 1 << 20;
+/// Maximum number of bytes read from a file.
+const MAX_FILE_BYTES: u64 = 1 << 20;
 
-/// As many links in a row as the kernel follows.
-const MOST_LINKS: usize = 40;
+/// Maximum length of a symlink chain, as in the kernel.
+const MAX_SYMLINK_DEPTH: usize = 40;
 
-/// Path, mode and content. A link within `/db` has the mode of what it leads to, 0 where that is
-/// nothing.
+/// Path, mode and content of a file. A symlink within `/db` has the mode of its target, or 0 if it
+/// is dangling.
 pub type Entry = (String, u32, Vec<u8>);
 
-/// Files of `image` below `/db` and `/backlot`, and all in a folder `.backlot`; the content is that
-/// of `content_of` only.
+/// Lists the files of `image` under `/db`, `/backlot` and any `.backlot` directory. Only the
+/// content of `content_of` is read.
+///
+/// # Errors
+///
+/// Fails if the container cannot be created, exported or removed.
 pub fn files(engine: &Engine, image: &str, content_of: &str) -> Result<Vec<Entry>> {
-    // A command is needed where the image has none; it is never run.
+    // `create` requires a command if the image has none. The command never runs.
     let container = engine.run([
         "create",
         "--network",
@@ -44,7 +48,10 @@ fn read(engine: &Engine, container: &str, content_of: &str) -> Result<Vec<Entry>
         .stdout(Stdio::piped())
         .stderr(Stdio::null())
         .spawn()?;
-    let output = child.stdout.take().context("an export has an output")?;
+    let output = child
+        .stdout
+        .take()
+        .context("the export command has no stdout")?;
     let mut archive = tar::Archive::new(std::io::BufReader::new(output));
     let mut found: Vec<Entry> = vec![];
     let mut links = BTreeMap::new();
@@ -57,20 +64,23 @@ fn read(engine: &Engine, container: &str, content_of: &str) -> Result<Vec<Entry>
             "/{}",
             entry.path()?.display().to_string().trim_start_matches('/')
         );
-        let is_wanted = ["/db/", "/backlot/"]
+        let is_relevant = ["/db/", "/backlot/"]
             .iter()
             .any(|start| path.starts_with(start))
             || path.contains("/.backlot/");
-        if is_wanted {
+        if is_relevant {
             let mode = entry.header().mode()?;
             if entry.header().entry_type().is_symlink()
                 && let Some(target) = entry.link_name()?
             {
-                links.insert(path.clone(), leads_to(&path, &target.display().to_string()));
+                links.insert(
+                    path.clone(),
+                    resolve_link(&path, &target.display().to_string()),
+                );
             }
             let mut content = vec![];
             if path == content_of {
-                entry.take(LARGEST).read_to_end(&mut content)?;
+                entry.take(MAX_FILE_BYTES).read_to_end(&mut content)?;
             }
             found.push((path, mode, content));
         }
@@ -79,13 +89,13 @@ fn read(engine: &Engine, container: &str, content_of: &str) -> Result<Vec<Entry>
     let modes = found.iter().map(|(path, mode, _)| (path.clone(), *mode));
     let modes: BTreeMap<_, _> = modes.collect();
     for (path, mode, _) in &mut found {
-        *mode = mode_behind(path, &modes, &links);
+        *mode = target_mode(path, &modes, &links);
     }
     Ok(found)
 }
 
-/// The absolute path that a link at `link` leads to.
-fn leads_to(link: &str, target: &str) -> String {
+/// Returns the absolute target path of the symlink at `link`.
+fn resolve_link(link: &str, target: &str) -> String {
     let folder = link.rsplit_once('/').map_or("", |(folder, _)| folder);
     let start = if target.starts_with('/') { "" } else { folder };
     let mut parts: Vec<&str> = vec![];
@@ -99,14 +109,18 @@ fn leads_to(link: &str, target: &str) -> String {
     format!("/{}", parts.join("/"))
 }
 
-fn mode_behind(path: &str, modes: &BTreeMap<String, u32>, links: &BTreeMap<String, String>) -> u32 {
+fn target_mode(path: &str, modes: &BTreeMap<String, u32>, links: &BTreeMap<String, String>) -> u32 {
     let next = |at: &&str| links.get(*at).map(String::as_str);
-    let mut way = std::iter::successors(Some(path), next);
-    let end = way.by_ref().take(MOST_LINKS).last().unwrap_or(path);
+    let mut chain = std::iter::successors(Some(path), next);
+    let end = chain
+        .by_ref()
+        .take(MAX_SYMLINK_DEPTH)
+        .last()
+        .unwrap_or(path);
     match modes.get(end) {
-        _ if way.next().is_some() => 0,
+        _ if chain.next().is_some() => 0,
         Some(mode) => *mode,
-        // What lies elsewhere in the image was not read.
+        // Targets outside `/db` were not read, so use the mode of the symlink itself.
         None if !end.starts_with("/db/") => modes.get(path).copied().unwrap_or(0),
         None => 0,
     }
@@ -117,7 +131,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_link_is_as_good_as_what_it_leads_to() {
+    fn symlink_has_the_mode_of_its_target() {
         let links = [
             ("/db/verbs/role", "../lib/./verbs"),
             ("/db/verbs/health", "/db/verbs/role"),
@@ -127,9 +141,9 @@ mod tests {
         ];
         let mut modes = BTreeMap::from([("/db/lib/verbs".to_owned(), 0o750)]);
         modes.extend(links.map(|(path, _)| (path.to_owned(), 0o777)));
-        let links = links.map(|(path, target)| (path.to_owned(), leads_to(path, target)));
+        let links = links.map(|(path, target)| (path.to_owned(), resolve_link(path, target)));
         let links = BTreeMap::from(links);
-        let mode = |verb: &str| mode_behind(&format!("/db/verbs/{verb}"), &modes, &links);
+        let mode = |verb: &str| target_mode(&format!("/db/verbs/{verb}"), &modes, &links);
         assert_eq!((mode("role"), mode("health")), (0o750, 0o750));
         assert_eq!(mode("render"), 0o777);
         assert_eq!((mode("join"), mode("leave")), (0, 0));

@@ -1,4 +1,4 @@
-//! What an image claims, from which the checks are picked.
+//! The capabilities that an image claims, which determine the checks to run.
 
 use std::path::PathBuf;
 
@@ -6,22 +6,22 @@ use backlot_standard::link::Family;
 use backlot_standard::manifest::Manifest;
 use backlot_standard::verb::Verb;
 
-/// What the image promises: its manifest and the verbs that it has.
+/// An image's manifest, verbs and test programs.
 #[derive(Clone, Debug)]
 pub struct Claims {
     /// The manifest.
     pub manifest: Manifest,
-    /// Its verbs.
+    /// The verbs present in the image.
     pub verbs: Vec<Verb>,
-    /// It has a client for tests.
+    /// Whether the image has `/db/test/workload`.
     pub has_workload: bool,
-    /// Its author's own test (`--extra`).
+    /// The engine-specific test program (`--extra`).
     pub extra: Option<PathBuf>,
 }
 
 impl Claims {
-    /// The family of the image's link, if it has one.
-    pub fn family(&self) -> Option<Family> {
+    /// Returns the link topology that the image supports, if any.
+    pub fn topology(&self) -> Option<Family> {
         Some(self.manifest.link()?.0)
     }
 

@@ -1,7 +1,6 @@
-//! The container engine: podman, docker or nerdctl, by their command line.
+//! Wraps the command line of podman, docker or nerdctl.
 //!
-//! Invariant: only options that all three have are used, or the engine's name decides here and
-//! nowhere else.
+//! Invariant: options that are specific to one container engine appear only in this module.
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
@@ -10,31 +9,34 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 
-/// Label of everything that a run makes.
+/// Label on every container and network that a run creates.
 pub const LABEL: &str = "dev.backlot.conform";
 /// Engines, in the order in which they are tried.
-const KNOWN: &[&str] = &["podman", "docker", "nerdctl"];
+const SUPPORTED: &[&str] = &["podman", "docker", "nerdctl"];
 
-/// A container engine that answers.
+/// A working container engine.
 #[derive(Clone, Debug)]
 pub struct Engine {
     program: PathBuf,
 }
 
 impl Engine {
-    /// The engine `choice` (a name or a path), else the first one of podman, docker and nerdctl
-    /// that answers.
+    /// Uses `choice` (a name or path), or else the first of podman, docker and nerdctl that works.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the `version` command fails for every candidate.
     pub fn find(choice: Option<&Path>) -> Result<Self> {
-        let answers = |program: &Path| {
-            let ask = Command::new(program)
+        let is_available = |program: &Path| {
+            let outcome = Command::new(program)
                 .arg("version")
                 .stdout(Stdio::null())
                 .stderr(Stdio::null())
                 .status();
-            ask.is_ok_and(|status| status.success())
+            outcome.is_ok_and(|status| status.success())
         };
         if let Some(program) = choice {
-            if answers(program) {
+            if is_available(program) {
                 let is_path = program.components().count() > 1;
                 let program = if is_path {
                     std::path::absolute(program)?
@@ -48,20 +50,20 @@ impl Engine {
                 program.display()
             );
         }
-        let found = KNOWN
+        let found = SUPPORTED
             .iter()
             .map(PathBuf::from)
-            .find(|program| answers(program));
+            .find(|program| is_available(program));
         let program = found.with_context(|| {
             format!(
-                "no container engine answers: install one of {}, or name one with --engine",
-                KNOWN.join(", ")
+                "no working container engine found: install one of {}, or name one with --engine",
+                SUPPORTED.join(", ")
             )
         })?;
         Ok(Self { program })
     }
 
-    /// Name for people.
+    /// Returns the display name.
     pub fn name(&self) -> String {
         self.program
             .file_name()
@@ -70,7 +72,7 @@ impl Engine {
             .into_owned()
     }
 
-    /// The command by which it is called.
+    /// Returns the name or path of the executable.
     pub fn program(&self) -> &Path {
         &self.program
     }
@@ -78,17 +80,17 @@ impl Engine {
     /// Options of `run` that only this engine has.
     pub fn own_run_options(&self) -> &'static [&'static str] {
         match self.name() {
-            // It mounts writable directories over a read-only root by default.
+            // By default, podman mounts writable directories over a read-only root.
             name if name.contains("podman") => {
                 &["--read-only-tmpfs=false", "--security-opt=label=disable"]
             }
-            // SELinux would keep containers from the folders that are mounted.
+            // SELinux would deny containers access to the mounted directories.
             name if name.contains("docker") => &["--security-opt=label=disable"],
             _ => &[],
         }
     }
 
-    /// A command.
+    /// Builds a container engine command.
     pub fn command<S: AsRef<OsStr>>(&self, arguments: impl IntoIterator<Item = S>) -> Command {
         let mut command = Command::new(&self.program);
         // podman's monitor leaves a file `oom` where it was started when a command in a container
@@ -100,29 +102,41 @@ impl Engine {
         command
     }
 
-    /// Removes containers with their volumes, also those that the engine is just stopping: then it
-    /// refuses for a moment.
+    /// Removes containers and their volumes. Retries, because the engine briefly refuses to remove
+    /// a container that is stopping.
+    ///
+    /// # Errors
+    ///
+    /// Fails if all 20 attempts fail.
     pub fn remove(&self, containers: &[&str]) -> Result<()> {
-        let mut refused = Ok(());
+        let mut outcome = Ok(());
         for _ in 0..20 {
-            refused = self
+            outcome = self
                 .run(["rm", "--force", "--volumes"].iter().chain(containers))
                 .map(drop);
-            if refused.is_ok() {
+            if outcome.is_ok() {
                 break;
             }
             std::thread::sleep(Duration::from_millis(500));
         }
-        refused
+        outcome
     }
 
-    /// This machine's id of a container's first process; 0 when that has ended.
+    /// Returns the host PID of a container's init process, or 0 if it has exited.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the container cannot be inspected.
     pub fn first_process(&self, container: &str) -> Result<i32> {
         let pid = self.run(["inspect", "--format", "{{.State.Pid}}", container])?;
         (pid.trim().parse()).with_context(|| format!("{container} has no process"))
     }
 
     /// Removes every container and network of a run.
+    ///
+    /// # Errors
+    ///
+    /// Fails if listing or removal fails.
     pub fn remove_all(&self, run: &str) -> Result<()> {
         let filter = format!("label={LABEL}={run}");
         let containers = self.run(["ps", "--all", "--quiet", "--filter", &filter])?;
@@ -131,20 +145,29 @@ impl Engine {
             self.run(["kill"].iter().chain(&containers)).ok();
             self.remove(&containers)?;
         }
-        // A run that could not begin has none.
+        // A run that failed to start has no network.
         if self.run(["network", "inspect", run]).is_ok() {
             self.run(["network", "rm", run])?;
         }
         Ok(())
     }
 
-    /// Runs a command and answers what it prints.
+    /// Runs a container engine command and returns its stdout.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the command cannot be started or exits with an error.
     pub fn run<S: AsRef<OsStr>>(&self, arguments: impl IntoIterator<Item = S>) -> Result<String> {
         capture(&mut self.command(arguments))
     }
 }
 
-/// Runs a command and answers its output; an error tells what it complained about.
+/// Runs a command and returns its stdout.
+///
+/// # Errors
+///
+/// Fails if the command cannot be started or exits with an error. The error includes the last line
+/// of stderr.
 pub fn capture(command: &mut Command) -> Result<String> {
     let output = command
         .output()
@@ -154,16 +177,16 @@ pub fn capture(command: &mut Command) -> Result<String> {
             .trim_end()
             .to_owned());
     }
-    let words: Vec<_> = command
+    let subcommand: Vec<_> = command
         .get_args()
         .take(2)
         .map(OsStr::to_string_lossy)
         .collect();
-    let said = String::from_utf8_lossy(&output.stderr);
-    let said = said.trim().lines().last().unwrap_or_default();
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    let stderr = stderr.trim().lines().last().unwrap_or_default();
     bail!(
-        "{} {}: {said}",
+        "{} {}: {stderr}",
         command.get_program().display(),
-        words.join(" ")
+        subcommand.join(" ")
     )
 }

@@ -1,4 +1,4 @@
-//! Folders of members' volumes, as a check moves or empties them.
+//! Copies and wipes the directories behind member volumes.
 
 use std::fs;
 use std::path::Path;
@@ -7,7 +7,11 @@ use anyhow::Result;
 
 use crate::engine::capture;
 
-/// Copies a folder with everything that the kernel keeps about its files.
+/// Copies a directory, preserving all file attributes.
+///
+/// # Errors
+///
+/// Fails if `cp` fails.
 pub fn copy(from: &Path, to: &Path) -> Result<()> {
     capture(
         std::process::Command::new("cp")
@@ -17,7 +21,11 @@ pub fn copy(from: &Path, to: &Path) -> Result<()> {
     .map(drop)
 }
 
-/// Empties a folder, `keep` excepted.
+/// Removes everything in a directory except the entry `keep`.
+///
+/// # Errors
+///
+/// Fails if an entry cannot be listed or removed.
 pub fn empty(folder: &Path, keep: &str) -> Result<()> {
     for entry in fs::read_dir(folder)? {
         let path = entry?.path();

@@ -1,6 +1,6 @@
-//! The kit as the hub of one link, whose two sites are the same cluster.
+//! A minimal hub for one link whose two sites are the same cluster.
 //!
-//! Invariant: what is decided, the real hub's `step` decides.
+//! Invariant: all decisions come from the real hub's `step` function.
 
 use std::fs::File;
 use std::io::Write as _;
@@ -21,27 +21,27 @@ use crate::world::NAMESPACE;
 
 /// Name of the link.
 pub const LINK: &str = "link";
-/// Pause between two steps, as the real hub's amid a switchover.
-const PAUSE: Duration = Duration::from_millis(100);
+/// Interval between reconciles, matching the real hub during a switchover.
+const RECONCILE_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Carries out the link until it is dropped.
+/// Reconciles the link in the background until dropped.
 pub struct Hub(Option<(Sender<()>, JoinHandle<()>)>);
 
 impl Hub {
-    /// Starts it; every change of what link and halves say is a line of `log`.
+    /// Starts the hub. Status changes of the link and its LocalDatabaseLinks are written to `log`.
     pub fn start(server: ApiServer, mut log: File) -> Self {
         let (running, watched) = mpsc::channel();
         let thread = std::thread::spawn(move || {
             let (mut before, mut seen) = (vec![], None);
-            while watched.recv_timeout(PAUSE) == Err(RecvTimeoutError::Timeout) {
-                // Nothing else can change what is decided, and the databases need the machine.
+            while watched.recv_timeout(RECONCILE_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+                // Decisions depend only on the objects and the time. Save CPU if neither changed.
                 let state = (server.revision(), Timestamp::now().as_second());
                 if seen.replace(state) == Some(state) {
                     continue;
                 }
                 let refused = reconcile(&server).err();
-                let mut lines = story(&server);
-                lines.extend(refused.map(|it| format!("tried again: {it}")));
+                let mut lines = diagnostics(&server);
+                lines.extend(refused.map(|it| format!("retrying: {it}")));
                 for line in lines.iter().filter(|it| !before.contains(*it)) {
                     drop(writeln!(log, "{:.3} {line}", Timestamp::now()));
                 }
@@ -61,8 +61,8 @@ impl Drop for Hub {
     }
 }
 
-/// What the link and each half say, a line each.
-pub fn story(server: &ApiServer) -> Vec<String> {
+/// Returns one status line for the DatabaseLink and one for each LocalDatabaseLink.
+pub fn diagnostics(server: &ApiServer) -> Vec<String> {
     let link = server.get::<DatabaseLink>("", LINK).and_then(|link| {
         let status = link.status?;
         let it = status.decision?;
@@ -71,31 +71,31 @@ pub fn story(server: &ApiServer) -> Vec<String> {
             it.epoch, it.phase, it.writer, status.summary
         ))
     });
-    let halves = server
+    let local_links = server
         .list::<LocalDatabaseLink>(NAMESPACE)
         .into_iter()
-        .map(|half| {
-            let (name, it) = (half.name_any(), half.status.unwrap_or_default());
+        .map(|local_link| {
+            let (name, it) = (local_link.name_any(), local_link.status.unwrap_or_default());
             let facts = json!({
                 "epoch": it.epoch, "role": it.role, "confirmed": it.confirmed,
                 "token": it.token, "reached": it.reached, "replicationState": it.replication_state,
             });
-            let said = it.conditions.first().map_or("", |it| &it.message);
-            format!("half of {name} {facts}: {said}")
+            let message = it.conditions.first().map_or("", |it| &it.message);
+            format!("LocalDatabaseLink {name} {facts}: {message}")
         });
-    link.into_iter().chain(halves).collect()
+    link.into_iter().chain(local_links).collect()
 }
 
 fn reconcile(server: &ApiServer) -> Result<()> {
     let Some(mut link) = server.get::<DatabaseLink>("", LINK) else {
         return Ok(());
     };
-    let halves = Side::BOTH.map(|side| {
-        let half = server.get(NAMESPACE, &link.spec.at(side).name);
-        half.map_or(Observed::Absent, Observed::Known)
+    let local_links = Side::BOTH.map(|side| {
+        let local_link = server.get(NAMESPACE, &link.spec.at(side).name);
+        local_link.map_or(Observed::Absent, Observed::Known)
     });
     let now = Timestamp::from_second(Timestamp::now().as_second())?;
-    let next = step(&link, &halves, now);
+    let next = step(&link, &local_links, now);
     if next.is_over {
         server.edit("", LINK, |it: &mut DatabaseLink| {
             it.finalizers_mut().clear();
@@ -104,11 +104,11 @@ fn reconcile(server: &ApiServer) -> Result<()> {
         link.status = Some(next.status);
         server.edit_status("", LINK, |it| *it = link)?;
     }
-    for half in next.halves {
-        if half.resource_version().is_some() {
-            server.edit(NAMESPACE, &half.name_any(), |it| *it = half)?;
+    for local_link in next.halves {
+        if local_link.resource_version().is_some() {
+            server.edit(NAMESPACE, &local_link.name_any(), |it| *it = local_link)?;
         } else {
-            server.create(&half)?;
+            server.create(&local_link)?;
         }
     }
     Ok(())

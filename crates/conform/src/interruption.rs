@@ -1,15 +1,15 @@
-//! The order to end a run, from a signal's handler.
+//! A flag that lets a signal handler stop a run.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
 static INTERRUPTED: AtomicBool = AtomicBool::new(false);
 
-/// Tells a run to end: checks end at their next wait.
+/// Requests that the run stops. Checks abort at their next wait.
 pub fn interrupt() {
     INTERRUPTED.store(true, Ordering::Relaxed);
 }
 
-/// Whether the run was told to end.
+/// Whether the run has been interrupted.
 pub fn is_interrupted() -> bool {
     INTERRUPTED.load(Ordering::Relaxed)
 }

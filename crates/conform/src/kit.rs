@@ -1,8 +1,7 @@
-//! What checks work with: one Database of the image under test, a client that writes and verifies,
-//! and the ways to disturb it.
+//! The test fixture: a Database of the image under test, a workload, and fault injection.
 //!
-//! Invariant: nothing here knows an engine. What is asked of it is in its manifest, what it answers
-//! is in the standard's words.
+//! Invariant: this module has no engine-specific code. It relies only on the manifest and the
+//! standard.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -30,56 +29,56 @@ use crate::world::{NAMESPACE, World};
 
 /// Name of the Database under test, and of its class.
 pub const NAME: &str = "db";
-/// Pause between two looks at something that is waited for.
-const LOOK: Duration = Duration::from_millis(200);
-/// Time after which a wait is looked at for whether it is in vain.
-const IN_VAIN: Duration = Duration::from_secs(30);
+/// Minimum interval between polls while waiting.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// Interval at which a wait checks for a crash-looping engine.
+const CRASH_LOOP_CHECK_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Answer of a verb that was called by hand.
+/// The response of a verb that the kit called directly.
 #[derive(Debug, Deserialize)]
-pub struct Answer {
+pub struct VerbResponse {
     /// Meaning of the exit code.
     pub exit: Exit,
     /// The result.
     pub result: VerbResult,
 }
 
-/// What checks work with.
+/// The fixture passed to every check.
 #[derive(Clone)]
 pub struct Kit {
-    /// Name of its Database.
+    /// Name of the Database.
     pub name: &'static str,
     /// Members of each Database of a link.
     pub link_members: u32,
     /// The container engine.
     pub engine: Engine,
-    /// The cluster.
+    /// The simulated Kubernetes cluster.
     pub world: Arc<World>,
     /// What the image claims.
     pub claims: Claims,
     /// The image.
     pub image: String,
-    /// Longest time that anything is waited for.
-    pub patience: Duration,
-    /// Records that were acknowledged and must be there.
+    /// Default timeout for each wait.
+    pub timeout: Duration,
+    /// Number of acknowledged records, all of which must be readable.
     pub records: u32,
-    /// Passwords that accounts have had.
+    /// Account passwords and former passwords, for leak detection.
     pub passwords: Vec<String>,
-    /// What could not be set up with a new Database.
+    /// The first stage whose setup failed with a new Database.
     pub broken_stage: Option<Stage>,
     /// Identity of the run, for names and labels.
     pub run: String,
 }
 
 impl Kit {
-    /// A kit for `image` in `world`.
+    /// Creates a fixture for `image` in `world`.
     pub fn new(
         engine: Engine,
         world: World,
         claims: Claims,
         image: &str,
         run: &str,
-        patience: Duration,
+        timeout: Duration,
     ) -> Self {
         Self {
             engine,
@@ -88,7 +87,7 @@ impl Kit {
             link_members: 1,
             claims,
             image: image.to_owned(),
-            patience,
+            timeout,
             records: 0,
             passwords: vec![],
             broken_stage: None,
@@ -96,55 +95,66 @@ impl Kit {
         }
     }
 
-    /// A kit for the Database of this name in the same world.
-    pub fn about(&self, name: &'static str) -> Self {
+    /// Returns a fixture for the Database `name` in the same simulated cluster.
+    pub fn for_database(&self, name: &'static str) -> Self {
         Self {
             name,
             ..self.clone()
         }
     }
 
-    /// Waits until `look` answers something; an error tells what was waited for, and the state of
-    /// things.
+    /// Waits until `poll` returns a value. `what` describes the condition in error messages.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `limit` expires, `poll` or the simulated cluster fails, an engine is crash-looping,
+    /// or the run is interrupted.
     pub fn wait<T>(
         &self,
         what: &str,
         limit: Duration,
-        mut look: impl FnMut() -> Result<Option<T>>,
+        mut poll: impl FnMut() -> Result<Option<T>>,
     ) -> Result<T> {
         let (start, end) = (Timestamp::now(), Instant::now() + limit);
-        let mut next_search = Instant::now() + IN_VAIN;
+        let mut next_crash_loop_check = Instant::now() + CRASH_LOOP_CHECK_INTERVAL;
         loop {
             if interruption::is_interrupted() {
                 bail!("interrupted");
             }
             if let Some(broken) = self.world.machine(|machine| machine.broken.clone()) {
-                bail!("the kit cannot go on: {broken}");
+                bail!("the test environment failed: {broken}");
             }
             let began = Instant::now();
-            if let Some(found) = look()? {
+            if let Some(found) = poll()? {
                 return Ok(found);
             }
             if Instant::now() > end {
-                bail!("waited {} s for: {what}. {}", limit.as_secs(), self.story());
+                bail!(
+                    "timed out after {} s waiting for: {what}. {}",
+                    limit.as_secs(),
+                    self.diagnostics()
+                );
             }
-            if Instant::now() > next_search {
-                next_search += IN_VAIN;
-                if let Some(member) = self.member_that_never_starts(start) {
-                    let story = self.story();
+            if Instant::now() > next_crash_loop_check {
+                next_crash_loop_check += CRASH_LOOP_CHECK_INTERVAL;
+                if let Some(member) = self.crash_looping_member(start) {
+                    let diagnostics = self.diagnostics();
                     bail!(
-                        "waits in vain for: {what}. The engine of {member} ends at every start. {story}"
+                        "stopped waiting for: {what}. The engine of {member} is crash-looping. {diagnostics}"
                     );
                 }
             }
-            // Looks may start processes: the database needs the machine, too.
-            std::thread::sleep(LOOK.max(began.elapsed() * 2));
+            // Polls may start processes. Back off to leave CPU time for the database.
+            std::thread::sleep(POLL_INTERVAL.max(began.elapsed() * 2));
         }
     }
 
-    /// Makes the class, and waits until the operator has inspected the image; answers what it
-    /// refuses.
-    pub fn make_class(&self) -> Result<()> {
+    /// Creates the DatabaseClass and waits until the operator has inspected the image.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the class or image is refused, or the wait fails.
+    pub fn create_class(&self) -> Result<()> {
         let version = &self.claims.manifest.version;
         let class: DatabaseClass = serde_json::from_value(json!({
             "apiVersion": "backlot.dev/v1beta1", "kind": "DatabaseClass", "metadata": {"name": NAME},
@@ -154,7 +164,7 @@ impl Kit {
             .server
             .create(&class)
             .map_err(|refused| anyhow!("{refused}"))?;
-        self.wait("the operator inspects the image", self.patience, || {
+        self.wait("the operator inspects the image", self.timeout, || {
             let class: Option<DatabaseClass> = self.world.server.get("", NAME);
             let condition = class.and_then(|class| class.status?.conditions.into_iter().next());
             match condition {
@@ -167,7 +177,11 @@ impl Kit {
         })
     }
 
-    /// Creates the Database.
+    /// Creates the Database with `members` members.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the API server rejects the Database.
     pub fn create(&mut self, members: u32) -> Result<()> {
         self.records = 0;
         self.create_with(
@@ -175,7 +189,11 @@ impl Kit {
         )
     }
 
-    /// Creates the Database with a whole spec.
+    /// Creates the Database from a complete spec.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the spec is malformed or rejected.
     pub fn create_with(&self, spec: &Value) -> Result<()> {
         let database: Database = serde_json::from_value(json!({
             "apiVersion": "backlot.dev/v1beta1", "kind": "Database",
@@ -188,7 +206,11 @@ impl Kit {
             .map_err(|refused| anyhow!("{refused}"))
     }
 
-    /// Creates the Database with members of components that it may do without.
+    /// Creates the Database with the given member counts for optional components.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the API server rejects the Database.
     pub fn create_with_components(
         &mut self,
         members: u32,
@@ -204,7 +226,11 @@ impl Kit {
         )
     }
 
-    /// The Database.
+    /// Fetches the Database.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the Database does not exist.
     pub fn database(&self) -> Result<Database> {
         self.world
             .server
@@ -212,7 +238,7 @@ impl Kit {
             .context("the Database is gone")
     }
 
-    /// Whether there is a Database.
+    /// Whether the Database exists.
     pub fn has_database(&self) -> bool {
         self.world
             .server
@@ -220,12 +246,20 @@ impl Kit {
             .is_some()
     }
 
-    /// Edits the Database's spec.
+    /// Edits the Database.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the Database is missing or the edit is rejected.
     pub fn edit(&self, change: impl Fn(&mut Database)) -> Result<()> {
         self.edit_named(self.name, change)
     }
 
-    /// Edits an object, again if the operator writes its status meanwhile.
+    /// Edits an object in the test namespace, retrying on conflicts.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the object is missing or the edit is rejected.
     pub fn edit_named<K>(&self, name: &str, change: impl Fn(&mut K)) -> Result<()>
     where
         K: kube::Resource<DynamicType = ()> + Serialize + DeserializeOwned,
@@ -233,7 +267,11 @@ impl Kit {
         self.edit_in(NAMESPACE, name, change)
     }
 
-    /// The same in any namespace, or none.
+    /// Like [`Kit::edit_named`], in `namespace`, which is empty for cluster-scoped objects.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the object is missing or the edit is rejected.
     pub fn edit_in<K>(&self, namespace: &str, name: &str, change: impl Fn(&mut K)) -> Result<()>
     where
         K: kube::Resource<DynamicType = ()> + Serialize + DeserializeOwned,
@@ -248,8 +286,12 @@ impl Kit {
     }
 
     /// Deletes the Database and waits until it and its pods are gone.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the deletion or the wait fails.
     pub fn delete(&self) -> Result<()> {
-        // Those that a failed check has left would be taken up by the next Database.
+        // Accounts left by a failed check would otherwise apply to the next Database.
         for account in self
             .world
             .server
@@ -266,26 +308,30 @@ impl Kit {
             .server
             .delete::<Database>(NAMESPACE, self.name, None)
             .map_err(|refused| anyhow!("{refused}"))?;
-        self.wait("the Database is deleted", self.patience, || {
+        self.wait("the Database is deleted", self.timeout, || {
             Ok((!self.has_database() && self.pods().is_empty()).then_some(()))
         })
     }
 
-    /// Waits until the Database is Ready with so many members.
+    /// Waits until the Database is Ready with `members` members.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the Database is missing or [`Kit::wait`] fails.
     pub fn wait_ready(&self, members: u32) -> Result<()> {
         self.wait(
             &format!("Ready with {members} members"),
-            self.patience,
+            self.timeout,
             || {
                 let database = self.database()?;
                 let Some(status) = database.status else {
                     return Ok(None);
                 };
-                // An obstacle, such as a restart that the engine does not allow, leaves it Ready
-                // and makes it Degraded.
-                let is = |kind: &str, wanted: &str| {
+                // A blocked change, such as a restart that the engine does not allow, leaves the
+                // Database Ready but Degraded.
+                let is = |kind: &str, expected: &str| {
                     status.conditions.iter().any(|condition| {
-                        (condition.type_ == kind && condition.status == wanted)
+                        (condition.type_ == kind && condition.status == expected)
                             && condition.observed_generation == database.metadata.generation
                     })
                 };
@@ -297,7 +343,11 @@ impl Kit {
         )
     }
 
-    /// Sets the number of members, and waits until it is so.
+    /// Scales the Database and waits until it is Ready.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the edit or the wait fails.
     pub fn resize(&self, members: u32) -> Result<()> {
         self.edit(|database| database.spec.members = Some(members))?;
         self.wait_ready(members)
@@ -341,17 +391,29 @@ impl Kit {
             .collect()
     }
 
-    /// The last member: the one that leaves first.
+    /// Returns the member with the highest ordinal, which is removed first on scale-down.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the Database has no members.
     pub fn last(&self) -> Result<String> {
         self.members().pop().context("there is no member")
     }
 
-    /// Kills a member's container; the kubelet starts it again.
+    /// Kills a member's container. The kubelet restarts it.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the container is missing or cannot be killed.
     pub fn kill(&self, member: &str) -> Result<()> {
         self.world.machine(|machine| machine.kill(member))
     }
 
-    /// Keeps the containers of these members from being started again, and kills them.
+    /// Kills the containers of `members` and prevents their restart.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a container is missing or cannot be killed.
     pub fn hold_down(&self, members: &[String]) -> Result<()> {
         self.world.machine(|machine| {
             machine.held.extend_from_slice(members);
@@ -359,25 +421,32 @@ impl Kit {
         })
     }
 
-    /// Stops a member as a kubelet does, and keeps it from being started again.
+    /// Stops a member gracefully and prevents its restart.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the container is missing or cannot be stopped.
     pub fn hold_stopped(&self, member: &str) -> Result<()> {
         let container = self.world.machine(|machine| {
             machine.held.push(member.to_owned());
             machine.container(member).map(str::to_owned)
         })?;
-        let seconds = self.patience.as_secs().to_string();
+        let seconds = self.timeout.as_secs().to_string();
         self.engine
             .run(["stop", "--time", &seconds, &container])
             .map(drop)
     }
 
-    /// Lets every container be started again.
+    /// Allows all containers to restart again.
     pub fn release(&self) {
         self.world.machine(|machine| machine.held.clear());
     }
 
-    /// Deletes pods, as a drain does; the operator makes new ones. Answers when the old ones are
-    /// gone.
+    /// Deletes pods, as a node drain does, and waits until the operator has replaced them.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a deletion or the wait fails.
     pub fn delete_pods(&self, members: &[String], grace_seconds: Option<i64>) -> Result<()> {
         let uids: Vec<_> = self
             .pods()
@@ -391,7 +460,7 @@ impl Kit {
                 .delete::<Pod>(NAMESPACE, member, grace_seconds);
             deleted.map_err(|refused| anyhow!("{refused}"))?;
         }
-        self.wait("the pods end and new ones are made", self.patience, || {
+        self.wait("the pods are replaced", self.timeout, || {
             let present = self.pods();
             let replaced = |name: &String| {
                 let old = uids
@@ -406,7 +475,11 @@ impl Kit {
         })
     }
 
-    /// Folders of a member's volumes on this machine.
+    /// Returns the host directories of a member's volumes.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the pod is missing or a claim is not bound.
     pub fn volumes(&self, member: &str) -> Result<Vec<PathBuf>> {
         let pod: Pod = self
             .world
@@ -429,6 +502,10 @@ impl Kit {
     }
 
     /// Runs a command in a member's container.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the container is missing or the command fails.
     pub fn exec(&self, member: &str, command: &[&str]) -> Result<String> {
         let container = self
             .world
@@ -436,42 +513,65 @@ impl Kit {
         self.engine.run(["exec", &container].iter().chain(command))
     }
 
-    /// Calls a verb on a member, as its agent would; `words` are options and `KEY=VALUE` changes of
-    /// the request.
-    pub fn call(&self, member: &str, verb: Verb, words: &[&str]) -> Result<Answer> {
+    /// Calls a verb on a member as its agent would. `arguments` are options and `KEY=VALUE` request
+    /// overrides.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the agent cannot be run or its output cannot be parsed.
+    pub fn call(&self, member: &str, verb: Verb, arguments: &[&str]) -> Result<VerbResponse> {
         let mut command = vec![layout::AGENT_BINARY, "call", verb.name(), "--changing"];
-        command.extend(words);
-        let said = self.exec(member, &command)?;
-        let line = said.lines().last().unwrap_or_default();
-        serde_json::from_str(line)
-            .with_context(|| format!("{} on {member} answered: {line}", verb.name()))
+        command.extend(arguments);
+        let output = self.exec(member, &command)?;
+        let line = output.lines().last().unwrap_or_default();
+        serde_json::from_str(line).with_context(|| {
+            format!(
+                "{} on {member} returned invalid output: {line}",
+                verb.name()
+            )
+        })
     }
 
-    /// As [`Kit::call`], and an error unless the answer is `exit`.
-    pub fn expect(&self, exit: Exit, member: &str, verb: Verb, words: &[&str]) -> Result<Answer> {
-        let answer = self.call(member, verb, words)?;
-        let said = answer
+    /// Like [`Kit::call`], but also checks the exit status.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the call fails or its status differs from `exit`.
+    pub fn expect(
+        &self,
+        exit: Exit,
+        member: &str,
+        verb: Verb,
+        arguments: &[&str],
+    ) -> Result<VerbResponse> {
+        let response = self.call(member, verb, arguments)?;
+        let output = response
             .result
             .error
             .as_ref()
             .map(|error| format!("{}: {}", error.code, error.message));
         ensure!(
-            answer.exit == exit,
-            "{} on {member} answers {:?} instead of {exit:?} ({})",
+            response.exit == exit,
+            "{} on {member} returned {:?} instead of {exit:?} ({})",
             verb.name(),
-            answer.exit,
-            said.unwrap_or_else(|| "without an error message".to_owned()),
+            response.exit,
+            output.unwrap_or_else(|| "without an error message".to_owned()),
         );
-        Ok(answer)
+        Ok(response)
     }
 
-    /// Ends of containers that were asked to stop since the last call: pod, seconds, exit code.
-    pub fn take_ends(&self) -> Vec<(String, f64, i32)> {
+    /// Returns the container stops since the last call: pod name, duration in seconds and exit
+    /// code.
+    pub fn take_stops(&self) -> Vec<(String, f64, i32)> {
         self.world
             .machine(|machine| std::mem::take(&mut machine.ends))
     }
 
-    /// Host process id of a container's first process.
+    /// Returns the host PID of the init process in a member's container.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the container is missing or cannot be inspected.
     pub fn first_process(&self, member: &str) -> Result<i32> {
         let container = self
             .world

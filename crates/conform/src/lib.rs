@@ -1,15 +1,20 @@
-//! `backlot-image conform`: runs an image through the life that the Database Image Standard promises,
-//! without Kubernetes.
+//! The conformance kit: tests an image against the Database Image Standard without Kubernetes.
 //!
-//! The caller is the real operator with the real agent; the Kubernetes around them is testkit's,
-//! whose kubelet here starts containers (docs/adr/0009). What is checked is picked from what the
-//! manifest claims, and knows no engine: an image's own `/db/test/workload` writes and verifies.
-//! Invariant: a check passes only for what was seen.
+//! The real operator and agent run against testkit's simulated Kubernetes, with a kubelet that
+//! starts containers (ADR 9). The manifest determines which checks run. Checks are engine-neutral:
+//! the image's own `/db/test/workload` writes and verifies data.
+//!
+//! Invariant: a check passes only on observed behaviour.
+//!
+//! ```
+//! assert!(backlot_conform::names().any(|name| name == "crash-loses-nothing"));
+//! ```
 
 mod application;
 mod archive;
 mod checks;
 mod claims;
+mod directories;
 mod engine;
 mod files;
 mod hub;
@@ -20,7 +25,6 @@ mod machine;
 mod mover;
 mod network;
 mod pair;
-mod places;
 mod pod;
 mod probe;
 mod processes;

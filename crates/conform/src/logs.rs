@@ -1,5 +1,4 @@
-//! What members print: for people who look for a reason, and for the kit, which need not wait for what
-//! cannot come.
+//! Reads member logs to explain failures and to detect crash loops early.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -14,37 +13,41 @@ use crate::engine::capture;
 use crate::kit::Kit;
 use crate::world::NAMESPACE;
 
-/// Ends of an engine in a row, seen by one wait, after which it is given up: with the agent's pauses,
-/// half a minute at least.
-const ENDS: usize = 6;
+/// Consecutive engine exits during one wait that count as a crash loop. With the agent's backoff,
+/// these take at least 30 seconds.
+const CRASH_LOOP_EXITS: usize = 6;
 
 impl Kit {
-    /// What a person would look at: the Database's conditions, its last events, and what members
-    /// print.
-    pub fn story(&self) -> String {
-        let mut story = String::new();
+    /// Summarizes the Database's conditions, recent warning events and member log warnings.
+    pub fn diagnostics(&self) -> String {
+        let mut diagnostics = String::new();
         let database: Option<Database> = self.world.server.get(NAMESPACE, self.name);
         let conditions = database
             .and_then(|database| database.status)
             .map(|status| status.conditions);
-        let telling = |kind: &str, status: &str| {
+        let relevant = |kind: &str, status: &str| {
             matches!(
                 (kind, status),
                 ("Ready", _) | ("Progressing" | "Degraded", "True")
             )
         };
         let conditions = conditions.into_iter().flatten();
-        for condition in conditions.filter(|condition| telling(&condition.type_, &condition.status))
+        for condition in
+            conditions.filter(|condition| relevant(&condition.type_, &condition.status))
         {
             let (kind, status, reason) = (&condition.type_, &condition.status, &condition.reason);
-            let _ = write!(story, "{kind}={status} {reason}: {}. ", condition.message);
+            let _ = write!(
+                diagnostics,
+                "{kind}={status} {reason}: {}. ",
+                condition.message
+            );
         }
         let mut events: Vec<Event> = self.world.server.list(NAMESPACE);
         events.retain(|event| event.type_.as_deref() == Some("Warning"));
         for event in events.iter().rev().take(3) {
             let (reason, message) = (event.reason.as_deref(), event.message.as_deref());
             let _ = write!(
-                story,
+                diagnostics,
                 "[{} {}] ",
                 reason.unwrap_or_default(),
                 message.unwrap_or_default()
@@ -52,18 +55,27 @@ impl Kit {
         }
         for member in self.members() {
             let log = self.log(&member).unwrap_or_default();
-            let complaints: Vec<_> = log.lines().rev().filter_map(complaint).take(5).collect();
-            // The kit kills engines itself.
-            let is_telling = |complaint: &&String| !complaint.contains("by signal 9");
-            let telling = complaints.iter().find(is_telling);
-            if let Some(complaint) = telling.or(complaints.first()) {
-                let _ = write!(story, "{member} says: {complaint}. ");
+            let warnings: Vec<_> = log
+                .lines()
+                .rev()
+                .filter_map(parse_warning)
+                .take(5)
+                .collect();
+            // Prefer other warnings to SIGKILL exits, which the kit causes itself.
+            let is_relevant = |warning: &&String| !warning.contains("by signal 9");
+            let relevant = warnings.iter().find(is_relevant);
+            if let Some(warning) = relevant.or(warnings.first()) {
+                let _ = write!(diagnostics, "{member} logged: {warning}. ");
             }
         }
-        story
+        diagnostics
     }
 
-    /// What a member's container has printed so far.
+    /// Returns the log of a member's current container.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the container is missing or its log cannot be read.
     pub fn log(&self, member: &str) -> Result<String> {
         let container = self
             .world
@@ -75,42 +87,49 @@ impl Kit {
         capture(&mut command)
     }
 
-    /// What a container that is gone had printed.
+    /// Returns the saved log of a removed container.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the log file cannot be read.
     pub fn saved_log(&self, container: &str) -> Result<String> {
         let folder = self.world.machine(|machine| machine.logs().to_owned());
         let path = folder.join(format!("{container}.log"));
         fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))
     }
 
-    /// A member whose engine was started again and again since then, and never was up; none while the
-    /// kit holds members down, as others may need them.
-    pub fn member_that_never_starts(&self, since: Timestamp) -> Option<String> {
+    /// Finds a member whose engine has been crash-looping since `since`. Returns `None` while the
+    /// kit holds members down, because the others may need them to start.
+    pub fn crash_looping_member(&self, since: Timestamp) -> Option<String> {
         if self.world.machine(|machine| !machine.held.is_empty()) {
             return None;
         }
-        let ends = |member: &String| self.log(member).map_or(0, |log| ends_in_a_row(&log, since));
+        let exits = |member: &String| {
+            self.log(member)
+                .map_or(0, |log| consecutive_exits(&log, since))
+        };
         self.members()
             .into_iter()
-            .find(|member| ends(member) >= ENDS)
+            .find(|member| exits(member) >= CRASH_LOOP_EXITS)
     }
 }
 
-/// How often the engine ended by itself since then, after it was last up.
-fn ends_in_a_row(log: &str, since: Timestamp) -> usize {
+/// Counts unplanned engine exits after both `since` and the last time the engine was up.
+fn consecutive_exits(log: &str, since: Timestamp) -> usize {
     let last = log.rsplit("the engine is up").next().unwrap_or_default();
-    let is_end = |line: &&str| {
-        let is_telling = line.contains("the engine ended");
-        let line = is_telling.then(|| serde_json::from_str::<Value>(line).ok());
+    let is_exit = |line: &&str| {
+        let is_relevant = line.contains("the engine ended");
+        let line = is_relevant.then(|| serde_json::from_str::<Value>(line).ok());
         line.flatten().is_some_and(|line| {
             let time = line["time"].as_str().and_then(|time| time.parse().ok());
             line["planned"] == "false" && time.is_some_and(|time: Timestamp| time >= since)
         })
     };
-    last.lines().filter(is_end).count()
+    last.lines().filter(is_exit).count()
 }
 
-/// A line of an agent's log that complains, for people.
-pub fn complaint(line: &str) -> Option<String> {
+/// Formats an agent log line for display if it is a warning or an error.
+pub fn parse_warning(line: &str) -> Option<String> {
     let line: Value = serde_json::from_str(line).ok()?;
     if !matches!(line["level"].as_str(), Some("warn" | "error")) {
         return None;
@@ -122,42 +141,42 @@ pub fn complaint(line: &str) -> Option<String> {
         ("how", ""),
         ("code", "with exit code "),
         ("signal", "by signal "),
-        ("said", "and said: "),
+        ("said", "and output: "),
     ];
     let words = fields.into_iter().filter_map(|(field, before)| {
         let text = line[field].as_str()?;
         (!matches!(text, "" | "-")).then(|| format!("{before}{text}"))
     });
-    let said = words.collect::<Vec<_>>().join(" ");
-    Some(said.split_whitespace().collect::<Vec<_>>().join(" "))
+    let message = words.collect::<Vec<_>>().join(" ");
+    Some(message.split_whitespace().collect::<Vec<_>>().join(" "))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    const END: &str = r#"{"level":"warn","time":"2026-12-24T12:00:00.5Z","message":"the engine ended","code":"1","signal":"-","planned":"false","said":"no such file:  a.conf"}"#;
+    const EXIT_LINE: &str = r#"{"level":"warn","time":"2026-12-24T12:00:00.5Z","message":"the engine ended","code":"1","signal":"-","planned":"false","said":"no such file:  a.conf"}"#;
 
     #[test]
-    fn the_end_of_an_engine_is_told_with_its_last_words() {
+    fn engine_exit_includes_its_last_output() {
         assert_eq!(
-            complaint(END).unwrap(),
-            "the engine ended with exit code 1 and said: no such file: a.conf"
+            parse_warning(EXIT_LINE).unwrap(),
+            "the engine ended with exit code 1 and output: no such file: a.conf"
         );
-        assert_eq!(complaint(&END.replace("warn", "info")), None);
-        assert_eq!(complaint("a line of the engine"), None);
+        assert_eq!(parse_warning(&EXIT_LINE.replace("warn", "info")), None);
+        assert_eq!(parse_warning("a line of the engine"), None);
     }
 
     #[test]
-    fn ends_count_since_the_engine_was_last_up() {
-        let planned = END.replace("false", "true");
+    fn exits_are_counted_since_the_engine_was_last_up() {
+        let planned = EXIT_LINE.replace("false", "true");
         let up = r#"{"message":"the engine is up"}"#;
         let since = "2026-12-24T12:00:00Z".parse().unwrap();
-        let count = |lines: &[&str]| ends_in_a_row(&lines.join("\n"), since);
+        let count = |lines: &[&str]| consecutive_exits(&lines.join("\n"), since);
         assert_eq!(count(&[]), 0);
-        assert_eq!(count(&[END, &planned, END]), 2);
-        assert_eq!(count(&[END, END, up]), 0);
-        assert_eq!(count(&[END, up, END]), 1);
-        assert_eq!(count(&[&END.replace("2026", "2025"), END]), 1);
+        assert_eq!(count(&[EXIT_LINE, &planned, EXIT_LINE]), 2);
+        assert_eq!(count(&[EXIT_LINE, EXIT_LINE, up]), 0);
+        assert_eq!(count(&[EXIT_LINE, up, EXIT_LINE]), 1);
+        assert_eq!(count(&[&EXIT_LINE.replace("2026", "2025"), EXIT_LINE]), 1);
     }
 }

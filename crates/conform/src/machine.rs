@@ -1,9 +1,9 @@
 //! The kit's kubelet: runs the pods of a simulated cluster as containers, with the real agent as
-//! their first process.
+//! their init process.
 //!
-//! A container sees what a pod gives it and no more: read-only root, no capabilities, a user that
-//! the image does not know, volumes of the pod's group, a network that leads nowhere. Invariant:
-//! containers and networks carry the run's label, so that whatever was made is found and removed.
+//! Containers are restricted like pods: a read-only root, no capabilities, a user unknown to the
+//! image, volumes owned by the pod's group, and an isolated network. Invariant: all containers and
+//! networks carry the run's label, so that cleanup finds them.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -18,40 +18,40 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
 use serde_json::Value;
 
+use crate::directories::Directories;
 use crate::engine::{Engine, LABEL};
 use crate::network::Network;
-use crate::places::Places;
 use crate::probe::Probe;
 use crate::{pod, processes};
 
-/// Time between two looks at the containers, and between two probes of a member.
-const LOOK: Duration = Duration::from_millis(500);
-/// Processes of a container.
-const PROCESSES: &str = "4096";
+/// Interval between container state polls, and between readiness probes of a member.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// Maximum number of processes per container.
+const PIDS_LIMIT: &str = "4096";
 
 type Key = (String, String);
 
-/// Containers in the place of pods.
+/// Runs pods as local containers.
 pub struct Machine {
-    /// The engine.
+    /// The container engine.
     pub engine: Engine,
-    /// Name of the run: of its network, and first part of its containers' names.
+    /// Name of the run, used as the network name and as the prefix of container names.
     pub run: String,
     image: String,
     agent: PathBuf,
-    places: Places,
+    directories: Directories,
     server: ApiServer,
     probe: Probe,
     network: Network,
     pods: BTreeMap<Key, Running>,
-    looked: Instant,
-    /// Addresses that pods are to get at their next start.
-    pub wanted_addresses: BTreeMap<String, String>,
-    /// Pods whose containers are not started again for now.
+    last_poll: Instant,
+    /// IP addresses to assign at the next start, by pod name.
+    pub requested_addresses: BTreeMap<String, String>,
+    /// Pods whose containers must not be restarted for now.
     pub held: Vec<String>,
-    /// How members ended: pod, seconds, exit code.
+    /// Completed container stops: pod name, duration in seconds and exit code.
     pub ends: Vec<(String, f64, i32)>,
-    /// What the engine refused; the kit cannot go on.
+    /// The first failure of the test environment. Once it is set, every wait fails.
     pub broken: Option<String>,
 }
 
@@ -67,36 +67,44 @@ struct Running {
 }
 
 impl Machine {
-    /// Makes the run's network and folders.
+    /// Creates the run's network and directories.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the network, a directory or the probe client cannot be created.
     pub fn new(
         engine: Engine,
         run: &str,
         image: &str,
         agent: &Path,
-        places: &Places,
+        directories: &Directories,
         server: &ApiServer,
     ) -> Result<Self> {
-        places.create()?;
-        let network = Network::create(&engine, run, places.memory.join("hosts"))?;
+        directories.create()?;
+        let network = Network::create(&engine, run, directories.memory.join("hosts"))?;
         Ok(Self {
             engine,
             run: run.to_owned(),
             image: image.to_owned(),
             agent: agent.to_owned(),
-            places: places.clone(),
+            directories: directories.clone(),
             server: server.clone(),
             probe: Probe::new()?,
             network,
             pods: BTreeMap::new(),
-            looked: Instant::now(),
-            wanted_addresses: BTreeMap::new(),
+            last_poll: Instant::now(),
+            requested_addresses: BTreeMap::new(),
             held: vec![],
             ends: vec![],
             broken: None,
         })
     }
 
-    /// The container of a pod.
+    /// Returns the name of a pod's container.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the pod has no container.
     pub fn container(&self, pod: &str) -> Result<&str> {
         let found = self.pods.iter().find(|((_, name), _)| name == pod);
         found
@@ -104,7 +112,7 @@ impl Machine {
             .with_context(|| format!("{pod} has no container"))
     }
 
-    /// The present address of a pod.
+    /// Returns the current IP address of a pod.
     pub fn address_of(&self, pod: &str) -> Option<String> {
         self.pods
             .iter()
@@ -112,26 +120,33 @@ impl Machine {
             .map(|(_, running)| running.address.clone())
     }
 
-    /// Folder of a volume.
+    /// Returns the host directory of a volume.
     pub fn volume(&self, volume: &str) -> PathBuf {
-        self.places.disk.join(volume)
+        self.directories.disk.join(volume)
     }
 
-    /// Folder of logs.
+    /// Returns the log directory.
     pub fn logs(&self) -> &Path {
-        &self.places.logs
+        &self.directories.logs
     }
 
-    /// Folder with what a pod keeps in memory.
+    /// Returns the host directory of a pod's in-memory volumes.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the pod has no container.
     pub fn memory(&self, pod: &str) -> Result<PathBuf> {
         let found = self.pods.iter().find(|((_, name), _)| name == pod);
         let (_, running) = found.with_context(|| format!("{pod} has no container"))?;
-        Ok(self.places.memory.join("pods").join(&running.uid))
+        Ok(self.directories.memory.join("pods").join(&running.uid))
     }
 
-    /// Starts a container beside the cluster as a pod was once started, with folders in the place
-    /// of its volumes.
-    pub fn start_ghost(
+    /// Starts a container from a former pod, unknown to the cluster, with `folders` as its volumes.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the container cannot be started.
+    pub fn start_stale_member(
         &mut self,
         pod: &Pod,
         folders: &BTreeMap<String, PathBuf>,
@@ -149,23 +164,23 @@ impl Machine {
         self.network.hosts_file.clone()
     }
 
-    /// Pods whose container has ended by itself since.
+    /// Returns the pods whose container has exited and is due for a restart.
     pub fn ended(&mut self) -> Vec<Key> {
-        if self.looked.elapsed() < LOOK {
+        if self.last_poll.elapsed() < POLL_INTERVAL {
             return vec![];
         }
-        self.looked = Instant::now();
-        // Asking the engine costs a tenth of a second of a core: only where there is a doubt.
-        let is_in_doubt = |running: &&mut Running| {
+        self.last_poll = Instant::now();
+        // An `inspect` costs about 0.1 CPU seconds, so skip containers known to be running.
+        let may_have_exited = |running: &&mut Running| {
             running.is_up && !running.first_process.is_some_and(processes::is_running)
         };
-        let mut in_doubt = self.pods.values_mut().filter(is_in_doubt);
-        let asked = in_doubt.try_for_each(|running| {
+        let mut candidates = self.pods.values_mut().filter(may_have_exited);
+        let inspected = candidates.try_for_each(|running| {
             let pid = self.engine.first_process(&running.container)?;
             (running.is_up, running.first_process) = (pid != 0, Some(pid));
             Ok(())
         });
-        self.note(asked);
+        self.record_failure(inspected);
         let dead = self.pods.iter().filter(|((_, name), running)| {
             !running.is_up
                 && running.stopping.is_none()
@@ -175,14 +190,18 @@ impl Machine {
         dead.map(|(key, _)| key.clone()).collect()
     }
 
-    /// Kills a member's container, as a crash of its node would.
+    /// Kills a member's container to simulate a node crash.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the container is missing or cannot be killed.
     pub fn kill(&self, pod: &str) -> Result<()> {
         self.engine
             .run(["kill", "--signal", "KILL", self.container(pod)?])
             .map(drop)
     }
 
-    fn note<T>(&mut self, result: Result<T>) -> Option<T> {
+    fn record_failure<T>(&mut self, result: Result<T>) -> Option<T> {
         result
             .map_err(|error| {
                 self.broken
@@ -218,7 +237,7 @@ impl Machine {
             &uid[uid.len().saturating_sub(8)..]
         );
         let spec = serde_json::to_value(&pod.spec)?;
-        let folder = self.places.memory.join("pods").join(&uid);
+        let folder = self.directories.memory.join("pods").join(&uid);
         let running = Running {
             uid,
             container: container.clone(),
@@ -248,7 +267,7 @@ impl Machine {
         self.engine
             .run(arguments)
             .map(drop)
-            .with_context(|| format!("cannot start the container of {container}"))
+            .with_context(|| format!("cannot start container {container}"))
     }
 
     fn run_arguments(
@@ -280,7 +299,7 @@ impl Machine {
             "--hostname",
             &pod.name_any(),
         ];
-        let limits = ["--pids-limit", PROCESSES, "--volume", &hosts];
+        let limits = ["--pids-limit", PIDS_LIMIT, "--volume", &hosts];
         let all = fixed
             .iter()
             .chain(self.engine.own_run_options())
@@ -304,7 +323,7 @@ impl Machine {
             .name(pods.map(|it| (&it.pod, it.address.as_str())))
     }
 
-    /// Keeps the end of a container and its log, and removes it.
+    /// Saves a container's log, then removes the container and its in-memory volumes.
     fn remove(&mut self, key: &Key) -> Result<()> {
         let Some(running) = self.pods.remove(key) else {
             return Ok(());
@@ -312,14 +331,14 @@ impl Machine {
         self.save_log(&running.container);
         self.engine.remove(&[&running.container])?;
         drop(fs::remove_dir_all(
-            self.places.memory.join("pods").join(&running.uid),
+            self.directories.memory.join("pods").join(&running.uid),
         ));
         self.write_hosts()
     }
 
-    /// Appends what a container has printed to the log folder.
+    /// Writes a container's log to the log directory.
     fn save_log(&self, container: &str) {
-        let path = self.places.logs.join(format!("{container}.log"));
+        let path = self.directories.logs.join(format!("{container}.log"));
         if let Ok(file) = fs::File::create(path)
             && let Ok(other) = file.try_clone()
         {
@@ -340,7 +359,7 @@ impl Machine {
             .for_each(|running| self.save_log(&running.container));
     }
 
-    fn ask_to_stop(&mut self, pod: &Pod) -> Result<bool> {
+    fn request_stop(&mut self, pod: &Pod) -> Result<bool> {
         let key = (pod.namespace().unwrap_or_default(), pod.name_any());
         let Some(running) = self.pods.get_mut(&key) else {
             return Ok(true);
@@ -384,7 +403,7 @@ impl Workload for Machine {
     fn started(&mut self, started: &Started) {
         if !pod::is_mover(&started.pod) {
             let outcome = self.start(started);
-            self.note(outcome);
+            self.record_failure(outcome);
         }
     }
 
@@ -397,7 +416,7 @@ impl Workload for Machine {
             return false;
         }
         match running.probed {
-            Some((at, ready)) if at.elapsed() < LOOK => ready,
+            Some((at, ready)) if at.elapsed() < POLL_INTERVAL => ready,
             _ => {
                 let ready = self.probe.is_ready(&running.address);
                 running.probed = Some((Instant::now(), ready));
@@ -425,19 +444,19 @@ impl Workload for Machine {
     }
 
     fn address(&mut self, pod: &Pod) -> Option<String> {
-        let wanted = self.wanted_addresses.remove(&pod.name_any());
-        Some(wanted.unwrap_or_else(|| self.network.next_address()))
+        let requested = self.requested_addresses.remove(&pod.name_any());
+        Some(requested.unwrap_or_else(|| self.network.next_address()))
     }
 
     fn stop(&mut self, pod: &Pod) -> bool {
-        let outcome = self.ask_to_stop(pod);
-        self.note(outcome).unwrap_or(true)
+        let outcome = self.request_stop(pod);
+        self.record_failure(outcome).unwrap_or(true)
     }
 
     fn stopped(&mut self, namespace: &str, pod: &str) {
         let key = (namespace.to_owned(), pod.to_owned());
         let uid = self.pods.get(&key).map(|running| running.uid.clone());
-        // Another pod may have its name by now.
+        // A new pod may already have the same name.
         let present = self
             .server
             .get::<Pod>(namespace, pod)
@@ -445,9 +464,9 @@ impl Workload for Machine {
         let is_gone = present.is_none_or(|pod| pod.metadata.deletion_timestamp.is_some());
         if is_gone {
             let outcome = self.remove(&key);
-            self.note(outcome);
+            self.record_failure(outcome);
         } else if let Some(running) = self.pods.get_mut(&key) {
-            // Its containers start again in the same pod.
+            // The pod still exists, so its container will be restarted.
             running.is_up = false;
         }
     }
@@ -463,7 +482,7 @@ impl Workload for Machine {
             .map(|one| (one.pod.clone(), one.uid.clone()))
             .collect();
         for (pod, uid) in pods {
-            let folder = self.places.memory.join("pods").join(uid);
+            let folder = self.directories.memory.join("pods").join(uid);
             let outcome = serde_json::to_value(&pod.spec)
                 .map_err(anyhow::Error::from)
                 .and_then(|spec| {
@@ -474,13 +493,13 @@ impl Workload for Machine {
                         &folder,
                     )
                 });
-            self.note(outcome);
+            self.record_failure(outcome);
         }
         false
     }
 }
 
-/// Whether the kubelet starts the pod's containers again when they end.
+/// Whether the kubelet restarts the pod's containers when they exit.
 fn is_restarted(pod: &Pod) -> bool {
     pod.spec
         .as_ref()

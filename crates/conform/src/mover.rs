@@ -1,5 +1,5 @@
-//! The kit in the place of a mover's pod. The operator writes the job as ever, and the real mover does it in this
-//! process, with a folder for a store: so a check can misbehave towards members before that.
+//! Runs mover jobs in-process instead of in a pod. The operator creates the job as usual, and the
+//! real mover code runs it with a directory as the store. This lets a check inject faults first.
 
 use std::fs;
 use std::sync::Arc;
@@ -35,8 +35,12 @@ pub struct Mover<'a> {
 }
 
 impl Kit {
-    /// Makes the store, unless it is there.
-    pub fn make_store(&self) -> Result<()> {
+    /// Creates the BackupStore and its Secret, unless the store exists.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the API server rejects either object.
+    pub fn create_store(&self) -> Result<()> {
         let server = &self.world.server;
         if server.get::<BackupStore>("", STORE).is_some() {
             return Ok(());
@@ -49,22 +53,30 @@ impl Kit {
             "metadata": {"name": STORE},
             "spec": {"s3": {"bucket": "never-asked"}, "secretRef": {"name": STORE}, "namespaceSelector": {}},
         }))?;
-        let made = server.create(&secret).and_then(|_| server.create(&store));
-        made.map(drop).map_err(|refused| anyhow!("{refused}"))
+        let created = server.create(&secret).and_then(|_| server.create(&store));
+        created.map(drop).map_err(|refused| anyhow!("{refused}"))
     }
 
-    /// Waits for the next mover.
+    /// Waits for the next mover pod.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the job is malformed or the wait fails.
     pub fn mover(&self) -> Result<Mover<'_>> {
-        self.wait("a mover starts", self.patience, || self.running_mover())
+        self.wait("a mover starts", self.timeout, || self.running_mover())
     }
 
-    /// Does the job of every mover that starts until `is_done`; an error when one fails.
-    pub fn move_until(&self, what: &str, is_done: impl Fn() -> bool) -> Result<()> {
+    /// Runs the job of every mover that starts until `is_done` returns true.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a job or a wait fails.
+    pub fn run_movers_until(&self, what: &str, is_done: impl Fn() -> bool) -> Result<()> {
         let next = || match self.running_mover()? {
             None => Ok(is_done().then_some(None)),
             mover => Ok(Some(mover)),
         };
-        while let Some(mover) = self.wait(what, self.patience, next)? {
+        while let Some(mover) = self.wait(what, self.timeout, next)? {
             mover.work()?;
         }
         Ok(())
@@ -73,7 +85,7 @@ impl Kit {
     fn running_mover(&self) -> Result<Option<Mover<'_>>> {
         let runs = |pod: &Pod| {
             let phase = pod.status.as_ref().and_then(|it| it.phase.as_deref());
-            // The probe of a store that is never asked is left alone.
+            // Ignore the store's probe pod, because the configured bucket is never used.
             let is_of_database =
                 is_mover(pod) && pod.name_any().ends_with(&format!(".{NAMESPACE}.{NAME}"));
             is_of_database && phase == Some("Running") && pod.metadata.deletion_timestamp.is_none()
@@ -97,25 +109,33 @@ impl Kit {
 }
 
 impl Mover<'_> {
-    /// The member that it asks first.
+    /// Returns the member that the mover contacts first.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the job has no cluster, keys or members.
     pub fn member(&self) -> Result<Arc<dyn Member>> {
         let cluster = self.task.clusters().first().context("no cluster")?;
         let first = self.site(cluster)?.members.into_iter().next();
-        first.context("the mover is given no member")
+        first.context("the mover job has no members")
     }
 
-    /// Does the job, and ends the pod with its outcome.
+    /// Runs the job and completes the pod with its outcome.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the job is unsupported or fails, or the pod status cannot be updated.
     pub fn work(self) -> Result<()> {
         let outcome = match &self.task {
             Task::Backup(cluster, order) => backlot_mover::back_up(cluster, order, &self),
             Task::Restore(cluster, choice) => backlot_mover::restore(cluster, choice, &self),
             Task::Verify(cluster, is_masked) => backlot_mover::verify(cluster, *is_masked, &self),
             Task::Archive(_) | Task::CheckPresence(..) | Task::List(_) | Task::Probe => {
-                bail!("this is no job for the kit")
+                bail!("the conformance kit does not support this mover task")
             }
         };
         if let Outcome::Failed(why) | Outcome::Damaged(why) = &outcome {
-            bail!("{why}. {}", self.kit.story());
+            bail!("{why}. {}", self.kit.diagnostics());
         }
         let ended = json!({"exitCode": 0, "message": serde_json::to_string(&outcome)?});
         let status = from_value(json!({"phase": "Succeeded", "containerStatuses": [{
@@ -123,11 +143,11 @@ impl Mover<'_> {
             "state": {"terminated": ended},
         }]}))?;
         let world = &self.kit.world;
-        // The kubelet writes this status too.
-        let _standing_still = world.cluster();
+        // Hold the lock, because the kubelet also writes this status.
+        let _cluster_lock = world.cluster();
         let end = |pod: &mut Pod| pod.status = Some(status);
-        let told = world.server.edit_status(SYSTEM, &self.pod, end);
-        told.map(drop).map_err(|refused| anyhow!("{refused}"))
+        let updated = world.server.edit_status(SYSTEM, &self.pod, end);
+        updated.map(drop).map_err(|refused| anyhow!("{refused}"))
     }
 }
 

@@ -1,4 +1,4 @@
-//! A run's network, which leads nowhere: its addresses, and the names of pods in it.
+//! The isolated network of a run: IP address allocation and pod name resolution.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -24,14 +24,18 @@ pub struct Network {
 }
 
 impl Network {
-    /// Makes the network `run` in the first subnet that is free.
+    /// Creates the network `run` in the first free subnet.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the hosts file cannot be written or no subnet can be used.
     pub fn create(engine: &Engine, run: &str, hosts_file: PathBuf) -> Result<Self> {
         fs::write(&hosts_file, "")?;
         fs::set_permissions(&hosts_file, fs::Permissions::from_mode(0o644))?;
-        let mut refused = anyhow!("no free subnet");
+        let mut last_error = anyhow!("no free subnet");
         for subnet in SUBNETS {
-            // Pods have addresses of the kit's choice, clients of the engine's: from a range of
-            // their own.
+            // The kit assigns pod addresses. The container engine assigns client addresses from a
+            // separate range.
             let create = format!(
                 "network create --internal --label {LABEL}={run} --subnet 10.{subnet}.0.0/16 \
                  --ip-range 10.{subnet}.250.0/24 {run}"
@@ -44,35 +48,39 @@ impl Network {
                         addresses: 0,
                     });
                 }
-                Err(error) => refused = error,
+                Err(error) => last_error = error,
             }
         }
-        Err(refused.context("cannot make a network"))
+        Err(last_error.context("cannot create the container network"))
     }
 
-    /// An address that no pod has had.
+    /// Allocates an IP address that no pod has used.
     pub fn next_address(&mut self) -> String {
         self.addresses += 1;
-        // The first ones are the engine's gateway.
+        // Skip the first addresses, which include the gateway.
         let number = self.addresses + 9;
         format!("10.{}.{}.{}", self.subnet, number / 250, number % 250 + 1)
     }
 
-    /// Lets the names of these pods, and of no others, lead to their addresses.
+    /// Rewrites the hosts file to resolve exactly these pods.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the file cannot be written.
     pub fn name<'a>(&self, pods: impl Iterator<Item = (&'a Pod, &'a str)>) -> Result<()> {
         let mut text = "127.0.0.1 localhost\n::1 localhost ip6-localhost\n".to_owned();
         for (pod, address) in pods {
-            let in_dns = name_in_dns(pod).unwrap_or_default();
+            let in_dns = dns_name(pod).unwrap_or_default();
             writeln!(text, "{address} {in_dns} {}", pod.name_any())?;
         }
-        // In place: containers have the file mounted, not its name.
+        // Write in place, because the bind mounts refer to the inode.
         let mut file = fs::File::options().write(true).open(&self.hosts_file)?;
         file.write_all(text.as_bytes())?;
         Ok(file.set_len(text.len() as u64)?)
     }
 }
 
-fn name_in_dns(pod: &Pod) -> Option<String> {
+fn dns_name(pod: &Pod) -> Option<String> {
     let (spec, namespace) = (pod.spec.as_ref()?, pod.namespace()?);
     let (host, service) = (spec.hostname.as_ref()?, spec.subdomain.as_ref()?);
     Some(format!(

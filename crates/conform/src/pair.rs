@@ -1,6 +1,6 @@
-//! What checks of links work with: two Databases, their grants, and a hub.
+//! The fixture for link checks: two Databases, their grants and a hub.
 //!
-//! Invariant: all that outlasts a check is in the API server, but for the number of records.
+//! Invariant: all state that outlives a check is in the API server, except the record count.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -23,21 +23,25 @@ use crate::world::NAMESPACE;
 
 /// Names of source and target.
 pub const NAMES: [&str; 2] = [NAME, "peer"];
-/// Least time for which a client tries what may be refused.
-const TRIED: Duration = Duration::from_secs(5);
-/// Longest time of one look for records.
-const READING: Duration = Duration::from_secs(30);
+/// Minimum timeout for a write that may be refused.
+const MIN_WRITE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Timeout for one attempt to read the records.
+const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Two Databases of the image under test.
 pub struct Pair {
-    /// The one that is to take writes; its records are those that count.
+    /// The Database that should accept writes. Its record count is authoritative.
     pub writer: Kit,
-    /// The other one, also where it is a guest or a peer.
+    /// The other Database, also in the Stretch and Peer topologies.
     pub mirror: Kit,
     _hub: Hub,
 }
 
-/// Does `work` while a hub runs.
+/// Runs `work` while a hub reconciles the link.
+///
+/// # Errors
+///
+/// Fails if the link log cannot be opened or `work` fails. Errors from `work` include diagnostics.
 pub fn with(kit: &mut Kit, work: impl FnOnce(&mut Pair) -> Result<()>) -> Result<()> {
     let server = kit.world.server.clone();
     let link = server.get::<DatabaseLink>("", LINK);
@@ -45,38 +49,48 @@ pub fn with(kit: &mut Kit, work: impl FnOnce(&mut Pair) -> Result<()>) -> Result
     let log = kit.world.machine(|it| it.logs().join("link.log"));
     let log = File::options().create(true).append(true).open(log)?;
     let mut pair = Pair {
-        writer: kit.about(NAMES[side.index()]),
-        mirror: kit.about(NAMES[side.other().index()]),
+        writer: kit.for_database(NAMES[side.index()]),
+        mirror: kit.for_database(NAMES[side.other().index()]),
         _hub: Hub::start(server.clone(), log),
     };
     let outcome = work(&mut pair);
     kit.records = pair.writer.records;
     outcome.map_err(|error| {
-        let mut lines = hub::story(&server);
-        let ends = pair.ends().map(|it| format!("{}: {}", it.name, it.story()));
+        let mut lines = hub::diagnostics(&server);
+        let ends = pair
+            .ends()
+            .map(|it| format!("{}: {}", it.name, it.diagnostics()));
         lines.extend(ends);
         anyhow!("{error:#}\n      {}", lines.join("\n      "))
     })
 }
 
-/// Removes both Databases and all of their link, in whatever state.
+/// Deletes both Databases and their link, whatever their state.
+///
+/// # Errors
+///
+/// Fails if a deletion fails or times out.
 pub fn clear(kit: &Kit) -> Result<()> {
     let server = &kit.world.server;
-    for end in NAMES.map(|name| kit.about(name)) {
+    for end in NAMES.map(|name| kit.for_database(name)) {
         if end.has_database() {
             end.delete()?;
         }
     }
-    kit.wait("link and halves are deleted", kit.patience, || {
-        drop(server.edit("", LINK, |it: &mut DatabaseLink| {
-            it.finalizers_mut().clear();
-        }));
-        drop(server.delete::<DatabaseLink>("", LINK, None));
-        for name in NAMES {
-            drop(server.delete::<LocalDatabaseLink>(NAMESPACE, name, None));
-        }
-        Ok(hub::story(server).is_empty().then_some(()))
-    })
+    kit.wait(
+        "the DatabaseLink and LocalDatabaseLinks are deleted",
+        kit.timeout,
+        || {
+            drop(server.edit("", LINK, |it: &mut DatabaseLink| {
+                it.finalizers_mut().clear();
+            }));
+            drop(server.delete::<DatabaseLink>("", LINK, None));
+            for name in NAMES {
+                drop(server.delete::<LocalDatabaseLink>(NAMESPACE, name, None));
+            }
+            Ok(hub::diagnostics(server).is_empty().then_some(()))
+        },
+    )
 }
 
 impl Pair {
@@ -85,12 +99,16 @@ impl Pair {
         [&self.writer, &self.mirror]
     }
 
-    /// Whether the link is of this family.
-    pub fn is_of(&self, family: Family) -> bool {
-        self.writer.claims.family() == Some(family)
+    /// Whether the link has the given topology.
+    pub fn is_of(&self, topology: Family) -> bool {
+        self.writer.claims.topology() == Some(topology)
     }
 
-    /// Makes what is not there: a source with records, an empty target, and their link if it is wanted.
+    /// Ensures a source with records, an empty target and, if `is_linked`, their link.
+    ///
+    /// # Errors
+    ///
+    /// Fails if an object cannot be created or does not become Ready, or a write fails.
     pub fn set_up(&mut self, is_linked: bool) -> Result<()> {
         if !self.mirror.has_database() {
             clear(&self.writer)?;
@@ -98,7 +116,7 @@ impl Pair {
             self.mirror.create_end()?;
             self.wait_healthy()?;
             self.writer.write(100)?;
-            // What a peer gets must find a place.
+            // On a peer, create the structure that replicated records are written to.
             if self.is_of(Family::Peer) {
                 self.mirror.write(1)?;
             }
@@ -112,25 +130,34 @@ impl Pair {
         self.wait_healthy()
     }
 
-    /// Writes both grants and the link.
+    /// Creates both LinkGrants and the DatabaseLink.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the API server rejects an object.
     pub fn propose(&self) -> Result<()> {
         self.writer.grant(true, &[])?;
         self.mirror.grant(true, &[])?;
         let link: DatabaseLink = serde_json::from_value(json!({
             "metadata": {"name": LINK, "finalizers": [UNLINK]},
-            // It is the kit that gives up.
-            "spec": {"topology": self.writer.claims.family(), "source": address(Side::Source), "target": address(Side::Target), "switchoverTimeoutSeconds": 3600},
+            // Use a long switchover timeout, so that the kit's own timeout expires first.
+            "spec": {"topology": self.writer.claims.topology(), "source": address(Side::Source), "target": address(Side::Target), "switchoverTimeoutSeconds": 3600},
         }))?;
         Ok(self.writer.world.server.create(&link).map(drop)?)
     }
 
-    /// Deletes the link, and waits until the writer has left it.
+    /// Deletes the link and waits until the writer has left it.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the deletion or the wait fails.
     pub fn unlink(&self) -> Result<()> {
         let server = &self.writer.world.server;
         server.delete::<DatabaseLink>("", LINK, None)?;
-        self.wait("the link and the writer's half are gone", || {
-            self.link().is_err() && self.writer.half().is_none()
-        })
+        self.wait(
+            "the link and the writer's LocalDatabaseLink are deleted",
+            || self.link().is_err() && self.writer.local_link().is_none(),
+        )
     }
 
     fn link(&self) -> Result<DatabaseLink> {
@@ -138,7 +165,7 @@ impl Pair {
         link.context("the link is gone")
     }
 
-    /// What the hub says to the present spec; nothing before it has seen that.
+    /// Returns the link's status, or an empty status until the hub has observed the current spec.
     pub fn status(&self) -> DatabaseLinkStatus {
         let current = |link: DatabaseLink| {
             (link.status).filter(|it| it.observed_generation == link.metadata.generation)
@@ -151,7 +178,11 @@ impl Pair {
         (self.status().conditions.iter()).any(|it| it.type_ == kind && it.status == status)
     }
 
-    /// Edits the link's spec; `change` is given a confirmation with the current token.
+    /// Edits the link's spec. `change` receives a confirmation with the current token.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the link is missing or the edit is rejected.
     pub fn edit(
         &self,
         change: impl Fn(&mut DatabaseLinkSpec, Option<DataLossConfirmation>),
@@ -166,32 +197,45 @@ impl Pair {
         })
     }
 
-    /// From now on the other is the writer, and must have so many records.
-    pub fn turn(&mut self, records: u32) {
+    /// Swaps `writer` and `mirror`. The new writer is expected to have `records` records.
+    pub fn swap_roles(&mut self, records: u32) {
         std::mem::swap(&mut self.writer, &mut self.mirror);
         self.writer.records = records;
     }
 
-    /// Waits until something holds.
+    /// Waits until `holds` returns true.
+    ///
+    /// # Errors
+    ///
+    /// Fails if [`Kit::wait`] fails.
     pub fn wait(&self, what: &str, mut holds: impl FnMut() -> bool) -> Result<()> {
         let kit = &self.mirror;
-        kit.wait(what, kit.patience, || Ok(holds().then_some(())))
+        kit.wait(what, kit.timeout, || Ok(holds().then_some(())))
     }
 
     /// Waits until the link is Ready.
+    ///
+    /// # Errors
+    ///
+    /// Fails if [`Kit::wait`] fails.
     pub fn wait_replicating(&self) -> Result<()> {
         self.wait("the link is Ready", || self.is("Ready", "True"))
     }
 
     /// Waits until both Databases are Ready.
+    ///
+    /// # Errors
+    ///
+    /// Fails if [`Kit::wait_ready`] fails.
     pub fn wait_healthy(&self) -> Result<()> {
         self.ends().into_iter().try_for_each(Kit::wait_end_ready)
     }
 
-    /// Runs the workload on the mirror until it succeeds with one of the passwords: the data may have brought the writer's.
+    /// Runs the workload on the mirror with each candidate password until one succeeds. Replication
+    /// may have copied the writer's password.
     fn on_mirror(&self, mode: &str, records: u32, limit: Duration) -> Result<Result<(), String>> {
         let hosts = self.mirror.hosts(&self.mirror.bound_members());
-        let mut complaints = vec![];
+        let mut errors = vec![];
         let mut passwords = BTreeSet::from([self.mirror.password()?]);
         if self.is_of(Family::Mirror) {
             passwords.insert(self.writer.password()?);
@@ -202,18 +246,26 @@ impl Pair {
                 .workload(mode, records, &hosts, &password, limit)
             {
                 Ok(_) => return Ok(Ok(())),
-                Err(error) => complaints.push(error.to_string()),
+                Err(error) => errors.push(error.to_string()),
             }
         }
-        Ok(Err(complaints.join("; with the other password: ")))
+        Ok(Err(errors.join("; with the other password: ")))
     }
 
-    /// Has a client of the mirror look for so many records. The inner error is its complaint.
+    /// Verifies `records` records on the mirror. The inner error is the workload's failure.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a binding cannot be read.
     pub fn read_mirror(&self, records: u32) -> Result<Result<(), String>> {
-        self.on_mirror("verify", records, READING)
+        self.on_mirror("verify", records, READ_TIMEOUT)
     }
 
-    /// Whether some of so many records are missing there. Fails if the mirror cannot be read, which would prove nothing.
+    /// Whether the mirror lacks any of the first `records` records.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the mirror cannot be read, which would prove nothing.
     pub fn mirror_lacks(&self, records: u32) -> Result<bool> {
         self.wait_read("the mirror can be read", 1)?;
         let Err(output) = self.read_mirror(records)? else {
@@ -226,7 +278,11 @@ impl Pair {
         Ok(true)
     }
 
-    /// The writer has all records and takes more, which arrive at the mirror.
+    /// Verifies the writer's records, writes more, and waits until they reach the mirror.
+    ///
+    /// # Errors
+    ///
+    /// Fails if verification, writing or the wait fails.
     pub fn write_through(&mut self) -> Result<()> {
         let name = self.writer.name;
         (self.writer.write_more()).with_context(|| format!("on the writer {name}"))?;
@@ -234,27 +290,40 @@ impl Pair {
     }
 
     /// Waits until the mirror has all records.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the records cannot be read before the timeout.
     pub fn wait_arrived(&self) -> Result<()> {
         self.wait_read("the mirror has all records", self.writer.records)
     }
 
     fn wait_read(&self, what: &str, records: u32) -> Result<()> {
         let (kit, mut last) = (&self.mirror, String::new());
-        let arrived = kit.wait(what, kit.patience, || {
+        let arrived = kit.wait(what, kit.timeout, || {
             let read = self.read_mirror(records)?;
-            Ok(read.map_err(|said| last = said).ok())
+            Ok(read.map_err(|output| last = output).ok())
         });
         arrived.map_err(|error| anyhow!("{error:#}{last}"))
     }
 
-    /// Ample time for a client to write so many records, by what the writer needs now: on a busy machine, slow is not refused.
+    /// Derives a generous timeout for writing `records` records by timing the writer, so that a
+    /// slow host is not mistaken for a refusal.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the timed write fails.
     pub fn time_to_write(&self, records: u32) -> Result<Duration> {
         let began = Instant::now();
         self.writer.clone().write(records)?;
-        Ok(TRIED.max(began.elapsed() * 3))
+        Ok(MIN_WRITE_TIMEOUT.max(began.elapsed() * 3))
     }
 
-    /// What a client tries to write on the mirror is not there afterwards, acknowledged or not.
+    /// Checks that a write to the mirror is not stored, whether or not it was acknowledged.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the record exists or a Database is unavailable.
     pub fn mirror_keeps_no_write(&self) -> Result<()> {
         let records = self.writer.records;
         drop(self.on_mirror("write", records + 1, self.time_to_write(records)?)?);
@@ -265,7 +334,11 @@ impl Pair {
         Ok(())
     }
 
-    /// The mirror acknowledges no write, and no member of it says that it would.
+    /// Checks that the mirror is read-only.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a write is not refused as read-only, or a member reports itself as writable.
     pub fn mirror_refuses_writes(&self) -> Result<()> {
         let written = self.on_mirror("write", 1, self.time_to_write(1)?)?;
         let attempt = format!("a write to {}, which is not the writer", self.mirror.name);
@@ -278,7 +351,7 @@ impl Pair {
             let output = self.mirror.call(&member, Verb::Role, &[])?.result.output;
             ensure!(
                 output.unwrap_or_default()["writable"] != true,
-                "`role` of {member} says writable, though clients must not write"
+                "`role` of {member} reports writable, although clients must not write"
             );
         }
         Ok(())
@@ -286,7 +359,7 @@ impl Pair {
 }
 
 impl Kit {
-    /// Which end of the link its Database is.
+    /// Returns the side of the link that this Database is on.
     pub fn side(&self) -> Side {
         Side::BOTH[usize::from(self.name != NAME)]
     }
@@ -295,19 +368,32 @@ impl Kit {
         self.claims.manifest.link()?.1.worker.clone()
     }
 
-    /// Waits until its Database is Ready, with its worker.
+    /// Waits until the Database is Ready, including any replication worker.
+    ///
+    /// # Errors
+    ///
+    /// Fails if [`Kit::wait_ready`] fails.
     pub fn wait_end_ready(&self) -> Result<()> {
         self.wait_ready(self.link_members + u32::from(self.worker().is_some()))
             .context(self.name)
     }
 
-    /// Creates a Database that can be either end.
+    /// Creates a Database that can be either end of a link.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the API server rejects the Database.
     pub fn create_end(&mut self) -> Result<()> {
         let workers = self.worker().map(|it| (it, 1)).into_iter().collect();
         self.create_with_components(self.link_members, &workers)
     }
 
-    /// Lets the Database receive, and maybe send; the peer is told `addresses`, or else the members'.
+    /// Applies a LinkGrant that allows receiving and, if `send`, sending. The grant advertises
+    /// `addresses`, or the members' addresses if that is empty.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the API server rejects the grant.
     pub fn grant(&self, send: bool, addresses: &[&str]) -> Result<()> {
         let grant: LinkGrant = serde_json::from_value(json!({
             "metadata": {"name": self.name, "namespace": NAMESPACE},
@@ -320,17 +406,21 @@ impl Kit {
         Ok(self.world.server.apply(&grant).map(drop)?)
     }
 
-    /// What its half says, if it has one.
-    pub fn half(&self) -> Option<LocalDatabaseLinkStatus> {
-        let half: LocalDatabaseLink = self.world.server.get(NAMESPACE, self.name)?;
-        Some(half.status.unwrap_or_default())
+    /// Returns the status of the Database's LocalDatabaseLink, if it has one.
+    pub fn local_link(&self) -> Option<LocalDatabaseLinkStatus> {
+        let local_link: LocalDatabaseLink = self.world.server.get(NAMESPACE, self.name)?;
+        Some(local_link.status.unwrap_or_default())
     }
 
-    /// Waits until every member has confirmed a role.
+    /// Waits until every member has confirmed `role`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if [`Kit::wait`] fails.
     pub fn wait_role(&self, role: LinkRole) -> Result<()> {
-        self.wait(&format!("{} is {role:?}", self.name), self.patience, || {
-            let half = self.half().unwrap_or_default();
-            Ok((half.role == Some(role) && half.confirmed).then_some(()))
+        self.wait(&format!("{} is {role:?}", self.name), self.timeout, || {
+            let local_link = self.local_link().unwrap_or_default();
+            Ok((local_link.role == Some(role) && local_link.confirmed).then_some(()))
         })
     }
 }

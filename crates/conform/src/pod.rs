@@ -1,7 +1,6 @@
-//! How a pod becomes a container: folders behind its volumes, files of its Secrets, arguments of
-//! `run`.
+//! Translates a pod into a container: volume directories, Secret files and `run` arguments.
 //!
-//! Invariant: a volume that is there already is left as it is.
+//! Invariant: existing volumes are left unchanged.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -20,10 +19,14 @@ pub fn is_mover(pod: &Pod) -> bool {
     pod.labels().get(NAME).is_some_and(|name| name == MOVER)
 }
 
-/// Makes the folder or file behind each of the pod's volumes, by the volume's name.
+/// Creates a host directory for each of the pod's volumes and returns them by volume name.
 ///
-/// `persistent` has the folders of persistent volumes, `folder` is where the others go, `agent` is
-/// the agent's binary.
+/// `persistent` has the directories of persistent volumes; all others go under `folder`. `agent` is
+/// the path of the agent binary.
+///
+/// # Errors
+///
+/// Fails if the pod has no agent volume or a file operation fails.
 pub fn make_volumes(
     spec: &Value,
     persistent: &BTreeMap<String, PathBuf>,
@@ -34,19 +37,18 @@ pub fn make_volumes(
     let mut volumes = BTreeMap::new();
     for volume in spec["volumes"].as_array().into_iter().flatten() {
         let name = volume["name"].as_str().unwrap_or_default().to_owned();
-        let place = persistent
+        let directory = persistent
             .get(&name)
             .cloned()
             .unwrap_or_else(|| folder.join(&name));
-        if !place.exists() {
-            fs::create_dir_all(&place)?;
-            chown(&place, Some(0), Some(user))?;
-            fs::set_permissions(&place, fs::Permissions::from_mode(0o2777))?;
+        if !directory.exists() {
+            fs::create_dir_all(&directory)?;
+            chown(&directory, Some(0), Some(user))?;
+            fs::set_permissions(&directory, fs::Permissions::from_mode(0o2777))?;
         }
-        volumes.insert(name, place);
+        volumes.insert(name, directory);
     }
-    // What the init container does: the agent's binary lies where the engine's container looks for
-    // it.
+    // Install the agent binary, as the init container would.
     let installed = volumes
         .get("agent")
         .context("the pod has no volume for the agent")?
@@ -58,7 +60,11 @@ pub fn make_volumes(
     Ok(volumes)
 }
 
-/// Writes the projected Secrets of a pod, as they are now.
+/// Writes the current content of the pod's Secret volumes.
+///
+/// # Errors
+///
+/// Fails if a file cannot be written.
 pub fn fill_secrets(
     server: &ApiServer,
     namespace: &str,
@@ -66,7 +72,7 @@ pub fn fill_secrets(
     folder: &Path,
 ) -> Result<()> {
     for volume in spec["volumes"].as_array().into_iter().flatten() {
-        let place = folder.join(volume["name"].as_str().unwrap_or_default());
+        let directory = folder.join(volume["name"].as_str().unwrap_or_default());
         let projected = volume["projected"]["sources"]
             .as_array()
             .into_iter()
@@ -82,9 +88,9 @@ pub fn fill_secrets(
                     item["key"].as_str().unwrap_or_default(),
                     item["path"].as_str(),
                 );
-                let file = place.join(path.unwrap_or(key));
+                let file = directory.join(path.unwrap_or(key));
                 match secret.data.as_ref().and_then(|data| data.get(key)) {
-                    Some(value) => put(&file, &value.0, user(spec))?,
+                    Some(value) => write_secret_file(&file, &value.0, user(spec))?,
                     None => drop(fs::remove_file(&file)),
                 }
             }
@@ -93,8 +99,12 @@ pub fn fill_secrets(
     Ok(())
 }
 
-/// What of a container's arguments the pod decides: user, limits, variables, mounts, and at the end
-/// image and command.
+/// Returns the `run` arguments derived from the pod: user, limits, environment, mounts, image and
+/// command.
+///
+/// # Errors
+///
+/// Fails if the pod has no command or mounts an undefined volume.
 pub fn arguments(
     spec: &Value,
     namespace: &str,
@@ -129,13 +139,17 @@ pub fn arguments(
     }
     for mount in engine["volumeMounts"].as_array().into_iter().flatten() {
         let name = text(&mount["name"]);
-        let place = volumes
+        let directory = volumes
             .get(&name)
-            .with_context(|| format!("the pod mounts {name}, which is no volume of it"))?;
+            .with_context(|| format!("the pod mounts the undefined volume {name}"))?;
         let suffix = if mount["readOnly"] == true { ":ro" } else { "" };
         arguments.extend([
             "--volume".to_owned(),
-            format!("{}:{}{suffix}", place.display(), text(&mount["mountPath"])),
+            format!(
+                "{}:{}{suffix}",
+                directory.display(),
+                text(&mount["mountPath"])
+            ),
         ]);
     }
     let command: Vec<String> = engine["command"]
@@ -157,13 +171,14 @@ fn user(spec: &Value) -> u32 {
         .unwrap_or(65534)
 }
 
-/// Writes a file that a pod's user may read, when it is not so already; at once, as the kubelet
-/// does.
-fn put(file: &Path, content: &[u8], user: u32) -> Result<()> {
+/// Atomically writes a file that the pod's user can read, unless the content is unchanged.
+fn write_secret_file(file: &Path, content: &[u8], user: u32) -> Result<()> {
     if fs::read(file).is_ok_and(|present| present == content) {
         return Ok(());
     }
-    let folder = file.parent().context("a secret's file lies in a folder")?;
+    let folder = file
+        .parent()
+        .context("the Secret file has no parent directory")?;
     fs::create_dir_all(folder)?;
     let part = folder.join(".part");
     fs::write(&part, content)?;

@@ -1,4 +1,4 @@
-//! The kubelet's readiness probe: HTTPS without looking at the certificate, as Kubernetes does it.
+//! The kubelet's readiness probe: HTTPS without certificate verification, as in Kubernetes.
 
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
@@ -10,15 +10,19 @@ use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, Server
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{ClientConfig, ClientConnection, DigitallySignedStruct, SignatureScheme, StreamOwned};
 
-/// Deadline of each step of a probe.
-const LIMIT: Duration = Duration::from_secs(1);
+/// Timeout for each step of a probe.
+const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Asks agents whether their members are ready.
+/// A client for the agents' readiness endpoint.
 #[derive(Clone, Debug)]
 pub struct Probe(Arc<ClientConfig>);
 
 impl Probe {
-    /// A probe.
+    /// Creates a probe client.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the crypto provider does not support TLS 1.3.
     pub fn new() -> Result<Self, rustls::Error> {
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let config = ClientConfig::builder_with_provider(provider)
@@ -29,17 +33,17 @@ impl Probe {
         Ok(Self(Arc::new(config)))
     }
 
-    /// Whether the agent at `address` says that its member is ready.
+    /// Whether the agent at `address` reports its member as ready.
     pub fn is_ready(&self, address: &str) -> bool {
-        self.ask(address)
-            .is_some_and(|answer| answer.starts_with("HTTP/1.1 200"))
+        self.request(address)
+            .is_some_and(|response| response.starts_with("HTTP/1.1 200"))
     }
 
-    fn ask(&self, address: &str) -> Option<String> {
+    fn request(&self, address: &str) -> Option<String> {
         let address = SocketAddr::new(address.parse().ok()?, layout::AGENT_PORT);
-        let stream = TcpStream::connect_timeout(&address, LIMIT).ok()?;
-        stream.set_read_timeout(Some(LIMIT)).ok()?;
-        stream.set_write_timeout(Some(LIMIT)).ok()?;
+        let stream = TcpStream::connect_timeout(&address, TIMEOUT).ok()?;
+        stream.set_read_timeout(Some(TIMEOUT)).ok()?;
+        stream.set_write_timeout(Some(TIMEOUT)).ok()?;
         let name = ServerName::try_from("probe.internal").ok()?;
         let mut stream = StreamOwned::new(
             ClientConnection::new(Arc::clone(&self.0), name).ok()?,
@@ -48,9 +52,9 @@ impl Probe {
         stream
             .write_all(b"GET /readyz HTTP/1.1\r\nhost: probe.internal\r\nconnection: close\r\n\r\n")
             .ok()?;
-        let mut answer = [0; 64];
-        let read = stream.read(&mut answer).ok()?;
-        Some(String::from_utf8_lossy(&answer[..read]).into_owned())
+        let mut response = [0; 64];
+        let read = stream.read(&mut response).ok()?;
+        Some(String::from_utf8_lossy(&response[..read]).into_owned())
     }
 }
 

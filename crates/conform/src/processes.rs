@@ -1,7 +1,7 @@
-//! Verbs as processes of this machine: seen, counted and killed from outside their containers.
+//! Finds, measures and kills member processes from the host.
 //!
-//! Invariant: only processes that carry the UID of the cluster under test in their environment are
-//! looked at.
+//! Invariant: only processes with the UID of the cluster under test in their environment are
+//! killed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -15,15 +15,15 @@ use backlot_standard::verb::Verb;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-/// Time between two looks.
-const LOOK: Duration = Duration::from_millis(3);
-/// Time within which a new process has become the program that it was started for.
-const BECOMING: Duration = Duration::from_secs(3);
-/// Calls that are killed: fewer than the agent's tries after an unknown outcome (SPEC, appendix A:
-/// five).
+/// Interval between scans of `/proc`.
+const POLL_INTERVAL: Duration = Duration::from_millis(3);
+/// Time within which a new process is expected to have called `exec`.
+const EXEC_WINDOW: Duration = Duration::from_secs(3);
+/// Number of calls to kill. Must be below the agent's five attempts after an unknown outcome (SPEC,
+/// appendix A).
 const KILLS: u32 = 3;
-/// Moments after its start at which a call is killed.
-const MOMENTS: [Duration; KILLS as usize] = [
+/// Delays between detecting a call and killing it.
+const KILL_DELAYS: [Duration; KILLS as usize] = [
     Duration::ZERO,
     Duration::from_millis(120),
     Duration::from_millis(500),
@@ -38,17 +38,17 @@ pub struct Killer {
 }
 
 impl Killer {
-    /// Lies in wait for calls of `verb` in a cluster.
+    /// Starts watching for calls of `verb` in the given cluster.
     pub fn of(verb: Verb, cluster_uid: &str) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let killed = Arc::new(AtomicU32::new(0));
-        let marks = [
+        let markers = [
             format!("DB_VERB={}", verb.name()),
             format!("DB_CLUSTER_UID={cluster_uid}"),
         ];
         let thread = {
             let (stop, killed) = (Arc::clone(&stop), Arc::clone(&killed));
-            std::thread::spawn(move || lie_in_wait(&marks, &stop, &killed))
+            std::thread::spawn(move || kill_calls(&markers, &stop, &killed))
         };
         Self {
             verb,
@@ -58,7 +58,11 @@ impl Killer {
         }
     }
 
-    /// Fails while no call was killed.
+    /// Checks that the fault was injected.
+    ///
+    /// # Errors
+    ///
+    /// Fails if no call has been killed yet.
     pub fn has_killed(&self) -> Result<()> {
         ensure!(
             self.killed.load(Ordering::Relaxed) > 0,
@@ -78,46 +82,53 @@ impl Drop for Killer {
     }
 }
 
-fn lie_in_wait(marks: &[String; 2], stop: &AtomicBool, killed: &AtomicU32) {
-    let mut suspects = BTreeMap::new();
+fn kill_calls(markers: &[String; 2], stop: &AtomicBool, killed: &AtomicU32) {
+    let mut candidates = BTreeMap::new();
     while !stop.load(Ordering::Relaxed) && killed.load(Ordering::Relaxed) < KILLS {
-        let Some(call) = find(marks, &mut suspects) else {
-            std::thread::sleep(LOOK);
+        let Some(call) = find(markers, &mut candidates) else {
+            std::thread::sleep(POLL_INTERVAL);
             continue;
         };
-        let moment = MOMENTS[killed.load(Ordering::Relaxed) as usize % MOMENTS.len()];
-        std::thread::sleep(moment);
-        // Its number may belong to another process by now; its marks do not.
-        if has(call, marks) && kill(Pid::from_raw(call), Signal::SIGKILL).is_ok() {
+        let delay = KILL_DELAYS[killed.load(Ordering::Relaxed) as usize % KILL_DELAYS.len()];
+        std::thread::sleep(delay);
+        // The PID may have been reused, so check the environment again.
+        if is_verb_process(call, markers) && kill(Pid::from_raw(call), Signal::SIGKILL).is_ok() {
             killed.fetch_add(1, Ordering::Relaxed);
         }
-        suspects.insert(call, Instant::now());
+        candidates.insert(call, Instant::now());
     }
 }
 
-/// A process of a call: not the agent's own, which has to tell how the call ended.
-/// `suspects` says until when each process is looked at: reading all, all the time, takes a core.
-fn find(marks: &[String; 2], suspects: &mut BTreeMap<i32, Instant>) -> Option<i32> {
+/// Finds a verb process, excluding the agent's wrapper, which must report the call's outcome.
+/// `candidates` holds the time until which each PID is examined, because reading every process on
+/// every scan would use a full core.
+fn find(markers: &[String; 2], candidates: &mut BTreeMap<i32, Instant>) -> Option<i32> {
     let now = Instant::now();
     let entries = fs::read_dir("/proc").ok()?.flatten();
     let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
-    let until = |pid| (pid, suspects.get(&pid).copied().unwrap_or(now + BECOMING));
-    *suspects = pids.map(until).collect();
-    let found = (suspects.iter()).find(|(pid, until)| now < **until && has(**pid, marks));
+    let until = |pid| {
+        (
+            pid,
+            candidates.get(&pid).copied().unwrap_or(now + EXEC_WINDOW),
+        )
+    };
+    *candidates = pids.map(until).collect();
+    let found =
+        (candidates.iter()).find(|(pid, until)| now < **until && is_verb_process(**pid, markers));
     found.map(|(pid, _)| *pid)
 }
 
-/// Whether a process has not ended.
+/// Whether a process is still running.
 pub fn is_running(pid: i32) -> bool {
     fs::read_link(format!("/proc/{pid}/exe")).is_ok()
 }
 
-fn has(pid: i32, marks: &[String; 2]) -> bool {
+fn is_verb_process(pid: i32, markers: &[String; 2]) -> bool {
     let Ok(environ) = fs::read(format!("/proc/{pid}/environ")) else {
         return false;
     };
     let variables: Vec<&[u8]> = environ.split(|byte| *byte == 0).collect();
-    marks
+    markers
         .iter()
         .all(|mark| variables.contains(&mark.as_bytes()))
         && !is_agent(pid)
@@ -128,9 +139,9 @@ fn is_agent(pid: i32) -> bool {
         .is_ok_and(|exe| exe.to_string_lossy().ends_with("/backlot-agent"))
 }
 
-/// Processor time in milliseconds that the ended children of a process, and of its children, have
-/// used.
-pub fn children_milliseconds(first: i32) -> u64 {
+/// Returns the CPU time, in milliseconds, of the exited children of the agent's supervisor
+/// (`init_pid`) and runtime.
+pub fn children_milliseconds(init_pid: i32) -> u64 {
     let ticks = |pid: i32| -> Option<u64> {
         let text = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
         let fields: Vec<&str> = text.rsplit(')').next()?.split_whitespace().collect();
@@ -140,19 +151,19 @@ pub fn children_milliseconds(first: i32) -> u64 {
         .ok()
         .flatten()
         .unwrap_or(100);
-    let children =
-        fs::read_to_string(format!("/proc/{first}/task/{first}/children")).unwrap_or_default();
-    let pilots = children
+    let children = fs::read_to_string(format!("/proc/{init_pid}/task/{init_pid}/children"))
+        .unwrap_or_default();
+    let runtimes = children
         .split_whitespace()
         .filter_map(|pid| pid.parse().ok())
         .filter(|pid| is_agent(*pid));
-    let all: u64 = pilots.chain([first]).filter_map(ticks).sum();
+    let all: u64 = runtimes.chain([init_pid]).filter_map(ticks).sum();
     all * 1000 / u64::try_from(per_second).unwrap_or(100)
 }
 
-/// Processes in the PID name space of `first`.
-fn space(first: i32) -> Vec<std::path::PathBuf> {
-    let Ok(space) = fs::read_link(format!("/proc/{first}/ns/pid")) else {
+/// Returns the `/proc` entries of all processes in the PID namespace of `init_pid`.
+fn namespace_processes(init_pid: i32) -> Vec<std::path::PathBuf> {
+    let Ok(namespace) = fs::read_link(format!("/proc/{init_pid}/ns/pid")) else {
         return vec![];
     };
     let entries = fs::read_dir("/proc")
@@ -161,12 +172,12 @@ fn space(first: i32) -> Vec<std::path::PathBuf> {
         .flatten()
         .map(|entry| entry.path());
     entries
-        .filter(|path| fs::read_link(path.join("ns/pid")).is_ok_and(|own| own == space))
+        .filter(|path| fs::read_link(path.join("ns/pid")).is_ok_and(|own| own == namespace))
         .collect()
 }
 
-/// Memory of a container in bytes, shared pages counted in parts.
-pub fn memory(first: i32) -> u64 {
+/// Returns a container's memory usage in bytes, as proportional set size (PSS).
+pub fn memory(init_pid: i32) -> u64 {
     let share = |path: std::path::PathBuf| -> Option<u64> {
         let text = fs::read_to_string(path.join("smaps_rollup")).ok()?;
         let line = text.lines().find_map(|line| line.strip_prefix("Pss:"))?;
@@ -179,14 +190,17 @@ pub fn memory(first: i32) -> u64 {
                 * 1024,
         )
     };
-    space(first).into_iter().filter_map(share).sum()
+    namespace_processes(init_pid)
+        .into_iter()
+        .filter_map(share)
+        .sum()
 }
 
-/// Where secret `values` are seen in arguments or environments of the processes below `first`:
-/// "name in program".
-pub fn leaks(first: i32, values: &[(String, String)]) -> BTreeSet<String> {
+/// Describes each occurrence of secret `values` in the arguments or environment of a container's
+/// processes.
+pub fn leaks(init_pid: i32, values: &[(String, String)]) -> BTreeSet<String> {
     let mut found = BTreeSet::new();
-    for path in space(first) {
+    for path in namespace_processes(init_pid) {
         for place in ["cmdline", "environ"] {
             let text = fs::read(path.join(place)).unwrap_or_default();
             let arguments = fs::read(path.join("cmdline")).unwrap_or_default();
@@ -197,7 +211,7 @@ pub fn leaks(first: i32, values: &[(String, String)]) -> BTreeSet<String> {
             for (name, value) in values {
                 if contains(&text, value.as_bytes()) {
                     found.insert(format!(
-                        "the secret {name} in the {place} of {}",
+                        "secret {name} appears in the {place} of {}",
                         String::from_utf8_lossy(program)
                     ));
                 }

@@ -1,5 +1,4 @@
-//! What was found: a table for people, `results.json` for machines, `JUnit` XML for what runs
-//! tests.
+//! Reports results as a table, `results.json` and `JUnit` XML.
 
 use std::fmt::Write as _;
 use std::io::Write as _;
@@ -12,13 +11,13 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Verdict {
-    /// The promise was kept.
+    /// The image meets the requirement.
     Passed,
-    /// It was broken.
+    /// The image violates the requirement.
     Failed,
-    /// The image does not claim it.
+    /// The image does not claim the feature.
     NotClaimed,
-    /// It could not be tested; no pass.
+    /// The check could not be run. This does not count as a pass.
     NotTested,
 }
 
@@ -28,13 +27,13 @@ pub enum Verdict {
 pub struct Outcome {
     /// Level of the check, 0 to 5.
     pub level: u8,
-    /// Its name.
+    /// Name of the check.
     pub check: String,
-    /// How it ended.
+    /// Result of the check.
     pub verdict: Verdict,
-    /// Seconds that it took.
+    /// Duration in seconds.
     pub seconds: f64,
-    /// Why it failed, or is not claimed or tested.
+    /// Why the check failed or was not run.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub reason: String,
 }
@@ -47,7 +46,7 @@ pub struct Results {
     pub standard: String,
     /// Version of the kit.
     pub kit: String,
-    /// The image, as it was named, and its id.
+    /// The image reference, as given by the user.
     pub image: String,
     /// Digest or id of the image.
     pub image_id: String,
@@ -55,25 +54,25 @@ pub struct Results {
     pub engine: String,
     /// Engine's version.
     pub version: String,
-    /// Whether a real engine was in the image, or a stand-in for it (a label of the image says so).
-    /// Only `engine` is verified.
+    /// `engine` if the image contains the real engine, otherwise the stand-in named by its label.
+    /// Only `engine` counts as verified.
     pub tested_with: String,
-    /// When, in UTC.
+    /// Start time, in UTC.
     pub at: String,
-    /// Seconds of the whole run.
+    /// Duration of the run in seconds.
     pub seconds: f64,
-    /// Most memory that the members used together, in bytes.
+    /// Highest measured memory usage of all members combined, in bytes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub memory_bytes: Option<u64>,
-    /// The checks that were chosen; a level is judged only when this is empty.
+    /// The checks selected with `--only`. A level is awarded only if this is empty.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub only: Vec<String>,
     /// The checks, in the order in which they ran.
     pub outcomes: Vec<Outcome>,
 }
 
-/// Writes a file of a folder, which is made when it is not there.
-fn put(folder: &Path, name: &str, text: &str) -> Result<()> {
+/// Writes a file atomically, creating its directory if necessary.
+fn write_atomically(folder: &Path, name: &str, text: &str) -> Result<()> {
     let (path, new) = (folder.join(name), folder.join(format!("{name}.new")));
     let write = || {
         std::fs::create_dir_all(folder)?;
@@ -83,15 +82,19 @@ fn put(folder: &Path, name: &str, text: &str) -> Result<()> {
     write().with_context(|| {
         drop(std::fs::remove_file(&new));
         format!(
-            "cannot write {}: make room, or choose another folder with --results",
+            "cannot write {}: free up space, or choose another directory with --results",
             path.display()
         )
     })
 }
 
-/// Fails when a folder cannot take results and logs: better before the run than after it.
+/// Checks before a run that results and logs can be written to `folder`.
+///
+/// # Errors
+///
+/// Fails if a 1 MiB file cannot be written and removed.
 pub fn check_folder(folder: &Path) -> Result<()> {
-    put(folder, "probe", &"0".repeat(1 << 20))?;
+    write_atomically(folder, "probe", &"0".repeat(1 << 20))?;
     Ok(std::fs::remove_file(folder.join("probe"))?)
 }
 
@@ -104,14 +107,14 @@ impl Results {
             .count()
     }
 
-    /// Whether everything claimed was tested and holds.
+    /// Whether at least one check passed, and none failed or was left untested.
     pub fn is_good(&self) -> bool {
         self.count(Verdict::Failed) + self.count(Verdict::NotTested) == 0
             && self.count(Verdict::Passed) > 0
     }
 
-    /// The highest level of which, as of all below, something passed and nothing failed or was left
-    /// untested.
+    /// Returns the highest level up to which every level has a passed check and no failed or
+    /// untested check.
     pub fn level(&self) -> Option<u8> {
         let holds = |level: u8| {
             let of = |verdict| {
@@ -124,12 +127,12 @@ impl Results {
         (0..=5).take_while(|level| holds(*level)).last()
     }
 
-    /// One line at the end of a run.
+    /// Returns a one-line summary of the run.
     pub fn summary(&self) -> String {
         let level = match (self.only.is_empty(), self.level()) {
-            (true, Some(level)) => format!("keeps level {level}"),
-            (true, None) => "keeps no level".to_owned(),
-            (false, _) => "in chosen checks, which prove no level,".to_owned(),
+            (true, Some(level)) => format!("passes level {level}"),
+            (true, None) => "passes no level".to_owned(),
+            (false, _) => "ran selected checks (no level awarded)".to_owned(),
         };
         format!(
             "{} {} {level} of standard {}: {} passed, {} failed, {} not claimed, {} not \
@@ -145,14 +148,18 @@ impl Results {
         )
     }
 
-    /// Writes `results.json` and `junit.xml` into a folder, each as a whole or not at all.
+    /// Writes `results.json` and `junit.xml` to `folder`, each atomically.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a file cannot be written.
     pub fn write(&self, folder: &Path) -> Result<()> {
-        put(
+        write_atomically(
             folder,
             "results.json",
             &(serde_json::to_string_pretty(self)? + "\n"),
         )?;
-        put(folder, "junit.xml", &self.junit())
+        write_atomically(folder, "junit.xml", &self.junit())
     }
 
     fn junit(&self) -> String {
@@ -191,12 +198,12 @@ impl Results {
     }
 }
 
-/// Prints a line. Who reads only the first ones ends no run: what it made must be removed.
-pub fn say(line: &str) {
+/// Prints a line, ignoring errors so that a closed pipe does not abort the run before cleanup.
+pub fn print_line(line: &str) {
     let _ = writeln!(std::io::stdout(), "{line}");
 }
 
-/// A line of the table.
+/// Formats an outcome as a table row.
 pub fn line(outcome: &Outcome) -> String {
     let verdict = match outcome.verdict {
         Verdict::Passed => "ok",

@@ -1,7 +1,7 @@
-//! A run of the kit: looks at the image, sets up the world, goes through the checks, cleans up.
+//! Runs the kit: inspects the image, starts the simulated cluster, runs the checks and cleans up.
 //!
-//! Invariant: whatever ends a run, also Ctrl-C, its containers, networks and folders are gone,
-//! unless `--keep` was asked for.
+//! Invariant: containers, networks and temporary directories are removed however the run ends,
+//! including Ctrl-C, unless `--keep` is set.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -11,25 +11,25 @@ use anyhow::{Context as _, Result, bail};
 use backlot_standard::result::Exit;
 use backlot_testkit::api_server::ApiServer;
 
-use crate::checks::{self, ALL, Check, NOT_YET, NotYet, Static};
+use crate::checks::{self, ALL, Check, InspectedImage, PLANNED, PlannedCheck};
 use crate::claims::Claims;
+use crate::directories::Directories;
 use crate::engine::Engine;
 use crate::interruption::is_interrupted;
 use crate::kit::Kit;
-use crate::logs::complaint;
+use crate::logs::parse_warning;
 use crate::machine::Machine;
-use crate::places::Places;
-use crate::report::{self, Outcome, Results, Verdict, line, say};
+use crate::report::{self, Outcome, Results, Verdict, line, print_line};
 use crate::stage::Stage;
 use crate::world::World;
 use crate::{pair, processes};
 
-/// What to test and how.
+/// Options for a conformance run.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// The image.
     pub image: String,
-    /// The container engine, when not the first that answers.
+    /// The container engine. Defaults to the first one that works.
     pub engine: Option<PathBuf>,
     /// The agent's static binary.
     pub agent: PathBuf,
@@ -37,33 +37,38 @@ pub struct Options {
     pub level: u8,
     /// Names of the checks to run, or of levels, as `L5`; all when empty.
     pub only: Vec<String>,
-    /// Members of each Database of a link, as far as the type allows.
+    /// Members per linked Database, clamped to the range that the type allows.
     pub link_members: u32,
-    /// A program that tests what only this engine has, see `checks/extra.rs`.
+    /// An engine-specific test program. See `checks/extra.rs`.
     pub extra: Option<PathBuf>,
-    /// Leave containers and folders.
+    /// Whether to keep containers and directories after the run.
     pub keep: bool,
     /// Folder for results and logs.
     pub results: PathBuf,
-    /// Longest time that anything is waited for.
-    pub patience: Duration,
+    /// Timeout for each wait within a check.
+    pub timeout: Duration,
 }
 
-/// Runs the kit and answers what was found. An error means that the kit itself could not work.
+/// Runs the conformance checks. Failed checks are reported in the results, not as errors.
+///
+/// # Errors
+///
+/// Fails if the options are invalid, the image or container engine is unavailable, the test
+/// environment cannot start, or the results cannot be written.
 pub fn run(options: &Options) -> Result<Results> {
     let unknown = options
         .only
         .iter()
-        .find(|name| !ALL.iter().any(|check| check.is_called(name)));
+        .find(|name| !ALL.iter().any(|check| check.matches_name(name)));
     if let Some(unknown) = unknown {
         bail!(
-            "--only {unknown}: there is no such check; there are {}",
+            "--only {unknown}: unknown check. Available checks: {}",
             names().collect::<Vec<_>>().join(", ")
         );
     }
     if !options.agent.is_file() {
         bail!(
-            "the agent {} is no file: name its static binary with --agent",
+            "the agent {} is not a file: pass the static binary with --agent",
             options.agent.display()
         );
     }
@@ -73,8 +78,8 @@ pub fn run(options: &Options) -> Result<Results> {
     let started = Instant::now();
     let engine = Engine::find(options.engine.as_deref())?;
     report::check_folder(&options.results)?;
-    say(&format!("{} with {}", options.image, engine.name()));
-    let image = Static::of(&engine, &options.image)?;
+    print_line(&format!("{} with {}", options.image, engine.name()));
+    let image = InspectedImage::of(&engine, &options.image)?;
     let mut results = Results {
         standard: backlot_standard::STANDARD.to_owned(),
         kit: env!("CARGO_PKG_VERSION").to_owned(),
@@ -91,11 +96,11 @@ pub fn run(options: &Options) -> Result<Results> {
         only: options.only.clone(),
         outcomes: vec![],
     };
-    if let Some(mut claims) = look(&image, options, &mut results)
+    if let Some(mut claims) = run_static_checks(&image, options, &mut results)
         && options.level >= 1
     {
         claims.extra.clone_from(&options.extra);
-        live(&engine, options, claims, &mut results)?;
+        run_live_checks(&engine, options, claims, &mut results)?;
     }
     results.seconds = started.elapsed().as_secs_f64();
     results.write(&options.results)?;
@@ -107,20 +112,20 @@ pub fn names() -> impl Iterator<Item = &'static str> {
     ALL.iter().map(|check| check.name)
 }
 
-fn tell(results: &mut Results, outcome: Outcome) {
-    say(&line(&outcome));
+fn report_outcome(results: &mut Results, outcome: Outcome) {
+    print_line(&line(&outcome));
     results.outcomes.push(outcome);
 }
 
-fn note(
+fn record_result(
     results: &mut Results,
     level: u8,
     check: &str,
     started: Instant,
     outcome: Result<()>,
 ) -> bool {
-    let is_good = outcome.is_ok();
-    let verdict = if is_good {
+    let has_passed = outcome.is_ok();
+    let verdict = if has_passed {
         Verdict::Passed
     } else if is_interrupted() {
         Verdict::NotTested
@@ -132,7 +137,7 @@ fn note(
         .map(|error| format!("{error:#}"))
         .unwrap_or_default();
     let seconds = started.elapsed().as_secs_f64();
-    tell(
+    report_outcome(
         results,
         Outcome {
             level,
@@ -142,16 +147,20 @@ fn note(
             reason,
         },
     );
-    is_good
+    has_passed
 }
 
-/// Level 0. Answers the claims when the image can be run at all.
-fn look(image: &Static, options: &Options, results: &mut Results) -> Option<Claims> {
+/// Runs level 0. Returns the image's claims if the image is runnable.
+fn run_static_checks(
+    image: &InspectedImage,
+    options: &Options,
+    results: &mut Results,
+) -> Option<Claims> {
     let started = Instant::now();
     let claims = match image.claims() {
         Ok(claims) => claims,
         Err(error) => {
-            note(
+            record_result(
                 results,
                 0,
                 "manifest-keeps-the-standard",
@@ -171,31 +180,32 @@ fn look(image: &Static, options: &Options, results: &mut Results) -> Option<Clai
         ("verbs-are-there", image.verbs(&claims)),
         (
             "nothing-of-the-callers-inside",
-            image.nothing_of_ours(&claims),
+            image.no_reserved_paths(&claims),
         ),
     ];
     let mut is_usable = true;
     for (check, outcome) in all {
-        let is_good = note(results, 0, check, started, outcome);
-        is_usable &= is_good || !matches!(check, "image-is-for-this-machine" | "verbs-are-there");
+        let has_passed = record_result(results, 0, check, started, outcome);
+        is_usable &=
+            has_passed || !matches!(check, "image-is-for-this-machine" | "verbs-are-there");
     }
     if !is_usable && options.level > 0 {
-        say("  the image cannot be run as it is: levels above 0 are left out");
+        print_line("  the image is not runnable: skipping levels above 0");
     }
     is_usable.then_some(claims)
 }
 
-/// Removes what a run made when it ends, however it ends.
+/// Removes a run's containers, network and directories when dropped.
 struct CleanUp<'a> {
     engine: &'a Engine,
     run: String,
-    places: Places,
+    directories: Directories,
 }
 
 impl CleanUp<'_> {
     fn clean(&self) -> Result<()> {
         self.engine.remove_all(&self.run)?;
-        [&self.places.memory, &self.places.disk]
+        [&self.directories.memory, &self.directories.disk]
             .into_iter()
             .filter(|folder| folder.exists())
             .try_for_each(|folder| {
@@ -208,50 +218,53 @@ impl CleanUp<'_> {
 impl Drop for CleanUp<'_> {
     fn drop(&mut self) {
         if let Err(error) = self.clean() {
-            eprintln!(
-                "not everything of the run {} could be removed: {error:#}",
-                self.run
-            );
+            eprintln!("cleanup of run {} is incomplete: {error:#}", self.run);
         }
     }
 }
 
-/// Levels 1 and above.
-fn live(engine: &Engine, options: &Options, claims: Claims, results: &mut Results) -> Result<()> {
+/// Runs levels 1 and above.
+fn run_live_checks(
+    engine: &Engine,
+    options: &Options,
+    claims: Claims,
+    results: &mut Results,
+) -> Result<()> {
     let run = format!("conform-{:06x}", rand::random::<u32>() & 0x00ff_ffff);
-    let places = Places::of(&run, &options.results);
+    let directories = Directories::of(&run, &options.results);
     if options.keep {
-        say(&format!(
+        print_line(&format!(
             "  kept: containers and network {run}, {} and {}",
-            places.memory.display(),
-            places.disk.display()
+            directories.memory.display(),
+            directories.disk.display()
         ));
-        return live_in(engine, options, claims, results, &run, &places);
+        return run_in_cluster(engine, options, claims, results, &run, &directories);
     }
     let _clean_up = CleanUp {
         engine,
         run: run.clone(),
-        places: places.clone(),
+        directories: directories.clone(),
     };
-    live_in(engine, options, claims, results, &run, &places)
+    run_in_cluster(engine, options, claims, results, &run, &directories)
 }
 
-fn live_in(
+fn run_in_cluster(
     engine: &Engine,
     options: &Options,
     claims: Claims,
     results: &mut Results,
     run: &str,
-    places: &Places,
+    directories: &Directories,
 ) -> Result<()> {
-    // Processes are told apart by their cluster's UID, also from those of a run beside this one.
+    // Randomize UIDs, because the cluster UID separates this run's processes from a concurrent
+    // run's.
     let server = ApiServer::in_world(rand::random());
     let machine = Machine::new(
         engine.clone(),
         run,
         &options.image,
         &options.agent,
-        places,
+        directories,
         &server,
     )?;
     let world = World::start(server, machine, &options.results.join("operator.log"))?;
@@ -261,28 +274,30 @@ fn live_in(
         claims,
         &options.image,
         run,
-        options.patience,
+        options.timeout,
     );
-    kit.link_members =
-        (options.link_members).clamp(checks::smallest(&kit.claims), checks::largest(&kit.claims));
+    kit.link_members = (options.link_members).clamp(
+        checks::min_members(&kit.claims),
+        checks::max_members(&kit.claims),
+    );
     let started = Instant::now();
-    if note(
+    if record_result(
         results,
         0,
         "operator-accepts-the-image",
         started,
-        kit.make_class(),
+        kit.create_class(),
     ) {
         for check in ALL.iter().filter(|check| check.level <= options.level) {
-            if options.only.is_empty() || options.only.iter().any(|name| check.is_called(name)) {
-                one(&mut kit, check, results);
+            if options.only.is_empty() || options.only.iter().any(|name| check.matches_name(name)) {
+                run_check(&mut kit, check, results);
             }
         }
         let concerns =
-            |later: &&NotYet| later.level <= options.level && (later.concerns)(&kit.claims);
-        for later in NOT_YET.iter().filter(concerns) {
+            |later: &&PlannedCheck| later.level <= options.level && (later.concerns)(&kit.claims);
+        for later in PLANNED.iter().filter(concerns) {
             let (check, reason) = (later.name.to_owned(), later.reason.to_owned());
-            tell(
+            report_outcome(
                 results,
                 Outcome {
                     level: later.level,
@@ -301,7 +316,7 @@ fn live_in(
     Ok(())
 }
 
-fn one(kit: &mut Kit, check: &Check, results: &mut Results) {
+fn run_check(kit: &mut Kit, check: &Check, results: &mut Results) {
     let started = Instant::now();
     let outcome = |verdict, reason: String| Outcome {
         level: check.level,
@@ -311,41 +326,41 @@ fn one(kit: &mut Kit, check: &Check, results: &mut Results) {
         reason,
     };
     if let Some(reason) = (check.not_claimed)(&kit.claims) {
-        return tell(results, outcome(Verdict::NotClaimed, reason.to_owned()));
+        return report_outcome(results, outcome(Verdict::NotClaimed, reason.to_owned()));
     }
-    // Left out, it would not keep its level from being claimed.
+    // Record the check as untested. If it were omitted, its level could still be awarded.
     if is_interrupted() {
         let reason = "not set up: the run was interrupted".to_owned();
-        return tell(results, outcome(Verdict::NotTested, reason));
+        return report_outcome(results, outcome(Verdict::NotTested, reason));
     }
     if let Some(stage) = kit.broken_stage.filter(|stage| *stage <= check.stage) {
         let reason = format!(
-            "not set up: a Database {} did not come up before",
+            "not set up: a Database {} failed to start earlier",
             stage.describe()
         );
-        return tell(results, outcome(Verdict::NotTested, reason));
+        return report_outcome(results, outcome(Verdict::NotTested, reason));
     }
     let is_new = !kit.has_database();
     if let Err(error) = set_up(kit, check.stage) {
-        // Whatever is waited for once more would be waited for in vain.
+        // If setup fails with a new Database, later attempts would only time out again.
         kit.broken_stage = kit.broken_stage.or(is_new.then_some(check.stage));
         clear(kit);
-        return tell(
+        return report_outcome(
             results,
-            outcome(Verdict::NotTested, format!("its set-up failed: {error:#}")),
+            outcome(Verdict::NotTested, format!("setup failed: {error:#}")),
         );
     }
     let started = Instant::now();
-    note(
+    record_result(
         results,
         check.level,
         check.name,
         started,
-        (check.run)(kit).and_then(|()| answers_keep_the_standard(kit, check.level)),
+        (check.run)(kit).and_then(|()| check_verb_results(kit, check.level)),
     );
-    // Of two Databases it would not be what one needs.
-    if check.stage < Stage::Apart {
-        measure(kit, results);
+    // Skip link stages: the figure should describe a single, unlinked Database.
+    if check.stage < Stage::Unlinked {
+        record_memory_usage(kit, results);
     }
     // What a failed check left behind must not fail the next one.
     if results
@@ -357,7 +372,7 @@ fn one(kit: &mut Kit, check: &Check, results: &mut Results) {
     }
 }
 
-/// The exit code that an agent complains about.
+/// Extracts a verb's exit code from an agent log line.
 fn exit_code(line: &str) -> Option<i32> {
     let (_, code) = line.split_once("ended with exit code ")?;
     code.split(|c: char| !c.is_ascii_digit())
@@ -366,26 +381,32 @@ fn exit_code(line: &str) -> Option<i32> {
         .ok()
 }
 
-/// No verb answered anything in the agents' own calls that the standard does not know (SPEC §7.2).
-fn answers_keep_the_standard(kit: &Kit, level: u8) -> Result<()> {
-    for member in pair::NAMES.map(|it| kit.about(it).members()).concat() {
+/// Checks the agent logs for verb results that violate the standard (SPEC §7.2).
+fn check_verb_results(kit: &Kit, level: u8) -> Result<()> {
+    for member in pair::NAMES
+        .map(|it| kit.for_database(it).members())
+        .concat()
+    {
         let log = kit.log(&member)?;
-        if let Some(complaint) = log
+        if let Some(warning) = log
             .lines()
             .filter(|line| line.contains("GarbageResult"))
-            .find_map(complaint)
+            .find_map(parse_warning)
         {
-            bail!("{member} says: {complaint}");
+            bail!("{member} logged: {warning}");
         }
-        let is_odd = |line: &&str| {
+        let has_unknown_exit_code = |line: &&str| {
             exit_code(line)
                 .is_some_and(|code| code != 31 && Exit::from_code(Some(code)) == Exit::Unknown)
         };
-        // Where the kit kills calls of the agent, a verb may end with any code.
+        // Above level 1 the kit kills the agent's calls, so a verb may exit with any code.
         if level == 1
-            && let Some(complaint) = log.lines().filter(is_odd).find_map(complaint)
+            && let Some(warning) = log
+                .lines()
+                .filter(has_unknown_exit_code)
+                .find_map(parse_warning)
         {
-            bail!("{member} says: {complaint} (no exit code of SPEC 7.1)");
+            bail!("{member} logged: {warning} (exit code not defined in SPEC 7.1)");
         }
     }
     Ok(())
@@ -400,9 +421,9 @@ fn clear(kit: &Kit) {
 
 fn set_up(kit: &mut Kit, stage: Stage) -> Result<()> {
     let members = match stage {
-        Stage::One => checks::smallest(&kit.claims),
+        Stage::One => checks::min_members(&kit.claims),
         Stage::Three => checks::three(&kit.claims),
-        Stage::Apart | Stage::Linked => {
+        Stage::Unlinked | Stage::Linked => {
             return pair::with(kit, |it| it.set_up(stage == Stage::Linked));
         }
     };
@@ -421,8 +442,8 @@ fn set_up(kit: &mut Kit, stage: Stage) -> Result<()> {
     kit.wait_ready(members)
 }
 
-/// Notes the most memory that the members used together.
-fn measure(kit: &Kit, results: &mut Results) {
+/// Updates the peak combined memory usage of the members.
+fn record_memory_usage(kit: &Kit, results: &mut Results) {
     let used = kit
         .members()
         .iter()

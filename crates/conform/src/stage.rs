@@ -1,25 +1,25 @@
-//! What checks begin with.
+//! The fixtures that checks start from.
 
-/// What must stand when a check begins.
+/// The state that must be set up before a check runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Stage {
     /// A Database with as few members as the type allows.
     One,
-    /// A Database with three members, or as many more as the type's smallest number.
+    /// A Database with three members, or the type's minimum if that is higher.
     Three,
-    /// A Database with records, and an empty one.
-    Apart,
-    /// The two, with a link that is Ready.
+    /// Two unlinked Databases: one with records and one empty.
+    Unlinked,
+    /// Two Databases with a link that is Ready.
     Linked,
 }
 
 impl Stage {
-    /// For people.
+    /// Returns a phrase that follows "a Database" in messages.
     pub fn describe(self) -> &'static str {
         match self {
             Self::One => "of the smallest size",
             Self::Three => "with three members",
-            Self::Apart => "beside another",
+            Self::Unlinked => "in an unlinked pair",
             Self::Linked => "with a link",
         }
     }

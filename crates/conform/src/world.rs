@@ -1,8 +1,8 @@
-//! A Kubernetes in this process around the image under test: testkit's API server and controllers,
-//! the kit's kubelet, and the real operator (docs/adr/0009).
+//! An in-process Kubernetes: testkit's API server and controllers, the kit's kubelet, and the real
+//! operator (ADR 9).
 //!
-//! Invariant: the operator is the one that runs in production, with nothing switched off. What it
-//! does to the containers is what it would do to pods.
+//! Invariant: the operator is the production code with nothing disabled, so it treats the
+//! containers exactly as it would treat pods.
 
 use std::fs::File;
 use std::path::Path;
@@ -26,14 +26,14 @@ use crate::machine::Machine;
 pub const SYSTEM: &str = "backlot-system";
 /// Namespace of the Database under test.
 pub const NAMESPACE: &str = "default";
-/// Pause between two steps of the cluster.
-const STEP: Duration = Duration::from_millis(100);
-/// The same while no object changes: the database under test needs the machine more.
-const REST: Duration = Duration::from_millis(500);
+/// Interval between simulation steps.
+const STEP_INTERVAL: Duration = Duration::from_millis(100);
+/// Interval between steps while no object changes. Leaves CPU time for the database under test.
+const IDLE_STEP_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The running cluster.
 pub struct World {
-    /// Its API server.
+    /// The in-memory API server.
     pub server: ApiServer,
     cluster: Arc<Mutex<Cluster<Machine>>>,
     stop: Arc<AtomicBool>,
@@ -42,8 +42,11 @@ pub struct World {
 }
 
 impl World {
-    /// Starts a cluster on `machine`, whose API server is `server`, and the operator, whose log
-    /// goes to `log`.
+    /// Starts the simulated cluster on `machine`, and the operator, which logs to `log`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the cluster, the async runtime or the log file cannot be created.
     pub fn start(server: ApiServer, machine: Machine, log: &Path) -> Result<Self> {
         // Leases, certificates and events are compared with the real clock.
         server.advance(Timestamp::now().duration_since(server.now()));
@@ -81,7 +84,7 @@ impl World {
             "127.0.0.1:0",
         ])?;
         let client = {
-            let _inside = runtime.enter();
+            let _guard = runtime.enter();
             server.client()
         };
         runtime.spawn(backlot_operator::run_with(
@@ -99,23 +102,27 @@ impl World {
         })
     }
 
-    /// The cluster, which stands still meanwhile.
+    /// Locks the cluster. The simulation pauses while the guard is held.
     pub fn cluster(&self) -> MutexGuard<'_, Cluster<Machine>> {
         self.cluster.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Does something with the machine while the cluster stands still.
+    /// Runs `work` on the machine while the simulation is paused.
     pub fn machine<T>(&self, work: impl FnOnce(&mut Machine) -> T) -> T {
         work(self.cluster().workload())
     }
 
-    /// The runtime of the operator.
+    /// Returns the operator's async runtime.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the cluster has been stopped.
     pub fn runtime(&self) -> Result<&Handle> {
         let runtime = self.runtime.as_ref().context("the cluster has stopped")?;
         Ok(runtime.handle())
     }
 
-    /// Ends operator and cluster; containers stay.
+    /// Stops the operator and the simulation. Containers keep running.
     pub fn stop(&mut self) {
         self.stop.store(true, Ordering::Relaxed);
         if let Some(stepper) = self.stepper.take() {
@@ -132,25 +139,25 @@ fn step_until(cluster: &Mutex<Cluster<Machine>>, server: &ApiServer, stop: &Atom
     let mut seen = None;
     while !stop.load(Ordering::Relaxed) {
         let revision = Some(server.revision());
-        if revision != seen || last.elapsed() >= REST {
+        if revision != seen || last.elapsed() >= IDLE_STEP_INTERVAL {
             seen = revision;
             let mut cluster = cluster.lock().unwrap_or_else(PoisonError::into_inner);
             server.advance(SignedDuration::try_from(last.elapsed()).unwrap_or_default());
             last = Instant::now();
             for (namespace, pod) in cluster.workload().ended() {
                 let restarted = cluster.restart_containers(&namespace, &pod);
-                note(&mut cluster, restarted);
+                record_failure(&mut cluster, restarted);
             }
             let stepped = cluster.step();
-            note(&mut cluster, stepped.map(drop));
+            record_failure(&mut cluster, stepped.map(drop));
         }
-        std::thread::sleep(STEP);
+        std::thread::sleep(STEP_INTERVAL);
     }
 }
 
-/// The operator acts beside the controllers: an object that changed or went away meanwhile is
-/// looked at again in the next step.
-fn note(cluster: &mut Cluster<Machine>, result: Result<(), Refused>) {
+/// Records a simulation failure. Conflicts and missing objects are races with the operator, and are
+/// retried in the next step.
+fn record_failure(cluster: &mut Cluster<Machine>, result: Result<(), Refused>) {
     if let Err(refused) = result
         && !matches!(refused.status.as_u16(), 404 | 409)
     {

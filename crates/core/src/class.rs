@@ -1,5 +1,5 @@
-//! Decisions about a DatabaseClass: which images to inspect, what an inspection means, which
-//! version a Database gets.
+//! Decisions about a DatabaseClass: which images to inspect, whether an inspected image is usable,
+//! and which version a Database runs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
@@ -32,7 +32,7 @@ pub fn needs_reinspection(version: &InspectedVersion) -> bool {
         .is_some_and(backlot_standard::supports)
 }
 
-/// Versions whose image was not inspected yet, or only under another reference.
+/// Returns the versions whose current image reference has not been inspected yet.
 pub fn to_inspect(class: &DatabaseClass) -> Vec<ClassVersion> {
     let inspected = |version: &ClassVersion| {
         class
@@ -50,7 +50,8 @@ pub fn to_inspect(class: &DatabaseClass) -> Vec<ClassVersion> {
         .collect()
 }
 
-/// What an image's answer means: what is kept of it, or why the image cannot be used.
+/// Evaluates the manifest and verbs that an image reported. Returns the version's status entry and,
+/// if the image is usable, the DatabaseImage to store.
 pub fn judge(
     class: &DatabaseClass,
     version: &ClassVersion,
@@ -63,10 +64,10 @@ pub fn judge(
         .and_then(Value::as_str)
         .unwrap_or_default();
     if !backlot_standard::supports(standard) {
-        let ours = backlot_standard::STANDARD;
+        let supported = backlot_standard::STANDARD;
         let error = format!(
-            "standard `{standard}` needed, this operator speaks {ours}. Upgrade the operator, or use \
-             an image for {ours}"
+            "requires standard `{standard}`, but this operator supports {supported}. Upgrade the operator, or use \
+             an image for {supported}"
         );
         let inspected = InspectedVersion {
             required_standard: Some(standard.to_owned()),
@@ -115,7 +116,7 @@ pub fn image_name_of(version: &InspectedVersion) -> Option<String> {
     ))
 }
 
-/// `<engine>-<version>-<part of the digest>`, as a name that Kubernetes takes.
+/// Returns `<engine>-<version>-<digest prefix>` as a valid Kubernetes object name.
 pub fn image_name(engine: &str, version: &str, pinned: &str) -> String {
     let digest = pinned.rsplit(':').next().unwrap_or_default();
     let name = format!("{engine}-{version}-{digest:.12}").to_lowercase();
@@ -133,7 +134,7 @@ fn first_problem(manifest: &Manifest, verbs: &[String]) -> Option<String> {
     let problems: Vec<_> = manifest.check().iter().map(ToString::to_string).collect();
     if !problems.is_empty() {
         return Some(format!(
-            "its manifest breaks the standard: {}",
+            "its manifest violates the standard: {}",
             problems.join("; ")
         ));
     }
@@ -142,15 +143,15 @@ fn first_problem(manifest: &Manifest, verbs: &[String]) -> Option<String> {
         let mut needed = needed.chain(backup.spool.as_ref().map(|_| Verb::RotateLog));
         if let Some(verb) = needed.find(|verb| !verbs.iter().any(|known| known == verb.name())) {
             return Some(format!(
-                "/db/verbs lacks {}, which its manifest's backup needs",
+                "/db/verbs lacks {}, which the manifest's backup section requires",
                 verb.name()
             ));
         }
     }
     let mut ranges = manifest.upgrade.ranges.iter();
     let has_step = ranges.any(|it| it.point_of_no_return == PointOfNoReturn::UpgradeStep);
-    let family = manifest.link().map(|it| it.0);
-    let mirrors = family == Some(Family::Mirror);
+    let topology = manifest.link().map(|it| it.0);
+    let mirrors = topology == Some(Family::Mirror);
     let declared = [
         (Verb::UpgradeStep, has_step),
         (Verb::Maintain, !manifest.maintenance.is_empty()),
@@ -164,9 +165,9 @@ fn first_problem(manifest: &Manifest, verbs: &[String]) -> Option<String> {
             manifest.secrets.iter().any(|it| it.rotation.is_some()),
         ),
         (Verb::Object, !manifest.objects.is_empty()),
-        (Verb::LinkApply, family.is_some()),
-        (Verb::LinkSeed, mirrors || family == Some(Family::Stretch)),
-        (Verb::LinkStatus, family.is_some()),
+        (Verb::LinkApply, topology.is_some()),
+        (Verb::LinkSeed, mirrors || topology == Some(Family::Stretch)),
+        (Verb::LinkStatus, topology.is_some()),
         (
             Verb::LinkFollow,
             mirrors && manifest.elections == Elections::Agent,
@@ -181,7 +182,7 @@ fn first_problem(manifest: &Manifest, verbs: &[String]) -> Option<String> {
     };
     if let Some((verb, _)) = declared.into_iter().find(lacks) {
         return Some(format!(
-            "/db/verbs lacks {}, which its manifest counts on",
+            "/db/verbs lacks {}, which the manifest requires",
             verb.name()
         ));
     }
@@ -198,28 +199,28 @@ fn first_problem(manifest: &Manifest, verbs: &[String]) -> Option<String> {
     })
 }
 
-/// What is known of the image that a Database names; `find` looks an inspected one up by its pinned
-/// reference.
+/// Resolves the image that a Database's spec selects. `find` looks up an inspected image by its
+/// pinned reference.
 pub fn image_of<I: Deref<Target = DatabaseImage>>(
     database: &Database,
     recorded: &Recorded,
     class: Option<&DatabaseClass>,
     find: impl Fn(&str) -> Option<I>,
 ) -> ImageFacts {
-    let wanted = &database.spec.class_name;
+    let desired = &database.spec.class_name;
     let refused = |reason, message| ImageFacts::Refused { reason, message };
     let Some(class) = class else {
         return refused(
             Reason::ClassNotFound,
             format!(
-                "spec.className: there is no DatabaseClass {wanted}. List them: kubectl get \
+                "spec.className: there is no DatabaseClass {desired}. List them: kubectl get \
                  databaseclasses"
             ),
         );
     };
     let versions = &class.spec.versions;
-    // An unnamed version stays what it was chosen to be; a class that learns a newer one upgrades
-    // nobody.
+    // Without `spec.version`, keep the version that was selected first, so that adding a version to
+    // a class upgrades no Database.
     let before = recorded.class_version.as_ref();
     let chosen = database.spec.version.as_ref().or(before);
     let version = match chosen {
@@ -235,16 +236,16 @@ pub fn image_of<I: Deref<Target = DatabaseImage>>(
         return refused(
             Reason::VersionNotFound,
             format!(
-                "spec.version: {wanted} has no version {chosen}; it has {}",
+                "spec.version: {desired} has no version {chosen}; it has {}",
                 known.join(", ")
             ),
         );
     };
-    let is_it = |known: &&InspectedVersion| {
+    let matches_version = |known: &&InspectedVersion| {
         known.version == version.version && known.image == version.image
     };
     let mut known = class.status.iter().flat_map(|status| &status.versions);
-    let Some(inspected) = known.find(is_it) else {
+    let Some(inspected) = known.find(matches_version) else {
         let message = format!("image {} is being inspected", version.image);
         return refused(Reason::ImageNotInspected, message);
     };
@@ -262,19 +263,19 @@ pub fn image_of<I: Deref<Target = DatabaseImage>>(
         })),
         None => refused(
             Reason::ImageNotInspected,
-            format!("image {} is to be inspected again", version.image),
+            format!("image {} is waiting to be inspected again", version.image),
         ),
     }
 }
 
-/// The same, and the images that its members run.
+/// Returns the result of [`image_of`], and the desired and recorded images by pinned reference.
 pub fn images_of<I: Deref<Target = DatabaseImage>>(
     database: &Database,
     recorded: &Recorded,
     class: Option<&DatabaseClass>,
     find: impl Fn(&str) -> Option<I>,
 ) -> (ImageFacts, BTreeMap<String, UsableImage>) {
-    let wanted = image_of(database, recorded, class, &find);
+    let desired = image_of(database, recorded, class, &find);
     let known = |pinned: &String| {
         let image = find(pinned)?;
         let version = recorded.class_version.as_ref();
@@ -282,48 +283,51 @@ pub fn images_of<I: Deref<Target = DatabaseImage>>(
         Some((pinned.clone(), usable(&image, pinned, version)))
     };
     let mut images: BTreeMap<_, _> = recorded.images.iter().filter_map(known).collect();
-    if let ImageFacts::Usable(image) = &wanted {
+    if let ImageFacts::Usable(image) = &desired {
         images.insert(image.pinned.clone(), (**image).clone());
     }
-    (wanted, images)
+    (desired, images)
 }
 
-/// What is remembered of the images of a Database's members: in its status and, when that is gone, on
-/// the cluster's Secret.
+/// The images of a Database's members, as recorded in its status and, in case the status is lost,
+/// on the cluster Secret.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Recorded {
-    /// Images, by pinned reference, that members run or are to run.
+    /// Pinned references of the current and desired images of the members.
     pub images: BTreeSet<String>,
-    /// Version of the class that was chosen.
+    /// The selected version of the class.
     pub class_version: Option<String>,
 }
 
 impl Recorded {
-    /// What is recorded of a Database, and on the Secret of its cluster.
+    /// Reads the recorded images from a Database's status and its cluster Secret.
     pub fn of(database: &Database, secret: Option<&Secret>) -> Self {
         let status = database.status.as_ref();
-        let founding = secret
+        let bootstrap = secret
             .and_then(|secret| annotation(secret, labels::BOOTSTRAPPED))
             .and_then(|text| serde_json::from_str::<FoundingRecord>(text).ok())
             .unwrap_or_default();
         let groups = status.into_iter().flat_map(|status| &status.groups);
-        let founded = founding.groups.iter().flat_map(|group| &group.revisions);
-        let revisions = groups.flat_map(|group| &group.revisions).chain(founded);
+        let bootstrap_revisions = bootstrap.groups.iter().flat_map(|group| &group.revisions);
+        let revisions = groups
+            .flat_map(|group| &group.revisions)
+            .chain(bootstrap_revisions);
         let images = revisions.map(|revision| revision.image.clone());
         Self {
-            images: images.chain(founding.image).collect(),
+            images: images.chain(bootstrap.image).collect(),
             class_version: status
                 .and_then(|status| status.class_version.clone())
-                .or(founding.class_version),
+                .or(bootstrap.class_version),
         }
     }
 }
 
-/// Whether this is what the operator keeps of an image: under the name that follows from what it says.
-pub fn is_kept(kept: &DatabaseImage, pinned: &str) -> bool {
-    let (image, manifest) = (&kept.spec.image, &kept.spec.manifest);
+/// Whether a DatabaseImage describes the image `pinned` and has the name that the operator derives
+/// from its spec.
+pub fn is_kept(stored: &DatabaseImage, pinned: &str) -> bool {
+    let (image, manifest) = (&stored.spec.image, &stored.spec.manifest);
     is_same_image(image, pinned)
-        && kept.name_any() == image_name(&manifest.engine, &manifest.version, image)
+        && stored.name_any() == image_name(&manifest.engine, &manifest.version, image)
 }
 
 /// An image's name without tag and digest.
@@ -336,13 +340,13 @@ pub fn repository(image: &str) -> &str {
     &name[..tag.unwrap_or(name.len())]
 }
 
-/// Whether a class has images in the repository of this one.
+/// Whether a class has an image in the same repository as `image`.
 pub fn has_repository_of(class: &DatabaseClass, image: &str) -> bool {
     let mut versions = class.spec.versions.iter();
     versions.any(|version| repository(&version.image) == repository(image))
 }
 
-/// Whether two pinned references are of the same image, maybe in different registries.
+/// Whether two pinned references identify the same image, possibly in different registries.
 fn is_same_image(one: &str, other: &str) -> bool {
     match (one.split_once('@'), other.split_once('@')) {
         (Some((_, one)), Some((_, other))) => one == other,
@@ -350,7 +354,7 @@ fn is_same_image(one: &str, other: &str) -> bool {
     }
 }
 
-/// An inspected image as it is named now: by this reference, under the version of a class.
+/// Converts a DatabaseImage to a [`UsableImage`] with the given reference and class version.
 pub fn usable(image: &DatabaseImage, pinned: &str, class_version: &str) -> UsableImage {
     UsableImage {
         class_version: class_version.to_owned(),
@@ -366,7 +370,8 @@ pub fn usable(image: &DatabaseImage, pinned: &str, class_version: &str) -> Usabl
     }
 }
 
-/// Status of a class from what inspections found; `pending` tells why others are not done.
+/// Computes the status of a class from inspection results. `pending` has a message for each
+/// unfinished inspection.
 pub fn class_status(
     class: &DatabaseClass,
     versions: Vec<InspectedVersion>,
@@ -422,7 +427,7 @@ pub fn class_status(
     }
 }
 
-/// What it means that an image cannot be used.
+/// Returns the status entry of a version whose image is unusable.
 pub fn refused(version: &ClassVersion, error: String) -> InspectedVersion {
     InspectedVersion {
         version: version.version.clone(),

@@ -1,7 +1,10 @@
-//! Objects that people declare within a Database: what the engine is asked, and what its answer means (docs/objects.md, ADR 23).
+//! Reconciles DatabaseObjects: builds the call of the `object` verb and interprets its result
+//! (docs/objects.md, ADR 23).
 //!
-//! Invariants: a spec is applied until it is confirmed once, and only compared afterwards; only the very object that it was
-//! applied to is dropped, and only with `deletionPolicy: Delete`.
+//! Invariants:
+//! - A spec is applied until the engine confirms it. After that it is only checked for drift.
+//! - Only the exact object that the spec was applied to is dropped, and only with
+//!   `deletionPolicy: Delete`.
 
 use std::collections::BTreeMap;
 
@@ -26,88 +29,92 @@ use crate::planning::cluster;
 use crate::planning::desired::Wanted;
 use crate::records::origin;
 
-/// What a decision about one object may use.
+/// The inputs for reconciling one DatabaseObject.
 #[derive(Clone, Copy)]
 pub struct Facts<'a> {
-    /// The time.
+    /// The current time.
     pub now: Timestamp,
-    /// The object.
+    /// The resource to reconcile.
     pub object: &'a DatabaseObject,
-    /// Its Database, if there is one.
+    /// The observed state of the referenced Database, if it exists.
     pub snapshot: Option<&'a Snapshot>,
-    /// What members of that follow, if anything.
+    /// The desired state of that Database, if known.
     pub wanted: Option<&'a Wanted>,
-    /// All of its namespace.
+    /// All DatabaseObjects in the namespace.
     pub others: &'a [&'a DatabaseObject],
 }
 
-/// What is to be done.
+/// The next action for a DatabaseObject.
 #[derive(Debug)]
 pub enum Step {
-    /// It gets these finalizers.
+    /// Replace the finalizers.
     Finalize(Vec<String>),
-    /// It gets this status.
+    /// Write the status.
     Tell(DatabaseObjectStatus),
-    /// A member is asked; [`Facts::answered`] says what follows.
+    /// Call a member, and pass the response to [`Facts::handle_response`].
     Ask(Question),
-    /// Nothing, any more.
+    /// The resource is being deleted and needs no cleanup.
     Nothing,
 }
 
-/// What a member is asked.
+/// A call of the `object` verb.
 #[derive(Debug)]
 pub struct Question {
-    /// For what.
+    /// The action that the verb performs.
     pub act: ObjectAct,
-    /// The whole request.
+    /// The request to send.
     pub request: Request,
     values: BTreeMap<String, String>,
     cluster_uid: String,
 }
 
 impl Facts<'_> {
-    /// Decides.
+    /// Decides the next action.
     pub fn step(&self) -> Step {
         let object = self.object;
         let is_deleted = object.metadata.deletion_timestamp.is_some();
-        let is_held = object
+        let has_finalizer = object
             .finalizers()
             .iter()
             .any(|it| it == labels::DROP_OBJECT);
-        let holds = object.spec.deletion_policy == DeletionPolicy::Delete
-            && (!is_deleted || is_held && self.has_to_drop());
-        if is_held != holds {
-            return self.finalize(holds);
+        let needs_finalizer = object.spec.deletion_policy == DeletionPolicy::Delete
+            && (!is_deleted || has_finalizer && self.has_to_drop());
+        if has_finalizer != needs_finalizer {
+            return self.finalize(needs_finalizer);
         }
-        if is_deleted && !is_held {
+        if is_deleted && !has_finalizer {
             return Step::Nothing;
         }
         match self.question() {
             Ok(question) => Step::Ask(question),
-            Err(why) => self.tell(None, Err(why)),
+            Err(why) => self.update_status(None, Err(why)),
         }
     }
 
-    /// What follows from a member's answer.
+    /// Decides the next action from a member's response.
     pub fn answered(&self, question: &Question, answer: Result<Option<Value>, String>) -> Step {
         let output = answer.and_then(|it| {
             serde_json::from_value(it.unwrap_or_default())
-                .map_err(|error| format!("the image's answer cannot be read: {error}"))
+                .map_err(|error| format!("cannot parse the output of the `object` verb: {error}"))
         });
         let output: ObjectOutput = match output {
             Ok(output) => output,
             Err(why) if question.act == ObjectAct::Drop => {
-                return self.tell(None, Err(refuse(Reason::DropRefused, why)));
+                return self.update_status(None, Err(refuse(Reason::DropRefused, why)));
             }
-            Err(why) => return self.tell(None, Err(refuse(Reason::RejectedByEngine, why))),
+            Err(why) => {
+                return self.update_status(None, Err(refuse(Reason::RejectedByEngine, why)));
+            }
         };
-        let what = format!("{} {}", self.object.spec.type_, self.object.engine_name());
+        let description = format!("{} {}", self.object.spec.type_, self.object.engine_name());
         let is_same = output.exists && self.applied().is_some_and(|it| it.id == output.id);
         let drift = drift(&question.values, &output);
         let drifted = |why: String| {
             refuse(
                 Reason::Drifted,
-                format!("{what} {why}. To apply the spec, give spec.requestId a new value"),
+                format!(
+                    "{description} {why}. To apply the spec, set spec.requestId to a new value"
+                ),
             )
         };
         let (applied, outcome) = match (question.act, drift) {
@@ -115,17 +122,23 @@ impl Facts<'_> {
                 None,
                 Err(refuse(
                     Reason::DropRefused,
-                    format!("{what} is still there"),
+                    format!("{description} still exists"),
                 )),
             ),
             (ObjectAct::Drop, _) => return self.finalize(false),
             (ObjectAct::Apply, Some(why)) => (
                 None,
-                Err(refuse(Reason::RejectedByEngine, format!("{what} {why}"))),
+                Err(refuse(
+                    Reason::RejectedByEngine,
+                    format!("{description} {why}"),
+                )),
             ),
             (ObjectAct::Create, Some(why)) if !output.exists => (
                 None,
-                Err(refuse(Reason::RejectedByEngine, format!("{what} {why}"))),
+                Err(refuse(
+                    Reason::RejectedByEngine,
+                    format!("{description} {why}"),
+                )),
             ),
             (ObjectAct::Create | ObjectAct::Apply, why) => {
                 let (cluster_uid, digest) = (question.cluster_uid.clone(), self.digest());
@@ -141,22 +154,25 @@ impl Facts<'_> {
             (ObjectAct::Read, None) if is_same => (None, Ok(())),
             (ObjectAct::Read, why) => (
                 None,
-                Err(drifted(
-                    why.unwrap_or("was made anew by somebody".to_owned()),
-                )),
+                Err(drifted(why.unwrap_or(
+                    "was re-created outside of this resource".to_owned(),
+                ))),
             ),
         };
-        self.tell(applied, outcome.map(|()| format!("{what} is as declared")))
+        self.update_status(
+            applied,
+            outcome.map(|()| format!("{description} matches the spec")),
+        )
     }
 
-    fn host(&self) -> Option<&Snapshot> {
+    fn live_database(&self) -> Option<&Snapshot> {
         self.snapshot
             .filter(|it| it.database.metadata.deletion_timestamp.is_none())
     }
 
-    /// What was applied in the cluster that the Database is now: a restore in place brings another.
+    /// Returns what was applied to the current cluster. An in-place restore replaces the cluster.
     fn applied(&self) -> Option<&Applied> {
-        let cluster = origin::cluster_uid(&self.host()?.database)?;
+        let cluster = origin::cluster_uid(&self.live_database()?.database)?;
         let applied = self.object.status.as_ref()?.applied.as_ref();
         applied.filter(|it| it.cluster_uid == *cluster)
     }
@@ -168,8 +184,8 @@ impl Facts<'_> {
         ]))
     }
 
-    /// Other resources that declare the same.
-    fn rivals(&self) -> impl Iterator<Item = &&DatabaseObject> {
+    /// Returns the other resources that declare the same engine object.
+    fn duplicates(&self) -> impl Iterator<Item = &&DatabaseObject> {
         let own = self.object;
         self.others.iter().filter(move |it| {
             (&it.spec.database_name, &it.spec.type_) == (&own.spec.database_name, &own.spec.type_)
@@ -178,37 +194,39 @@ impl Facts<'_> {
         })
     }
 
-    /// Who renames a resource makes one and deletes the other, and wants the data.
+    /// Whether deletion must drop the engine object. A remaining duplicate prevents the drop,
+    /// because users rename a resource by creating a new one and deleting the old one.
     fn has_to_drop(&self) -> bool {
         self.applied().is_some()
             && self
-                .rivals()
+                .duplicates()
                 .all(|it| it.metadata.deletion_timestamp.is_some())
     }
 
     fn question(&self) -> Result<Question, Refusal> {
         let (object, name) = (self.object, &self.object.spec.database_name);
-        let snapshot = self.host().ok_or_else(|| {
+        let snapshot = self.live_database().ok_or_else(|| {
             refuse(
                 Reason::DatabaseNotFound,
-                format!("spec.databaseName: there is no Database {name} in this namespace"),
+                format!("spec.databaseName: Database {name} does not exist in this namespace"),
             )
         })?;
-        let waits = |why| refuse(Reason::ObjectPending, format!("Database {name} {why}"));
-        let wanted = self
+        let pending = |why| refuse(Reason::ObjectPending, format!("Database {name} {why}"));
+        let desired = self
             .wanted
             .filter(|it| !origin::is_closed(&snapshot.database, &it.manifest));
-        let wanted = wanted.ok_or_else(|| waits("does not serve yet"))?;
-        let values = || self.values(&wanted.manifest);
+        let desired = desired.ok_or_else(|| pending("is not accepting clients yet"))?;
+        let values = || self.values(&desired.manifest);
         let (act, values) = match self.applied() {
             _ if object.metadata.deletion_timestamp.is_some() => (ObjectAct::Drop, BTreeMap::new()),
-            // One that is there, as after a restore, may keep more than the spec would.
+            // `Create` leaves an existing object unchanged. After a restore, for example, the
+            // object may retain more data than the spec would.
             None => (ObjectAct::Create, values()?),
             Some(applied) if applied.digest == self.digest() => (ObjectAct::Read, values()?),
             Some(_) => (ObjectAct::Apply, values()?),
         };
         if snapshot.database.spec.paused && act != ObjectAct::Read {
-            return Err(waits("is paused"));
+            return Err(pending("is paused"));
         }
         let config: Vec<_> = values
             .iter()
@@ -220,13 +238,13 @@ impl Facts<'_> {
             ("name", json!(object.engine_name())),
             ("config", json!(config)),
             ("id", json!(self.applied().map(|it| &it.id))),
-            // Answers are kept for a moment, by their question; after an edit none will do.
+            // Responses are cached briefly by request. The version invalidates them after an edit.
             ("version", json!(object.resource_version())),
         ];
         let request = Request {
             id: None,
-            member: writer(snapshot, wanted)
-                .ok_or_else(|| waits("has no member that takes writes"))?,
+            member: writer(snapshot, desired)
+                .ok_or_else(|| pending("has no member that accepts writes"))?,
             verb: Verb::Object,
             subject: None,
             reason: CallReason::Poll,
@@ -239,7 +257,7 @@ impl Facts<'_> {
             act,
             request,
             values,
-            cluster_uid: wanted.cluster_uid.clone(),
+            cluster_uid: desired.cluster_uid.clone(),
         })
     }
 
@@ -256,29 +274,31 @@ impl Facts<'_> {
                 .join(" and ");
             let kinds = if kinds.is_empty() { "none" } else { &kinds };
             return Err(refused(format!(
-                "type: there is no `{}`; this image of {} has {kinds}",
+                "type: unknown type `{}`; this image of {} supports {kinds}",
                 spec.type_, manifest.engine
             )));
         };
-        let is_part = |it: char| it.is_ascii_alphanumeric() || "_.-".contains(it);
-        if !name.starts_with(|it: char| it.is_ascii_alphanumeric()) || !name.chars().all(is_part) {
+        let is_allowed = |it: char| it.is_ascii_alphanumeric() || "_.-".contains(it);
+        if !name.starts_with(|it: char| it.is_ascii_alphanumeric()) || !name.chars().all(is_allowed)
+        {
             return Err(refused(format!(
-                "name: `{name}` may have letters and digits, after the first also _ . -"
+                "name: `{name}` must start with a letter or digit, and contain only letters, \
+                 digits, `_`, `.` and `-`"
             )));
         }
         let age = |it: &DatabaseObject| (it.creation_timestamp(), it.name_any());
-        if let Some(first) = self.rivals().find(|it| age(it) < age(self.object)) {
+        if let Some(first) = self.duplicates().find(|it| age(it) < age(self.object)) {
             return Err(refused(format!(
-                "name: DatabaseObject {} declares the same. Delete one",
+                "name: DatabaseObject {} declares the same object. Delete one of the two",
                 first.name_any()
             )));
         }
-        let given: BTreeMap<_, _> = spec
+        let settings: BTreeMap<_, _> = spec
             .config
             .iter()
             .map(|(key, value)| (key.clone(), value.to_string()))
             .collect();
-        if let Some((key, error)) = config::check_all(&kind.config, &given).first() {
+        if let Some((key, error)) = config::check_all(&kind.config, &settings).first() {
             return Err(refused(format!("config.{key}: {error}")));
         }
         let typed = |(key, value): (String, String)| match kind
@@ -292,17 +312,17 @@ impl Facts<'_> {
             }
             Some(other) => Ok((key, other.to_string())),
         };
-        given.into_iter().map(typed).collect()
+        settings.into_iter().map(typed).collect()
     }
 
-    fn finalize(&self, holds: bool) -> Step {
+    fn finalize(&self, needs_finalizer: bool) -> Step {
         let mut all = self.object.finalizers().to_vec();
         all.retain(|it| it != labels::DROP_OBJECT);
-        all.extend(holds.then(|| labels::DROP_OBJECT.to_owned()));
+        all.extend(needs_finalizer.then(|| labels::DROP_OBJECT.to_owned()));
         Step::Finalize(all)
     }
 
-    fn tell(&self, applied: Option<Applied>, outcome: Result<String, Refusal>) -> Step {
+    fn update_status(&self, applied: Option<Applied>, outcome: Result<String, Refusal>) -> Step {
         let (before, generation) = (
             self.object.status.clone().unwrap_or_default(),
             self.object.metadata.generation,
@@ -315,11 +335,11 @@ impl Facts<'_> {
     }
 }
 
-/// A member that takes writes.
-fn writer(snapshot: &Snapshot, wanted: &Wanted) -> Option<String> {
+/// Returns a ready member that accepts writes.
+fn writer(snapshot: &Snapshot, desired: &Wanted) -> Option<String> {
     let groups = snapshot.database.status.iter().flat_map(|it| &it.groups);
     let bound =
-        groups.filter(|it| it.bootstrapped && it.component == wanted.manifest.bound_component());
+        groups.filter(|it| it.bootstrapped && it.component == desired.manifest.bound_component());
     let mut members = bound.flat_map(|it| &it.members);
     let found = members.find(|member| {
         cluster::member_status(snapshot, member).is_some_and(|it| {
@@ -330,16 +350,16 @@ fn writer(snapshot: &Snapshot, wanted: &Wanted) -> Option<String> {
     Some(found?.name.clone())
 }
 
-/// How an object is not as wanted.
-fn drift(wanted: &BTreeMap<String, String>, output: &ObjectOutput) -> Option<String> {
-    let differ = wanted.iter().filter_map(|(key, value)| {
-        let has = output.values.get(key).map_or("unset", String::as_str);
-        (has != value).then(|| format!("{key} {has}, not {value}"))
+/// Describes how the engine object differs from the desired settings; `None` if it matches.
+fn drift(desired: &BTreeMap<String, String>, output: &ObjectOutput) -> Option<String> {
+    let differences = desired.iter().filter_map(|(key, value)| {
+        let actual = output.values.get(key).map_or("unset", String::as_str);
+        (actual != value).then(|| format!("{key} {actual}, not {value}"))
     });
-    let differ = differ.collect::<Vec<_>>().join("; ");
+    let differences = differences.collect::<Vec<_>>().join("; ");
     if output.exists {
-        (!differ.is_empty()).then(|| format!("has {differ}"))
+        (!differences.is_empty()).then(|| format!("has {differences}"))
     } else {
-        Some("is not there".to_owned())
+        Some("does not exist".to_owned())
     }
 }

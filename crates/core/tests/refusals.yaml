@@ -3,15 +3,15 @@
   ready: {members: 3}
   edit: {members: 4}
   says:
-    - 'InvalidMemberCount: spec.members: 4 refused: acme-quorum keeps a quorum with odd numbers; 4 members tolerate no more failures than 3. Use 3 or 5'
+    - 'InvalidMemberCount: spec.members: 4 refused: acme-quorum needs an odd number for its quorum; 4 members tolerate no more failures than 3. Use 3 or 5'
 - shape: quorum
   edit: {members: 9}
   says:
-    - 'InvalidMemberCount: spec.members: 9 refused: acme-quorum has 1 to 7 members. Use a number in that range'
+    - 'InvalidMemberCount: spec.members: 9 refused: acme-quorum supports 1 to 7 members. Use a number in that range'
 - shape: quorum
   edit: {components: [{name: data, members: 2}]}
   says:
-    - 'InvalidMemberCount: spec.components[data].members: 2 refused: acme-quorum keeps a quorum with odd numbers; 2 members tolerate no more failures than 1. Use 1 or 3'
+    - 'InvalidMemberCount: spec.components[data].members: 2 refused: acme-quorum needs an odd number for its quorum; 2 members tolerate no more failures than 1. Use 1 or 3'
 - shape: agent
   ready: {members: 3}
   edit: {config: {max-conections: 7}}
@@ -46,11 +46,11 @@
   ready: {members: 3}
   edit: {config: {page-size: "large"}}
   says:
-    - 'SettingImmutable: spec.config.page-size: `large` refused: it cannot change after the cluster was founded with `small`. Set it back'
+    - 'SettingImmutable: spec.config.page-size: `large` refused: it cannot change after the cluster was bootstrapped with `small`. Revert the change'
 - shape: leaderless
   edit: {durability: "Quorum"}
   says:
-    - 'InvalidDurability: spec.durability: Quorum refused: acme-ring offers none; leave it out'
+    - 'InvalidDurability: spec.durability: Quorum refused: acme-ring offers none; remove the field'
 - shape: quorum
   edit: {durability: "Async"}
   says:
@@ -63,11 +63,11 @@
   ready: {members: 3}
   edit: {storage: {size: "512Mi"}}
   says:
-    - 'MoveRefused: spec.storage: volumes of 512Mi refused: this Database was made without elections, so its leader cannot hand over. Set it back'
+    - 'MoveRefused: spec.storage: volumes of 512Mi refused: this Database was created without elections, so its leader cannot switch over. Revert the change'
 - shape: agent
   edit: {storage: {size: "lots"}}
   says:
-    - 'InvalidQuantity: spec.storage.size: `lots` is no quantity; use e.g. 500m, 2, 512Mi, 2Gi'
+    - 'InvalidQuantity: spec.storage.size: `lots` is not a valid quantity; use e.g. 500m, 2, 512Mi, 2Gi'
 - shape: agent
   edit: {storage: {size: 0}}
   says:
@@ -83,12 +83,12 @@
 - shape: agent
   edit: {resources: {limits: {cpu: 1m}}}
   says:
-    - 'InvalidQuantity: spec.resources.limits.cpu: `1m` is too little for an engine; use at least 50m, e.g. 500m'
+    - 'InvalidQuantity: spec.resources.limits.cpu: `1m` is too little CPU for an engine; use at least 50m, e.g. 500m'
 - shape: agent
   edit: {resources: {limits: {cpu: "two", memory: "much"}}}
   says:
-    - 'InvalidQuantity: spec.resources.limits.memory: `much` is no quantity; use e.g. 500m, 2, 512Mi, 2Gi'
-    - 'InvalidQuantity: spec.resources.limits.cpu: `two` is no quantity; use e.g. 500m, 2, 512Mi, 2Gi'
+    - 'InvalidQuantity: spec.resources.limits.memory: `much` is not a valid quantity; use e.g. 500m, 2, 512Mi, 2Gi'
+    - 'InvalidQuantity: spec.resources.limits.cpu: `two` is not a valid quantity; use e.g. 500m, 2, 512Mi, 2Gi'
 - shape: agent
   ready: {members: 3}
   edit: {resources: {limits: {memory: "32Mi"}}}
@@ -111,8 +111,8 @@
 - shape: agent
   edit: {placement: {nodeSelector: {nö: fast, disk: fast, example.com/disk: 'very fast'}}}
   says:
-    - 'InvalidPlacement: spec.placement.nodeSelector: `example.com/disk: very fast` refused: no node can have such a label or taint. They are made of letters, digits, -, _ and .'
-    - 'InvalidPlacement: spec.placement.nodeSelector: `nö: fast` refused: no node can have such a label or taint. They are made of letters, digits, -, _ and .'
+    - 'InvalidPlacement: spec.placement.nodeSelector: `example.com/disk: very fast` refused: not a valid label or taint. Use only letters, digits, -, _ and .'
+    - 'InvalidPlacement: spec.placement.nodeSelector: `nö: fast` refused: not a valid label or taint. Use only letters, digits, -, _ and .'
 - shape: agent
   edit: {placement: {tolerations: [{operator: Exists}]}}
   says:

@@ -1,8 +1,11 @@
-//! What a person may see and do. The hub has no rules of its own: it asks its cluster.
+//! Authorization. The hub delegates every decision to its cluster with a `SubjectAccessReview`.
 //!
-//! Two rights are needed in a namespace, or in all: the verb on the resource, such as `list fleetdatabases`; and `get`, for
-//! writes `update`, on the `fleetsites` of that name. Invariant: a question without an answer is an error, never a "no" that
-//! would make a list shorter.
+//! A user needs two permissions, either in the namespace or cluster-wide. The first is the verb on
+//! the resource, such as `list fleetdatabases`. The second is `get` (or `update`, for writes) on
+//! the site's `fleetsites` object.
+//!
+//! Invariant: a failed review is an error. It is never treated as a denial, which would silently
+//! shorten a list.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -22,31 +25,32 @@ use tokio::time::Instant;
 
 use crate::context::Hub;
 use crate::failure::Failure;
-use crate::seats::Seat;
+use crate::limiter::RequestPermit;
 use crate::view::{Entry, View};
 
-/// How long an answer holds, so also how long a watch outlives a right.
-const REMEMBERED: Duration = Duration::from_secs(10);
-const QUESTIONS_AT_ONCE: usize = 8;
+/// How long a review result is cached, and therefore how long a watch outlives a revoked
+/// permission.
+const CACHE_TTL: Duration = Duration::from_secs(10);
+const MAX_CONCURRENT_REVIEWS: usize = 8;
 
-/// One person's rights, for one request.
+/// A user's permissions for the duration of one request.
 pub(crate) struct Access {
     hub: Arc<Hub>,
-    _seat: Seat,
+    _permit: RequestPermit,
     user: UserInfo,
-    answers: Mutex<HashMap<Question, (bool, Instant)>>,
+    results: Mutex<HashMap<Permission, (bool, Instant)>>,
 }
 
 #[derive(Clone, PartialEq, Eq, Hash)]
-struct Question {
+struct Permission {
     verb: &'static str,
     resource: String,
     name: String,
-    /// Empty for all.
+    /// Empty for all namespaces.
     namespace: String,
 }
 
-impl Question {
+impl Permission {
     fn site(verb: &'static str, site: &str, namespace: &str) -> Self {
         Self {
             verb,
@@ -58,14 +62,19 @@ impl Question {
 }
 
 impl Access {
+    /// Starts a request of `user`.
+    ///
+    /// # Errors
+    ///
+    /// Returns 429 if too many requests are open.
     pub fn new(hub: &Arc<Hub>, user: UserInfo) -> Result<Self, Failure> {
         Ok(Self {
-            _seat: hub
-                .seats
+            _permit: hub
+                .limiter
                 .take(user.username.as_deref().unwrap_or_default())?,
             hub: Arc::clone(hub),
             user,
-            answers: Mutex::default(),
+            results: Mutex::default(),
         })
     }
 
@@ -73,31 +82,48 @@ impl Access {
         self.user.username.as_deref().unwrap_or_default()
     }
 
-    /// Whether what a site has in a namespace may be seen.
-    pub async fn sees(&self, site: &str, namespace: &str) -> Result<bool, Failure> {
-        self.allows(Question::site("get", site, namespace)).await
+    /// Whether the user may see the site's objects in the namespace.
+    ///
+    /// # Errors
+    ///
+    /// Fails if an access review fails.
+    pub async fn can_see(&self, site: &str, namespace: &str) -> Result<bool, Failure> {
+        self.allows(Permission::site("get", site, namespace)).await
     }
 
-    /// Those whose site may be seen in their namespace.
+    /// Keeps the entries whose site the user may see in the entry's namespace.
+    ///
+    /// # Errors
+    ///
+    /// Fails if an access review fails.
     pub async fn visible<K: Entry>(&self, all: Vec<Arc<K>>) -> Result<Vec<Arc<K>>, Failure> {
-        self.keep(all, |it| {
-            Question::site("get", it.site(), it.namespace_or_empty())
+        self.retain_allowed(all, |it| {
+            Permission::site("get", it.site(), it.namespace_or_empty())
         })
         .await
     }
 
-    /// The same, of those that may be listed. The API server asks that itself for requests that come through it.
+    /// Like [`Self::visible`], but also requires the `list` permission. The API server checks that
+    /// permission itself for aggregated API requests.
+    ///
+    /// # Errors
+    ///
+    /// Fails if an access review fails.
     pub async fn listable<K: Entry>(&self, all: Vec<Arc<K>>) -> Result<Vec<Arc<K>>, Failure> {
-        let list = |it: &K| Question {
+        let list = |it: &K| Permission {
             verb: "list",
             resource: K::plural(&()).into(),
             name: String::new(),
             namespace: it.namespace_or_empty().to_owned(),
         };
-        self.visible(self.keep(all, list).await?).await
+        self.visible(self.retain_allowed(all, list).await?).await
     }
 
-    /// What must be told of the sites that may be seen in any of these namespaces.
+    /// Returns warnings for the unreachable sites that the user may see in any of `namespaces`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if an access review fails.
     pub async fn warnings(
         &self,
         view: &View,
@@ -109,7 +135,7 @@ impl Access {
                 continue;
             };
             for namespace in namespaces {
-                if self.sees(site.site(), namespace).await? {
+                if self.can_see(site.site(), namespace).await? {
                     warnings.push(warning);
                     break;
                 }
@@ -118,7 +144,11 @@ impl Access {
         Ok(warnings)
     }
 
-    /// Fails unless a Database may be read (`get`), made (`create`) or edited (`update`).
+    /// Checks that the user may `get`, `create` or `update` a Database.
+    ///
+    /// # Errors
+    ///
+    /// Returns 403 if a permission is missing, or the error of a failed access review.
     pub async fn require(&self, verb: &'static str, at: &Address) -> Result<(), Failure> {
         let Address {
             site,
@@ -130,74 +160,78 @@ impl Access {
         } else {
             format!("{name}.{site}")
         };
-        let on_site = if verb == "get" { "get" } else { "update" };
-        let question = Question {
+        let site_verb = if verb == "get" { "get" } else { "update" };
+        let permission = Permission {
             verb,
             resource: "fleetdatabases".to_owned(),
             name,
             namespace: namespace.clone(),
         };
-        if self.allows(question).await?
+        if self.allows(permission).await?
             && self
-                .allows(Question::site(on_site, site, namespace))
+                .allows(Permission::site(site_verb, site, namespace))
                 .await?
         {
             return Ok(());
         }
         let user = self.name();
-        let why = format!(
-            "{user} needs the rights to {verb} fleetdatabases and to {on_site} fleetsites/{site} in the namespace {namespace}"
+        let message = format!(
+            "{user} needs permission to {verb} fleetdatabases and to {site_verb} fleetsites/{site} in the namespace {namespace}"
         );
-        Err(Failure::new(StatusCode::FORBIDDEN, why))
+        Err(Failure::new(StatusCode::FORBIDDEN, message))
     }
 
-    async fn keep<K>(
+    async fn retain_allowed<K>(
         &self,
         mut all: Vec<Arc<K>>,
-        question: impl Fn(&K) -> Question,
+        permission: impl Fn(&K) -> Permission,
     ) -> Result<Vec<Arc<K>>, Failure> {
-        let open: std::collections::HashSet<_> = all.iter().map(|it| question(it)).collect();
-        // The answers for all namespaces are fetched first, or each question below would ask for them at once.
-        for it in &open {
-            self.ask(Question {
+        let distinct: std::collections::HashSet<_> = all.iter().map(|it| permission(it)).collect();
+        // Cache the cluster-wide results first. Otherwise each concurrent check below would request
+        // them again.
+        for it in &distinct {
+            self.check(Permission {
                 namespace: String::new(),
                 ..it.clone()
             })
             .await?;
         }
-        let answers = stream::iter(open)
-            .map(|it| async move { self.allows(it.clone()).await.map(|yes| (it, yes)) });
-        let answers: HashMap<_, _> = answers
-            .buffer_unordered(QUESTIONS_AT_ONCE)
+        let results = stream::iter(distinct).map(|it| async move {
+            self.allows(it.clone())
+                .await
+                .map(|is_allowed| (it, is_allowed))
+        });
+        let results: HashMap<_, _> = results
+            .buffer_unordered(MAX_CONCURRENT_REVIEWS)
             .try_collect()
             .await?;
-        all.retain(|it| answers[&question(it)]);
+        all.retain(|it| results[&permission(it)]);
         Ok(all)
     }
 
-    /// Who may in all namespaces is not asked about each.
-    async fn allows(&self, question: Question) -> Result<bool, Failure> {
+    /// Checks the permission cluster-wide first, which avoids one review per namespace.
+    async fn allows(&self, permission: Permission) -> Result<bool, Failure> {
         Ok(self
-            .ask(Question {
+            .check(Permission {
                 namespace: String::new(),
-                ..question.clone()
+                ..permission.clone()
             })
             .await?
-            || self.ask(question).await?)
+            || self.check(permission).await?)
     }
 
-    async fn ask(&self, question: Question) -> Result<bool, Failure> {
-        let answers = || self.answers.lock().unwrap_or_else(PoisonError::into_inner);
-        let known = answers().get(&question).copied();
-        if let Some((is_allowed, _)) = known.filter(|(_, at)| at.elapsed() < REMEMBERED) {
+    async fn check(&self, permission: Permission) -> Result<bool, Failure> {
+        let results = || self.results.lock().unwrap_or_else(PoisonError::into_inner);
+        let cached = results().get(&permission).copied();
+        if let Some((is_allowed, _)) = cached.filter(|(_, at)| at.elapsed() < CACHE_TTL) {
             return Ok(is_allowed);
         }
-        let Question {
+        let Permission {
             verb,
             resource,
             name,
             namespace,
-        } = question.clone();
+        } = permission.clone();
         let UserInfo {
             extra,
             groups,
@@ -224,12 +258,12 @@ impl Access {
             spec,
             ..SubjectAccessReview::default()
         };
-        let _turn = self.hub.reviews.acquire().await;
+        let _review_permit = self.hub.reviews.acquire().await;
         let review = Api::all(self.hub.client.clone())
             .create(&PostParams::default(), &review)
             .await?;
         let is_allowed = review.status.is_some_and(|it| it.allowed);
-        answers().insert(question, (is_allowed, Instant::now()));
+        results().insert(permission, (is_allowed, Instant::now()));
         Ok(is_allowed)
     }
 }

@@ -1,5 +1,5 @@
-//! Trust between the hub and the API server in front of it: the hub's own certificate, which the APIService names, and the
-//! authority of the front proxy. Both are read again every minute.
+//! TLS between the hub and the API server: the hub's serving certificate, whose CA is published in
+//! the APIService, and the front proxy CA. Both are reloaded every minute.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,26 +25,30 @@ use crate::https::Tls;
 const SECRET: &str = "backlot-hub-tls";
 const API_SERVICE: &str = "v1beta1.fleet.backlot.dev";
 
-/// TLS for the two kinds of ports.
+/// TLS configurations of the hub's ports.
 pub(crate) struct Ports {
-    /// Anybody may connect.
+    /// Requires no client certificate.
     pub public: Receiver<Tls>,
-    /// Only the API server may, whose word on who asks is then believed.
+    /// Accepts only the API server, whose user identity headers are therefore trusted.
     pub front_proxy: Receiver<Tls>,
 }
 
-pub(crate) async fn keep(client: Client) -> Result<Ports> {
-    let [(for_all, public), (for_proxy, front_proxy)] = load(&client).await?.map(channel);
+/// Loads the TLS configurations and spawns a task that reloads them. Fails if the first load fails.
+pub(crate) async fn load_and_refresh(client: Client) -> Result<Ports> {
+    let [(public_sender, public), (proxy_sender, front_proxy)] = load(&client).await?.map(channel);
     tokio::spawn(async move {
         loop {
             tokio::time::sleep(Duration::from_mins(1)).await;
             match load(&client).await {
                 Ok([public, front_proxy]) => {
-                    for_all.send_replace(public);
-                    for_proxy.send_replace(front_proxy);
+                    public_sender.send_replace(public);
+                    proxy_sender.send_replace(front_proxy);
                 }
                 Err(error) => {
-                    tracing::warn!(error = describe(&*error), "certificates stay as they are");
+                    tracing::warn!(
+                        error = describe(&*error),
+                        "failed to reload certificates; keeping the current ones"
+                    );
                 }
             }
         }
@@ -91,33 +95,33 @@ async fn load(client: &Client) -> Result<[Tls; 2]> {
     Ok(both)
 }
 
-/// The authority's key is thrown away: it signs nothing else.
+/// Issues a CA and a serving certificate. The CA key is discarded, so it signs nothing else.
 fn issue(namespace: &str) -> Result<Secret> {
-    let mut authority = CertificateParams::default();
-    authority.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-    authority
-        .distinguished_name
+    let mut ca = CertificateParams::default();
+    ca.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+    ca.distinguished_name
         .push(DnType::CommonName, "backlot-hub authority");
-    let authority = CertifiedIssuer::self_signed(authority, KeyPair::generate()?)?;
+    let ca = CertifiedIssuer::self_signed(ca, KeyPair::generate()?)?;
     let names = [
         "backlot-hub".to_owned(),
         "localhost".to_owned(),
         format!("backlot-hub.{namespace}.svc"),
         format!("backlot-page.{namespace}.svc"),
     ];
-    let mut own = CertificateParams::new(names)?;
+    let mut serving = CertificateParams::new(names)?;
     let key = KeyPair::generate()?;
-    own.distinguished_name
+    serving
+        .distinguished_name
         .push(DnType::CommonName, "backlot-hub");
-    let own = own.signed_by(&key, &authority)?;
+    let serving = serving.signed_by(&key, &ca)?;
     Ok(serde_json::from_value(json!({
         "metadata": {"name": SECRET},
         "type": "kubernetes.io/tls",
-        "stringData": {"ca.crt": authority.pem(), "tls.crt": own.pem(), "tls.key": key.serialize_pem()},
+        "stringData": {"ca.crt": ca.pem(), "tls.crt": serving.pem(), "tls.key": key.serialize_pem()},
     }))?)
 }
 
-async fn publish(client: &Client, authority: &ByteString) -> Result<()> {
+async fn publish(client: &Client, ca: &ByteString) -> Result<()> {
     let api = Api::<APIService>::all(client.clone());
     if api
         .get(API_SERVICE)
@@ -125,9 +129,9 @@ async fn publish(client: &Client, authority: &ByteString) -> Result<()> {
         .spec
         .and_then(|it| it.ca_bundle)
         .as_ref()
-        != Some(authority)
+        != Some(ca)
     {
-        let patch = Patch::Merge(json!({"spec": {"caBundle": authority}}));
+        let patch = Patch::Merge(json!({"spec": {"caBundle": ca}}));
         api.patch(API_SERVICE, &PatchParams::default(), &patch)
             .await?;
     }
@@ -141,12 +145,12 @@ async fn front_proxy(client: &Client) -> Result<(Arc<dyn ClientCertVerifier>, Ve
         .await?
         .data
         .unwrap_or_default();
-    let authorities = data.get("requestheader-client-ca-file");
-    let authorities = authorities.context(
+    let ca_bundle = data.get("requestheader-client-ca-file");
+    let ca_bundle = ca_bundle.context(
         "the API server has no aggregation layer: it needs --requestheader-client-ca-file",
     )?;
     let mut roots = RootCertStore::empty();
-    for certificate in CertificateDer::pem_slice_iter(authorities.as_bytes()) {
+    for certificate in CertificateDer::pem_slice_iter(ca_bundle.as_bytes()) {
         roots.add(certificate?)?;
     }
     let names = data

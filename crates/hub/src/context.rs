@@ -1,32 +1,32 @@
-//! What the parts of the hub share.
+//! Shared state of the hub.
 
 use kube::Client;
 use tokio::sync::Semaphore;
 
+use crate::limiter::RequestLimiter;
 use crate::metrics::Metrics;
-use crate::seats::Seats;
 use crate::view::View;
 
-/// What the parts of the hub share.
+/// State shared by the hub's servers and controllers.
 pub struct Hub {
-    /// Its own cluster, with its own account; the default namespace is its own.
+    /// Client for the hub cluster. It uses the hub's service account and namespace.
     pub client: Client,
-    /// What it knows of sites.
+    /// The last known state of all sites.
     pub view: View,
     pub(crate) metrics: Metrics,
-    pub(crate) seats: Seats,
-    /// Bounds the questions about rights that the API server gets at once.
+    pub(crate) limiter: RequestLimiter,
+    /// Limits the number of concurrent access reviews.
     pub(crate) reviews: Semaphore,
 }
 
 impl Hub {
-    /// One that knows no site yet.
+    /// Creates a hub with an empty view.
     pub fn new(client: Client) -> Self {
         Self {
             client,
             view: View::default(),
             metrics: Metrics::default(),
-            seats: Seats::default(),
+            limiter: RequestLimiter::default(),
             reviews: Semaphore::new(32),
         }
     }

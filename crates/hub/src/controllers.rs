@@ -1,4 +1,4 @@
-//! How the hub runs a controller of one of its own kinds.
+//! Common code of the hub's controllers.
 
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use kube::{Api, Client, Resource};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// Watches a kind, and has so many workers reconcile it from now on; answers its cache.
+/// Starts a watch on kind `K` and `workers` reconcile workers. Returns the watch cache.
 pub(crate) fn start<K, C>(
     client: &Client,
     workers: usize,
@@ -43,13 +43,13 @@ where
             |_| {},
         ));
     }
-    let touched = move |key| queue.touch_paced(&key);
+    let on_change = move |key| queue.touch_paced(&key);
     tokio::spawn(cache::keep(
         Api::all(client.clone()),
         String::new(),
         Config::default(),
         Arc::clone(&cache),
-        touched,
+        on_change,
     ));
     cache
 }

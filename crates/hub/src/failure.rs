@@ -1,4 +1,4 @@
-//! Why a request to the hub is not served.
+//! The error type for requests to the hub.
 
 use backlot_api::fleet::Address;
 use backlot_core::fleet::summary::line;
@@ -12,7 +12,7 @@ use http::StatusCode;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-/// A status code, and words for people.
+/// An HTTP status code and a human-readable message.
 #[derive(Clone, Debug)]
 pub(crate) struct Failure {
     pub code: StatusCode,
@@ -37,7 +37,7 @@ impl Failure {
         WriteOutcome::of_response(self.code.as_u16(), message)
     }
 
-    /// As a `Status` of Kubernetes.
+    /// Returns the error as a Kubernetes `Status` object.
     pub fn status(&self) -> Value {
         let reason = match self.code {
             StatusCode::GONE => "Expired".to_owned(),
@@ -61,7 +61,7 @@ impl From<kube::Error> for Failure {
                 let cause = anyhow::Error::from(other).root_cause().to_string();
                 Self::new(
                     StatusCode::BAD_GATEWAY,
-                    format!("the API server does not answer: {cause}"),
+                    format!("the request to the API server failed: {cause}"),
                 )
             }
         }
@@ -69,18 +69,23 @@ impl From<kube::Error> for Failure {
 }
 
 impl IntoResponse for Failure {
-    /// The page finds it among the extensions, and shows it in its own way.
+    /// Also stores the error in the response extensions, so that the web UI can render it as HTML.
     fn into_response(self) -> Response {
         let status = Json(self.status());
         (self.code, axum::Extension(self), status).into_response()
     }
 }
 
-/// What a site answers, unless it takes longer.
-pub(crate) fn in_time<T>(
-    patience: Duration,
-    work: impl Future<Output = Result<T, Failure>>,
+/// Awaits a request to a site, and fails with 504 if it takes longer than `limit`.
+pub(crate) fn with_timeout<T>(
+    limit: Duration,
+    request: impl Future<Output = Result<T, Failure>>,
 ) -> impl Future<Output = Result<T, Failure>> {
-    let late = |_| Failure::new(StatusCode::GATEWAY_TIMEOUT, "its site does not answer");
-    timeout(patience, Box::pin(work)).map(move |it| it.map_err(late)?)
+    let timed_out = |_| {
+        Failure::new(
+            StatusCode::GATEWAY_TIMEOUT,
+            "the request to the site timed out",
+        )
+    };
+    timeout(limit, Box::pin(request)).map(move |it| it.map_err(timed_out)?)
 }

@@ -1,6 +1,7 @@
-//! A server with TLS whose certificates change while it runs.
+//! An HTTPS server whose certificates can be replaced at runtime.
 //!
-//! Invariant: connections are bounded, and those that never finish a handshake make room for new ones, the oldest first.
+//! Invariant: the number of connections is bounded. When too many handshakes are pending, the
+//! oldest is aborted.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -18,16 +19,16 @@ use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
-const MOST_HANDSHAKES: usize = 128;
-const MOST_CONNECTIONS: usize = 1024;
-/// For a handshake, and for the head of each request.
-const PATIENCE: Duration = Duration::from_secs(20);
+const MAX_HANDSHAKES: usize = 128;
+const MAX_CONNECTIONS: usize = 1024;
+/// Timeout for the TLS handshake and for reading the headers of each request.
+const READ_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Who is let in.
+/// TLS configuration and client authentication of a port.
 #[derive(Clone)]
 pub(crate) struct Tls {
     pub config: Arc<ServerConfig>,
-    /// Common names of which a client's certificate must have one; any will do when there are none.
+    /// Accepted common names of client certificates. An empty list accepts any name.
     pub allowed_names: Vec<String>,
 }
 
@@ -35,54 +36,54 @@ impl Tls {
     async fn accept(&self, stream: TcpStream) -> Option<TlsStream<TcpStream>> {
         stream.set_nodelay(true).ok()?;
         let handshake = TlsAcceptor::from(Arc::clone(&self.config)).accept(stream);
-        let stream = timeout(PATIENCE, handshake).await.ok()?.ok()?;
+        let stream = timeout(READ_TIMEOUT, handshake).await.ok()?.ok()?;
         (self.allowed_names.is_empty() || self.allowed_names.contains(&common_name(&stream)?))
             .then_some(stream)
     }
 }
 
 fn common_name(stream: &TlsStream<TcpStream>) -> Option<String> {
-    let own = stream.get_ref().1.peer_certificates()?.first()?;
-    let (_, certificate) = x509_parser::parse_x509_certificate(own).ok()?;
+    let leaf = stream.get_ref().1.peer_certificates()?.first()?;
+    let (_, certificate) = x509_parser::parse_x509_certificate(leaf).ok()?;
     let name = certificate.subject().iter_common_name().next()?;
     name.as_str().ok().map(str::to_owned)
 }
 
 pub(crate) async fn serve(listener: TcpListener, tls: watch::Receiver<Tls>, app: Router) {
-    let places = Arc::new(Semaphore::new(MOST_CONNECTIONS));
+    let permits = Arc::new(Semaphore::new(MAX_CONNECTIONS));
     let mut handshakes = VecDeque::<JoinHandle<()>>::new();
     loop {
         let Ok((stream, _)) = listener.accept().await else {
-            // No file is left to open.
+            // Back off, because the process has probably run out of file descriptors.
             sleep(Duration::from_millis(100)).await;
             continue;
         };
         handshakes.retain(|it| !it.is_finished());
-        if handshakes.len() >= MOST_HANDSHAKES
+        if handshakes.len() >= MAX_HANDSHAKES
             && let Some(oldest) = handshakes.pop_front()
         {
             oldest.abort();
         }
         let tls = tls.borrow().clone();
         let app = app.clone();
-        let places = Arc::clone(&places);
+        let permits = Arc::clone(&permits);
         handshakes.push_back(tokio::spawn(async move {
             if let Some(stream) = tls.accept(stream).await
-                && let Ok(place) = places.try_acquire_owned()
+                && let Ok(permit) = permits.try_acquire_owned()
             {
                 tokio::spawn(async move {
-                    converse(stream, app).await;
-                    drop(place);
+                    serve_http(stream, app).await;
+                    drop(permit);
                 });
             }
         }));
     }
 }
 
-async fn converse(stream: TlsStream<TcpStream>, app: Router) {
+async fn serve_http(stream: TlsStream<TcpStream>, app: Router) {
     let mut http = http1::Builder::new();
     http.timer(TokioTimer::new())
-        .header_read_timeout(PATIENCE)
+        .header_read_timeout(READ_TIMEOUT)
         .max_headers(512)
         .max_buf_size(64 << 10);
     let connection = http.serve_connection(TokioIo::new(stream), TowerToHyperService::new(app));

@@ -1,9 +1,24 @@
-//! The hub: every Database of every site in one view, rollouts over them, and a web page.
+//! The hub provides a single view of the Databases at all sites, rollouts, links and a web UI (ADR
+//! 25).
 //!
-//! [`sites`] fill the [`view`]. [`api`] and [`page`] show each person what `access` allows of it; [`rollouts`] edit specs at
-//! sites, `meters` count usage. What is decided is in `backlot_core::fleet`.
+//! [`sites`] populates the [`view`]. [`api`] and [`page`] serve the part of the view that a user is
+//! authorized to see. [`rollouts`] updates Database specs at the sites, [`links`] coordinates
+//! replication, and [`meters`] records usage. The decision logic is in `backlot_core::fleet` and
+//! `backlot_core::link`.
 //!
-//! Invariant: no site needs the hub. It stores no copy of a Database, and writes to sites only what a user could.
+//! Invariant: no site depends on the hub. The hub persists no copy of a Database, and it makes only
+//! writes that a user could also make.
+//!
+//! # Examples
+//!
+//! ```no_run
+//! use backlot_hub::settings::Settings;
+//!
+//! # async fn example() -> anyhow::Result<()> {
+//! let config = kube::Config::infer().await?;
+//! backlot_hub::run(config, Settings::default()).await
+//! # }
+//! ```
 
 pub mod api;
 pub mod links;
@@ -20,9 +35,9 @@ mod context;
 mod controllers;
 mod failure;
 mod https;
+mod limiter;
 mod metrics;
 mod run;
-mod seats;
 
 pub use context::Hub;
 pub use run::run;

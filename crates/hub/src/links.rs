@@ -1,6 +1,8 @@
-//! The controller of links: both halves → step → status → halves.
+//! The DatabaseLink controller. It reads both LocalDatabaseLinks, plans a step, stores the link's
+//! status, and then writes the LocalDatabaseLinks.
 //!
-//! Invariant: no half is written before the API server has shown this very state of the link, with that decision in its status.
+//! Invariant: a LocalDatabaseLink is written only after the API server has accepted a status with
+//! that decision for the resource version that was read.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,14 +23,15 @@ use kube::{Api, ResourceExt as _};
 use serde_json::json;
 
 use crate::context::Hub;
-use crate::failure::{Failure, in_time};
+use crate::failure::{Failure, with_timeout};
 use crate::{controllers, view};
 
-/// They mostly wait for sites, and those of one that has just gone silent must not take all.
+/// Workers mostly wait for sites. The number is high so that the links of an unresponsive site do
+/// not occupy all workers.
 const WORKERS: usize = 64;
-const PATIENCE: Duration = Duration::from_secs(3);
+const SITE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Carries out links from now on; answers their cache.
+/// Starts the DatabaseLink controller and returns its cache.
 pub fn start(hub: &Arc<Hub>) -> Arc<Cache<DatabaseLink>> {
     controllers::start(&hub.client, WORKERS, |cache| Links {
         hub: Arc::clone(hub),
@@ -69,17 +72,18 @@ impl Links {
         };
         if !link.finalizers().iter().any(|it| it == UNLINK) {
             return self
-                .hold(&link, link.metadata.deletion_timestamp.is_none())
+                .set_finalizer(&link, link.metadata.deletion_timestamp.is_none())
                 .await;
         }
-        let mut halves: [_; 2] = join(
+        let mut local_links: [_; 2] = join(
             self.read(&link, &link.spec.source),
             self.read(&link, &link.spec.target),
         )
         .await
         .into();
-        let mut next = step(&link, &halves, view::now());
-        // What a site refuses, such as a half in a namespace that it has not, is for people to see.
+        let mut next = step(&link, &local_links, view::now());
+        // Dry-run each creation, so that a rejection (such as a missing namespace) appears in the
+        // link's status.
         for new in next
             .halves
             .clone()
@@ -89,12 +93,12 @@ impl Links {
             if let Err(failure) = self.write(&link, new, true).await {
                 written
                     .merge(failure.write_outcome("LocalDatabaseLink", link.spec.at(new.spec.side)));
-                halves[new.spec.side.index()] = Observed::Unknown(failure.message);
-                next = step(&link, &halves, view::now());
+                local_links[new.spec.side.index()] = Observed::Unknown(failure.message);
+                next = step(&link, &local_links, view::now());
             }
         }
         if next.is_over && link.metadata.deletion_timestamp.is_some() {
-            return self.hold(&link, false).await;
+            return self.set_finalizer(&link, false).await;
         }
         let decision = next.status.decision.clone();
         let mut decided = DatabaseLink::clone(&link);
@@ -108,45 +112,55 @@ impl Links {
                     .await?,
             );
             if link.status.as_ref().map(|it| &it.decision) != Some(&decision) {
-                tracing::info!(link = key.name, ?decision, "decided");
+                tracing::info!(link = key.name, ?decision, "recorded link decision");
             }
         }
         let outcomes = join_all(next.halves.iter().map(|it| self.write(&link, it, false))).await;
-        for (half, outcome) in next.halves.iter().zip(outcomes) {
+        for (local_link, outcome) in next.halves.iter().zip(outcomes) {
             let Err(failure) = outcome else { continue };
-            written.merge(failure.write_outcome("LocalDatabaseLink", link.spec.at(half.spec.side)));
+            written.merge(
+                failure.write_outcome("LocalDatabaseLink", link.spec.at(local_link.spec.side)),
+            );
             if failure.code != StatusCode::CONFLICT {
                 tracing::warn!(
                     link = key.name,
                     error = failure.message,
-                    "a half is not written; it is tried again"
+                    "failed to write LocalDatabaseLink; will retry"
                 );
             }
         }
         Ok(Some(next.pause))
     }
 
-    fn halves(&self, at: &Address) -> Result<Api<LocalDatabaseLink>, Failure> {
+    fn local_link_api(&self, address: &Address) -> Result<Api<LocalDatabaseLink>, Failure> {
         Ok(Api::namespaced(
-            self.hub.view.client(&at.site)?,
-            &at.namespace,
+            self.hub.view.client(&address.site)?,
+            &address.namespace,
         ))
     }
 
-    async fn read(&self, link: &DatabaseLink, at: &Address) -> Observed<LocalDatabaseLink> {
-        // Nothing was changed for a link that never began, so it need not wait for a site that was mistyped.
-        let has_begun = link
+    async fn read(&self, link: &DatabaseLink, address: &Address) -> Observed<LocalDatabaseLink> {
+        // A link that never started has changed nothing, so its deletion need not wait for a site
+        // whose name was mistyped.
+        let has_started = link
             .status
             .as_ref()
             .is_some_and(|it| !it.identities.is_empty());
-        let is_unknown = self.hub.view.sites.get(&Key::global(&at.site)).is_none();
-        match in_time(PATIENCE, async {
-            Ok(self.halves(at)?.get_opt(&at.name).await?)
+        let is_unknown = self
+            .hub
+            .view
+            .sites
+            .get(&Key::global(&address.site))
+            .is_none();
+        match with_timeout(SITE_TIMEOUT, async {
+            Ok(self.local_link_api(address)?.get_opt(&address.name).await?)
         })
         .await
         {
-            Ok(half) => half.map_or(Observed::Absent, Observed::Known),
-            Err(failure) if !has_begun && (is_unknown || failure.code == StatusCode::FORBIDDEN) => {
+            Ok(local_link) => local_link.map_or(Observed::Absent, Observed::Known),
+            Err(failure)
+                if !has_started && (is_unknown || failure.code == StatusCode::FORBIDDEN) =>
+            {
                 Observed::Absent
             }
             Err(failure) => Observed::Unknown(failure.message),
@@ -156,34 +170,38 @@ impl Links {
     async fn write(
         &self,
         link: &DatabaseLink,
-        half: &LocalDatabaseLink,
+        local_link: &LocalDatabaseLink,
         dry_run: bool,
     ) -> Result<LocalDatabaseLink, Failure> {
-        let at = link.spec.at(half.spec.side);
+        let address = link.spec.at(local_link.spec.side);
         let (api, params) = (
-            self.halves(at)?,
+            self.local_link_api(address)?,
             PostParams {
                 dry_run,
                 field_manager: None,
             },
         );
-        in_time(PATIENCE, async {
-            Ok(match half.resource_version() {
-                Some(_) => api.replace(&at.name, &params, half).await?,
-                None => api.create(&params, half).await?,
+        with_timeout(SITE_TIMEOUT, async {
+            Ok(match local_link.resource_version() {
+                Some(_) => api.replace(&address.name, &params, local_link).await?,
+                None => api.create(&params, local_link).await?,
             })
         })
         .await
     }
 
-    /// Gives the link its finalizer, or takes it away.
-    async fn hold(&self, link: &DatabaseLink, holds: bool) -> kube::Result<Option<Duration>> {
+    /// Adds or removes the link's finalizer.
+    async fn set_finalizer(
+        &self,
+        link: &DatabaseLink,
+        is_present: bool,
+    ) -> kube::Result<Option<Duration>> {
         let others = link
             .finalizers()
             .iter()
             .map(String::as_str)
             .filter(|it| *it != UNLINK);
-        let finalizers: Vec<_> = others.chain(holds.then_some(UNLINK)).collect();
+        let finalizers: Vec<_> = others.chain(is_present.then_some(UNLINK)).collect();
         let patch = json!({"metadata": {"resourceVersion": link.resource_version(), "finalizers": finalizers}});
         let api = Api::<DatabaseLink>::all(self.hub.client.clone());
         api.patch(

@@ -1,4 +1,4 @@
-//! `backlot-hub`: parse arguments, set up logs, run.
+//! Entry point of `backlot-hub`.
 
 use std::path::PathBuf;
 
@@ -9,15 +9,16 @@ use clap::Parser;
 use tokio::signal::unix::{SignalKind, signal};
 use tracing_subscriber::EnvFilter;
 
-/// Every Database of every site in one view. The variable `BACKLOT_LOG` is the log's filter.
+/// Manages Databases across sites. Set `BACKLOT_LOG` to filter the log.
 #[derive(Parser)]
 #[command(version)]
 enum Command {
-    /// Be the hub.
+    /// Run the hub.
     Serve(Settings),
-    /// Dial in to a hub that cannot reach this cluster's API server.
+    /// Open a reverse tunnel to a hub that cannot reach this cluster's API server.
     Dial {
-        /// Folder with the files url, site, token, ca.crt and perhaps serverName; read at every attempt.
+        /// Directory with the files url, site, token, ca.crt and optionally serverName. The files
+        /// are read on every connection attempt.
         folder: PathBuf,
     },
 }
@@ -35,7 +36,7 @@ async fn main() -> anyhow::Result<()> {
     let work = async {
         match command {
             Command::Serve(settings) => backlot_hub::run(config, settings).await,
-            Command::Dial { folder } => tunnel::keep_dialling(config.try_into()?, &folder).await,
+            Command::Dial { folder } => tunnel::maintain(config.try_into()?, &folder).await,
         }
     };
     tokio::select! {

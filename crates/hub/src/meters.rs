@@ -1,6 +1,7 @@
-//! Keeps the meters of usage, in a ConfigMap for each site, and shows their readings in the view.
+//! Stores usage meters in one ConfigMap per site and publishes their totals in the view.
 //!
-//! Invariant: only what is stored is shown. What cannot be read is left alone, and a site that is away changes no meter.
+//! Invariants: only stored usage is published. A ConfigMap that cannot be parsed is never
+//! overwritten. The meters of an unreachable site are not changed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,24 +21,25 @@ use kube::{Api, ResourceExt as _};
 
 use crate::context::Hub;
 
-/// The resolution of usage.
+/// The sampling interval, which is the time resolution of usage.
 const PERIOD: Duration = Duration::from_mins(1);
 const PREFIX: &str = "usage-";
 
-/// Counts for ever.
-pub async fn keep(hub: Arc<Hub>) {
+/// Records usage in each site's ConfigMap once a minute. Never returns; errors are logged and
+/// retried.
+pub async fn run(hub: Arc<Hub>) {
     loop {
-        if let Err(error) = count(&hub).await {
+        if let Err(error) = record_usage(&hub).await {
             tracing::warn!(
                 error = describe(&error),
-                "usage not read; it is tried again"
+                "failed to list usage ConfigMaps; will retry"
             );
         }
         tokio::time::sleep(PERIOD).await;
     }
 }
 
-async fn count(hub: &Hub) -> kube::Result<()> {
+async fn record_usage(hub: &Hub) -> kube::Result<()> {
     let api = Api::<ConfigMap>::default_namespaced(hub.client.clone());
     let stored = api
         .list(&ListParams::default().labels(labels::SITE))
@@ -61,14 +63,14 @@ async fn count(hub: &Hub) -> kube::Result<()> {
             Err(error) => tracing::warn!(
                 site,
                 error = describe(&*error),
-                "usage not counted; it is tried again"
+                "failed to record usage; will retry"
             ),
         }
     }
     Ok(())
 }
 
-/// Brings a site's meters up to date, and answers them by namespace.
+/// Updates a site's meters and returns them by namespace.
 async fn update(
     api: &Api<ConfigMap>,
     site: &str,
@@ -82,8 +84,8 @@ async fn update(
             serde_json::from_str(text).with_context(|| format!("{PREFIX}{site}: {namespace}"))?,
         );
     }
-    let is_away = fleet.sites.get(site) == Some(&None);
-    if is_away {
+    let is_unreachable = fleet.sites.get(site) == Some(&None);
+    if is_unreachable {
         return Ok(meters);
     }
     let before = meters.clone();

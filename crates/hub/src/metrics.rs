@@ -1,4 +1,4 @@
-//! What Prometheus reads of the hub.
+//! Prometheus metrics of the hub.
 
 use std::sync::Arc;
 
@@ -17,12 +17,13 @@ type Labels = Vec<(&'static str, String)>;
 
 #[derive(Default)]
 pub(crate) struct Metrics {
-    /// By site and method.
+    /// Number of requests to sites, by site and HTTP method.
     pub requests: Family<Labels, Counter>,
 }
 
 impl Metrics {
-    /// Gauges are made anew each time, so that none outlives its object.
+    /// Renders all metrics. Gauges are rebuilt on each scrape, so deleted objects leave no stale
+    /// series.
     pub fn text(
         &self,
         view: &View,
@@ -51,11 +52,11 @@ impl Metrics {
                 .set(is_halted.into());
         }
         let mut registry = Registry::with_prefix("backlot_hub");
-        registry.register("site_connected", "Whether a site answers", sites);
+        registry.register("site_connected", "Whether a site is connected", sites);
         registry.register("databases", "Databases by site and health", databases);
         registry.register(
             "rollout_halted",
-            "Whether a DatabaseRollout needs a person",
+            "Whether a DatabaseRollout is halted and needs intervention",
             halted,
         );
         registry.register("site_requests", "Requests to sites", self.requests.clone());
@@ -81,11 +82,19 @@ fn register_links(registry: &mut Registry, links: &[Arc<DatabaseLink>]) {
             lag.get_or_create(&labels).set(seconds);
         }
     }
-    registry.register("link_ready", "Whether a link's data moves", ready);
+    registry.register(
+        "link_ready",
+        "Whether a link is ready and replicating",
+        ready,
+    );
     registry.register(
         "link_split_brain_risk",
-        "Whether both ends may take writes",
+        "Whether both sides of a link may accept writes independently",
         risk,
     );
-    registry.register("link_lag_seconds", "How far a mirror is behind", lag);
+    registry.register(
+        "link_lag_seconds",
+        "Replication lag of a link in seconds",
+        lag,
+    );
 }

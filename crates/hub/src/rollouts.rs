@@ -1,7 +1,9 @@
-//! The controller of DatabaseRollouts: view → step → dry runs → status → edits.
+//! The DatabaseRollout controller. It plans a step from the view, performs dry runs, stores the
+//! status, and then updates the Databases.
 //!
-//! Invariant: no spec is edited before the API server has shown this very state of the DatabaseRollout, with that turn in its status.
-//! So a hub that is cut off, or a second one, does nothing that was not decided.
+//! Invariant: a Database is updated only after the API server has accepted a status with that
+//! update for the resource version that was read. A partitioned or duplicate hub therefore makes no
+//! unrecorded changes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,18 +25,20 @@ use tokio::time::{Instant, sleep};
 
 use crate::context::Hub;
 use crate::controllers;
-use crate::failure::{Failure, in_time};
+use crate::failure::{Failure, with_timeout};
 
 const WORKERS: usize = 4;
-const DRY_RUNS_AT_ONCE: usize = 16;
-/// After a write of its status a DatabaseRollout rests so long for each target, which bounds the bytes that it writes in a second.
-const REST_PER_TARGET: Duration = Duration::from_millis(10);
-/// Pause between two looks at the view, which cost no request.
-const LOOK: Duration = Duration::from_secs(2);
-/// Time for a site's answers about one Database; and after which no more dry runs are begun in one reconcile.
-const PATIENCE: Duration = Duration::from_secs(15);
+const MAX_CONCURRENT_DRY_RUNS: usize = 16;
+/// Additional requeue delay per target after a status write. It bounds the bytes written per
+/// second.
+const DELAY_PER_TARGET: Duration = Duration::from_millis(10);
+/// Interval at which a rollout is evaluated against the in-memory view, which needs no API request.
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// Timeout for the requests about one Database. After this time, a reconcile also starts no further
+/// batch of dry runs.
+const SITE_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Carries out DatabaseRollouts from now on; answers their cache.
+/// Starts the DatabaseRollout controller and returns its cache.
 pub fn start(hub: &Arc<Hub>) -> Arc<Cache<DatabaseRollout>> {
     controllers::start(&hub.client, WORKERS, |cache| Rollouts {
         hub: Arc::clone(hub),
@@ -75,12 +79,12 @@ impl Rollouts {
         };
         let Step { status, edits, .. } = decide(&self.hub, &stored).await;
         let mut pause = if stored.spec.paused || status.is("Halted") {
-            LOOK * 5
+            POLL_INTERVAL * 5
         } else {
-            LOOK
+            POLL_INTERVAL
         };
         if stored.status.as_ref() != Some(&status) || !edits.is_empty() {
-            pause += REST_PER_TARGET * u32::try_from(status.targets.len()).unwrap_or(0);
+            pause += DELAY_PER_TARGET * u32::try_from(status.targets.len()).unwrap_or(0);
             let mut decided = DatabaseRollout::clone(&stored);
             decided.status = Some(status);
             health::update(&mut decided, crate::view::now());
@@ -94,13 +98,13 @@ impl Rollouts {
         let outcomes = join_all(
             edits
                 .iter()
-                .map(|edit| in_time(PATIENCE, write(&self.hub, edit))),
+                .map(|edit| with_timeout(SITE_TIMEOUT, write(&self.hub, edit))),
         )
         .await;
         for (edit, outcome) in edits.iter().zip(outcomes) {
             if let Err(failure) = outcome {
                 written.merge(failure.write_outcome("Database", &edit.target.address));
-                tracing::warn!(rollout = key.name, database = %edit.target.address, error = failure.message, "not edited; it is tried again");
+                tracing::warn!(rollout = key.name, database = %edit.target.address, error = failure.message, "failed to update Database; will retry");
             }
         }
         Ok(Some(pause))
@@ -108,19 +112,20 @@ impl Rollouts {
 }
 
 async fn decide(hub: &Hub, rollout: &DatabaseRollout) -> Step {
-    let began = Instant::now();
+    let started = Instant::now();
     let mut fleet = hub.view.fleet();
     loop {
         let step = rollout::step(rollout, &fleet);
-        if step.wanted_dry_runs.is_empty() || began.elapsed() > PATIENCE {
+        if step.wanted_dry_runs.is_empty() || started.elapsed() > SITE_TIMEOUT {
             return step;
         }
-        let asked = stream::iter(step.wanted_dry_runs).map(|it| ask(hub, &rollout.spec, it));
-        let answers = asked
-            .buffer_unordered(DRY_RUNS_AT_ONCE)
-            .take_until(sleep(PATIENCE * 2));
-        fleet.dry_runs.extend(answers.collect::<Vec<_>>().await);
-        // One that was changed may have fallen ill meanwhile.
+        let requests = stream::iter(step.wanted_dry_runs)
+            .map(|it| dry_run_with_timeout(hub, &rollout.spec, it));
+        let results = requests
+            .buffer_unordered(MAX_CONCURRENT_DRY_RUNS)
+            .take_until(sleep(SITE_TIMEOUT * 2));
+        fleet.dry_runs.extend(results.collect::<Vec<_>>().await);
+        // Refresh the view, because an updated Database may have become unhealthy in the meantime.
         fleet = rollout::Fleet {
             dry_runs: fleet.dry_runs,
             ..hub.view.fleet()
@@ -128,15 +133,19 @@ async fn decide(hub: &Hub, rollout: &DatabaseRollout) -> Step {
     }
 }
 
-async fn ask(hub: &Hub, spec: &DatabaseRolloutSpec, target: Target) -> (Address, DryRun) {
+async fn dry_run_with_timeout(
+    hub: &Hub,
+    spec: &DatabaseRolloutSpec,
+    target: Target,
+) -> (Address, DryRun) {
     let address = target.address.clone();
-    let answer = in_time(PATIENCE, dry_run(hub, spec, target))
+    let result = with_timeout(SITE_TIMEOUT, dry_run(hub, spec, target))
         .await
         .unwrap_or_else(|failure| match failure.code.as_u16() {
             400 | 403 | 404 | 422 => DryRun::Refused(failure.message),
             _ => DryRun::Unanswered(failure.message),
         });
-    (address, answer)
+    (address, result)
 }
 
 async fn dry_run(
@@ -164,40 +173,45 @@ async fn dry_run(
         }
     }
     let api = Api::<Database>::namespaced(client.clone(), &namespace);
-    let present = api.get(&name).await?;
-    let before = Values::goal(spec, &target).current_in(&present);
+    let current = api.get(&name).await?;
+    let before = Values::goal(spec, &target).current_in(&current);
     rollout::keep_what_others_set(spec, &mut target, &before);
     let values = Values::goal(spec, &target);
     let edited = api
-        .patch(&name, &writer().dry_run(), &Patch::Merge(values.patch()))
+        .patch(
+            &name,
+            &patch_params().dry_run(),
+            &Patch::Merge(values.patch()),
+        )
         .await?;
     let report = plan(&client, edited, vec![], Inspections::new()).await?;
-    // On the way back a part is better than nothing.
+    // A rollback proceeds even if it can be applied only partially.
     let partial = report
         .preview
         .kept
         .into_iter()
-        .chain(values.overridden_in(&present))
+        .chain(values.overridden_in(&current))
         .filter(|_| !spec.rollback);
-    let objection = report.refused.into_iter().chain(partial).next();
+    let refusal = report.refused.into_iter().chain(partial).next();
     let accepted = DryRun::Accepted {
-        generation: present.metadata.generation.unwrap_or_default(),
+        generation: current.metadata.generation.unwrap_or_default(),
         before,
         version: target.version,
     };
-    Ok(objection.map_or(accepted, DryRun::Refused))
+    Ok(refusal.map_or(accepted, DryRun::Refused))
 }
 
 async fn write(hub: &Hub, edit: &Edit) -> Result<(), Failure> {
     let at = &edit.target.address;
     let api = Api::<Database>::namespaced(hub.view.client(&at.site)?, &at.namespace);
     if let Some(patch) = edit.patch(&api.get(&at.name).await?) {
-        api.patch(&at.name, &writer(), &Patch::Merge(patch)).await?;
-        tracing::info!(database = %at, "edited");
+        api.patch(&at.name, &patch_params(), &Patch::Merge(patch))
+            .await?;
+        tracing::info!(database = %at, "updated Database");
     }
     Ok(())
 }
 
-fn writer() -> PatchParams {
+fn patch_params() -> PatchParams {
     PatchParams::apply("backlot-rollout")
 }

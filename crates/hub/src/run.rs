@@ -1,4 +1,4 @@
-//! Puts the parts together, each kind of caller on a port of its own.
+//! Starts the hub's controllers and servers. Each type of client has its own port.
 
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
@@ -19,22 +19,27 @@ const API_PORT: u16 = 6443;
 const DIAL_IN_PORT: u16 = 7443;
 const PAGE_PORT: u16 = 8443;
 const METRICS_PORT: u16 = 8080;
-/// How long a hub that starts waits for its sites, so that watchers do not see their Databases go and come.
-const FIRST_ANSWERS: Duration = Duration::from_secs(10);
+/// How long the hub waits for its sites at startup, so that watchers do not see Databases disappear
+/// and reappear.
+const INITIAL_SYNC_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Runs the hub in the cluster and namespace of `config`, for ever.
+/// Runs the hub in the cluster and namespace of `config`. Returns only on failure.
+///
+/// # Errors
+///
+/// Fails if `config` is invalid, the certificates cannot be loaded, or a port cannot be bound.
 pub async fn run(mut config: Config, settings: Settings) -> anyhow::Result<()> {
     let hub = Arc::new(Hub::new(with_deadlines(&config.clone().try_into()?)));
-    let tls = certificates::keep(hub.client.clone()).await?;
+    let tls = certificates::load_and_refresh(hub.client.clone()).await?;
     let dial_in = sites::start(&hub, settings.clone()).await;
     tokio::spawn(https::serve(
         listen(DIAL_IN_PORT).await?,
         tls.public.clone(),
         dial_in,
     ));
-    let _ = tokio::time::timeout(FIRST_ANSWERS, hub.view.all_connected()).await;
+    let _ = tokio::time::timeout(INITIAL_SYNC_TIMEOUT, hub.view.all_connected()).await;
 
-    tokio::spawn(meters::keep(Arc::clone(&hub)));
+    tokio::spawn(meters::run(Arc::clone(&hub)));
     let rollouts = rollouts::start(&hub);
     let links = links::start(&hub);
     tokio::spawn(https::serve(
@@ -52,7 +57,7 @@ pub async fn run(mut config: Config, settings: Settings) -> anyhow::Result<()> {
     let plain = Router::new()
         .route("/healthz", get("ok"))
         .route("/metrics", get(metrics));
-    tracing::info!("serves");
+    tracing::info!("hub started");
     Ok(axum::serve(listen(METRICS_PORT).await?, plain).await?)
 }
 

@@ -1,4 +1,4 @@
-//! What the chart tells the hub. Its namespace is that of its pod.
+//! Command-line settings, which the Helm chart provides. The hub uses the namespace of its pod.
 
 use std::path::PathBuf;
 
@@ -7,19 +7,20 @@ use clap::Args;
 /// Settings of the hub.
 #[derive(Args, Clone, Debug, Default)]
 pub struct Settings {
-    /// Name under which its own cluster is a site; it is none when absent.
+    /// Site name of the hub's own cluster. If omitted, that cluster is not a site.
     #[arg(long)]
     pub local_site: Option<String>,
-    /// Folder with the only programs that it runs for credentials.
+    /// Directory of credential plugins. The hub runs no programs outside it.
     #[arg(long, default_value = "/plugins")]
     pub plugins: PathBuf,
     /// Namespace whose ClusterProfiles are sites.
     #[arg(long, requires = "clusterprofile_provider_file")]
     pub clusterprofile_namespace: Option<String>,
-    /// File that says which plugin serves which access provider of a ClusterProfile (KEP-4322); read at every connection.
+    /// File that maps ClusterProfile access providers to credential plugins (KEP-4322). It is read
+    /// on every connection attempt.
     #[arg(long)]
     pub clusterprofile_provider_file: Option<PathBuf>,
-    /// Serve the web page.
+    /// Serve the web UI.
     #[arg(long)]
     pub page: bool,
 }

@@ -1,40 +1,46 @@
-//! The agent's static binary, which the conformance kit gives to members. A released `backlot-image` has it inside.
+//! Locates the static agent binary that the conformance kit runs in members. Release builds of
+//! `backlot-image` embed it.
 
 use std::io::{Result, Write as _};
 use std::path::PathBuf;
 
 use tempfile::NamedTempFile;
 
-/// What `cargo xtask dist` put in.
+/// The agent binary embedded by `cargo xtask dist`.
 #[cfg(feature = "agent-inside")]
-const INSIDE: Option<&[u8]> = Some(include_bytes!(env!("BACKLOT_AGENT_FILE")));
+const EMBEDDED: Option<&[u8]> = Some(include_bytes!(env!("BACKLOT_AGENT_FILE")));
 #[cfg(not(feature = "agent-inside"))]
-const INSIDE: Option<&[u8]> = None;
+const EMBEDDED: Option<&[u8]> = None;
 
-/// The binary as a file, for as long as this value lives.
+/// An agent binary on disk, valid for the lifetime of this value.
 pub enum Agent {
-    /// One that was there.
+    /// An existing file.
     File(PathBuf),
-    /// A copy of the one inside of this program.
+    /// A temporary copy of the embedded binary.
     Copy(NamedTempFile),
 }
 
 impl Agent {
-    /// The binary that was named; else the one inside of this program, or the file backlot-agent beside it.
-    pub fn find(named: Option<PathBuf>) -> Result<Self> {
-        if let Some(named) = named {
-            return Ok(Self::File(named));
+    /// Uses `path` if given, then the embedded binary, then `backlot-agent` next to this
+    /// executable.
+    ///
+    /// # Errors
+    ///
+    /// Fails if this executable cannot be located or the temporary copy cannot be written.
+    pub fn find(path: Option<PathBuf>) -> Result<Self> {
+        if let Some(path) = path {
+            return Ok(Self::File(path));
         }
-        let Some(inside) = INSIDE else {
-            let own = std::env::current_exe()?;
-            return Ok(Self::File(own.with_file_name("backlot-agent")));
+        let Some(embedded) = EMBEDDED else {
+            let executable = std::env::current_exe()?;
+            return Ok(Self::File(executable.with_file_name("backlot-agent")));
         };
         let mut copy = NamedTempFile::new()?;
-        copy.write_all(inside)?;
+        copy.write_all(embedded)?;
         Ok(Self::Copy(copy))
     }
 
-    /// Where it is.
+    /// Returns the path of the binary.
     pub fn path(&self) -> PathBuf {
         match self {
             Self::File(path) => path.clone(),

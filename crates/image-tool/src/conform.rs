@@ -1,4 +1,4 @@
-//! `backlot-image conform`: arguments, Ctrl-C and exit code of the kit.
+//! `backlot-image conform`: arguments, signal handling and exit code of the conformance kit.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -13,42 +13,42 @@ use crate::agent::Agent;
 /// Arguments of `backlot-image conform`.
 #[derive(Args, Debug)]
 pub struct Arguments {
-    /// The image; pulled when the container engine does not have it.
+    /// The image to test. It is pulled if it is not available locally.
     #[arg(required_unless_present = "list")]
     image: Option<String>,
-    /// Print the names of the checks that need a running engine, and end.
+    /// Print the names of the checks that need a running engine, and exit.
     #[arg(long)]
     list: bool,
-    /// Container engine: podman, docker or nerdctl, or a path. The first one that answers when
-    /// absent.
+    /// Container engine: podman, docker, nerdctl or a path. Defaults to the first one that works.
     #[arg(long)]
     engine: Option<PathBuf>,
-    /// The agent's static binary. When absent, the one inside of this program or, in one that was not released, the
-    /// file backlot-agent beside it.
+    /// Path of the static agent binary. Defaults to the embedded agent or, in development builds,
+    /// to backlot-agent next to this executable.
     #[arg(long, env = "BACKLOT_AGENT")]
     agent: Option<PathBuf>,
     /// Highest level: 0 static, 1 one member, 2 three members, 3 backup, 4 upgrades, 5 links.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u8).range(0..=5))]
     level: u8,
-    /// Run these checks only, e.g. --only crash-loses-nothing,stops-in-its-time; or those of a level, e.g. --only L5.
+    /// Run these checks only, e.g. --only crash-loses-nothing,stops-in-its-time; or those of a
+    /// level, e.g. --only L5.
     #[arg(long, value_delimiter = ',')]
     only: Vec<String>,
-    /// Members of each of the two Databases of level 5. With fewer it is quicker, and proves less.
+    /// Members per Database in level 5. Fewer members run faster but cover less.
     #[arg(long, default_value_t = 3, requires = "only")]
     link_members: u32,
-    /// A program that tests what only this engine has, with three members. Its arguments are their
-    /// containers, the leader's first.
+    /// An engine-specific test program to run against three members. It receives their container
+    /// names as arguments, leader first.
     #[arg(long)]
     extra: Option<PathBuf>,
-    /// Leave containers and volumes to look at.
+    /// Keep containers and volumes for debugging.
     #[arg(long)]
     keep: bool,
     /// Folder for results.json, junit.xml and logs.
     #[arg(long, default_value = "conform-results")]
     results: PathBuf,
-    /// Seconds to wait for anything that the image must do.
+    /// Timeout for each wait within a check, in seconds.
     #[arg(long, default_value_t = 600)]
-    patience: u64,
+    timeout: u64,
 }
 
 /// Runs the kit.
@@ -85,16 +85,16 @@ pub fn run(arguments: &Arguments) -> ExitCode {
         extra,
         keep: arguments.keep,
         results,
-        patience: Duration::from_secs(arguments.patience),
+        timeout: Duration::from_secs(arguments.timeout),
     };
     match backlot_conform::run(&options) {
-        Ok(found) => {
+        Ok(report) => {
             println!(
                 "{}\nresults: {}",
-                found.summary(),
+                report.summary(),
                 options.results.display()
             );
-            ExitCode::from(u8::from(!found.is_good()))
+            ExitCode::from(u8::from(!report.is_good()))
         }
         Err(error) => failed(&format!("{error:#}")),
     }
@@ -105,21 +105,25 @@ fn failed(error: &dyn std::fmt::Display) -> ExitCode {
     ExitCode::from(2)
 }
 
-/// The first signal ends the run, which removes what it made; the second one ends the program.
+/// Handles SIGINT and SIGTERM. The first signal stops the run and cleans up; the second exits
+/// immediately.
 fn clean_up_after_interrupts() {
     let mut signals = SigSet::empty();
     signals.add(Signal::SIGINT);
     signals.add(Signal::SIGTERM);
-    // Inherited by all threads that follow, so that one alone waits for them.
+    // Threads started later inherit the signal mask, so only the thread below receives the signals.
     if signals.thread_block().is_err() {
         return;
     }
     std::thread::spawn(move || {
         if signals.wait().is_ok() {
-            eprintln!("interrupted: removing containers and networks; once more leaves them");
+            eprintln!(
+                "interrupted: removing containers and networks. Interrupt again to exit without cleanup"
+            );
             backlot_conform::interrupt();
         }
-        // `timeout` and `sudo` pass on what the program has got already.
+        // Ignore immediate duplicates: `timeout` and `sudo` forward signals that this process has
+        // already received.
         let first = std::time::Instant::now();
         while signals.wait().is_ok() {
             if first.elapsed().as_secs() >= 1 {

@@ -16,28 +16,27 @@ use clap::Parser;
 #[derive(Parser)]
 #[command(name = "backlot-image", version)]
 enum Command {
-    /// Check an image's manifest against the Database Image Standard; no cluster and no container
-    /// engine is needed.
+    /// Validate an image manifest against the Database Image Standard. Needs no cluster or
+    /// container engine.
     ///
-    /// Exit code 0: it keeps the standard. 1: it breaks it, each problem on a line. 2: it cannot be
-    /// read.
+    /// Exit codes: 0 if the manifest is valid, 1 if it is invalid (one problem per line), 2 if it
+    /// cannot be read.
     Manifest {
         /// Path of the manifest, e.g. images/acme/db/manifest.yaml.
         file: PathBuf,
     },
-    /// Make the folder of a new database type; it passes level 0 of `backlot-image conform` as it is.
+    /// Scaffold a new database type. The result passes level 0 of `backlot-image conform`.
     NewType {
         /// Name of the engine: a-z, 0-9 and -.
         name: String,
-        /// Folder to make it in.
+        /// Parent directory for the new type.
         #[arg(long = "in", default_value = ".")]
         parent: PathBuf,
     },
-    /// Run a database image through the life that the standard promises, in containers of this
-    /// machine. No Kubernetes is needed.
+    /// Run the conformance checks against a database image in local containers, without Kubernetes.
     ///
-    /// Exit code 0: every claim that was tested holds. 1: a check failed. 2: the kit could not
-    /// work.
+    /// Exit codes: 0 if all selected checks passed, 1 if a check failed or could not be run, 2 if
+    /// the kit itself failed.
     Conform(conform::Arguments),
 }
 
@@ -46,14 +45,14 @@ fn main() -> ExitCode {
         Command::Manifest { file } => match manifest::check(&file) {
             Ok(report) => {
                 println!("{}", report.text);
-                ExitCode::from(u8::from(!report.is_good))
+                ExitCode::from(u8::from(!report.is_valid))
             }
             Err(error) => {
                 eprintln!("error: {error:#}");
                 ExitCode::from(2)
             }
         },
-        Command::NewType { name, parent } => match new_type::make(&name, &parent) {
+        Command::NewType { name, parent } => match new_type::scaffold(&name, &parent) {
             Ok(next) => {
                 println!("{next}");
                 ExitCode::SUCCESS

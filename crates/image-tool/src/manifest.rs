@@ -1,26 +1,30 @@
-//! `backlot-image manifest`: what the operator would say of a manifest, before an image is built.
+//! `backlot-image manifest`: applies the operator's manifest validation before an image is built.
 
 use std::path::Path;
 
 use anyhow::{Context as _, Result};
 use backlot_standard::manifest::Manifest;
 
-/// What was found.
+/// The result of validating a manifest.
 pub struct Report {
-    /// Whether the manifest keeps the standard.
-    pub is_good: bool,
-    /// For people.
+    /// Whether the manifest conforms to the standard.
+    pub is_valid: bool,
+    /// Human-readable summary or list of problems.
     pub text: String,
 }
 
-/// Reads and checks the manifest at `file`.
+/// Reads and validates the manifest at `file`.
+///
+/// # Errors
+///
+/// Fails if the file cannot be read.
 pub fn check(file: &Path) -> Result<Report> {
     let text = std::fs::read_to_string(file).with_context(|| format!("read {}", file.display()))?;
     let manifest: Manifest = match serde_norway::from_str(&text) {
         Ok(manifest) => manifest,
         Err(error) => {
             return Ok(Report {
-                is_good: false,
+                is_valid: false,
                 text: format!("{}: {error}", file.display()),
             });
         }
@@ -34,17 +38,17 @@ pub fn check(file: &Path) -> Result<Report> {
         let (engine, version, settings) =
             (&manifest.engine, &manifest.version, manifest.config.len());
         let text = format!(
-            "{}: {engine} {version} keeps standard {}; {settings} settings",
+            "{}: {engine} {version} conforms to standard {}; {settings} settings",
             file.display(),
             manifest.standard
         );
         return Ok(Report {
-            is_good: true,
+            is_valid: true,
             text,
         });
     }
     Ok(Report {
-        is_good: false,
+        is_valid: false,
         text: problems.join("\n"),
     })
 }
@@ -60,7 +64,7 @@ mod tests {
         check(&file).unwrap()
     }
 
-    const GOOD: &str = r#"
+    const VALID: &str = r#"
 standard: "0.1"
 engine: acme
 version: 2.11.3
@@ -70,26 +74,26 @@ binding: {type: acme, port: client, uri: "acme://{host}:{port}"}
 "#;
 
     #[test]
-    fn a_good_manifest_is_named_with_its_engine_and_version() {
-        let report = report(GOOD);
-        assert!(report.is_good);
+    fn valid_manifest_reports_engine_and_version() {
+        let report = report(VALID);
+        assert!(report.is_valid);
         assert!(
             report
                 .text
-                .ends_with("acme 2.11.3 keeps standard 0.1; 0 settings"),
+                .ends_with("acme 2.11.3 conforms to standard 0.1; 0 settings"),
             "{}",
             report.text
         );
     }
 
     #[test]
-    fn every_problem_is_told_with_its_field() {
+    fn every_problem_names_its_field() {
         let report = report(
-            &GOOD
+            &VALID
                 .replace("8500", "7443")
                 .replace("port: client, uri", "port: clients, uri"),
         );
-        assert!(!report.is_good);
+        assert!(!report.is_valid);
         assert!(
             report.text.contains("ports[0].port: `7443` is reserved"),
             "{}",
@@ -102,8 +106,8 @@ binding: {type: acme, port: client, uri: "acme://{host}:{port}"}
             "{}",
             report.text
         );
-        let closed = self::report(&GOOD.replace("purpose: client", "purpose: admin"));
-        assert!(!closed.is_good);
+        let closed = self::report(&VALID.replace("purpose: client", "purpose: admin"));
+        assert!(!closed.is_valid);
         assert!(
             closed
                 .text
@@ -114,9 +118,9 @@ binding: {type: acme, port: client, uri: "acme://{host}:{port}"}
     }
 
     #[test]
-    fn an_unknown_word_in_an_enum_is_refused_by_name() {
-        let report = report(&GOOD.replace("purpose: client", "purpose: clients"));
-        assert!(!report.is_good);
+    fn unknown_enum_value_is_named_in_the_error() {
+        let report = report(&VALID.replace("purpose: client", "purpose: clients"));
+        assert!(!report.is_valid);
         assert!(report.text.contains("clients"), "{}", report.text);
     }
 }

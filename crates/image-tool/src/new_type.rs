@@ -1,4 +1,4 @@
-//! `backlot-image new-type`: the folder of an image that keeps level 0, to be filled with an engine.
+//! `backlot-image new-type`: scaffolds an image that passes level 0 but has no engine yet.
 
 use std::fs;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
@@ -7,9 +7,10 @@ use std::path::Path;
 use anyhow::{Context as _, Result, bail};
 use backlot_standard::verb::Verb;
 
-/// Longest name of an engine (SPEC §3).
-const LONGEST: usize = 32;
-/// Files of the folder: path, content with `@NAME@` for the name, whether it is executable.
+/// Maximum length of an engine name (SPEC §3).
+const MAX_NAME_LENGTH: usize = 32;
+/// Template files: path, content with `@NAME@` as a placeholder, and whether the file is
+/// executable.
 const FILES: &[(&str, &str, bool)] = &[
     (
         "Containerfile",
@@ -39,26 +40,30 @@ const FILES: &[(&str, &str, bool)] = &[
     ),
 ];
 
-/// Verbs that every image has: links to the one program that knows them all.
+/// The required verbs. Each is a symlink to a single script.
 const VERBS: &[Verb] = &[Verb::Render, Verb::Health, Verb::Role];
 
-/// Makes the folder `parent/name`.
-pub fn make(name: &str, parent: &Path) -> Result<String> {
-    let is_name = name.len() <= LONGEST
+/// Creates the scaffold in `parent/name` and returns instructions for the next steps.
+///
+/// # Errors
+///
+/// Fails if the name is invalid, the directory exists, or a file cannot be written.
+pub fn scaffold(name: &str, parent: &Path) -> Result<String> {
+    let is_valid_name = name.len() <= MAX_NAME_LENGTH
         && name.starts_with(|first: char| first.is_ascii_lowercase())
         && name
             .bytes()
             .all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-');
-    if !is_name {
+    if !is_valid_name {
         bail!(
-            "`{name}` is no name of a type: use a-z, 0-9 and -, beginning with a letter, at most \
-             {LONGEST} characters"
+            "`{name}` is not a valid type name: use a-z, 0-9 and -, beginning with a letter, at most \
+             {MAX_NAME_LENGTH} characters"
         );
     }
     let folder = parent.join(name);
     fs::create_dir(&folder).with_context(|| {
         format!(
-            "cannot make {}: choose another name or --in",
+            "cannot create {}: choose another name or --in",
             folder.display()
         )
     })?;
@@ -74,11 +79,11 @@ pub fn make(name: &str, parent: &Path) -> Result<String> {
     fs::create_dir(&verbs)?;
     for verb in VERBS {
         symlink("../lib/verbs", verbs.join(verb.name()))
-            .with_context(|| format!("cannot make links in {}", verbs.display()))?;
+            .with_context(|| format!("cannot create symlinks in {}", verbs.display()))?;
     }
     let folder = folder.display();
     Ok(format!(
-        "{folder} is made. Next: install the engine in {folder}/Containerfile, let render in {folder}/db/lib/verbs start it, then\n  \
+        "Created {folder}. Next: install the engine in {folder}/Containerfile, let render in {folder}/db/lib/verbs start it, then\n  \
          podman build -t {name}:dev {folder} && backlot-image conform {name}:dev --level 1"
     ))
 }
@@ -92,13 +97,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_folder_has_a_good_manifest_and_verbs_that_everybody_may_execute() {
+    fn scaffold_has_valid_manifest_and_executable_verbs() {
         let parent = tempfile::tempdir().unwrap();
-        let said = make("acme-2", parent.path()).unwrap();
-        assert!(said.contains("backlot-image conform acme-2:dev"), "{said}");
+        let message = scaffold("acme-2", parent.path()).unwrap();
+        assert!(
+            message.contains("backlot-image conform acme-2:dev"),
+            "{message}"
+        );
         let folder = parent.path().join("acme-2");
         let report = crate::manifest::check(&folder.join("db/manifest.yaml")).unwrap();
-        assert!(report.is_good, "{}", report.text);
+        assert!(report.is_valid, "{}", report.text);
         for verb in ["render", "health", "role"] {
             let mode = fs::metadata(folder.join("db/verbs").join(verb))
                 .unwrap()
@@ -115,12 +123,12 @@ mod tests {
             );
         }
         assert!(
-            format!("{:#}", make("acme-2", parent.path()).unwrap_err())
+            format!("{:#}", scaffold("acme-2", parent.path()).unwrap_err())
                 .contains("choose another name")
         );
     }
 
-    /// Calls a verb of a new folder as the agent would, but for the place of its library.
+    /// Calls a scaffolded verb as the agent would, except for the library path.
     fn call(folder: &Path, verb: Verb) -> VerbResult {
         let library = folder.join("db/lib");
         let program = fs::read_to_string(folder.join("db/verbs").join(verb.name())).unwrap();
@@ -142,9 +150,9 @@ mod tests {
     }
 
     #[test]
-    fn the_verbs_answer_what_the_standard_wants() {
+    fn scaffold_verbs_return_valid_output() {
         let parent = tempfile::tempdir().unwrap();
-        make("acme", parent.path()).unwrap();
+        scaffold("acme", parent.path()).unwrap();
         let folder = parent.path().join("acme");
         let output = |verb| call(&folder, verb).output.unwrap();
         let rendered: RenderOutput = serde_json::from_value(output(Verb::Render)).unwrap();
@@ -161,10 +169,10 @@ mod tests {
         let parent = tempfile::tempdir().unwrap();
         for name in ["", "Acme", "1st", "a/b", "../a", &"a".repeat(33)] {
             assert!(
-                make(name, parent.path())
+                scaffold(name, parent.path())
                     .unwrap_err()
                     .to_string()
-                    .contains("no name of a type"),
+                    .contains("not a valid type name"),
                 "{name}"
             );
         }

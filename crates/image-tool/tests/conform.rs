@@ -1,5 +1,5 @@
-//! What `backlot-image conform` says when it cannot begin. Its checks are tested by `cargo xtask image
-//! conform-selftest`.
+//! Startup errors of `backlot-image conform`. The checks themselves are tested by `cargo xtask
+//! image conform-selftest`.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -8,25 +8,25 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::{Command, Output};
 
-fn conform(words: &[&str], path: &str) -> Output {
+fn conform(arguments: &[&str], path: &str) -> Output {
     let folder = tempfile::tempdir().unwrap();
     let agent = folder.path().join("agent");
     fs::write(&agent, "").unwrap();
     let mut command = Command::new(env!("CARGO_BIN_EXE_backlot-image"));
     command
         .args(["conform", "localhost/acme:1"])
-        .args(words)
+        .args(arguments)
         .env("BACKLOT_AGENT", &agent)
         .env("PATH", path);
     command.current_dir(folder.path()).output().unwrap()
 }
 
-fn complaint(output: &Output) -> String {
+fn startup_error(output: &Output) -> String {
     assert_eq!(output.status.code(), Some(2), "{output:?}");
     String::from_utf8_lossy(&output.stderr).into_owned()
 }
 
-/// A container engine that answers `version` and does `rest` for everything else.
+/// Creates a fake container engine that accepts `version` and runs `rest` for any other command.
 fn engine(folder: &Path, rest: &str) -> String {
     let file = folder.join("podman");
     fs::write(
@@ -39,61 +39,66 @@ fn engine(folder: &Path, rest: &str) -> String {
 }
 
 #[test]
-fn without_a_container_engine_it_names_those_that_would_do() {
-    let said = complaint(&conform(&[], "/nowhere"));
+fn missing_container_engine_lists_supported_engines() {
+    let stderr = startup_error(&conform(&[], "/nowhere"));
     assert!(
-        said.contains("no container engine answers: install one of podman, docker, nerdctl"),
-        "{said}"
+        stderr
+            .contains("no working container engine found: install one of podman, docker, nerdctl"),
+        "{stderr}"
     );
-    let said = complaint(&conform(&["--engine", "/nowhere/podman"], "/usr/bin:/bin"));
+    let stderr = startup_error(&conform(&["--engine", "/nowhere/podman"], "/usr/bin:/bin"));
     assert!(
-        said.contains("--engine /nowhere/podman: `/nowhere/podman version` does not work"),
-        "{said}"
+        stderr.contains("--engine /nowhere/podman: `/nowhere/podman version` does not work"),
+        "{stderr}"
     );
 }
 
 #[test]
-fn an_unknown_check_and_a_missing_agent_are_named_before_anything_is_made() {
-    let said = complaint(&conform(
+fn unknown_check_and_missing_agent_fail_early() {
+    let stderr = startup_error(&conform(
         &["--only", "crash-loses-everything"],
         "/usr/bin:/bin",
     ));
     assert!(
-        said.contains("--only crash-loses-everything: there is no such check; there are "),
-        "{said}"
+        stderr.contains("--only crash-loses-everything: unknown check. Available checks: "),
+        "{stderr}"
     );
-    assert!(said.contains("crash-loses-nothing"), "{said}");
-    let said = complaint(&conform(&["--agent", "/nowhere/agent"], "/usr/bin:/bin"));
+    assert!(stderr.contains("crash-loses-nothing"), "{stderr}");
+    let stderr = startup_error(&conform(&["--agent", "/nowhere/agent"], "/usr/bin:/bin"));
     assert!(
-        said.contains("the agent /nowhere/agent is no file: name its static binary with --agent"),
-        "{said}"
+        stderr.contains(
+            "the agent /nowhere/agent is not a file: pass the static binary with --agent"
+        ),
+        "{stderr}"
     );
 }
 
 #[test]
-fn an_image_that_is_nowhere_is_told_with_the_engines_words() {
+fn missing_image_reports_the_pull_error() {
     let folder = tempfile::tempdir().unwrap();
     let engine = engine(folder.path(), "echo 'Error: no such host' >&2; exit 125");
-    let said = complaint(&conform(&["--engine", &engine], "/usr/bin:/bin"));
+    let stderr = startup_error(&conform(&["--engine", &engine], "/usr/bin:/bin"));
     assert!(
-        said.contains("the image localhost/acme:1 is not here and cannot be pulled"),
-        "{said}"
+        stderr.contains("the image localhost/acme:1 is not available locally and cannot be pulled"),
+        "{stderr}"
     );
-    assert!(said.contains("no such host"), "{said}");
+    assert!(stderr.contains("no such host"), "{stderr}");
 }
 
 #[test]
-fn results_that_cannot_be_written_are_told_before_anything_is_run() {
+fn unwritable_results_directory_fails_early() {
     let folder = tempfile::tempdir().unwrap();
     let engine = engine(folder.path(), "touch $0.ran; exit 125");
     let results = folder.path().join("podman/results");
-    let said = complaint(&conform(
+    let stderr = startup_error(&conform(
         &["--engine", &engine, "--results", results.to_str().unwrap()],
         "/usr/bin:/bin",
     ));
     assert!(
-        said.contains("podman/results/probe: make room, or choose another folder with --results"),
-        "{said}"
+        stderr.contains(
+            "podman/results/probe: free up space, or choose another directory with --results"
+        ),
+        "{stderr}"
     );
     assert!(!folder.path().join("podman.ran").exists());
 }

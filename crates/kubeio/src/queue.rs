@@ -363,12 +363,12 @@ mod tests {
         tokio::time::advance(Duration::from_secs(1)).await;
         assert_eq!(
             queue.next().await,
-            key("older keys go first"),
+            key("b"),
             "it waited for longer"
         );
         assert_eq!(
             queue.next().await,
-            key("older keys go first"),
+            key("b"),
             "it waited for longer"
         );
         assert_eq!(queue.next().await, key("edited"));
@@ -455,7 +455,7 @@ mod tests {
         let next = tokio::time::timeout(COALESCE * 2, queue.next());
         assert_eq!(
             next.await.ok(),
-            Some(key("not rate-limited")),
+            Some(key("a")),
             "others are not paced"
         );
     }

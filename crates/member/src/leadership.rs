@@ -149,6 +149,7 @@ mod tests {
     }
 
     #[test]
+    #[expect(clippy::too_many_lines, reason = "a table of cases")]
     fn the_named_leader_is_promoted_and_the_others_follow() {
         let (fenced, writable) = (role(false), role(true));
         let base = Facts {

@@ -69,6 +69,7 @@ fn check(rows: &[(&str, Facts<'_>, &str)]) {
 }
 
 #[test]
+#[expect(clippy::too_many_lines, reason = "a table of cases")]
 fn nothing_starts_without_view_membership_and_own_volume() {
     let joined = case(MemberState::Joined, Some("m-0"), true);
     let base = facts(&joined);
@@ -259,6 +260,7 @@ fn the_data_state_determines_the_start() {
 }
 
 #[test]
+#[expect(clippy::too_many_lines, reason = "a table of cases")]
 fn bootstrap_requires_the_order_and_the_record() {
     let own = case(MemberState::New, Some("m-0"), false);
     let base = Facts {
@@ -452,6 +454,7 @@ fn bootstrap_requires_the_order_and_the_record() {
 }
 
 #[test]
+#[expect(clippy::too_many_lines, reason = "a table of cases")]
 fn orders_and_termination_take_precedence() {
     let joined = case(MemberState::Joined, None, true);
     let down = Facts {

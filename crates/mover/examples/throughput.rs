@@ -1,5 +1,6 @@
-//! A mover's repository without a member, for `cargo xtask bench backup`: `throughput backup DIRECTORY` stores its
-//! standard input, `throughput restore DIRECTORY` prints the newest backup.
+//! A mover's repository without a member, for `cargo xtask bench backup`:
+//! `throughput backup DIRECTORY` stores its standard input, `throughput restore DIRECTORY` prints
+//! the newest backup.
 
 use std::io::{self, Read};
 
@@ -25,7 +26,7 @@ impl Stream for Input {
 }
 
 fn main() -> Result<()> {
-    let [_, what, directory] = &std::env::args().collect::<Vec<_>>()[..] else {
+    let [_, command, directory] = &std::env::args().collect::<Vec<_>>()[..] else {
         bail!("usage: throughput backup|restore DIRECTORY")
     };
     let runtime = tokio::runtime::Runtime::new()?;
@@ -35,7 +36,7 @@ fn main() -> Result<()> {
         store: Store::directory(runtime.handle(), directory.as_ref())?,
         password: "not for production".to_owned(),
     })?;
-    if what == "restore" {
+    if command == "restore" {
         let newest = repository
             .snapshots()?
             .pop()

@@ -1,8 +1,10 @@
-//! Brings logs from members' spools into the store, every minute.
+//! Archives log segments from the members' spools to the store, once a minute.
 //!
-//! Invariants: a member lets a segment go only when the store has given back the same bytes; where copies of a
-//! segment differ the leader's counts until a mark covers it, and the others are kept; a mark names
-//! a segment that is stored.
+//! Invariants:
+//! - A member deletes a segment only after the same bytes were read back from the store.
+//! - If copies of a segment differ, the leader's copy wins until a mark covers the segment. The
+//!   other copies are kept.
+//! - A mark always names a stored segment.
 
 use std::sync::mpsc;
 use std::time::Duration;
@@ -21,59 +23,62 @@ use crate::log::{Log, Mark};
 use crate::member::Member;
 use crate::{Site, Surroundings, sentence};
 
-/// How much of the newest writes is in no store, at most.
-const PAUSE: Duration = Duration::from_mins(1);
+/// Time between rounds, which bounds the age of unarchived writes.
+const ROUND_INTERVAL: Duration = Duration::from_mins(1);
 /// Time between rounds while the members shut down.
-const SHUTDOWN: Duration = Duration::from_mins(3);
-/// Pause after the first failures, which are mostly of a cluster that starts or elects.
-const AGAIN: Duration = Duration::from_secs(5);
-const QUICK_TRIES: u32 = 6;
-/// Spooled segments at which a round starts early, so that a burst of writes does not fill the volume.
+const SHUTDOWN_INTERVAL: Duration = Duration::from_mins(3);
+/// Delay after the first few failures, which usually occur during startup or an election.
+const RETRY_DELAY: Duration = Duration::from_secs(5);
+const QUICK_RETRIES: u32 = 6;
+/// Spooled segments at which a round starts early, so that a burst of writes does not fill the
+/// volume.
 const BACKLOG: usize = 4;
-/// Failures in a row after which the archiver ends: the next one has the keys as they are then.
-const MOST_FAILURES: u32 = 20;
+/// Consecutive failures after which the archiver exits. Its replacement receives current keys.
+const MAX_FAILURES: u32 = 20;
 
-/// For work that holds a segment several times over in memory, or derives a key.
-static ROOM: Semaphore = Semaphore::const_new(3);
+/// Limits concurrent work that holds several copies of a segment in memory, or derives a key.
+static MEMORY_PERMITS: Semaphore = Semaphore::const_new(3);
 
-fn with_room<T>(work: impl FnOnce() -> Result<T>) -> Result<T> {
-    let _room = futures::executor::block_on(ROOM.acquire())?;
+fn with_memory_permit<T>(work: impl FnOnce() -> Result<T>) -> Result<T> {
+    let _permit = futures::executor::block_on(MEMORY_PERMITS.acquire())?;
     work()
 }
 
-/// Archives until one cluster has failed for long, and answers why. Each has a thread, so that none waits for another.
-pub fn run(clusters: &[Cluster], around: &'static impl Surroundings) -> anyhow::Error {
+/// Archives until one cluster fails persistently, and returns that error. Each cluster has its own
+/// thread, so clusters do not block each other.
+pub fn run(clusters: &[Cluster], environment: &'static impl Surroundings) -> anyhow::Error {
     let (failed, failure) = mpsc::channel();
     for cluster in clusters {
         let watched = cluster.clone();
-        std::thread::spawn(move || watch_members(&watched, around));
+        std::thread::spawn(move || watch_members(&watched, environment));
         let (cluster, failed) = (cluster.clone(), failed.clone());
-        std::thread::spawn(move || failed.send(keep(&cluster, around)));
+        std::thread::spawn(move || failed.send(keep(&cluster, environment)));
     }
     drop(failed);
     failure.recv().unwrap_or_else(anyhow::Error::from)
 }
 
-/// Archives the log of one cluster until that has failed for long.
-pub fn keep(cluster: &Cluster, around: &impl Surroundings) -> anyhow::Error {
+/// Archives the log of one cluster until it fails persistently, and returns the last error.
+pub fn keep(cluster: &Cluster, environment: &impl Surroundings) -> anyhow::Error {
     let (mut state, mut failures) = (None, 0);
     loop {
-        let done = around.site(cluster).and_then(|mut site| {
-            let due = around.now() + PAUSE;
+        let result = environment.site(cluster).and_then(|mut site| {
+            let due = environment.now() + ROUND_INTERVAL;
             // Every member must receive the announcement of a shutdown.
             if !cluster.is_stopping {
-                omit_silent_members(&mut site);
+                omit_unreachable_members(&mut site);
             }
             let (audit, last) = if let Some(state) = &mut state {
                 state
             } else {
                 // Opening the repository prevents archiving with a wrong password.
-                let audit = with_room(|| Audit::new(&site))?;
+                let audit = with_memory_permit(|| Audit::new(&site))?;
                 state.insert((audit, Log::of(&site, &site.uid)?.marks(0)?.pop()))
             };
-            let mark = round(&site, last.as_ref(), || around.now()).inspect_err(|_| {
+            let mark = round(&site, last.as_ref(), || environment.now()).inspect_err(|_| {
                 if cluster.is_stopping {
-                    // The engines may have stopped under an earlier archiver. A round empties the spools even then.
+                    // The engines may have stopped under an earlier archiver. A round empties the
+                    // spools even then.
                     if let Err(error) =
                         Log::of(&site, &site.uid).and_then(|log| mark_tail(&log, None, 0))
                     {
@@ -82,21 +87,21 @@ pub fn keep(cluster: &Cluster, around: &impl Surroundings) -> anyhow::Error {
                 }
             })?;
             *last = Some(mark);
-            let report = with_room(|| audit.check(&site, around.now()))?;
+            let report = with_memory_permit(|| audit.check(&site, environment.now()))?;
             if cluster.is_stopping {
-                announce_shutdown(&site, report, around);
+                announce_shutdown(&site, report, environment);
             } else {
                 // An unreachable member receives the next report.
                 site.members
                     .iter()
                     .for_each(|member| drop(member.report(&report)));
-                wait_for_segments(&site, due, around);
+                wait_for_segments(&site, due, environment);
             }
             Ok(())
         });
-        match done {
+        match result {
             Ok(()) => failures = 0,
-            Err(error) if failures == MOST_FAILURES => {
+            Err(error) if failures == MAX_FAILURES => {
                 return error.context(cluster.repository.clone());
             }
             Err(error) => {
@@ -105,17 +110,22 @@ pub fn keep(cluster: &Cluster, around: &impl Surroundings) -> anyhow::Error {
                 tracing::warn!(
                     database = cluster.repository,
                     error,
-                    "the log is not stored"
+                    "cannot archive the log"
                 );
-                let is_urgent = failures <= QUICK_TRIES || cluster.is_stopping;
-                around.pause(if is_urgent { AGAIN } else { PAUSE });
+                let is_urgent = failures <= QUICK_RETRIES || cluster.is_stopping;
+                environment.pause(if is_urgent {
+                    RETRY_DELAY
+                } else {
+                    ROUND_INTERVAL
+                });
             }
         }
     }
 }
 
-/// Probes all members at once, so that an unreachable one costs one timeout per round, not one per request.
-fn omit_silent_members(site: &mut Site) {
+/// Probes all members at once, so that an unreachable one costs one timeout per round, not one per
+/// request.
+fn omit_unreachable_members(site: &mut Site) {
     let responsive: Vec<_> = std::thread::scope(|scope| {
         let members = site.members.iter();
         let probes: Vec<_> = members
@@ -132,55 +142,55 @@ fn omit_silent_members(site: &mut Site) {
 }
 
 /// Waits until the next round is due, or a spool has a backlog.
-fn wait_for_segments(site: &Site, due: Timestamp, around: &impl Surroundings) {
+fn wait_for_segments(site: &Site, due: Timestamp, environment: &impl Surroundings) {
     loop {
-        around.pause(AGAIN);
+        environment.pause(RETRY_DELAY);
         let spool = site
             .members
             .iter()
             .find_map(|member| member.segments().ok());
-        if around.now() >= due || spool.is_some_and(|names| names.len() >= BACKLOG) {
+        if environment.now() >= due || spool.is_some_and(|names| names.len() >= BACKLOG) {
             return;
         }
     }
 }
 
 /// Reports repeatedly that the log is archived. The operator then deletes the pods.
-fn announce_shutdown(site: &Site, mut report: ArchiveReport, around: &impl Surroundings) {
+fn announce_shutdown(site: &Site, mut report: ArchiveReport, environment: &impl Surroundings) {
     report.draining = true;
-    let until = around.now() + SHUTDOWN;
-    while around.now() < until {
+    let until = environment.now() + SHUTDOWN_INTERVAL;
+    while environment.now() < until {
         site.members
             .iter()
             .for_each(|member| drop(member.report(&report)));
-        around.pause(AGAIN);
+        environment.pause(RETRY_DELAY);
     }
 }
 
-/// Archives the tail of each member that terminates. This needs no notice from the operator, which receives
-/// none before the pods of a deleted namespace stop.
-fn watch_members(cluster: &Cluster, around: &impl Surroundings) {
+/// Archives the tail of each member that terminates. This needs no notice from the operator, which
+/// receives none before the pods of a deleted namespace stop.
+fn watch_members(cluster: &Cluster, environment: &impl Surroundings) {
     std::thread::scope(|scope| {
         for index in 0..cluster.members.len() {
-            scope.spawn(move || watch_member(cluster, index, around));
+            scope.spawn(move || watch_member(cluster, index, environment));
         }
     });
 }
 
 /// Reloads the keys after failures, because certificates rotate while the archiver runs.
-fn watch_member(cluster: &Cluster, index: usize, around: &impl Surroundings) {
+fn watch_member(cluster: &Cluster, index: usize, environment: &impl Surroundings) {
     let mut last_error = None;
     loop {
-        // `keep` reports this error.
-        let Ok(site) = around.site(cluster) else {
-            around.pause(AGAIN);
+        // The archiving loop reports this error.
+        let Ok(site) = environment.site(cluster) else {
+            environment.pause(RETRY_DELAY);
             continue;
         };
         let member = &*site.members[index];
         // A new client must resolve a name that may be gone, so the first failures keep this one.
         let mut failures = 0;
-        while failures < MOST_FAILURES {
-            let outcome = store_tail(cluster, member, around);
+        while failures < MAX_FAILURES {
+            let outcome = store_tail(cluster, member, environment);
             let error = outcome.err().as_ref().map(sentence);
             failures = if error.is_some() { failures + 1 } else { 0 };
             if error.is_some() && error != last_error {
@@ -191,21 +201,25 @@ fn watch_member(cluster: &Cluster, index: usize, around: &impl Surroundings) {
                 );
             }
             last_error = error;
-            around.pause(Duration::from_secs(1));
+            environment.pause(Duration::from_secs(1));
         }
     }
 }
 
-/// If the member terminates within one long poll, stores its spool, marks the new end of the log and lets it exit.
+/// If the member terminates within one long poll, stores its spool, marks the new end of the log
+/// and lets it exit.
+///
+/// # Errors
+/// Fails if the member or the store is unavailable, or the log's newest mark is missing or damaged.
 pub fn store_tail(
     cluster: &Cluster,
     member: &dyn Member,
-    around: &impl Surroundings,
+    environment: &impl Surroundings,
 ) -> Result<()> {
     let Some(tail) = member.wait_for_tail()? else {
         return Ok(());
     };
-    let site = around.site(cluster)?;
+    let site = environment.site(cluster)?;
     let log = Log::of(&site, &site.uid)?;
     let last = log.marks(0)?.pop().context("the log has no mark yet")?;
     // This prevents archiving with a wrong password.
@@ -213,24 +227,25 @@ pub fn store_tail(
         log.is_authentic(&last)?,
         "the newest mark of the log is damaged"
     );
-    // A restore ignores marks that are older than its backup, so the time advances where that is proven.
+    // A restore ignores marks that are older than its backup, so the time advances where that is
+    // proven.
     let proven = tail
         .complete_until
         .unwrap_or(0)
-        .min(around.now().as_second());
+        .min(environment.now().as_second());
     let is_last_leader = proven > last.time;
     let spooled = member.segments()?;
     let newest = newest_segment(&spooled, &last.segment);
     // The engine has stopped, so only the content can reveal a fork that no round has seen.
     let marked = newest.map(|it| it.min(&last.segment));
     if let Some(name) = marked.filter(|it| is_last_leader && spooled.contains(it))
-        && with_room(|| differs(&log, member, name))?
+        && with_memory_permit(|| differs(&log, member, name))?
     {
         drain(
             &log.start_next(&site)?,
             member,
             OnConflict::StoreSpare,
-            || around.now(),
+            || environment.now(),
         )?;
     } else {
         let conflict = if is_last_leader {
@@ -238,7 +253,7 @@ pub fn store_tail(
         } else {
             OnConflict::StoreSpare
         };
-        drain(&log, member, conflict, || around.now())?;
+        drain(&log, member, conflict, || environment.now())?;
         mark_tail(&log, newest, proven)?;
     }
     // The agent may exit before it responds.
@@ -246,7 +261,8 @@ pub fn store_tail(
     Ok(())
 }
 
-/// Marks a member's last segment, or the newest stored one if a round has already emptied the spool.
+/// Marks a member's last segment, or the newest stored one if a round has already emptied the
+/// spool.
 fn mark_tail(log: &Log, spooled: Option<&String>, time: i64) -> Result<()> {
     let Some(last) = log.marks(0)?.pop() else {
         return Ok(());
@@ -262,7 +278,10 @@ fn mark_tail(log: &Log, spooled: Option<&String>, time: i64) -> Result<()> {
     }
 }
 
-/// Stores what members have, and answers how far the log is stored now; `last` is the newest mark so far.
+/// Archives all spooled segments and returns the new mark. `last` is the newest known mark.
+///
+/// # Errors
+/// Fails unless exactly one member acts as the leader and its segments and the mark can be stored.
 pub fn round(site: &Site, last: Option<&Mark>, now: impl Fn() -> Timestamp) -> Result<Mark> {
     let mut log = Log::of(site, &site.uid)?;
     let time = now().as_second();
@@ -273,7 +292,7 @@ pub fn round(site: &Site, last: Option<&Mark>, now: impl Fn() -> Timestamp) -> R
         if !force && end.is_after(&rotated.segment) {
             return Ok(None);
         }
-        if with_room(|| end.is_abandoned(&log, leader, &rotated))? {
+        if with_memory_permit(|| end.is_abandoned(&log, leader, &rotated))? {
             (log, end.mark) = (log.start_next(site)?, None);
         }
         let marked = end.mark.as_ref().map_or("", |it| &it.segment);
@@ -286,23 +305,24 @@ pub fn round(site: &Site, last: Option<&Mark>, now: impl Fn() -> Timestamp) -> R
         segment, lineage, ..
     } = match store(false)? {
         Some(rotated) => rotated,
-        // An idle engine names a segment that may be outdated, older than the spool, or in another store.
+        // An idle engine names a segment that may be outdated, older than the spool, or in another
+        // store.
         None => store(true)?.context("the leader has not spooled its last segment")?,
     };
     let mark = Mark { time, segment };
     log.mark(&mark, lineage.as_deref())?;
     if let Some(last) = last.filter(|last| last.segment == mark.segment && last.time < time) {
-        // The new one says more. A store that removes nothing keeps both.
+        // The new mark supersedes the old one. A store that forbids deletion keeps both.
         let _ = log.unmark(last);
     }
     for member in &site.members {
-        // Who is away learns it later.
+        // An unreachable member receives a later confirmation.
         let _ = member.confirm(time);
     }
     Ok(mark)
 }
 
-/// The member that leads, and the last segment of its log.
+/// Closes the current log segment. Returns the leader and the output of its `rotate-log` verb.
 fn rotate<'a>(
     site: &'a Site,
     force: bool,
@@ -317,9 +337,9 @@ fn rotate<'a>(
         }
     }
     match (leaders.pop(), leaders.pop()) {
-        (None, _) => bail!("no member ends a segment: {}", refusals.join("; ")),
+        (None, _) => bail!("no member could rotate the log: {}", refusals.join("; ")),
         (Some(one), Some(other)) => bail!(
-            "both {} and {} say that they lead",
+            "both {} and {} claim to be the leader",
             one.0.name(),
             other.0.name()
         ),
@@ -327,7 +347,7 @@ fn rotate<'a>(
             let rotated: RotateLogOutput = serde_json::from_value(output)?;
             ensure!(
                 is_segment_name(&rotated.segment),
-                "{} names no segment",
+                "{} returned an invalid segment name",
                 leader.name()
             );
             Ok((leader, rotated))
@@ -335,7 +355,8 @@ fn rotate<'a>(
     }
 }
 
-/// Followers have what an earlier leader could not hand over. A failure blocks neither the others nor the mark.
+/// Archives the followers' spools, which may hold segments that a former leader did not deliver. A
+/// failure blocks neither the other members nor the mark.
 fn drain_followers(site: &Site, log: &Log, leader: Option<&str>, now: impl Fn() -> Timestamp) {
     let conflict = leader.map_or(OnConflict::LeaveInSpool, |_| OnConflict::StoreSpare);
     for member in site.members.iter().filter(|it| Some(it.name()) != leader) {
@@ -343,7 +364,7 @@ fn drain_followers(site: &Site, log: &Log, leader: Option<&str>, now: impl Fn() 
             tracing::warn!(
                 member = member.name(),
                 error = sentence(&error),
-                "its spool is not emptied"
+                "cannot drain the member's spool"
             );
         }
     }
@@ -352,7 +373,7 @@ fn drain_followers(site: &Site, log: &Log, leader: Option<&str>, now: impl Fn() 
 /// What happens to a spooled segment if the store has a different, intact one with its name.
 #[derive(Clone, Copy)]
 enum OnConflict<'a> {
-    /// It replaces the stored one if its name sorts after this one, and is otherwise a spare.
+    /// Replace the stored segment if its name sorts after this name; otherwise store a spare.
     ReplaceAfter(&'a str),
     StoreSpare,
     /// The member may be the leader, and then the segment is the only evidence of a fork.
@@ -372,7 +393,7 @@ fn drain(
     };
     let stored = log.segments(first)?;
     for name in &names {
-        let is_stored = with_room(|| {
+        let is_stored = with_memory_permit(|| {
             let content = member.segment(name)?;
             let known = stored.get(name).map(|object| log.try_read(object));
             match (known.transpose()?.flatten(), conflict) {

@@ -51,9 +51,12 @@ pub struct Audit {
 
 impl Audit {
     /// Opens the repository, which also proves that the password is correct.
+    ///
+    /// # Errors
+    /// Fails if the repository does not exist or cannot be opened.
     pub fn new(site: &Site) -> Result<Self> {
         Ok(Self {
-            repository: Repository::open(site)?.context("the first backup has not begun")?,
+            repository: Repository::open(site)?.context("the first backup has not started")?,
             last_full_check: None,
             newest: None,
             newest_damage: None,
@@ -63,7 +66,11 @@ impl Audit {
         })
     }
 
-    /// Checks the log since the newest backup, and at longer intervals all backups and the older log.
+    /// Checks the log since the newest backup, and at longer intervals all backups and the older
+    /// log.
+    ///
+    /// # Errors
+    /// Fails if the store cannot be read. Damage is returned in the report.
     pub fn check(&mut self, site: &Site, now: Timestamp) -> Result<ArchiveReport> {
         let files = site.store.below("snapshots").list()?;
         let is_current = self.last_full_check.as_ref().is_some_and(|(time, known)| {

@@ -1,7 +1,8 @@
-//! Takes a backup, and afterwards removes those that are not kept.
+//! Takes a backup, then applies retention.
 //!
-//! Invariants: one order makes one backup, however often it is given; nothing is removed unless a newer
-//! backup of the same cluster was read back.
+//! Invariants:
+//! - A request is idempotent: repeating it creates no second backup.
+//! - A backup is deleted only after a newer backup of the same cluster was read back.
 
 use std::sync::Arc;
 
@@ -20,44 +21,44 @@ use crate::repository::{Depth, Draft, Record, Repository, Snapshot};
 use crate::store::{QuotaExhausted, WriteFailed};
 use crate::{Site, sentence};
 
-/// As many ids as fit into an outcome.
-const MOST_NAMED: usize = 230;
+/// Maximum number of snapshot IDs that fit into the pod's termination message.
+const MAX_REPORTED_IDS: usize = 230;
 
-/// All data of a backup, in no snapshot yet.
-pub(crate) struct Given {
+/// The uploaded data of a backup that has not been committed yet.
+pub(crate) struct Uploaded {
     pub draft: Draft,
-    /// Who gave it, or began the set.
+    /// The member that provided the data, or began the backup set.
     pub member: String,
-    /// What the verb said of it.
+    /// The output of the `backup` verb.
     pub output: Value,
 }
 
-/// Stores the one stream of a member.
+/// Uploads a backup that consists of a single stream from one member.
 pub(crate) fn stream(
     repository: &Repository,
     member: &Arc<dyn Member>,
     order: &Order,
-) -> Result<Given> {
-    let (params, asked) = (json!({"method": order.method.name}), Arc::clone(member));
-    let draft = repository.draft(vec![Box::new(move || asked.backup(&params))], &order.about)?;
-    Ok(Given {
+) -> Result<Uploaded> {
+    let (params, source) = (json!({"method": order.method.name}), Arc::clone(member));
+    let draft = repository.draft(vec![Box::new(move || source.backup(&params))], &order.about)?;
+    Ok(Uploaded {
         member: member.name().to_owned(),
         output: draft.parts[0].output.clone(),
         draft,
     })
 }
 
-/// Takes a backup, unless the store has that of this order.
+/// Takes a backup, unless the store already has one for this request.
 pub(crate) fn take(
     site: &Site,
     order: &Order,
-    draft: impl Fn(&Repository) -> Result<Given>,
+    draft: impl Fn(&Repository) -> Result<Uploaded>,
     now: impl Fn() -> Timestamp,
 ) -> Result<Outcome> {
     let repository = Repository::open_or_make(site)?;
-    let is_ordered = |snapshot: &&Snapshot| snapshot.record.id == order.id;
+    let is_requested = |snapshot: &&Snapshot| snapshot.record.id == order.id;
     let mut all = repository.snapshots()?;
-    if !all.iter().any(|snapshot| is_ordered(&snapshot)) {
+    if !all.iter().any(|snapshot| is_requested(&snapshot)) {
         if let Err(error) = write(site, &repository, order, draft, &now) {
             if error.is::<WriteFailed>()
                 && let Err(error) = free_space(site, order, error.is::<QuotaExhausted>(), now())
@@ -71,9 +72,9 @@ pub(crate) fn take(
     all.retain(|snapshot| snapshot.record.cluster_uid == site.uid);
     let own = all
         .iter()
-        .find(is_ordered)
-        .context("the store has lost the backup")?;
-    // The backup is good also where nothing can be removed, as in a store that locks its objects.
+        .find(is_requested)
+        .context("the backup is missing from the store after it was written")?;
+    // The backup is valid even if nothing can be deleted, as in a store with object lock.
     let maintained =
         maintain(site, &repository, order, now()).context("old backups were not deleted");
     let warnings = [report_damage(&repository), maintained];
@@ -83,16 +84,16 @@ pub(crate) fn take(
         .map(|it| sentence(&it))
         .collect();
     let warning = (!warnings.is_empty()).then(|| sentence(&anyhow!(warnings.join("; "))));
-    // As the store has them now: a failure may have come half-way.
-    let left = repository.snapshots().ok().map(|left| {
-        let own = left
+    // List again, because retention may have failed partway.
+    let remaining = repository.snapshots().ok().map(|remaining| {
+        let own = remaining
             .into_iter()
             .filter(|it| it.record.cluster_uid == site.uid);
         own.map(|it| it.record.taken.snapshot).collect::<Vec<_>>()
     });
     Ok(Outcome::Taken {
         taken: Box::new(own.record.taken.clone()),
-        kept: left.filter(|kept| kept.len() <= MOST_NAMED),
+        kept: remaining.filter(|kept| kept.len() <= MAX_REPORTED_IDS),
         warning,
     })
 }
@@ -101,22 +102,22 @@ fn write(
     site: &Site,
     repository: &Repository,
     order: &Order,
-    draft: impl Fn(&Repository) -> Result<Given>,
+    draft: impl Fn(&Repository) -> Result<Uploaded>,
     now: impl Fn() -> Timestamp,
 ) -> Result<()> {
     let log = Log::of(site, &site.uid)?;
     let started = Timestamp::from_second(now().as_second())?;
-    let Given {
+    let Uploaded {
         draft,
         member: name,
         output,
     } = draft(repository)?;
-    // Upwards: no moment before it can be restored from this backup.
+    // Round up, because this backup cannot restore a time before its completion.
     let finished = Timestamp::from_second(now().as_second() + 1)?;
-    ensure!(draft.bytes > 0, "{name} gave an empty backup");
+    ensure!(draft.bytes > 0, "{name} returned an empty backup");
     let output: BackupOutput = serde_json::from_value(output)?;
-    let is_named = output.log_from.as_deref().is_none_or(is_segment_name);
-    ensure!(is_named, "{name} names no segment");
+    let is_valid_name = output.log_from.as_deref().is_none_or(is_segment_name);
+    ensure!(is_valid_name, "{name} returned an invalid segment name");
     ensure!(
         Log::of(site, &site.uid)?.generation == log.generation,
         "the history of the database forked during the backup; take another"

@@ -41,7 +41,8 @@ impl Gap {
     }
 }
 
-/// Returns the last time that the log of a backup reaches, and a description of the fork that has closed that log.
+/// Returns the last time that the log of a backup reaches, and a description of the fork that has
+/// closed that log.
 pub(crate) fn describe_fork(log: &Log, backup: &Record) -> Result<(Timestamp, String)> {
     let (marks, segments) = list_after(log, backup)?;
     let reachable = first_gap(backup, &marks, &segments)

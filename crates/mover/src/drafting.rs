@@ -1,5 +1,5 @@
-//! Members' streams as files for the library, which passes over a file that it cannot read: so how each has ended is
-//! noted here.
+//! Presents members' streams to `rustic_core` as files. That library skips unreadable files, so
+//! this module records how each stream ended.
 
 use std::io::{self, Read};
 use std::path::PathBuf;
@@ -13,36 +13,36 @@ use serde_json::Value;
 
 use crate::member::{Opener, Stream};
 
-/// The stream of this number is why a draft has failed.
+/// Error context with the index of the stream that caused a draft to fail.
 #[derive(Debug, thiserror::Error)]
-#[error("the backup is not whole")]
-pub(crate) struct Broken(pub usize);
+#[error("the backup is incomplete")]
+pub(crate) struct StreamFailed(pub usize);
 
-/// A stream that was read to its end, and that its verb has called whole.
+/// A stream that was read to its end, and whose verb reported success.
 #[derive(Clone, Debug)]
 pub struct Part {
     /// The verb's output.
     pub output: Value,
-    /// Its length.
+    /// Length of the stream in bytes.
     pub bytes: u64,
-    /// Its SHA-256.
+    /// SHA-256 of the stream, in hexadecimal.
     pub sha256: String,
 }
 
-/// How the streams of one draft have ended. After one failure the others are not read on.
+/// The results of a draft's streams. After one stream fails, the others are no longer read.
 #[derive(Clone)]
-pub(crate) struct Ends(Arc<Mutex<Result<Vec<Option<Part>>>>>);
+pub(crate) struct StreamResults(Arc<Mutex<Result<Vec<Option<Part>>>>>);
 
-impl Ends {
-    /// Readers of these streams, and where they leave word.
+impl StreamResults {
+    /// Returns a reader for each stream, and the handle that collects their results.
     pub(crate) fn of(streams: Vec<Opener>) -> (Vec<Box<dyn Read + Send>>, Self) {
         let ends = Self(Arc::new(Mutex::new(Ok(vec![None; streams.len()]))));
         let tap = |(number, open)| {
-            Box::new(Tap {
+            Box::new(TrackedStream {
                 number,
                 open: Some(open),
                 stream: None,
-                sum: Sum::default(),
+                sum: Checksum::default(),
                 ends: ends.clone(),
             }) as Box<dyn Read + Send>
         };
@@ -61,16 +61,17 @@ impl Ends {
     }
 }
 
-struct Tap {
+struct TrackedStream {
     number: usize,
     open: Option<Opener>,
     stream: Option<Box<dyn Stream>>,
-    sum: Sum,
-    ends: Ends,
+    sum: Checksum,
+    ends: StreamResults,
 }
 
-impl Tap {
-    /// After one short read the library asks for no more than that, ever: so only the last is short.
+impl TrackedStream {
+    /// Fills the buffer completely unless the stream ends. After a short read, `rustic_core` never
+    /// requests more than that length again.
     fn fill(&mut self, into: &mut [u8]) -> Result<usize> {
         if let Some(open) = self.open.take() {
             self.stream = Some(open()?);
@@ -96,7 +97,7 @@ impl Tap {
     }
 }
 
-impl Read for Tap {
+impl Read for TrackedStream {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         if self.ends.lock().is_err() {
             return Ok(0);
@@ -104,14 +105,14 @@ impl Read for Tap {
         self.fill(into).or_else(|error| {
             let mut ends = self.ends.lock();
             if ends.is_ok() {
-                *ends = Err(error.context(Broken(self.number)));
+                *ends = Err(error.context(StreamFailed(self.number)));
             }
             Ok(0)
         })
     }
 }
 
-/// Files by name, in the order of those.
+/// Named files to back up, sorted by name.
 pub(crate) struct Files(pub Mutex<Vec<(String, Box<dyn Read + Send>)>>);
 
 impl ReadSource for Files {
@@ -139,19 +140,19 @@ impl ReadSource for Files {
     }
 }
 
-pub(crate) struct Sum {
+pub(crate) struct Checksum {
     digest: digest::Context,
     bytes: u64,
 }
 
-impl Default for Sum {
+impl Default for Checksum {
     fn default() -> Self {
         let digest = digest::Context::new(&digest::SHA256);
         Self { digest, bytes: 0 }
     }
 }
 
-impl Sum {
+impl Checksum {
     fn add(&mut self, bytes: &[u8]) {
         self.digest.update(bytes);
         self.bytes += bytes.len() as u64;
@@ -162,9 +163,9 @@ impl Sum {
     }
 }
 
-pub(crate) struct Summed<'a>(pub &'a mut dyn io::Write, pub Sum);
+pub(crate) struct ChecksumWriter<'a>(pub &'a mut dyn io::Write, pub Checksum);
 
-impl io::Write for Summed<'_> {
+impl io::Write for ChecksumWriter<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.0.write_all(bytes)?;
         self.1.add(bytes);

@@ -21,7 +21,8 @@ pub(crate) fn maintain(
     if order.keep.is_none() {
         return Ok(());
     }
-    // The log is cut first, so that it outlives its backup by one cycle and a running restore can finish.
+    // The log is cut first, so that it outlives its backup by one cycle and a running restore can
+    // finish.
     cut_log(site, repository)?;
     repository.forget(&expired(
         &own_backups(site, repository, order)?,
@@ -32,8 +33,9 @@ pub(crate) fn maintain(
     repository.prune()?;
     ensure!(
         !has_foreign_backups(site, repository, order)?,
-        "some belong to an earlier namespace with the same name, and retain all log since. An administrator adds \
-         the namespace as both `fromNamespace` and `toNamespace` to spec.restoreGrants of the BackupStore"
+        "some belong to an earlier namespace with the same name, and retain all later log \
+         segments. Ask an administrator to add the namespace as both `fromNamespace` and \
+         `toNamespace` to spec.restoreGrants of the BackupStore"
     );
     Ok(())
 }
@@ -134,8 +136,8 @@ fn expired<'a>(
     let Some(keep) = order.keep else {
         return vec![];
     };
-    // The first backup of a log generation is the only base for the times until the second, so it is retained like
-    // a manual one. An exhausted quota ends that if `keep` asks for no period.
+    // The first backup of a log generation is the only base for the times until the second, so it
+    // is retained like a manual one. An exhausted quota ends that if `keep` asks for no period.
     let pins_first = !is_over_quota || keep.daily + keep.weekly + keep.monthly > 0;
     let is_first = |backup: &Snapshot| {
         let mut bases = all.iter().filter(|it| it.record.taken.log_from.is_some());

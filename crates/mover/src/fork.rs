@@ -1,7 +1,8 @@
 //! Detects that a leader does not continue the archived log (ADR 39).
 //!
-//! Invariants within one generation of a log: each backup is an ancestor of the marks that follow it, and a name
-//! that a mark covers never gets another content. An ordinary failover keeps both, even if it drops the end of the log.
+//! Invariants within one generation of a log: each backup is an ancestor of the marks that follow
+//! it, and a name that a mark covers never gets another content. An ordinary failover keeps both,
+//! even if it drops the end of the log.
 
 use anyhow::Result;
 use backlot_standard::backup::RotateLogOutput;
@@ -9,7 +10,8 @@ use backlot_standard::backup::RotateLogOutput;
 use crate::log::{Log, Mark, Segments};
 use crate::member::Member;
 
-/// The end of an archived log. It is read before the leader is asked, so a leader that continues it is never behind.
+/// The end of an archived log. It is read before the leader is asked, so a leader that continues it
+/// is never behind.
 pub(crate) struct End {
     pub mark: Option<Mark>,
     /// What the leader's history must contain.
@@ -49,8 +51,9 @@ impl End {
         if rotated.diverged || self.is_after(&rotated.segment) {
             return Ok(true);
         }
-        // Two starts from one volume snapshot can produce the same timeline, with different writes. Segments of
-        // earlier timelines prove nothing, because a former follower may have partial copies.
+        // Two starts from one volume snapshot can produce the same timeline, with different writes.
+        // Segments of earlier timelines prove nothing, because a former follower may have partial
+        // copies.
         let Some((first, mark)) = rotated.timeline_from.as_ref().zip(self.mark.as_ref()) else {
             return Ok(false);
         };
@@ -72,7 +75,8 @@ pub(crate) fn differs(log: &Log, member: &dyn Member, name: &str) -> Result<bool
     }
 }
 
-/// The greatest name with the length of `example`. Other names are files such as a timeline's history.
+/// The greatest name with the length of `example`. Other names are files such as a timeline's
+/// history.
 pub(crate) fn newest_segment<'a>(
     names: impl IntoIterator<Item = &'a String>,
     example: &str,

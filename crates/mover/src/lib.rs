@@ -1,9 +1,43 @@
-//! The mover: a short-lived pod between members and a store, so that members hold no credentials of a
-//! store and the agent stays small (docs/adr/0018).
+//! The mover transfers backups and logs between database members and a backup store. It runs in its
+//! own pod, so that members hold no store credentials and the agent stays small (ADR 18).
 //!
-//! [`member`] is one side, [`store`] the other. In a store lie a restic [`repository`] for each Database and
-//! beside it its [`log`]. [`backup`], [`mod@restore`] and [`archive`] are the work. Invariant: nothing is called
-//! stored, and nothing is removed from a member, before it was read back from the store.
+//! # The path of one backup
+//!
+//! 1. The operator finds that a backup is due and starts a mover pod with a job.
+//!    `crates/core/src/backup/mod.rs` describes these steps.
+//! 2. `main.rs` reads the job and calls [`back_up`], which tries the members in order of
+//!    preference.
+//! 3. [`member`] calls the `backup` verb through the member's agent and receives a data stream. For
+//!    a backup set, several members each stream a share.
+//! 4. [`repository`] deduplicates and encrypts the data into the Database's restic repository.
+//!    [`store`] writes the objects to S3, GCS, Azure or a volume.
+//! 5. [`Repository::commit`] reads the data back, and only then writes the restic snapshot that
+//!    makes it a backup.
+//! 6. [`backup`] deletes the backups and log segments that [`retention`] no longer covers.
+//! 7. `main.rs` writes the [`Outcome`] to the pod's termination message for the operator.
+//!
+//! # Other tasks
+//!
+//! - [`archive`] copies log segments into the [`log`] next to the repository, for point-in-time
+//!   recovery. [`audit`] checks that the backups and the log are still restorable.
+//! - [`search`] selects a backup, and [`mod@restore`] sends it to a new cluster.
+//! - [`list`] lists the backups in a store.
+//!
+//! Invariant: data is reported as stored, or deleted from a member, only after it was read back
+//! from the store.
+//!
+//! # Example
+//!
+//! ```
+//! use backlot_mover::store::Store;
+//!
+//! let runtime = tokio::runtime::Runtime::new()?;
+//! let directory = tempfile::tempdir()?;
+//! let store = Store::directory(runtime.handle(), directory.path())?.below("shop/orders");
+//! store.write("greeting", vec!["hello".into()])?;
+//! assert_eq!(store.size("greeting")?, Some(5));
+//! # Ok::<(), anyhow::Error>(())
+//! ```
 
 pub mod archive;
 pub mod audit;
@@ -40,52 +74,55 @@ use crate::repository::{Depth, Repository};
 use crate::search::{NotArchivedYet, Refused};
 use crate::store::Store;
 
-/// How often work is begun. An election ends every verb that moves data, and so does a restart.
-const TRIES: usize = 3;
+/// Maximum attempts per task. An election or a restart aborts every verb that transfers data.
+const MAX_ATTEMPTS: usize = 3;
 /// Seconds after a write within which a working archiver has stored it.
 const ARCHIVE_DELAY: i64 = 180;
 
-/// All that work on one cluster needs.
+/// Access to one cluster's members and to its backups.
 pub struct Site {
     /// UID of the cluster.
     pub uid: String,
-    /// Its members, the best for the work first.
+    /// The members, in order of preference for the task.
     pub members: Vec<Arc<dyn Member>>,
-    /// Its place in the store.
+    /// The Database's prefix in the store.
     pub store: Store,
-    /// Password of what lies there.
+    /// Password of the repository and the archived log.
     pub password: String,
 }
 
-/// What a mover has around it.
+/// The mover's access to clusters, stores and the clock. Tests provide a fake.
 pub trait Surroundings: Sync {
-    /// The way to a cluster and its backups, with credentials as they are now.
+    /// Creates the clients for a cluster and its backups, with the current credentials.
+    ///
+    /// # Errors
+    /// Fails if the cluster's keys or the store's credentials are missing or invalid.
     fn site(&self, cluster: &Cluster) -> Result<Site>;
-    /// The time.
+    /// Returns the current time.
     fn now(&self) -> Timestamp;
-    /// Lets time pass.
+    /// Sleeps for the given duration.
     fn pause(&self, time: Duration);
 }
 
-/// Takes a backup from the first member that gives one, or a set from all that do.
-pub fn back_up(cluster: &Cluster, order: &Order, around: &impl Surroundings) -> Outcome {
-    let givers = set::Givers::default();
-    repeat(cluster, around, |site, member| {
+/// Takes a backup from the first member that succeeds, or a backup set from all working members.
+pub fn back_up(cluster: &Cluster, order: &Order, environment: &impl Surroundings) -> Outcome {
+    let sources = set::ShareSources::default();
+    retry_on_members(cluster, environment, |site, member| {
         let draft = |repository: &Repository| match order.method.scope {
             Scope::Cluster => backup::stream(repository, member, order),
-            Scope::Member => givers.draft(repository, &site.members, order),
+            Scope::Member => sources.draft(repository, &site.members, order),
         };
-        backup::take(site, order, draft, || around.now())
+        backup::take(site, order, draft, || environment.now())
     })
 }
 
-/// Gives a backup to a new cluster.
-pub fn restore(cluster: &Cluster, choice: &Choice, around: &impl Surroundings) -> Outcome {
+/// Restores a backup into a new cluster.
+pub fn restore(cluster: &Cluster, choice: &Choice, environment: &impl Surroundings) -> Outcome {
     // Damage is rare, so only a retry downloads the data an extra time to locate it.
     let depth = Cell::new(Depth::Presence);
-    repeat(cluster, around, |site, member| {
+    retry_on_members(cluster, environment, |site, member| {
         let depth = depth.replace(Depth::Content);
-        let found = find_when_archived(site, choice, depth, around);
+        let found = find_when_archived(site, choice, depth, environment);
         let is_final = |error: &anyhow::Error| {
             let exit = error.downcast_ref().map(|it: &NotDone| it.0.exit);
             matches!(
@@ -105,28 +142,28 @@ fn find_when_archived(
     site: &Site,
     choice: &Choice,
     depth: Depth,
-    around: &impl Surroundings,
+    environment: &impl Surroundings,
 ) -> Result<restore::Found> {
     let is_recent = |it: &NotArchivedYet| {
-        (around.now().as_second() - it.time.as_second()).abs() < ARCHIVE_DELAY
+        (environment.now().as_second() - it.time.as_second()).abs() < ARCHIVE_DELAY
     };
     loop {
         match restore::find(site, choice, depth) {
             Err(error) if error.downcast_ref().is_some_and(is_recent) => {
-                around.pause(Duration::from_secs(15));
+                environment.pause(Duration::from_secs(15));
             }
             found => return found,
         }
     }
 }
 
-/// Has a member check its data.
-pub fn verify(cluster: &Cluster, is_masked: bool, around: &impl Surroundings) -> Outcome {
+/// Runs the `verify` verb on a member to check its data.
+pub fn verify(cluster: &Cluster, is_masked: bool, environment: &impl Surroundings) -> Outcome {
     let is_damage = |error: &anyhow::Error| {
-        let said = error.downcast_ref();
-        said.is_some_and(|it: &NotDone| it.0.exit == Exit::Failed)
+        let failure = error.downcast_ref();
+        failure.is_some_and(|it: &NotDone| it.0.exit == Exit::Failed)
     };
-    repeat(cluster, around, |_, member| {
+    retry_on_members(cluster, environment, |_, member| {
         match member.call(Verb::Verify, &json!({"masked": is_masked}), None) {
             Err(error) if is_damage(&error) => Ok(Outcome::Damaged(sentence(&error))),
             checked => checked.map(|_| Outcome::Verified),
@@ -134,43 +171,47 @@ pub fn verify(cluster: &Cluster, is_masked: bool, around: &impl Surroundings) ->
     })
 }
 
-/// Does work with one member after the other until it succeeds; tells of the first failure, which
-/// is mostly why the others came.
-fn repeat(
+/// Tries `work` on the members in turn, up to [`MAX_ATTEMPTS`] times. Reports the first error,
+/// which is usually the cause of the later ones.
+fn retry_on_members(
     cluster: &Cluster,
-    around: &impl Surroundings,
+    environment: &impl Surroundings,
     work: impl Fn(&Site, &Arc<dyn Member>) -> Result<Outcome>,
 ) -> Outcome {
-    let site = match around.site(cluster) {
+    let site = match environment.site(cluster) {
         Ok(site) => site,
         Err(error) => return Outcome::Failed(sentence(&error)),
     };
-    let mut first = None;
-    for member in site.members.iter().cycle().take(TRIES) {
-        if first.is_some() {
-            around.pause(Duration::from_secs(5));
+    let mut first_error = None;
+    for member in site.members.iter().cycle().take(MAX_ATTEMPTS) {
+        if first_error.is_some() {
+            environment.pause(Duration::from_secs(5));
         }
         match work(&site, member) {
             Ok(outcome) => return outcome,
             Err(error) => {
-                tracing::warn!(member = member.name(), error = sentence(&error), "not done");
-                first.get_or_insert(error);
+                tracing::warn!(
+                    member = member.name(),
+                    error = sentence(&error),
+                    "attempt failed"
+                );
+                first_error.get_or_insert(error);
             }
         }
     }
     Outcome::Failed(
-        first
+        first_error
             .as_ref()
             .map_or("no member is ready".to_owned(), sentence),
     )
 }
 
-/// An error with its causes in one line, short enough for a condition.
+/// Formats an error and its causes as one line of at most 900 bytes, for use in a condition.
 pub fn sentence(error: &anyhow::Error) -> String {
     let mut text = String::new();
     for cause in error.chain() {
         let cause = cause.to_string();
-        // A store's answer may repeat credentials, and many people read conditions.
+        // A store's error body may echo credentials, and conditions are widely readable.
         let cause = match cause.split_once("<Error") {
             Some((before, body)) => {
                 let code = body
@@ -182,13 +223,13 @@ pub fn sentence(error: &anyhow::Error) -> String {
             None => cause,
         };
         let cause = cause.split_whitespace().collect::<Vec<_>>().join(" ");
-        // Many errors tell their causes themselves.
+        // Many errors already include their cause in their message.
         if !text.contains(&cause) {
             text += if text.is_empty() { "" } else { ": " };
             text += &cause;
         }
     }
-    text.retain(|letter| !letter.is_control());
+    text.retain(|character| !character.is_control());
     text.truncate(text.floor_char_boundary(900));
     text
 }
@@ -196,7 +237,7 @@ pub fn sentence(error: &anyhow::Error) -> String {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn of_a_stores_answer_only_the_code_is_told() {
+    fn store_error_body_is_reduced_to_its_code() {
         let body = "<?xml version=\"1.0\"?><Error><Code>InvalidAccessKeyId</Code><AWSAccessKeyId>secret</AWSAccessKeyId></Error>";
         let error = anyhow::anyhow!("403: {body}").context("not written");
         assert_eq!(

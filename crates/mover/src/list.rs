@@ -1,4 +1,4 @@
-//! What a store has, for a person who has nothing else. It only reads.
+//! Lists the backups in a store without any Kubernetes resources, for disaster recovery. Read-only.
 
 use anyhow::{Result, ensure};
 use backlot_api::backup_store::password_of;
@@ -11,17 +11,20 @@ use crate::repository::{Record, Repository};
 use crate::store::Store;
 use crate::{Site, sentence};
 
-/// Tells of each backup of a namespace, or of all. A repository that cannot be read hides no other: the error
-/// names it at the end.
+/// Calls `visit` for each backup of one namespace, or of all namespaces.
+///
+/// # Errors
+/// Fails if the store cannot be listed. Unreadable repositories are reported at the end, after all
+/// other backups were visited.
 pub fn each(
     root: &Store,
     namespace: Option<&str>,
     store_password: &str,
-    mut tell: impl FnMut(Listed),
+    mut visit: impl FnMut(Listed),
 ) -> Result<()> {
-    let mut troubles = vec![];
+    let mut errors = vec![];
     let namespaces = namespace.map_or_else(|| root.places(), |it| Ok(vec![it.to_owned()]))?;
-    // A volume's own folder, which may not be read.
+    // `lost+found` belongs to the file system and may be unreadable.
     for namespace in namespaces.iter().filter(|name| *name != "lost+found") {
         for name in root.below(namespace).places()? {
             let database = format!("{namespace}/{name}");
@@ -33,11 +36,11 @@ pub fn each(
             };
             let opened = Repository::open(&site);
             let found = opened.and_then(|it| it.map_or(Ok(vec![]), |it| it.snapshots()));
-            troubles.extend(found.as_ref().err().map(sentence));
+            errors.extend(found.as_ref().err().map(sentence));
             for record in found.into_iter().flatten().map(|it| it.record) {
                 let log_until = log_until(&site, &record);
-                troubles.extend(log_until.as_ref().err().map(sentence));
-                tell(Listed {
+                errors.extend(log_until.as_ref().err().map(sentence));
+                visit(Listed {
                     log_until: log_until.unwrap_or_default(),
                     cluster_uid: record.cluster_uid,
                     database: database.clone(),
@@ -49,7 +52,7 @@ pub fn each(
             }
         }
     }
-    ensure!(troubles.is_empty(), troubles.join("; "));
+    ensure!(errors.is_empty(), errors.join("; "));
     Ok(())
 }
 

@@ -1,11 +1,16 @@
-//! A cluster's log in a store, beside its repository: `log/UID/segments/NAME=MILLISECONDS-BYTES` and
-//! `log/UID/marks/SECONDS=NAME`. A mark says that every write until then is in segments up to that one.
+//! A cluster's archived log, stored next to its repository.
 //!
-//! When the cluster's history forks, the log continues in a new generation, `log/UID.N` (ADR 39). Marks and
-//! `backups/NAME=SECONDS` contain the lineages by which a fork is detected.
+//! Segments are stored as `log/UID/segments/NAME=MILLISECONDS-BYTES`. A *mark*,
+//! `log/UID/marks/SECONDS=NAME`, records that the segments up to `NAME` contain every write until
+//! that time.
 //!
-//! An object is a nonce of 12 bytes, then zstd within ChaCha20-Poly1305 (RFC 8439), bound to its path below
-//! `log`. Invariant: none is ever overwritten; of two with the same segment's name the later counts.
+//! When the cluster's history forks, the log continues in a new generation, `log/UID.N` (ADR 39).
+//! Marks and `backups/NAME=SECONDS` contain the lineages by which a fork is detected.
+//!
+//! Each object is a 12-byte nonce followed by zstd data encrypted with ChaCha20-Poly1305 (RFC
+//! 8439). The object's path below `log` is the associated data.
+//!
+//! Invariant: objects are never overwritten. If a segment has several objects, the latest is used.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,7 +33,7 @@ pub struct Log {
     key: LessSafeKey,
 }
 
-/// How far the log went at a moment.
+/// Records that the segments up to `segment` contain every write until `time`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Mark {
     /// Unix seconds.
@@ -47,11 +52,14 @@ impl Mark {
     }
 }
 
-/// Names of the objects that count, by segment.
+/// Maps each segment name to the path of its latest object.
 pub type Segments = BTreeMap<String, String>;
 
 impl Log {
-    /// The current generation of the cluster `uid`.
+    /// Opens the current log generation of the cluster `uid`.
+    ///
+    /// # Errors
+    /// Fails if the store cannot be listed.
     pub fn of(site: &Site, uid: &str) -> Result<Self> {
         let number = |name: &String| name.strip_prefix(uid)?.strip_prefix('.')?.parse().ok();
         let directories = site.store.below("log").places()?;
@@ -82,8 +90,8 @@ impl Log {
         };
         let password = hmac::Key::new(hmac::HMAC_SHA256, site.password.as_bytes());
         let key = hmac::sign(&password, format!("log/{uid}").as_bytes());
-        let key =
-            UnboundKey::new(&CHACHA20_POLY1305, key.as_ref()).map_err(|_| anyhow!("no key"))?;
+        let key = UnboundKey::new(&CHACHA20_POLY1305, key.as_ref())
+            .map_err(|_| anyhow!("cannot derive the log encryption key"))?;
         Ok(Self {
             store: site.store.below("log").below(&directory),
             directory,
@@ -92,7 +100,10 @@ impl Log {
         })
     }
 
-    /// The segments from this name on.
+    /// Lists the segments whose names sort at or after `from`.
+    ///
+    /// # Errors
+    /// Fails if the store cannot be listed.
     pub fn segments(&self, from: &str) -> Result<Segments> {
         let objects = self.store.below("segments").list_after(from)?;
         let named = objects.into_iter().filter_map(|(object, _)| {
@@ -103,6 +114,9 @@ impl Log {
     }
 
     /// Stores a segment.
+    ///
+    /// # Errors
+    /// Fails if the quota is exhausted, or the object cannot be written and read back.
     pub fn add(&self, name: &str, content: &[u8], now: Timestamp) -> Result<()> {
         self.write(
             &format!(
@@ -114,7 +128,10 @@ impl Log {
         )
     }
 
-    /// Stores a copy of a segment that differs from the one that counts, for a person to look at.
+    /// Stores a conflicting copy of a segment for manual inspection. Restores ignore it.
+    ///
+    /// # Errors
+    /// Fails if the quota is exhausted, or the object cannot be written and read back.
     pub fn add_spare(&self, name: &str, content: &[u8], now: Timestamp) -> Result<()> {
         self.write(
             &format!("spares/{name}={:015}", now.as_millisecond()),
@@ -122,7 +139,10 @@ impl Log {
         )
     }
 
-    /// The marks from these Unix seconds on, the oldest first.
+    /// Lists the marks at or after `from` (Unix seconds), oldest first.
+    ///
+    /// # Errors
+    /// Fails if the store cannot be listed.
     pub fn marks(&self, from: i64) -> Result<Vec<Mark>> {
         let objects = self
             .store
@@ -137,6 +157,9 @@ impl Log {
     }
 
     /// Stores a mark, with a lineage that every later leader must have.
+    ///
+    /// # Errors
+    /// Fails if the quota is exhausted, or the object cannot be written and read back.
     pub fn mark(&self, mark: &Mark, lineage: Option<&str>) -> Result<()> {
         self.write(&mark.object(), lineage.unwrap_or_default().as_bytes())
     }
@@ -151,7 +174,8 @@ impl Log {
         self.lineage(&mark.object())
     }
 
-    /// The lineages of the latest backup and of the most advanced one. They differ only after a fork.
+    /// The lineages of the latest backup and of the most advanced one. They differ only after a
+    /// fork.
     pub(crate) fn lineages_of_backups(&self) -> Result<Vec<String>> {
         let objects = self.store.below("backups").list()?;
         let latest = objects.iter().max_by_key(|it| it.0.rsplit('=').next());
@@ -172,21 +196,33 @@ impl Log {
     }
 
     /// Whether a mover wrote this mark, and it is undamaged.
+    ///
+    /// # Errors
+    /// Fails if the object is missing or the store cannot be read.
     pub fn is_authentic(&self, mark: &Mark) -> Result<bool> {
         self.is_intact(&mark.object())
     }
 
     /// Whether an object can be decrypted. A second read rules out an error in one transfer.
+    ///
+    /// # Errors
+    /// Fails if the object is missing or the store cannot be read.
     pub fn is_intact(&self, object: &str) -> Result<bool> {
         Ok(self.try_read(object)?.is_some() || self.try_read(object)?.is_some())
     }
 
     /// Removes a mark.
+    ///
+    /// # Errors
+    /// Fails if the store rejects the deletion.
     pub fn unmark(&self, mark: &Mark) -> Result<()> {
         self.store.remove(&mark.object())
     }
 
-    /// Removes segments before this one, and marks that lead to nothing else.
+    /// Deletes the segments before `first`, and the marks that refer to them.
+    ///
+    /// # Errors
+    /// Fails if the store cannot be listed or rejects a deletion.
     pub fn cut(&self, first: &str) -> Result<()> {
         let marks = self.marks(0)?;
         let mut old = marks.iter().filter(|mark| *mark.segment < *first);
@@ -203,28 +239,35 @@ impl Log {
 
     /// Removes all segments and marks.
     pub(crate) fn clear(&self) -> Result<()> {
-        // It sorts after every valid name.
+        // `~` sorts after every valid name.
         self.cut("~")
     }
 
-    /// What an object holds.
+    /// Reads and decrypts an object.
+    ///
+    /// # Errors
+    /// Fails if the object cannot be read, is damaged or was encrypted with a different password.
     pub fn read(&self, object: &str) -> Result<Vec<u8>> {
         let store = &self.store;
-        self.try_read(object)?
-            .with_context(|| format!("{store}/{object} is damaged, or has another password"))
+        self.try_read(object)?.with_context(|| {
+            format!("{store}/{object} is damaged, or was encrypted with a different password")
+        })
     }
 
-    /// The same; `None` when the store gives something else than was written.
+    /// Reads and decrypts an object. Returns `None` if its content is not authentic.
+    ///
+    /// # Errors
+    /// Fails if the object is missing or the store cannot be read.
     pub fn try_read(&self, object: &str) -> Result<Option<Vec<u8>>> {
         let mut bytes = Vec::from(self.store.read(object, None)?);
         let mut open = || {
             let (nonce, sealed) = bytes.split_at_mut_checked(NONCE_LEN)?;
             let nonce = Nonce::try_assume_unique_for_key(nonce).ok()?;
-            let packed = self
+            let compressed = self
                 .key
-                .open_in_place(nonce, self.bound(object), sealed)
+                .open_in_place(nonce, self.associated_data(object), sealed)
                 .ok()?;
-            zstd::bulk::decompress(packed, SEGMENT_BYTES).ok()
+            zstd::bulk::decompress(compressed, SEGMENT_BYTES).ok()
         };
         Ok(open())
     }
@@ -232,28 +275,31 @@ impl Log {
     fn write(&self, object: &str, content: &[u8]) -> Result<()> {
         let mut nonce = [0; NONCE_LEN];
         let mut sealed = zstd::bulk::compress(content, 1)?;
-        let drawn = SystemRandom::new().fill(&mut nonce);
+        let nonce_result = SystemRandom::new().fill(&mut nonce);
         let unique = Nonce::assume_unique_for_key(nonce);
-        drawn
+        nonce_result
             .and_then(|()| {
                 self.key
-                    .seal_in_place_append_tag(unique, self.bound(object), &mut sealed)
+                    .seal_in_place_append_tag(unique, self.associated_data(object), &mut sealed)
             })
             .map_err(|_| anyhow!("{object} cannot be encrypted"))?;
         self.store
             .write_within_quota(object, vec![nonce.to_vec().into(), sealed.into()])?;
         let read = self.read(object).and_then(|read| {
-            ensure!(read == content, "the store has changed {object}");
+            ensure!(
+                read == content,
+                "{object} had different content when read back; check the store"
+            );
             Ok(())
         });
         if read.is_err() {
-            // It would pass for stored.
+            // Otherwise the unverified object would count as archived.
             let _ = self.store.remove(object);
         }
         read
     }
 
-    fn bound(&self, object: &str) -> Aad<String> {
+    fn associated_data(&self, object: &str) -> Aad<String> {
         Aad::from(format!("{}/{object}", self.directory))
     }
 }

@@ -1,4 +1,5 @@
-//! `backlot-mover`: does the job that lies in its pod, and leaves the outcome for the operator.
+//! `backlot-mover` runs the job that is mounted into its pod, and reports the outcome to the
+//! operator in the termination message.
 
 use std::fs;
 use std::path::Path;
@@ -31,7 +32,9 @@ impl Pod {
 impl Surroundings for Pod {
     fn site(&self, cluster: &Cluster) -> Result<Site> {
         let keyring: Keyring = read(job::KEYS)?;
-        let keys = keyring.get(&cluster.uid).context("the job has no keys")?;
+        let keys = keyring
+            .get(&cluster.uid)
+            .context("the job has no keys for this cluster")?;
         let store = self
             .store()?
             .with_quota(cluster.directory(), self.quota.clone());
@@ -57,8 +60,8 @@ fn read<T: DeserializeOwned>(name: &str) -> Result<T> {
     Ok(serde_json::from_slice(&bytes.context(name.to_owned())?)?)
 }
 
-/// Does the task. That of an archiver ends only when it fails.
-fn work() -> Result<Outcome> {
+/// Runs the job. An archiver's job returns only when it fails.
+fn run_job() -> Result<Outcome> {
     let Job {
         place,
         task,
@@ -103,10 +106,10 @@ fn main() -> ExitCode {
         .json()
         .with_env_filter("warn,backlot_mover=info")
         .init();
-    let outcome = work().unwrap_or_else(|error| Outcome::Failed(sentence(&error)));
-    let told = serde_json::to_string(&outcome).unwrap_or_default();
-    tracing::info!(outcome = told, "ends");
-    match (fs::write(job::OUTCOME, told), outcome) {
+    let outcome = run_job().unwrap_or_else(|error| Outcome::Failed(sentence(&error)));
+    let outcome_json = serde_json::to_string(&outcome).unwrap_or_default();
+    tracing::info!(outcome = outcome_json, "job finished");
+    match (fs::write(job::OUTCOME, outcome_json), outcome) {
         (Err(_), _) | (_, Outcome::Failed(_) | Outcome::Refused(_)) => ExitCode::FAILURE,
         (Ok(()), _) => ExitCode::SUCCESS,
     }

@@ -1,6 +1,7 @@
-//! A member as a mover sees it, and its agent over mutual TLS (SPEC appendix A).
+//! The mover's interface to a member, and the client that calls its agent over mutual TLS (SPEC
+//! appendix A).
 //!
-//! Invariant: a member may be broken into. Whatever it says is bounded and checked before it is used.
+//! Invariant: a member may be compromised, so its responses are size-limited and validated.
 
 use std::io::{self, Read};
 use std::net::SocketAddr;
@@ -34,76 +35,111 @@ use tokio::sync::{Mutex, mpsc};
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
-/// Time for a connection.
-const CONNECT: Duration = Duration::from_secs(10);
-/// Time for an answer that needs no long work.
-const ANSWER: Duration = Duration::from_secs(50);
-/// Time for a verb; the agent ends it sooner.
-const VERB: Duration = Duration::from_hours(25);
-/// Time in which a backup gives its next bytes; a checkpoint may come before the first.
-const SILENCE: Duration = Duration::from_mins(30);
-/// Largest answer that is no data.
-const ANSWER_BYTES: usize = 1 << 20;
+/// Timeout for the TCP connection and the TLS handshake.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// Timeout for a short request.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(50);
+/// Timeout for a verb. The agent enforces a shorter one.
+const VERB_TIMEOUT: Duration = Duration::from_hours(25);
+/// Timeout for the next bytes of a backup. The engine may run a checkpoint before it sends any.
+const IDLE_TIMEOUT: Duration = Duration::from_mins(30);
+/// Maximum size of a response other than backup data or a log segment.
+const MAX_RESPONSE_BYTES: usize = 1 << 20;
 
-/// Writes what a verb is to read.
+/// A callback that writes a verb's input stream.
 pub type Input<'a> = &'a mut (dyn FnMut(&mut dyn io::Write) -> Result<()> + Send);
 
-/// A backup as it comes from a member.
+/// The data stream of a backup from a member.
 pub trait Stream: Read + Send {
-    /// The verb's output, once all was read. An error unless the verb has said that it is done.
+    /// Returns the verb's output. Call this after reading the stream to its end.
+    ///
+    /// # Errors
+    /// Fails unless the verb reported success.
     fn output(&mut self) -> Result<Value>;
 }
 
-/// Asks for a stream, when it is about to be read: a member does not wait long for its reader.
+/// Opens a stream just before it is read, because a member does not wait long for its reader.
 pub type Opener = Box<dyn FnOnce() -> Result<Box<dyn Stream>> + Send>;
 
-/// What a mover asks of a member. Every call blocks.
+/// The calls that a mover makes to a member. Every call blocks.
 pub trait Member: Send + Sync {
-    /// Its id.
+    /// Returns the member's name.
     fn name(&self) -> &str;
     /// Calls the verb `backup`.
+    ///
+    /// # Errors
+    /// Fails if the member is unreachable, times out or rejects the request.
     fn backup(&self, params: &Value) -> Result<Box<dyn Stream>>;
-    /// Calls another verb, and answers its output. When `input` fails, the verb sees no end of it.
+    /// Calls a verb other than `backup` and returns its output. If `input` fails, the verb never
+    /// receives the end of its input.
+    ///
+    /// # Errors
+    /// Fails if the request, `input` or the verb fails.
     fn call(&self, verb: Verb, params: &Value, input: Option<Input<'_>>) -> Result<Value>;
-    /// Names of the oldest segments in its spool, in order.
+    /// Lists the oldest segments in the member's spool, sorted by name.
+    ///
+    /// # Errors
+    /// Fails if the member is unreachable, times out or rejects the request.
     fn segments(&self) -> Result<Vec<String>>;
-    /// One of them.
+    /// Downloads a spooled segment.
+    ///
+    /// # Errors
+    /// Fails if the member is unreachable, times out or rejects the request.
     fn segment(&self, name: &str) -> Result<Bytes>;
-    /// Lets it remove one.
+    /// Lets the member delete a spooled segment.
+    ///
+    /// # Errors
+    /// Fails if the member is unreachable, times out or rejects the request.
     fn release(&self, name: &str) -> Result<()>;
-    /// Tells it that the store has every write until these Unix seconds.
+    /// Confirms to the member that all writes up to `until` (Unix seconds) are archived.
+    ///
+    /// # Errors
+    /// Fails if the member is unreachable, times out or rejects the request.
     fn confirm(&self, until: i64) -> Result<()>;
     /// Sends the state of the archive, which the member passes on to the operator.
+    ///
+    /// # Errors
+    /// Fails if the member is unreachable, times out or rejects the request.
     fn report(&self, report: &ArchiveReport) -> Result<()>;
     /// Waits for the member to terminate. Returns `None` if it has not done so within some seconds.
+    ///
+    /// # Errors
+    /// Fails if the member is unreachable, times out or rejects the request.
     fn wait_for_tail(&self) -> Result<Option<LogTail>>;
     /// Lets the terminating member exit.
+    ///
+    /// # Errors
+    /// Fails if the member is unreachable, times out or rejects the request.
     fn acknowledge_tail(&self) -> Result<()>;
 }
 
-/// A verb's own word that it is not done.
+/// A failure that the verb itself reported, as opposed to a transport error.
 #[derive(Debug, thiserror::Error)]
 #[error("{}", .0.message)]
 pub struct NotDone(pub Report);
 
-/// A member's agent.
+/// A client for a member's agent.
 pub struct Agent {
     runtime: Handle,
     member: job::Member,
-    certified: ServerName<'static>,
+    server_name: ServerName<'static>,
     tls: TlsConnector,
-    /// Address of the last successful connection. Kubernetes may delete the DNS name before the pod.
+    /// Address of the last successful connection. Kubernetes may delete the DNS name before the
+    /// pod.
     last_address: Mutex<Option<SocketAddr>>,
 }
 
 type Body = BoxBody<Bytes, io::Error>;
 
 impl Agent {
-    /// Those of all members of a cluster.
+    /// Creates a client for each member of a cluster.
+    ///
+    /// # Errors
+    /// Fails if a certificate, the private key or a member's name is invalid.
     pub fn all(runtime: &Handle, cluster: &Cluster, keys: &Keys) -> Result<Vec<Arc<dyn Member>>> {
         let mut roots = rustls::RootCertStore::empty();
-        for authority in CertificateDer::pem_slice_iter(keys.authority.as_bytes()) {
-            roots.add(authority?)?;
+        for ca in CertificateDer::pem_slice_iter(keys.authority.as_bytes()) {
+            roots.add(ca?)?;
         }
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let mut config = rustls::ClientConfig::builder_with_provider(provider)
@@ -118,7 +154,7 @@ impl Agent {
         let agent = |member: &job::Member| {
             Ok(Arc::new(Self {
                 runtime: runtime.clone(),
-                certified: names::member(&member.name, &cluster.uid).try_into()?,
+                server_name: names::member(&member.name, &cluster.uid).try_into()?,
                 member: member.clone(),
                 tls: tls.clone(),
                 last_address: Mutex::default(),
@@ -135,14 +171,14 @@ impl Agent {
                 Some(address) => TcpStream::connect(address).await?,
                 None => TcpStream::connect(&self.member.address).await?,
             };
-            // A verb may be silent for hours; a dead node is so for ever.
+            // A verb may send nothing for hours, so only keepalives can detect a dead node.
             let pause = Duration::from_secs(10);
             let probes = TcpKeepalive::new().with_time(pause).with_interval(pause);
             SockRef::from(&stream).set_tcp_keepalive(&probes)?;
             stream.set_nodelay(true)?;
-            self.tls.connect(self.certified.clone(), stream).await
+            self.tls.connect(self.server_name.clone(), stream).await
         };
-        let stream = async { timeout(CONNECT, connect).await? }.await;
+        let stream = async { timeout(CONNECT_TIMEOUT, connect).await? }.await;
         let stream = stream.context("cannot be reached")?;
         *self.last_address.lock().await = stream.get_ref().0.peer_addr().ok();
         let stream = TokioIo::new(stream);
@@ -153,30 +189,30 @@ impl Agent {
             return Ok(response);
         }
         let status = response.status();
-        let said: Value = serde_json::from_slice(&whole(response, ANSWER_BYTES).await?)?;
-        bail!("{}", said["error"].as_str().unwrap_or(status.as_str()))
+        let body: Value = serde_json::from_slice(&read_body(response, MAX_RESPONSE_BYTES).await?)?;
+        bail!("{}", body["error"].as_str().unwrap_or(status.as_str()))
     }
 
     fn wait<T>(&self, limit: Duration, work: impl Future<Output = Result<T>>) -> Result<T> {
-        let done = self.runtime.block_on(async { timeout(limit, work).await? });
-        done.with_context(|| self.member.name.clone())
+        let result = self.runtime.block_on(async { timeout(limit, work).await? });
+        result.with_context(|| self.member.name.clone())
     }
 
-    fn of_log(
+    fn log_request(
         &self,
         method: Method,
         name: Option<&str>,
         body: String,
-        most: usize,
+        max_bytes: usize,
     ) -> Result<Bytes> {
         let path = name.map_or(LOG_PATH.to_owned(), |name| format!("{LOG_PATH}/{name}"));
-        self.fetch(method, &path, body, most)
+        self.fetch(method, &path, body, max_bytes)
     }
 
-    fn fetch(&self, method: Method, path: &str, body: String, most: usize) -> Result<Bytes> {
+    fn fetch(&self, method: Method, path: &str, body: String, max_bytes: usize) -> Result<Bytes> {
         let request = head(method, path).body(full(body))?;
-        self.wait(ANSWER, async {
-            whole(self.send(request).await?, most).await
+        self.wait(RESPONSE_TIMEOUT, async {
+            read_body(self.send(request).await?, max_bytes).await
         })
     }
 }
@@ -186,7 +222,7 @@ fn head(method: Method, path: &str) -> http::request::Builder {
     request.header("host", "member").header("te", "trailers")
 }
 
-fn of_verb(verb: Verb, params: &Value, body: Body) -> Result<Request<Body>> {
+fn verb_request(verb: Verb, params: &Value, body: Body) -> Result<Request<Body>> {
     let head = head(Method::POST, &format!("{DATA_PATH}{}", verb.name()));
     Ok(head.header(PARAMS_HEADER, params.to_string()).body(body)?)
 }
@@ -195,8 +231,10 @@ fn full(text: String) -> Body {
     Full::from(text).map_err(|never| match never {}).boxed()
 }
 
-async fn whole(response: Response<Incoming>, most: usize) -> Result<Bytes> {
-    let collected = Limited::new(response.into_body(), most).collect().await;
+async fn read_body(response: Response<Incoming>, max_bytes: usize) -> Result<Bytes> {
+    let collected = Limited::new(response.into_body(), max_bytes)
+        .collect()
+        .await;
     Ok(collected.map_err(|error| anyhow!(error))?.to_bytes())
 }
 
@@ -212,51 +250,52 @@ impl Member for Agent {
     }
 
     fn backup(&self, params: &Value) -> Result<Box<dyn Stream>> {
-        let request = of_verb(Verb::Backup, params, full(String::new()))?;
+        let request = verb_request(Verb::Backup, params, full(String::new()))?;
         Ok(Box::new(Download {
-            body: self.wait(ANSWER, self.send(request))?.into_body(),
+            body: self.wait(RESPONSE_TIMEOUT, self.send(request))?.into_body(),
             runtime: self.runtime.clone(),
-            piece: Bytes::new(),
+            chunk: Bytes::new(),
             report: None,
         }))
     }
 
     fn call(&self, verb: Verb, params: &Value, input: Option<Input<'_>>) -> Result<Value> {
-        let (pieces, mut receiver) = mpsc::channel(2);
+        let (chunks, mut receiver) = mpsc::channel(2);
         let frames = futures::stream::poll_fn(move |context| receiver.poll_recv(context));
         let body = match input {
             Some(_) => StreamBody::new(frames).boxed(),
             None => full(String::new()),
         };
-        let request = of_verb(verb, params, body)?;
+        let request = verb_request(verb, params, body)?;
         let limit = if verb == Verb::RotateLog {
-            ANSWER
+            RESPONSE_TIMEOUT
         } else {
-            VERB
+            VERB_TIMEOUT
         };
         std::thread::scope(|scope| {
-            let fed = scope.spawn(move || {
-                let mut upload = Upload(pieces);
-                let fed = input.map_or(Ok(()), |input| input(&mut upload));
-                // When nobody reads any more, the verb's own word says why.
+            let sent = scope.spawn(move || {
+                let mut upload = Upload(chunks);
+                let sent = input.map_or(Ok(()), |input| input(&mut upload));
+                // If the verb has stopped reading, its own report explains the failure.
                 let broken = io::Error::other("the data cannot be read");
-                fed.or_else(|error| {
+                sent.or_else(|error| {
                     upload
                         .0
                         .blocking_send(Err(broken))
                         .map_or(Ok(()), |()| Err(error))
                 })
             });
-            let answer = async { output(&whole(self.send(request).await?, ANSWER_BYTES).await?) };
-            let answer = self.wait(limit, answer);
-            fed.join()
+            let response =
+                async { output(&read_body(self.send(request).await?, MAX_RESPONSE_BYTES).await?) };
+            let response = self.wait(limit, response);
+            sent.join()
                 .map_err(|_| anyhow!("reading the data panicked"))??;
-            answer
+            response
         })
     }
 
     fn segments(&self) -> Result<Vec<String>> {
-        let names = self.of_log(Method::GET, None, String::new(), ANSWER_BYTES)?;
+        let names = self.log_request(Method::GET, None, String::new(), MAX_RESPONSE_BYTES)?;
         let mut names: Vec<String> = serde_json::from_slice(&names)?;
         names.retain(|name| is_segment_name(name));
         names.sort();
@@ -264,36 +303,51 @@ impl Member for Agent {
     }
 
     fn segment(&self, name: &str) -> Result<Bytes> {
-        self.of_log(Method::GET, Some(name), String::new(), SEGMENT_BYTES)
+        self.log_request(Method::GET, Some(name), String::new(), SEGMENT_BYTES)
     }
 
     fn release(&self, name: &str) -> Result<()> {
-        self.of_log(Method::DELETE, Some(name), String::new(), ANSWER_BYTES)
-            .map(drop)
+        self.log_request(
+            Method::DELETE,
+            Some(name),
+            String::new(),
+            MAX_RESPONSE_BYTES,
+        )
+        .map(drop)
     }
 
     fn report(&self, report: &ArchiveReport) -> Result<()> {
-        self.of_log(
+        self.log_request(
             Method::POST,
             None,
             serde_json::to_string(report)?,
-            ANSWER_BYTES,
+            MAX_RESPONSE_BYTES,
         )
         .map(drop)
     }
 
     fn wait_for_tail(&self) -> Result<Option<LogTail>> {
-        let tail = self.fetch(Method::GET, LOG_TAIL_PATH, String::new(), ANSWER_BYTES)?;
+        let tail = self.fetch(
+            Method::GET,
+            LOG_TAIL_PATH,
+            String::new(),
+            MAX_RESPONSE_BYTES,
+        )?;
         Ok(serde_json::from_slice(&tail)?)
     }
 
     fn acknowledge_tail(&self) -> Result<()> {
-        self.fetch(Method::DELETE, LOG_TAIL_PATH, String::new(), ANSWER_BYTES)
-            .map(drop)
+        self.fetch(
+            Method::DELETE,
+            LOG_TAIL_PATH,
+            String::new(),
+            MAX_RESPONSE_BYTES,
+        )
+        .map(drop)
     }
 
     fn confirm(&self, until: i64) -> Result<()> {
-        self.of_log(Method::PUT, None, until.to_string(), ANSWER_BYTES)
+        self.log_request(Method::PUT, None, until.to_string(), MAX_RESPONSE_BYTES)
             .map(drop)
     }
 }
@@ -317,36 +371,39 @@ impl io::Write for Upload {
 struct Download {
     runtime: Handle,
     body: Incoming,
-    piece: Bytes,
+    chunk: Bytes,
     report: Option<http::HeaderValue>,
 }
 
 impl Read for Download {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        while self.piece.is_empty() {
+        while self.chunk.is_empty() {
             let Some(frame) = self
                 .runtime
-                .block_on(async { timeout(SILENCE, self.body.frame()).await })?
+                .block_on(async { timeout(IDLE_TIMEOUT, self.body.frame()).await })?
             else {
                 return Ok(0);
             };
             match frame.map_err(io::Error::other)?.into_data() {
-                Ok(data) => self.piece = data,
+                Ok(data) => self.chunk = data,
                 Err(frame) => {
                     let trailers = frame.into_trailers().unwrap_or_default();
                     self.report = trailers.get(REPORT_TRAILER).cloned();
                 }
             }
         }
-        let length = into.len().min(self.piece.len());
-        self.piece.copy_to_slice(&mut into[..length]);
+        let length = into.len().min(self.chunk.len());
+        self.chunk.copy_to_slice(&mut into[..length]);
         Ok(length)
     }
 }
 
 impl Stream for Download {
     fn output(&mut self) -> Result<Value> {
-        let report = self.report.as_ref().context("the backup was broken off")?;
+        let report = self
+            .report
+            .as_ref()
+            .context("the backup stream ended without the verb's report")?;
         output(&BASE64.decode(report)?)
     }
 }

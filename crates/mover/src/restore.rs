@@ -1,6 +1,7 @@
-//! Gives a backup, and the log after it, to a new cluster.
+//! Sends a backup and the subsequent log to a new cluster (SPEC §5.6).
 //!
-//! Invariant: a member hears `end` only when the cluster has every byte; without that no client is let in.
+//! Invariant: the `end` part is sent only after the cluster has received all data. No client is
+//! admitted before `end`.
 
 use std::io::Write;
 
@@ -16,22 +17,26 @@ use crate::member::{Input, Member};
 use crate::repository::{Depth, Reader, Repository, Snapshot};
 use crate::{Site, search};
 
-/// Shares that are given at the same time.
-const AT_ONCE: usize = 4;
+/// Maximum number of shares that are sent concurrently.
+const MAX_CONCURRENT_SHARES: usize = 4;
 
-/// All that a restore reads.
+/// The backup and the log range selected for a restore.
 pub struct Found {
-    /// Nothing, where the data is on the founder's volume.
+    /// `None` if the data is already on the bootstrap member's volume.
     backup: Option<(Repository, Snapshot)>,
-    /// What every call is told.
+    /// Parameters common to all calls of the `restore` verb.
     params: Value,
     log: Log,
     end: Option<Mark>,
-    /// What the copy will be.
+    /// The backup and the point in time that the restored data will reflect.
     pub restored: Restored,
 }
 
-/// Finds what is chosen, or says why the store does not have it.
+/// Finds the backup and the log range that `choice` requests.
+///
+/// # Errors
+/// Fails if the store cannot be read, no permitted and intact backup reaches the target, or the
+/// data does not fit on the volume.
 pub fn find(site: &Site, choice: &Choice, depth: Depth) -> Result<Found> {
     if let Some(volume) = &choice.volume {
         return after_volume(site, volume, choice);
@@ -42,7 +47,7 @@ pub fn find(site: &Site, choice: &Choice, depth: Depth) -> Result<Found> {
     let log = Log::after(site, record)?;
     let time = match &end {
         Some(end) => choice.time.unwrap_or(end.timestamp()),
-        // What was written while a backup was made need not be in it.
+        // A backup may lack writes that were made while it ran.
         None => taken.start_time.0,
     };
     // The backup already contains an idle log's last segment, which may since have been lost.
@@ -88,20 +93,24 @@ fn after_volume(site: &Site, volume: &Volume, choice: &Choice) -> Result<Found> 
     })
 }
 
-/// Restores what is chosen, and answers what that was. Shares go to all members of the site, the rest to `first`.
+/// Sends the data and returns what was restored. Shares are distributed over all members; all other
+/// parts go to `first`.
+///
+/// # Errors
+/// Fails if the data cannot be read or a call of the `restore` verb fails.
 pub fn give(site: &Site, first: &dyn Member, choice: &Choice, found: Found) -> Result<Restored> {
     let log_from = if let Some((repository, snapshot)) = &found.backup {
         let reader = repository.reader()?;
         let mut write = |into: &mut dyn Write| reader.read(snapshot, None, into);
         found.call(first, json!({"part": "backup"}), &mut write)?;
-        found.give_shares(site, &reader, snapshot)?;
+        found.send_shares(site, &reader, snapshot)?;
         snapshot.record.taken.log_from.clone()
     } else {
-        // The agent knows which.
+        // The agent fills in the directory.
         let params = json!({"part": "backup", "directory": ""});
-        let said: BackupOutput =
+        let output: BackupOutput =
             serde_json::from_value(found.call(first, params, &mut |_| Ok(()))?)?;
-        said.log_from.filter(|name| is_segment_name(name))
+        output.log_from.filter(|name| is_segment_name(name))
     };
     for (name, object) in segments(&found.log, log_from.as_ref(), found.end.as_ref())? {
         let mut write = |into: &mut dyn Write| Ok(into.write_all(&found.log.read(&object)?)?);
@@ -136,11 +145,11 @@ impl Found {
         member.call(Verb::Restore, &params, Some(input))
     }
 
-    /// A member takes one share at a time. All have ended when this does.
-    fn give_shares(&self, site: &Site, reader: &Reader<'_>, snapshot: &Snapshot) -> Result<()> {
+    /// Sends the shares, one at a time per member. No call is still running when this returns.
+    fn send_shares(&self, site: &Site, reader: &Reader<'_>, snapshot: &Snapshot) -> Result<()> {
         let shares = snapshot.record.shares.len();
         let all: Vec<_> = (0..shares).zip(site.members.iter().cycle()).collect();
-        for round in all.chunks(site.members.len().clamp(1, AT_ONCE)) {
+        for round in all.chunks(site.members.len().clamp(1, MAX_CONCURRENT_SHARES)) {
             std::thread::scope(|scope| {
                 let mut calls = vec![];
                 for &(share, member) in round {
@@ -151,7 +160,8 @@ impl Found {
                 }
                 let mut ends = calls.into_iter().map(std::thread::ScopedJoinHandle::join);
                 ends.try_for_each(|end| {
-                    end.map_err(|_| anyhow!("a share was not given"))?.map(drop)
+                    end.map_err(|_| anyhow!("the thread that sends a share panicked"))?
+                        .map(drop)
                 })
             })?;
         }
@@ -166,12 +176,12 @@ fn segments(
     end: Option<&Mark>,
 ) -> Result<Vec<(String, String)>> {
     let Some(end) = end else { return Ok(vec![]) };
-    let first = first.context("the image does not say where the log goes on")?;
+    let first = first.context("the image did not report the first log segment to replay")?;
     let mut segments = log.segments(first.min(&end.segment))?;
     segments.retain(|name, _| *name <= end.segment);
     ensure!(
         segments.contains_key(&end.segment),
-        "the store has lost the segment {}",
+        "log segment {} is missing from the store",
         end.segment
     );
     Ok(segments.into_iter().collect())

@@ -1,14 +1,16 @@
-//! Which backups stay. Pure.
+//! Decides which backups a retention policy keeps. This module does no IO.
 
 use backlot_api::protection::Retention;
 use jiff::Timestamp;
 use jiff::civil::Date;
 use jiff::tz::TimeZone;
 
-/// For each backup (when it ended, whether a schedule made it; the oldest first) whether it stays.
+/// Returns for each backup whether it is retained. Each entry of `backups` is a completion time and
+/// whether the backup was scheduled, oldest first.
 ///
-/// The newest scheduled one always does. One that a person asked for takes nobody's place, and stays until
-/// it is older than all scheduled ones that do, and than the time that `keep` reaches back.
+/// The newest scheduled backup is always retained. A manual backup does not count against the
+/// policy. It expires once it is older than all retained scheduled backups and than the period that
+/// `keep` covers.
 pub fn kept(backups: &[(Timestamp, bool)], keep: Retention) -> Vec<bool> {
     type Period = fn(usize, Date) -> (i64, i64);
     let rules: [(u32, Period); 4] = [
@@ -28,7 +30,7 @@ pub fn kept(backups: &[(Timestamp, bool)], keep: Retention) -> Vec<bool> {
             (day.year().into(), day.month().into())
         }),
     ];
-    let mut stays = vec![false; backups.len()];
+    let mut retained = vec![false; backups.len()];
     for (count, period) in rules {
         let scheduled = backups.iter().enumerate().rev().filter(|(_, it)| it.1);
         let of = |(index, it): (usize, &(Timestamp, bool))| {
@@ -37,18 +39,18 @@ pub fn kept(backups: &[(Timestamp, bool)], keep: Retention) -> Vec<bool> {
         let mut newest: Vec<_> = scheduled.map(of).collect();
         newest.dedup_by_key(|(_, period)| *period);
         for (index, _) in newest.into_iter().take(count as usize) {
-            stays[index] = true;
+            retained[index] = true;
         }
     }
-    let oldest = stays.iter().position(|stays| *stays).unwrap_or(0);
+    let oldest = retained.iter().position(|retained| *retained).unwrap_or(0);
     let newest = backups.last().map_or(0, |it| it.0.as_second());
     for (index, (time, _)) in backups.iter().enumerate().filter(|(_, it)| !it.1) {
-        stays[index] = index >= oldest || newest - time.as_second() < span(keep);
+        retained[index] = index >= oldest || newest - time.as_second() < span(keep);
     }
-    stays
+    retained
 }
 
-/// Seconds that `keep` reaches back where there is a backup every day, at least a day.
+/// Returns the period in seconds that `keep` covers with daily backups; at least one day.
 fn span(keep: Retention) -> i64 {
     let days = keep
         .daily
@@ -71,15 +73,15 @@ mod tests {
     }
 
     #[test]
-    fn a_week_of_days_and_the_last_of_five_weeks_stay() {
+    fn default_retains_seven_daily_and_five_weekly_backups() {
         let nights: Vec<_> = (0..60).map(|day| (at(day * 24 + 2), true)).collect();
-        let stays = kept(&nights, Retention::DEFAULT);
-        let days: Vec<_> = (0..60).filter(|day| stays[*day]).collect();
+        let retained = kept(&nights, Retention::DEFAULT);
+        let days: Vec<_> = (0..60).filter(|day| retained[*day]).collect();
         assert_eq!(days, [34, 41, 48, 53, 54, 55, 56, 57, 58, 59]);
     }
 
     #[test]
-    fn a_backup_by_hand_outlives_the_next_night_but_not_all() {
+    fn manual_backup_survives_the_next_scheduled_one_but_expires() {
         let keep = Retention {
             daily: 2,
             ..Retention::default()
@@ -92,17 +94,17 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_newest_stays_and_a_second_look_removes_nothing(
+        fn retention_keeps_the_newest_and_is_idempotent(
             steps in prop::collection::vec((0..200_i64, any::<bool>()), 1..60),
             (last, daily, weekly, monthly) in (0..3_u32, 0..8_u32, 0..5_u32, 0..3_u32),
         ) {
             let keep = Retention { last, daily, weekly, monthly };
             let mut hours = 0;
             let all: Vec<_> = steps.iter().map(|(step, is)| { hours += step; (at(hours), *is) }).collect();
-            let stays = kept(&all, keep);
-            prop_assert!(stays[all.len() - 1]);
-            let left: Vec<_> = all.iter().zip(stays).filter(|it| it.1).map(|it| *it.0).collect();
-            prop_assert!(kept(&left, keep).iter().all(|stays| *stays));
+            let retained = kept(&all, keep);
+            prop_assert!(retained[all.len() - 1]);
+            let left: Vec<_> = all.iter().zip(retained).filter(|it| it.1).map(|it| *it.0).collect();
+            prop_assert!(kept(&left, keep).iter().all(|retained| *retained));
         }
     }
 }

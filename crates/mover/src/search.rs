@@ -20,7 +20,8 @@ pub(crate) struct Refused(pub String);
 /// The archived log ends before the requested time.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "spec.restoreFrom.targetTime: the log after {backup} is stored until {reach}, not until {time}"
+    "spec.restoreFrom.targetTime: the log after {backup} is archived until {reach}, not until \
+     {time}"
 )]
 pub(crate) struct NotArchivedYet {
     backup: String,
@@ -129,7 +130,8 @@ pub(crate) fn select<'a>(
     bail!(Refused(problems.join("; ")))
 }
 
-/// Returns the log that continues a backup, unless the request is for a state after a fork has closed that log.
+/// Returns the log that continues a backup, unless the request is for a state after a fork has
+/// closed that log.
 fn log_for(site: &Site, backup: &Record, choice: &Choice) -> Result<Log> {
     let log = Log::after(site, backup)?;
     if log.generation < Log::of(site, &backup.cluster_uid)?.generation {
@@ -145,7 +147,8 @@ fn log_for(site: &Site, backup: &Record, choice: &Choice) -> Result<Log> {
     Ok(log)
 }
 
-/// Whether to replay the log of `base` instead of restoring a later backup that has no log and ended at `finished`.
+/// Whether to replay the log of `base` instead of restoring a later backup that has no log and
+/// ended at `finished`.
 ///
 /// Archiving may have been off then, as in a mirror. A time in such a period gets that backup.
 fn is_archived_past(
@@ -171,7 +174,7 @@ fn suggest_earlier<'a>(
     for other in earlier {
         if reader.damage(other, Depth::Presence)?.is_none() {
             return Ok(Some(format!(
-                "to restore an earlier state, set `backup` to {}",
+                "to restore an earlier state, set `backupName` to {}",
                 label(other)
             )));
         }
@@ -179,8 +182,8 @@ fn suggest_earlier<'a>(
     Ok(None)
 }
 
-/// Returns the log and the mark up to which it is replayed on a volume snapshot. The engine would notice a gap only
-/// after it has modified the volume.
+/// Returns the log and the mark up to which it is replayed on a volume snapshot. The engine would
+/// notice a gap only after it has modified the volume.
 pub(crate) fn end_after_volume(
     site: &Site,
     volume: &Volume,
@@ -199,7 +202,7 @@ pub(crate) fn end_after_volume(
     });
     let base = base.ok_or_else(|| {
         Refused(format!(
-            "spec.restoreFrom.targetTime: the log does not reach back to {name}; leave the time out"
+            "spec.restoreFrom.targetTime: the log does not reach back to {name}; remove the field"
         ))
     })?;
     let log = log_for(site, base, choice)?;
@@ -220,7 +223,7 @@ fn fits(Record { name, taken, .. }: &Record, choice: &Choice) -> bool {
     choice
         .backup
         .as_ref()
-        .is_none_or(|wanted| wanted == name || *wanted == taken.snapshot)
+        .is_none_or(|requested| requested == name || *requested == taken.snapshot)
         && choice
             .time
             .is_none_or(|time| taken.completion_time.0 <= time)
@@ -240,7 +243,8 @@ fn choose<'a>(all: &'a [Snapshot], choice: &Choice) -> Result<&'a Snapshot, Refu
     let Some(snapshot) = fitting.last().copied() else {
         let newest: Vec<_> = all.iter().rev().take(5).map(label).collect();
         return Err(Refused(format!(
-            "spec.restoreFrom: no backup fits (a snapshot is named by `volumeSnapshotName`). The oldest is {}, the newest are {}",
+            "spec.restoreFrom: no backup matches (use `volumeSnapshotName` for a volume \
+             snapshot). The oldest is {}, the newest are {}",
             all.first().map(label).unwrap_or_default(),
             newest.join(", ")
         )));
@@ -252,11 +256,13 @@ fn choose<'a>(all: &'a [Snapshot], choice: &Choice) -> Result<&'a Snapshot, Refu
         is_restored,
         ..
     } = &snapshot.record;
-    // Manifests that are applied again after a disaster create backups of an empty database under the old names.
+    // Manifests that are applied again after a disaster create backups of an empty database under
+    // the old names.
     if choice.backup.is_some() && fitting.len() > 1 {
         let same: Vec<_> = fitting.into_iter().map(label).collect();
         return Err(Refused(format!(
-            "spec.restoreFrom.backupName: several are called {name}; give one of these ids: {}",
+            "spec.restoreFrom.backupName: several backups are named {name}; use one of these \
+             IDs: {}",
             same.join(", ")
         )));
     }
@@ -278,7 +284,8 @@ fn choose<'a>(all: &'a [Snapshot], choice: &Choice) -> Result<&'a Snapshot, Refu
     Ok(snapshot)
 }
 
-/// Returns the first authentic mark that covers `time`, or else the newest; `None` if no mark follows the backup.
+/// Returns the first authentic mark that covers `time`, or else the newest; `None` if no mark
+/// follows the backup.
 fn end_of_log(
     log: &Log,
     backup: &str,
@@ -330,10 +337,15 @@ fn gap_before(log: &Log, backup: &Record, end: &Mark, depth: Depth) -> Result<Op
     Ok(gap)
 }
 
-/// Reads one segment for a recovery that runs outside Kubernetes and starts from `backup`, a name or an id.
+/// Reads one segment for a recovery that runs outside Kubernetes and starts from `backup`, a name
+/// or an id.
 ///
-/// Returns `None` if the log never had the segment. A lost segment is an error, because the engine would take
-/// it for the end of the log.
+/// Returns `None` if the log never had the segment. A lost segment is an error, because the engine
+/// would take it for the end of the log.
+///
+/// # Errors
+/// Fails if `backup` does not identify exactly one backup, the segment is lost or damaged, or the
+/// store cannot be read.
 pub fn read_segment(site: &Site, backup: &str, name: &str) -> Result<Option<Vec<u8>>> {
     let choice = Choice {
         backup: Some(backup.to_owned()),

@@ -1,6 +1,7 @@
-//! A backup that several members give (SPEC §5.6): begin, a share from each, commit.
+//! Backup sets, which several members provide (SPEC §5.6): `begin`, one share per member, `commit`.
 //!
-//! Invariant: it is whole only if every share came to its end under its own number, and the engine has agreed.
+//! Invariant: a set is complete only if every share was read to its end and reported the expected
+//! number, and the engine accepted the commit.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -12,28 +13,28 @@ use backlot_api::job::Order;
 use backlot_standard::backup::{MOST_SHARES, SetOutput};
 use serde_json::{Value, json};
 
-use crate::backup::Given;
-use crate::drafting::Broken;
+use crate::backup::Uploaded;
+use crate::drafting::StreamFailed;
 use crate::member::{Member, Opener, Stream};
 use crate::repository::Repository;
 
 /// Largest stream of `begin` and `commit`, in bytes: it is held in memory.
-const HEAD_BYTES: u64 = 64 << 20;
+const MAX_BUFFERED_BYTES: u64 = 64 << 20;
 
-/// Who gives shares. One that has failed is not asked again while there are others.
+/// Chooses the members that provide shares. A member that failed is skipped while others remain.
 #[derive(Default)]
-pub(crate) struct Givers {
+pub(crate) struct ShareSources {
     failed: RefCell<BTreeSet<String>>,
 }
 
-impl Givers {
-    /// Stores a whole set.
+impl ShareSources {
+    /// Uploads a complete backup set.
     pub(crate) fn draft(
         &self,
         repository: &Repository,
         all: &[Arc<dyn Member>],
         order: &Order,
-    ) -> Result<Given> {
+    ) -> Result<Uploaded> {
         let mut members = all.to_vec();
         members.retain(|member| !self.failed.borrow().contains(member.name()));
         if members.is_empty() {
@@ -44,19 +45,20 @@ impl Givers {
             // The first stream is that of `begin`.
             let broken = error
                 .downcast_ref()
-                .map(|it: &Broken| it.0.saturating_sub(1));
+                .map(|it: &StreamFailed| it.0.saturating_sub(1));
             let name = broken.map(|index| members[index].name().to_owned());
             self.failed.borrow_mut().extend(name);
         })
     }
 }
 
-fn draft(repository: &Repository, members: &[Arc<dyn Member>], order: &Order) -> Result<Given> {
+fn draft(repository: &Repository, members: &[Arc<dyn Member>], order: &Order) -> Result<Uploaded> {
     let (first, method) = (&members[0], &order.method.name);
 
     let (head, SetOutput { shares, set }) =
-        begin(&**first, method, members.len()).context(Broken(0))?;
-    let mut streams: Vec<Opener> = vec![Box::new(|| Ok(Box::new(Held(Cursor::new(head)))))];
+        begin(&**first, method, members.len()).context(StreamFailed(0))?;
+    let mut streams: Vec<Opener> =
+        vec![Box::new(|| Ok(Box::new(BufferedStream(Cursor::new(head)))))];
     for (share, member) in members.iter().take(shares).cloned().enumerate() {
         let params = json!({"method": method, "part": "share", "set": set, "share": share, "shares": shares});
         streams.push(Box::new(move || member.backup(&params)));
@@ -64,56 +66,63 @@ fn draft(repository: &Repository, members: &[Arc<dyn Member>], order: &Order) ->
     let draft = repository.draft(streams, &order.about)?;
     for (share, part) in draft.parts[1..].iter().enumerate() {
         if part.output["share"] != share {
-            let error = anyhow!("{} gave another share than {share}", members[share].name());
-            return Err(error.context(Broken(share + 1)));
+            let error = anyhow!(
+                "{} returned the wrong share; expected share {share}",
+                members[share].name()
+            );
+            return Err(error.context(StreamFailed(share + 1)));
         }
     }
     let commit = json!({"method": method, "part": "commit", "set": set});
-    Ok(Given {
-        output: whole(&**first, &commit).context(Broken(0))?.1,
+    Ok(Uploaded {
+        output: read_part(&**first, &commit).context(StreamFailed(0))?.1,
         member: first.name().to_owned(),
         draft,
     })
 }
 
 fn begin(first: &dyn Member, method: &str, members: usize) -> Result<(Vec<u8>, SetOutput)> {
-    let (head, output) = whole(
+    let (head, output) = read_part(
         first,
         &json!({"method": method, "part": "begin", "members": members}),
     )?;
-    let said: SetOutput = serde_json::from_value(output).context("the output of `begin`")?;
+    let parsed: SetOutput =
+        serde_json::from_value(output).context("cannot parse the output of `begin`")?;
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
-    let is_named = said.set.len() <= 512 && said.set.bytes().all(is_plain);
-    let is_right = !head.is_empty() && (1..=members).contains(&said.shares) && is_named;
+    let is_valid_name = parsed.set.len() <= 512 && parsed.set.bytes().all(is_plain);
+    let is_valid = !head.is_empty() && (1..=members).contains(&parsed.shares) && is_valid_name;
     ensure!(
-        is_right,
-        "{} begins no set as the standard has it",
+        is_valid,
+        "{} returned an invalid `begin` part for the backup set (SPEC §5.6)",
         first.name()
     );
-    Ok((head, said))
+    Ok((head, parsed))
 }
 
-/// A short stream, and its verb's output.
-fn whole(member: &dyn Member, params: &Value) -> Result<(Vec<u8>, Value)> {
+/// Reads a short stream into memory, and returns it with the verb's output.
+fn read_part(member: &dyn Member, params: &Value) -> Result<(Vec<u8>, Value)> {
     let (mut stream, mut bytes) = (member.backup(params)?, vec![]);
-    let length = stream.by_ref().take(HEAD_BYTES).read_to_end(&mut bytes)?;
+    let length = stream
+        .by_ref()
+        .take(MAX_BUFFERED_BYTES)
+        .read_to_end(&mut bytes)?;
     ensure!(
-        (length as u64) < HEAD_BYTES,
-        "the part {} has 64 MiB or more",
+        (length as u64) < MAX_BUFFERED_BYTES,
+        "the backup part {} must be smaller than 64 MiB",
         params["part"]
     );
     Ok((bytes, stream.output()?))
 }
 
-struct Held(Cursor<Vec<u8>>);
+struct BufferedStream(Cursor<Vec<u8>>);
 
-impl Read for Held {
+impl Read for BufferedStream {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         self.0.read(into)
     }
 }
 
-impl Stream for Held {
+impl Stream for BufferedStream {
     fn output(&mut self) -> Result<Value> {
         Ok(Value::Null)
     }

@@ -1,11 +1,23 @@
-//! The operator: watches Databases and classes, talks to members' agents, carries out what
-//! `backlot-core` decides.
+//! The operator: watches Backlot's resources, communicates with member agents, and applies the
+//! plans from `backlot-core`.
 //!
-//! A reconcile of one Database is [`controllers::database::reconcile::reconcile`]: read → validate → plan → status → apply.
-//! A Database's status is written by `record`, always first; its objects by [`controllers::database::apply`]. [`controllers::class`] writes
-//! classes, images and the pods that inspect them. [`agent_client::agents`] talks to members, [`controllers::backup`] starts
-//! movers and writes what is about backups. Invariant: a
-//! destructive write follows a fresh read of the Database and of its target.
+//! Start at [`controllers::database::reconcile::reconcile`]: read → validate → plan → status →
+//! apply. The status is always written first, and [`controllers::database::apply`] then writes the
+//! other objects. [`controllers::class`] inspects images, [`controllers::backup`] runs backups and
+//! restores, and [`agent_client::agents`] connects to members.
+//!
+//! Invariant: a destructive write follows a fresh read of the Database and of its target.
+//!
+//! # Example
+//!
+//! ```no_run
+//! use backlot_operator::settings::Settings;
+//! use clap::Parser as _;
+//!
+//! # async fn example() -> anyhow::Result<()> {
+//! backlot_operator::run(Settings::parse()).await
+//! # }
+//! ```
 
 pub mod agent_client;
 pub mod controllers;
@@ -15,5 +27,5 @@ pub mod settings;
 
 mod run;
 
-pub use run::{keep, run, run_with};
+pub use run::{run, run_with, start_watches};
 pub use runtime::queues::Queues;

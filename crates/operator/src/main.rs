@@ -5,8 +5,8 @@ use backlot_operator::settings::Settings;
 use clap::Parser;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
-/// Two threads are enough for thousands of databases. One for each processor of a large node would only
-/// take memory.
+/// Two threads are enough for thousands of databases. One thread per CPU would waste memory on a
+/// large node.
 #[tokio::main(worker_threads = 2)]
 async fn main() -> anyhow::Result<()> {
     let settings = Settings::parse();
@@ -17,17 +17,18 @@ async fn main() -> anyhow::Result<()> {
         .with_current_span(false)
         .init();
     if let Err(error) = raise_open_files() {
-        tracing::warn!(%error, "the limit of open files stays as it is; each member needs one");
+        tracing::warn!(%error, "cannot raise the open file limit; each member needs one connection");
     }
     backlot_operator::run(settings)
         .await
         .map_err(|error| anyhow::anyhow!(describe(&*error)))
 }
 
-/// Each member is a connection, and many container engines start with a soft limit of 1,024 open files.
+/// Raises the soft limit on open files to the hard limit. Each member needs a connection, and many
+/// container runtimes default to 1,024 files.
 fn raise_open_files() -> nix::Result<()> {
-    let (_, most) = getrlimit(Resource::RLIMIT_NOFILE)?;
-    setrlimit(Resource::RLIMIT_NOFILE, most, most)
+    let (_, hard_limit) = getrlimit(Resource::RLIMIT_NOFILE)?;
+    setrlimit(Resource::RLIMIT_NOFILE, hard_limit, hard_limit)
 }
 
 #[cfg(test)]
@@ -35,10 +36,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn as_many_files_can_be_open_as_the_system_permits() {
-        let (_, most) = getrlimit(Resource::RLIMIT_NOFILE).unwrap();
-        setrlimit(Resource::RLIMIT_NOFILE, most.min(512), most).unwrap();
+    fn the_open_file_limit_is_raised_to_the_hard_limit() {
+        let (_, hard_limit) = getrlimit(Resource::RLIMIT_NOFILE).unwrap();
+        setrlimit(Resource::RLIMIT_NOFILE, hard_limit.min(512), hard_limit).unwrap();
         raise_open_files().unwrap();
-        assert_eq!(getrlimit(Resource::RLIMIT_NOFILE), Ok((most, most)));
+        assert_eq!(
+            getrlimit(Resource::RLIMIT_NOFILE),
+            Ok((hard_limit, hard_limit))
+        );
     }
 }

@@ -1,4 +1,4 @@
-//! Puts the parts together: caches, queues, controllers, leadership, server.
+//! Starts the operator's components: caches, queues, controllers, leader election and HTTP server.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,30 +22,33 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
 use crate::agent_client::agents::NetworkAgents;
-use crate::controllers::accounts::Accounts;
+use crate::controllers::accounts::AccountController;
 use crate::controllers::backup::outcomes::restored;
-use crate::controllers::backup::{Protection, Stores};
-use crate::controllers::class::{Classes, Inspector};
-use crate::controllers::database::reconcile::Databases;
-use crate::controllers::database_object::Declared;
-use crate::controllers::links::Links;
-use crate::controllers::operation::Acts;
-use crate::controllers::quota_status::Quotas;
-use crate::controllers::routes::Routes;
+use crate::controllers::backup::{BackupController, StoreController};
+use crate::controllers::class::{ClassController, Inspector};
+use crate::controllers::database::reconcile::DatabaseController;
+use crate::controllers::database_object::ObjectController;
+use crate::controllers::links::LinkController;
+use crate::controllers::operation::OperationController;
+use crate::controllers::quota_status::QuotaController;
+use crate::controllers::routes::RouteController;
 use crate::runtime::caches::Caches;
 use crate::runtime::context::{LostImages, Operator};
 use crate::runtime::metrics::Metrics;
 use crate::runtime::queues::Queues;
 use crate::runtime::server;
-use crate::runtime::watch::{touching, watch_kind};
+use crate::runtime::watch::{enqueue_into, watch_kind};
 use crate::security::metrics_certificate;
 use crate::settings::Settings;
 
-/// Name of the Lease of the operator's replicas.
+/// Name of the Lease for leader election among the operator's replicas.
 const LEASE: &str = "backlot-operator";
 
-/// Runs the operator until it is told to stop, against the cluster that it runs in or that the
-/// kubeconfig names.
+/// Runs the operator until SIGTERM, using the kubeconfig or the in-cluster configuration.
+///
+/// # Errors
+///
+/// Fails if the Kubernetes client or the signal handler cannot be set up, or if [`run_with`] fails.
 pub async fn run(settings: Settings) -> anyhow::Result<()> {
     let metrics = Arc::new(Metrics::default());
     let counted = Arc::clone(&metrics);
@@ -64,7 +67,12 @@ pub async fn run(settings: Settings) -> anyhow::Result<()> {
     .await
 }
 
-/// Runs the operator with `client` until `terminated`.
+/// Runs the operator with `client` until `terminated` completes.
+///
+/// # Errors
+///
+/// Fails at startup if the monitoring Secret cannot be read or created, the leader election key
+/// cannot be generated, or the listen address cannot be bound.
 pub async fn run_with(
     client: Client,
     settings: Settings,
@@ -74,11 +82,11 @@ pub async fn run_with(
     let client = deadline::with_deadlines(&client);
     let caches = Caches::default();
     let queues = Queues::new(&caches);
-    let news = queues.clone();
+    let work_queues = queues.clone();
     let mut operator = Operator::new(
         client.clone(),
         caches.clone(),
-        NetworkAgents::new(move |key| news.hear(key)),
+        NetworkAgents::new(move |key| work_queues.enqueue_for_member_report(key)),
         OperatorFacts {
             epoch: 0,
             namespace: settings.operator_namespace.clone(),
@@ -100,7 +108,7 @@ pub async fn run_with(
         operator.seen_epoch.clone(),
     )?);
     let scopes = Arc::new(settings.scopes());
-    let observed = server::Observed {
+    let observed = server::ServerState {
         metrics: Arc::clone(&metrics),
         caches: caches.clone(),
         scopes: Arc::clone(&scopes),
@@ -108,21 +116,21 @@ pub async fn run_with(
     };
     let listener = server::listen(settings.listen).await?;
     tokio::spawn(async move { axum::serve(listener, server::app(observed)).await });
-    keep(&client, &scopes, &caches, &queues);
-    keep_backups(&client, &settings, &caches, &queues);
-    keep_tls_routes(&client, &settings, &caches, &queues);
+    start_watches(&client, &scopes, &caches, &queues);
+    watch_backups(&client, &settings, &caches, &queues);
+    watch_tls_routes(&client, &settings, &caches, &queues);
     while !caches.are_ready(&scopes) {
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     let candidate = Arc::clone(&leadership);
     tokio::spawn(async move { candidate.run().await });
     start_controllers(&operator, &queues, &leadership, &settings, &metrics);
-    start_protection(&operator, &queues, &leadership, &metrics);
+    start_backup_controllers(&operator, &queues, &leadership, &metrics);
     start_quotas(&operator, &queues, &leadership, &metrics);
-    tokio::spawn(keep_gauges(operator, leadership.subscribe(), metrics));
+    tokio::spawn(update_gauges(operator, leadership.subscribe(), metrics));
 
     terminated.await;
-    tracing::info!("stops; databases go on");
+    tracing::info!("shutting down; databases keep running");
     leadership.release().await;
     Ok(())
 }
@@ -134,7 +142,7 @@ fn start_controllers(
     settings: &Settings,
     metrics: &Arc<Metrics>,
 ) {
-    let classes = Classes {
+    let classes = ClassController {
         caches: operator.caches.clone(),
         inspector: Inspector {
             platform: settings.platform.clone(),
@@ -145,9 +153,9 @@ fn start_controllers(
         lost_images: operator.lost_images.subscribe(),
     };
     let lost = operator.lost_images.subscribe();
-    tokio::spawn(look_again(lost, Arc::clone(&queues.classes)));
-    let databases = Databases(Arc::clone(operator));
-    let routes = Routes::new(Arc::clone(operator));
+    tokio::spawn(reinspect_lost_images(lost, Arc::clone(&queues.classes)));
+    let databases = DatabaseController(Arc::clone(operator));
+    let routes = RouteController::new(Arc::clone(operator));
     start(
         databases,
         settings.workers,
@@ -163,20 +171,26 @@ fn start_controllers(
         metrics,
     );
     start(classes, 1, &queues.classes, leadership, metrics);
-    let acts = Acts::new(Arc::clone(operator));
-    start(acts, 4, &queues.operations, leadership, metrics);
+    let operations = OperationController::new(Arc::clone(operator));
+    start(operations, 4, &queues.operations, leadership, metrics);
     start(
-        Accounts(Arc::clone(operator)),
+        AccountController(Arc::clone(operator)),
         2,
         &queues.accounts,
         leadership,
         metrics,
     );
-    let declared = Declared(Arc::clone(operator));
-    start(declared, 2, &queues.declared, leadership, metrics);
-    let links = Links(Arc::clone(operator));
+    let database_objects = ObjectController(Arc::clone(operator));
+    start(
+        database_objects,
+        2,
+        &queues.database_objects,
+        leadership,
+        metrics,
+    );
+    let links = LinkController(Arc::clone(operator));
     start(links, 4, &queues.links, leadership, metrics);
-    let look_at = |queue: &Arc<Queue>, all: fn(&Caches) -> Vec<Key>| {
+    let enqueue_on_election = |queue: &Arc<Queue>, all: fn(&Caches) -> Vec<Key>| {
         let (queue, caches) = (Arc::clone(queue), operator.caches.clone());
         tokio::spawn(touch_when_leading(
             queue,
@@ -184,15 +198,15 @@ fn start_controllers(
             move || all(&caches),
         ));
     };
-    look_at(&queues.databases, |it| it.databases.keys());
-    look_at(&queues.routes, |it| it.databases.keys());
-    look_at(&queues.classes, |it| it.classes.keys());
-    look_at(&queues.operations, |it| it.operations.keys());
-    look_at(&queues.declared, |it| it.declared.keys());
-    look_at(&queues.links, |it| {
-        [it.link_halves.keys(), it.databases.keys()].concat()
+    enqueue_on_election(&queues.databases, |it| it.databases.keys());
+    enqueue_on_election(&queues.routes, |it| it.databases.keys());
+    enqueue_on_election(&queues.classes, |it| it.classes.keys());
+    enqueue_on_election(&queues.operations, |it| it.operations.keys());
+    enqueue_on_election(&queues.database_objects, |it| it.database_objects.keys());
+    enqueue_on_election(&queues.links, |it| {
+        [it.local_links.keys(), it.databases.keys()].concat()
     });
-    look_at(&queues.accounts, |it| {
+    enqueue_on_election(&queues.accounts, |it| {
         [it.accounts.keys(), it.databases.keys()].concat()
     });
 }
@@ -203,7 +217,7 @@ fn start_quotas(
     leadership: &Leadership,
     metrics: &Arc<Metrics>,
 ) {
-    let quotas = Quotas {
+    let quotas = QuotaController {
         client: operator.client.clone(),
         caches: operator.caches.clone(),
     };
@@ -214,22 +228,23 @@ fn start_quotas(
     tokio::spawn(touch_when_leading(queue, leadership.subscribe(), all));
 }
 
-fn start_protection(
+fn start_backup_controllers(
     operator: &Arc<Operator<NetworkAgents>>,
     queues: &Queues,
     leadership: &Leadership,
     metrics: &Arc<Metrics>,
 ) {
-    // One worker: it counts the backups that a store takes at once, and waits for nobody but the API server.
+    // A single worker keeps the count of concurrent backups per store accurate. It waits only for
+    // the API server.
     start(
-        Protection::new(Arc::clone(operator)),
+        BackupController::new(Arc::clone(operator)),
         1,
-        &queues.protection,
+        &queues.backups,
         leadership,
         metrics,
     );
     start(
-        Stores::new(Arc::clone(operator)),
+        StoreController::new(Arc::clone(operator)),
         1,
         &queues.stores,
         leadership,
@@ -238,10 +253,10 @@ fn start_protection(
     let caches = operator.caches.clone();
     let all = move || {
         let movers = caches.movers.keys();
-        let moved = movers.iter().filter_map(moved).collect();
-        [caches.databases.keys(), caches.backups.keys(), moved].concat()
+        let with_movers = movers.iter().filter_map(mover_database).collect();
+        [caches.databases.keys(), caches.backups.keys(), with_movers].concat()
     };
-    let queue = Arc::clone(&queues.protection);
+    let queue = Arc::clone(&queues.backups);
     tokio::spawn(touch_when_leading(queue, leadership.subscribe(), all));
     let queue = Arc::clone(&queues.stores);
     tokio::spawn(touch_when_leading(queue, leadership.subscribe(), || {
@@ -249,48 +264,61 @@ fn start_protection(
     }));
 }
 
-/// The Database whose mover a pod is.
-fn moved(pod: &Key) -> Option<Key> {
+/// The Database that a mover pod works for.
+fn mover_database(pod: &Key) -> Option<Key> {
     let (namespace, name) = names::moved(&pod.name)?;
     let (namespace, name) = (namespace.to_owned(), name.to_owned());
     Some(Key { namespace, name })
 }
 
-/// Watches routes of Gateways from when there is one: most clusters have no such kind.
-fn keep_tls_routes(client: &Client, settings: &Settings, caches: &Caches, queues: &Queues) {
+/// Starts watching `TLSRoute` objects on first use, because most clusters do not have that CRD.
+fn watch_tls_routes(client: &Client, settings: &Settings, caches: &Caches, queues: &Queues) {
     let (client, scopes, caches) = (client.clone(), settings.scopes(), caches.clone());
     let databases = Arc::clone(&queues.databases);
     tokio::spawn(async move {
         caches.tls_routes_needed.notified().await;
         for scope in scopes {
-            let touched = touching(&[&databases]);
-            watch_kind(&client, &scope, ours(), &caches.tls_routes, touched);
+            let on_change = enqueue_into(&[&databases]);
+            watch_kind(&client, &scope, managed(), &caches.tls_routes, on_change);
         }
     });
 }
 
-/// Watches what backups need. Databases go on without it, also where its definitions are not installed.
-fn keep_backups(client: &Client, settings: &Settings, caches: &Caches, queues: &Queues) {
+/// Watches the resources for backups. Databases are reconciled even if these CRDs are not
+/// installed.
+fn watch_backups(client: &Client, settings: &Settings, caches: &Caches, queues: &Queues) {
     for scope in settings.scopes() {
-        let touched = touching(&[&queues.protection]);
-        watch_kind(client, &scope, Config::default(), &caches.backups, touched);
+        let on_change = enqueue_into(&[&queues.backups]);
+        watch_kind(
+            client,
+            &scope,
+            Config::default(),
+            &caches.backups,
+            on_change,
+        );
     }
-    let (client_then, scopes, all) = (client.clone(), settings.scopes(), caches.clone());
-    let protection = Arc::clone(&queues.protection);
+    let (snapshot_client, scopes, all) = (client.clone(), settings.scopes(), caches.clone());
+    let backups = Arc::clone(&queues.backups);
     tokio::spawn(async move {
         all.snapshots_needed.notified().await;
         for scope in scopes {
-            let touched = touching(&[&protection]);
-            watch_kind(&client_then, &scope, ours(), &all.volume_snapshots, touched);
+            let on_change = enqueue_into(&[&backups]);
+            watch_kind(
+                &snapshot_client,
+                &scope,
+                managed(),
+                &all.volume_snapshots,
+                on_change,
+            );
         }
     });
-    // A store or a namespace's labels may give Databases a default.
-    let (news, databases) = (queues.clone(), Arc::clone(&caches.databases));
+    // A change to a store or to a namespace's labels can change a Database's default store.
+    let (work_queues, databases) = (queues.clone(), Arc::clone(&caches.databases));
     let offered = move |namespace: Option<&str>| {
         let keys = databases.keys().into_iter();
         let concerned = keys.filter(|key| namespace.is_none_or(|it| it == key.namespace));
-        concerned.for_each(|key| news.protection.touch(&key));
-        news.stores.touch(&Key::global(""));
+        concerned.for_each(|key| work_queues.backups.touch(&key));
+        work_queues.stores.touch(&Key::global(""));
     };
     let (all, cache, touch) = (
         Api::all(client.clone()),
@@ -305,30 +333,31 @@ fn keep_backups(client: &Client, settings: &Settings, caches: &Caches, queues: &
         move |_| touch(None),
     ));
     let (all, cache) = (Api::all(client.clone()), Arc::clone(&caches.namespaces));
-    let touched = move |key: Key| offered(Some(&key.name));
+    let on_change = move |key: Key| offered(Some(&key.name));
     tokio::spawn(cache::keep(
         all,
         String::new(),
         Config::default(),
         cache,
-        touched,
+        on_change,
     ));
 
-    let (own, news) = (settings.operator_namespace.clone(), queues.clone());
+    let (own, work_queues) = (settings.operator_namespace.clone(), queues.clone());
     let movers = Config::default().labels(&format!("{}={}", labels::NAME, labels::MOVER));
-    let touched = move |pod: Key| match moved(&pod) {
-        Some(database) => news.protection.touch(&database),
-        None => news.stores.touch(&Key::global("")),
+    let on_change = move |pod: Key| match mover_database(&pod) {
+        Some(database) => work_queues.backups.touch(&database),
+        None => work_queues.stores.touch(&Key::global("")),
     };
     let (pods, cache) = (
         Api::namespaced(client.clone(), &own),
         Arc::clone(&caches.movers),
     );
-    tokio::spawn(cache::keep(pods, own, movers, cache, touched));
+    tokio::spawn(cache::keep(pods, own, movers, cache, on_change));
 }
 
-/// Has classes look again at images that databases run and nobody knows any more, as after a restore.
-async fn look_again(mut lost: watch::Receiver<LostImages>, classes: Arc<Queue>) {
+/// Enqueues the classes of images that are in use but have no DatabaseImage, for example after the
+/// Kubernetes objects were restored.
+async fn reinspect_lost_images(mut lost: watch::Receiver<LostImages>, classes: Arc<Queue>) {
     while lost.changed().await.is_ok() {
         for (class, _) in lost.borrow().values() {
             classes.touch(&Key::global(class));
@@ -365,16 +394,17 @@ fn server_address(settings: &Settings) -> String {
     }
 }
 
-/// Has the caches follow the API server for ever; `scopes` are namespaces, or one empty for all.
-pub fn keep(client: &Client, scopes: &BTreeSet<String>, caches: &Caches, queues: &Queues) {
+/// Spawns the watches that keep `caches` up to date. `scopes` contains namespace names, or one
+/// empty string for all namespaces.
+pub fn start_watches(client: &Client, scopes: &BTreeSet<String>, caches: &Caches, queues: &Queues) {
     for scope in scopes {
         watch_namespaced(client, scope, caches, queues);
     }
     watch_global(client, caches, queues);
 }
 
-/// Only what Backlot has made.
-fn ours() -> Config {
+/// Selects the objects that Backlot manages.
+fn managed() -> Config {
     Config::default().labels(&format!(
         "{}={}",
         labels::MANAGED_BY,
@@ -382,54 +412,72 @@ fn ours() -> Config {
     ))
 }
 
-/// Watches what lives in namespaces: one of them, or all for an empty `scope`.
+/// Watches the namespaced resources in `scope`, or in all namespaces if it is empty.
 fn watch_namespaced(client: &Client, scope: &str, caches: &Caches, queues: &Queues) {
-    let ours = ours();
-    let all = || touching(&[&queues.databases, &queues.routes]);
-    // No route depends on the others.
-    let one = || touching(&[&queues.databases]);
-    let edited = touching(&[
+    let managed = managed();
+    let all = || enqueue_into(&[&queues.databases, &queues.routes]);
+    // For kinds that do not affect routes.
+    let databases_only = || enqueue_into(&[&queues.databases]);
+    let edited = enqueue_into(&[
         &queues.databases,
         &queues.routes,
-        &queues.protection,
+        &queues.backups,
         &queues.accounts,
     ]);
     watch_kind(client, scope, Config::default(), &caches.databases, edited);
-    // A Database that is refused is looked at every few seconds anyway.
-    let quotas = touching(&[&queues.quotas]);
+    // Quota changes need not enqueue Databases: a rejected Database is retried every few seconds.
+    let quotas = enqueue_into(&[&queues.quotas]);
     watch_kind(client, scope, Config::default(), &caches.quotas, quotas);
-    let (news, operations) = (queues.clone(), Arc::clone(&caches.operations));
-    let asked = move |key| match operations.get(&key).and_then(|it| restored(&it)) {
-        Some(database) => news.protection.touch(&database),
-        None => news.operations.touch(&key),
+    let (work_queues, operations) = (queues.clone(), Arc::clone(&caches.operations));
+    let on_operation = move |key| match operations.get(&key).and_then(|it| restored(&it)) {
+        Some(database) => work_queues.backups.touch(&database),
+        None => work_queues.operations.touch(&key),
     };
-    watch_kind(client, scope, Config::default(), &caches.operations, asked);
-    watch_kind(client, scope, ours.clone(), &caches.pods, all());
-    watch_kind(client, scope, ours.clone(), &caches.slices, all());
-    watch_kind(client, scope, ours.clone(), &caches.claims, one());
+    watch_kind(
+        client,
+        scope,
+        Config::default(),
+        &caches.operations,
+        on_operation,
+    );
+    watch_kind(client, scope, managed.clone(), &caches.pods, all());
+    watch_kind(client, scope, managed.clone(), &caches.slices, all());
+    watch_kind(
+        client,
+        scope,
+        managed.clone(),
+        &caches.claims,
+        databases_only(),
+    );
     watch_kind(
         client,
         scope,
         Config::default(),
         &caches.accounts,
-        touching(&[&queues.accounts]),
+        enqueue_into(&[&queues.accounts]),
     );
     let (queue, all) = (Arc::clone(&queues.accounts), caches.clone());
     let lent = move |to: Key| {
-        all.borrowers(&to)
+        all.databases_of_accounts(&to)
             .iter()
             .for_each(|key| queue.touch_paced(key));
     };
-    let declared = touching(&[&queues.declared]);
-    watch_kind(client, scope, Config::default(), &caches.declared, declared);
-    let labelled = Config::default().labels(labels::ACCOUNT);
-    watch_kind(client, scope, labelled, &caches.lent, lent);
-    let linked = || touching(&[&queues.links]);
+    let database_objects = enqueue_into(&[&queues.database_objects]);
     watch_kind(
         client,
         scope,
         Config::default(),
-        &caches.link_halves,
+        &caches.database_objects,
+        database_objects,
+    );
+    let labelled = Config::default().labels(labels::ACCOUNT);
+    watch_kind(client, scope, labelled, &caches.account_secrets, lent);
+    let linked = || enqueue_into(&[&queues.links]);
+    watch_kind(
+        client,
+        scope,
+        Config::default(),
+        &caches.local_links,
         linked(),
     );
     watch_kind(
@@ -439,15 +487,22 @@ fn watch_namespaced(client: &Client, scope: &str, caches: &Caches, queues: &Queu
         &caches.link_grants,
         linked(),
     );
-    let readers = touching(&[&queues.databases, &queues.accounts, &queues.links]);
-    watch_kind(client, scope, ours.clone(), &caches.secrets, readers);
-    let doors = touching(&[&queues.databases, &queues.links]);
-    watch_kind(client, scope, ours.clone(), &caches.services, doors);
-    watch_kind(client, scope, ours.clone(), &caches.budgets, one());
-    watch_kind(client, scope, ours, &caches.policies, one());
+    let readers = enqueue_into(&[&queues.databases, &queues.accounts, &queues.links]);
+    watch_kind(client, scope, managed.clone(), &caches.secrets, readers);
+    let on_service = enqueue_into(&[&queues.databases, &queues.links]);
+    watch_kind(client, scope, managed.clone(), &caches.services, on_service);
+    watch_kind(
+        client,
+        scope,
+        managed.clone(),
+        &caches.budgets,
+        databases_only(),
+    );
+    watch_kind(client, scope, managed, &caches.policies, databases_only());
 }
 
-/// Watches volumes, classes and inspected images. A class touches the Databases that name it.
+/// Watches volumes, classes and inspected images. A class change enqueues the Databases that use
+/// it.
 fn watch_global(client: &Client, caches: &Caches, queues: &Queues) {
     let volumes: Api<Item<PersistentVolume>> = Api::all(client.clone());
     let cache = Arc::clone(&caches.volumes);
@@ -455,16 +510,16 @@ fn watch_global(client: &Client, caches: &Caches, queues: &Queues) {
     tokio::spawn(cache::keep(volumes, everywhere, config, cache, |_| {}));
 
     let images: Api<Item<DatabaseImage>> = Api::all(client.clone());
-    // One that somebody deleted is made again by the class that names it.
+    // The class controller recreates a deleted DatabaseImage.
     let (queue, classes) = (Arc::clone(&queues.classes), Arc::clone(&caches.classes));
-    let touched = move |_| classes.keys().iter().for_each(|key| queue.touch(key));
+    let on_change = move |_| classes.keys().iter().for_each(|key| queue.touch(key));
     let cache = Arc::clone(&caches.images);
     let (everywhere, config) = (String::new(), Config::default());
-    tokio::spawn(cache::keep(images, everywhere, config, cache, touched));
+    tokio::spawn(cache::keep(images, everywhere, config, cache, on_change));
 
     let classes: Api<Item<DatabaseClass>> = Api::all(client.clone());
     let (queues, databases) = (queues.clone(), Arc::clone(&caches.databases));
-    let touched = move |key: Key| {
+    let on_change = move |key: Key| {
         let databases = databases.all();
         let users = databases.iter().filter(|it| it.spec.class_name == key.name);
         users.for_each(|database| queues.touch(&Key::of(&**database)));
@@ -472,10 +527,10 @@ fn watch_global(client: &Client, caches: &Caches, queues: &Queues) {
     };
     let cache = Arc::clone(&caches.classes);
     let (everywhere, config) = (String::new(), Config::default());
-    tokio::spawn(cache::keep(classes, everywhere, config, cache, touched));
+    tokio::spawn(cache::keep(classes, everywhere, config, cache, on_change));
 }
 
-async fn keep_gauges(
+async fn update_gauges(
     operator: Arc<Operator<NetworkAgents>>,
     epoch: watch::Receiver<Option<u64>>,
     metrics: Arc<Metrics>,

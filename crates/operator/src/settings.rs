@@ -1,4 +1,4 @@
-//! What the operator is told when it starts.
+//! The operator's command-line flags and environment variables.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -11,10 +11,10 @@ use clap::Parser;
 #[derive(Clone, Debug, Parser)]
 #[command(name = "backlot-operator", version)]
 pub struct Settings {
-    /// Namespaces to look after, separated by commas; all of them when there is none.
+    /// Comma-separated namespaces to watch. Defaults to all namespaces.
     #[arg(long, env = "BACKLOT_NAMESPACES", value_delimiter = ',')]
     pub namespaces: Vec<String>,
-    /// Namespace in which the operator itself runs: its lease and inspection pods are there.
+    /// Namespace of the operator, its Lease and its inspection pods.
     #[arg(
         long,
         env = "BACKLOT_OPERATOR_NAMESPACE",
@@ -24,7 +24,7 @@ pub struct Settings {
     /// Name of the operator's own pod.
     #[arg(long, env = "BACKLOT_POD_NAME", default_value = "backlot-operator")]
     pub pod_name: String,
-    /// IP address of the operator's own pod, where other replicas ask whether it lives.
+    /// IP address of the operator's pod. Other replicas use it to check that the leader is alive.
     #[arg(long, env = "BACKLOT_POD_IP", default_value = "127.0.0.1")]
     pub pod_ip: String,
     /// Image with the agent, for the init container of new pods.
@@ -33,26 +33,29 @@ pub struct Settings {
     /// DNS domain of the Kubernetes cluster.
     #[arg(long, env = "BACKLOT_CLUSTER_DOMAIN", default_value = "cluster.local")]
     pub cluster_domain: String,
-    /// Databases may ask for the nodes that run Kubernetes itself, by tolerating their taint.
+    /// Allow Databases to run on control plane nodes by tolerating their taint.
     #[arg(long, env = "BACKLOT_CONTROL_PLANE")]
     pub control_plane: bool,
-    /// How Databases may be reached from outside: the chart's value `exposure` as JSON.
+    /// Policy for external access to Databases: the chart value `exposure` as JSON.
     #[arg(long, env = "BACKLOT_EXPOSURE", default_value = "{}", value_parser = |text: &str| serde_json::from_str::<ExposurePolicy>(text))]
     pub exposure: ExposurePolicy,
-    /// The chart values `podDefaults`, `imagePullSecrets` (names only), `inheritedMetadata` and `allow`, as one JSON object.
+    /// The chart values `podDefaults`, `imagePullSecrets` (names only), `inheritedMetadata` and
+    /// `allow`, as one JSON object.
     #[arg(long, env = "BACKLOT_PLATFORM", default_value = "{}", value_parser = |text: &str| serde_json::from_str::<Platform>(text))]
     pub platform: Platform,
-    /// Members serve metrics to who has the certificate in the Secret `backlot-monitor`, which is made if there is none.
+    /// Serve member metrics to clients that present the certificate in Secret `backlot-monitor`.
+    /// The Secret is created if it is missing.
     #[arg(long, env = "BACKLOT_MONITOR")]
     pub monitor: bool,
-    /// Seconds that a member waits for a node which was deleted, or tainted `out-of-service`, with the
-    /// member's volume, until another one takes its place elsewhere.
+    /// Seconds to wait before replacing a member whose local volume is on a node that was deleted
+    /// or tainted `out-of-service`.
     #[arg(long, env = "BACKLOT_REPLACE_AFTER", default_value_t = 300)]
     pub replace_after: u32,
-    /// Where /healthz, /readyz and /metrics are served.
+    /// Listen address for /healthz, /readyz and /metrics.
     #[arg(long, env = "BACKLOT_LISTEN", default_value = "[::]:8080")]
     pub listen: SocketAddr,
-    /// Databases worked on at the same time. Most of that time is spent waiting for answers.
+    /// Maximum number of Databases reconciled concurrently. Workers mostly wait for network
+    /// responses.
     #[arg(long, env = "BACKLOT_WORKERS", default_value_t = 64)]
     pub workers: usize,
     /// Log filter, e.g. info or `backlot_operator=debug`.
@@ -65,8 +68,7 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// What is watched of each kind that lives in namespaces: every namespace (an empty name), or
-    /// each that is named, once.
+    /// The distinct namespaces to watch, or one empty string for all namespaces.
     pub fn scopes(&self) -> BTreeSet<String> {
         let named = self.namespaces.iter().map(|name| name.trim().to_owned());
         let named: BTreeSet<_> = named.filter(|name| !name.is_empty()).collect();
@@ -89,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn no_namespace_is_every_one_and_a_list_is_each_once() {
+    fn scopes_default_to_all_namespaces_and_are_deduplicated() {
         assert_eq!(scopes(""), [""]);
         assert_eq!(scopes("shop, bank,shop,"), ["bank", "shop"]);
     }

@@ -1,6 +1,15 @@
-//! What an edit of a Database will do, as a client of Kubernetes can tell it: for the command line, the page, and rollouts.
+//! Previews the effect of a Database change from the client side, for the CLI, the web UI and
+//! rollouts.
 //!
-//! Invariant: it only reads, and decides by the operator's own functions.
+//! Invariant: this crate never writes to Kubernetes, and uses the operator's own planning logic.
+//!
+//! ```no_run
+//! # async fn example(client: kube::Client, edited: backlot_api::Database) -> kube::Result<()> {
+//! let report = backlot_preview::plan(&client, edited, vec![], Default::default()).await?;
+//! println!("{}", report.headline());
+//! # Ok(())
+//! # }
+//! ```
 
 mod report;
 
@@ -26,10 +35,15 @@ use kube::{Api, Client, ResourceExt as _, Result};
 
 pub use report::{Report, STEP};
 
-/// What members say of themselves, by name.
+/// The state that each member's agent reports, by member name.
 pub type Inspections = BTreeMap<String, Inspection>;
 
-/// The plan for a Database as the API server would store it. Callers without access to pods pass empty collections.
+/// Computes the plan for a Database, given as the API server would store it. Callers without access
+/// to pods pass empty collections. A refused spec is reported in [`Report::refused`].
+///
+/// # Errors
+///
+/// Fails if a required API request fails.
 pub async fn plan(
     client: &Client,
     mut database: Database,
@@ -44,35 +58,40 @@ pub async fn plan(
     let groups = database.status.iter().flat_map(|it| &it.groups);
     if !database.spec.stopped && inspections.len() < groups.map(|it| it.members.len()).sum() {
         report.notes.push(
-            "Not all members could be asked: settings of an earlier edit may restart more of them."
+            "Some members could not be queried. Settings from an earlier change may cause additional restarts."
                 .to_owned(),
         );
         if let Some(status) = &mut database.status {
-            let led = status.groups.iter_mut().filter(|it| {
+            let leader_groups = status.groups.iter_mut().filter(|it| {
                 it.members
                     .iter()
                     .any(|it| Some(&it.name) == status.leader.as_ref())
             });
-            led.for_each(|group| group.leader.clone_from(&status.leader));
+            leader_groups.for_each(|group| group.leader.clone_from(&status.leader));
         }
     }
     report.used_bytes = inspections
         .iter()
         .map(|(name, it)| (name.clone(), it.used_bytes))
         .collect();
-    report.notes.extend(missing_class(client, &database).await);
-    report.notes.extend(too_small(&database, &inspections));
-    let rests = database.spec.paused || database.spec.stopped;
-    report.notes.extend(
-        rests.then(|| "It is paused or stopped: the plan begins when it goes on.".to_owned()),
-    );
-    // One of an edit is made anew here; that of an upgrade's last step stays while the spec does.
+    report
+        .notes
+        .extend(missing_storage_class_note(client, &database).await);
+    report
+        .notes
+        .extend(volume_size_note(&database, &inspections));
+    let is_suspended = database.spec.paused || database.spec.stopped;
+    report.notes.extend(is_suspended.then(|| {
+        "The Database is paused or stopped. The plan starts when it is resumed.".to_owned()
+    }));
+    // The pending plan for a spec change is recomputed below. The pending plan for the last step of
+    // an upgrade stays valid while the spec is unchanged.
     let status = database.status.as_ref();
     let is_as_accepted =
         status.is_some_and(|it| it.accepted_spec.as_deref() == Some(&database.spec));
     let is_upgrading =
         status.is_some_and(|it| it.groups.iter().any(|group| group.upgrade.is_some()));
-    let held = status
+    let pending = status
         .and_then(|it| it.pending_plan.clone())
         .filter(|_| is_as_accepted && is_upgrading);
     let mut snapshot = observe(client, database, pods, inspections).await?;
@@ -82,21 +101,26 @@ pub async fn plan(
         Err(refusals) => report.refused = refusals.into_iter().map(|it| it.message).collect(),
     }
     // The last step of an upgrade.
-    if let Some(held) =
-        held.filter(|it| report.preview.changes.is_empty() && it.point_of_no_return.is_some())
+    if let Some(pending) =
+        pending.filter(|it| report.preview.changes.is_empty() && it.point_of_no_return.is_some())
     {
         let preview = &mut report.preview;
         (
             preview.changes,
             preview.point_of_no_return,
             preview.approval,
-        ) = (held.changes, held.point_of_no_return, Some(held.hash));
+        ) = (
+            pending.changes,
+            pending.point_of_no_return,
+            Some(pending.hash),
+        );
     }
     Ok(report)
 }
 
-/// Not a refusal: a copy may need less than its source uses.
-fn too_small(database: &Database, inspections: &Inspections) -> Option<String> {
+/// Warns if a member's data exceeds the requested volume size. This is only a warning, because a
+/// copy may need less space than its source.
+fn volume_size_note(database: &Database, inspections: &Inspections) -> Option<String> {
     let spec = &database.spec;
     let has_one_size = spec.storage.auto_grow.is_none()
         && spec.components.iter().all(|it| it.storage.size.is_none());
@@ -108,22 +132,24 @@ fn too_small(database: &Database, inspections: &Inspections) -> Option<String> {
         .filter(|used| *used > size)?;
     let (used, size) = (show_bytes(used >> 20 << 20), show_bytes(size));
     Some(format!(
-        "A MEMBER USES {used}, which may not fit into volumes of {size}."
+        "WARNING: a member uses {used}, which may not fit into volumes of {size}."
     ))
 }
 
-/// Not a refusal: volumes that were made by hand need no class, and not everybody may look.
-async fn missing_class(client: &Client, database: &Database) -> Option<String> {
+/// Warns if the storage class does not exist. This is only a warning, because statically
+/// provisioned volumes need no class, and the caller may lack permission to check.
+async fn missing_storage_class_note(client: &Client, database: &Database) -> Option<String> {
     let class = database.spec.storage.storage_class_name.as_ref()?;
     let found = Api::<StorageClass>::all(client.clone())
         .get_opt(class)
         .await;
-    let note =
-        format!("THERE IS NO StorageClass {class}: new members may wait for volumes for ever.");
+    let note = format!(
+        "WARNING: StorageClass {class} does not exist. New members may wait for volumes indefinitely."
+    );
     matches!(found, Ok(None)).then_some(note)
 }
 
-/// What the operator would see, as far as the person may.
+/// Builds the snapshot that the operator would see, as far as the caller's permissions allow.
 async fn observe(
     client: &Client,
     database: Database,
@@ -141,7 +167,7 @@ async fn observe(
     let claims = Api::<PersistentVolumeClaim>::namespaced(client.clone(), &namespace)
         .list(&own)
         .await?;
-    // Its annotation has the founding record; keys and passwords are not read.
+    // The Secret's annotation holds the bootstrap record. Keys and passwords are not read.
     let secret = Api::<Secret>::namespaced(client.clone(), &namespace)
         .get_metadata(&names::cluster_secret(&name))
         .await;
@@ -176,7 +202,8 @@ async fn observe(
     })
 }
 
-/// Adds the quotas of the namespace and, if the spec asks for more, what others take of them: that needs a list of all.
+/// Adds the namespace's quotas. The usage of other Databases requires listing them all, so it is
+/// only added if the spec requests more resources.
 async fn add_quotas(client: &Client, snapshot: &mut Snapshot) -> Result<()> {
     let namespace = snapshot.database.namespace().unwrap_or_default();
     let all = ListParams::default();
@@ -187,32 +214,33 @@ async fn add_quotas(client: &Client, snapshot: &mut Snapshot) -> Result<()> {
         Err(kube::Error::Api(it)) if it.is_forbidden() || it.is_not_found() => vec![],
         listed => listed?.into_iter().map(Shared::from).collect(),
     };
-    let has = |it: &Database| {
+    let footprint_of = |it: &Database| {
         it.status
             .as_ref()
             .and_then(|it| it.footprint)
             .unwrap_or_default()
     };
-    let own = has(&snapshot.database);
-    let grows = |wanted: Wanted| wanted.footprint.zip_with(own, u64::max) != own;
+    let own = footprint_of(&snapshot.database);
+    let grows = |desired: Wanted| desired.footprint.zip_with(own, u64::max) != own;
     if !snapshot.objects.quotas.is_empty()
         && validate::check(snapshot).map_or_else(
             |all| all.iter().any(|it| it.reason == Reason::QuotaExceeded),
             grows,
         )
     {
-        let near = Api::<Database>::namespaced(client.clone(), &namespace)
+        let databases = Api::<Database>::namespaced(client.clone(), &namespace)
             .list(&all)
             .await?;
-        let others = near
+        let others = databases
             .iter()
             .filter(|it| it.metadata.name != snapshot.database.metadata.name);
-        snapshot.objects.taken_by_others = others.map(has).sum();
+        snapshot.objects.taken_by_others = others.map(footprint_of).sum();
     }
     Ok(())
 }
 
-/// What only the operator's own settings refuse is not foreseen.
+/// Operator settings that allow everything. The preview cannot predict refusals that depend on the
+/// real operator's settings.
 fn permissive_operator() -> OperatorFacts {
     OperatorFacts {
         control_plane: true,

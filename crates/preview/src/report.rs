@@ -1,4 +1,4 @@
-//! A plan in words.
+//! The human-readable description of a plan.
 
 use std::collections::BTreeMap;
 
@@ -6,56 +6,56 @@ use backlot_core::lifecycle::preview::{Action, Preview, Step, WriteGap};
 use backlot_core::model::quantity::about;
 use serde::Serialize;
 
-/// Heads of [`Report::steps`].
-pub const STEP: [&str; 6] = ["Step", "Action", "Member", "Copies", "Writes", "For"];
+/// Column headers for [`Report::steps`].
+pub const STEP: [&str; 6] = ["Step", "Action", "Member", "Copies", "Writes", "Reason"];
 
 /// The plan for one Database.
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Report {
-    /// Its name.
+    /// Name of the Database.
     pub database: String,
-    /// Its namespace.
+    /// Namespace of the Database.
     pub namespace: String,
-    /// Why the spec would be refused; then there is no plan.
+    /// Reasons why the spec would be refused. If there are any, there is no plan.
     pub refused: Vec<String>,
-    /// What happens.
+    /// The planned changes and steps.
     #[serde(flatten)]
     pub preview: Preview,
-    /// What members have on their volumes, as far as they were heard.
+    /// Volume usage in bytes, for each member that responded.
     pub used_bytes: BTreeMap<String, u64>,
-    /// What else a person should know.
+    /// Additional notes for the user.
     pub notes: Vec<String>,
 }
 
 impl Report {
-    /// What it comes to, in one line.
+    /// Returns a one-line summary.
     pub fn headline(&self) -> String {
         let Self {
             database, preview, ..
         } = self;
         match (&preview.changes[..], &preview.steps[..]) {
             _ if !self.refused.is_empty() => format!("{database} would be refused:"),
-            _ if !self.goes_on() => format!(
-                "{database}: ALL MEMBERS STOP; volumes stay. Other edits wait until it starts."
+            _ if !self.proceeds() => format!(
+                "{database}: ALL MEMBERS STOP; volumes are kept. Other changes are deferred until the Database starts."
             ),
             ([], []) if preview.stops.is_some() => format!("{database}: all members start"),
             ([], []) => format!("{database}: nothing changes for its members"),
-            ([], _) => format!("{database}: to be done"),
+            ([], _) => format!("{database}: pending steps"),
             (changes, _) => format!("{database}: {}", changes.join(", ")),
         }
     }
 
-    /// What members go through, in order.
+    /// Returns one table row per step, in execution order.
     pub fn steps(&self) -> Vec<[String; 6]> {
-        let steps = self.preview.steps.iter().filter(|_| self.goes_on());
+        let steps = self.preview.steps.iter().filter(|_| self.proceeds());
         steps
             .zip(1..)
             .map(|(step, number)| row(self, step, number))
             .collect()
     }
 
-    /// Sentences that follow the steps.
+    /// Returns the warnings and notes to display after the steps.
     pub fn remarks(&self) -> Vec<String> {
         let Self {
             database,
@@ -65,7 +65,7 @@ impl Report {
         } = self;
         let warnings = preview.warnings.iter();
         let mut lines: Vec<_> = warnings.map(|it| format!("WARNING: {it}")).collect();
-        if !self.goes_on() {
+        if !self.proceeds() {
             return lines;
         }
         if !preview.changes.is_empty() {
@@ -87,38 +87,38 @@ impl Report {
             .steps
             .iter()
             .any(|it| matches!(it.action, Action::Move | Action::MoveOrRestart));
-        let moves = moves.then(|| "A moved member gets a successor with another name; deletionPolicy decides whether its old volumes stay.".to_owned());
+        let moves = moves.then(|| "A moved member is replaced by a member with a new name; deletionPolicy decides whether its old volumes are kept.".to_owned());
         let window = preview.window_opens.map(|opens| {
             format!("Restarts and moves wait for the maintenance window, which opens at {opens}.")
         });
         let approval = preview.approval.as_ref().map(|hash| {
-            format!("It waits for: kubectl backlot approve {database} {hash} -n {namespace}")
+            format!("Approval required: kubectl backlot approve {database} {hash} -n {namespace}")
         });
-        let kept = preview.kept.iter().map(|why| format!("Mind: {why}."));
+        let kept = preview.kept.iter().map(|why| format!("Note: {why}."));
         lines.extend(moves.into_iter().chain(kept).chain(self.notes.clone()));
         lines.extend(window.into_iter().chain(approval));
         lines
     }
 
-    fn goes_on(&self) -> bool {
+    fn proceeds(&self) -> bool {
         self.refused.is_empty() && self.preview.stops != Some(true)
     }
 }
 
 fn row(report: &Report, step: &Step, number: usize) -> [String; 6] {
-    let own = report.used_bytes.get(&step.member);
+    let member_bytes = report.used_bytes.get(&step.member);
     let (action, copies) = match step.action {
         Action::Remove => ("remove", None),
         Action::Add => ("add", report.used_bytes.values().max()),
-        Action::Move => ("move", own),
-        Action::MoveOrRestart => ("move or restart", own),
+        Action::Move => ("move", member_bytes),
+        Action::MoveOrRestart => ("move or restart", member_bytes),
         Action::Resize => ("resize in place", None),
         Action::Restart => ("restart", None),
     };
     let writes = match step.write_gap {
-        WriteGap::None => "go on",
+        WriteGap::None => "continue",
         WriteGap::Handover => "wait for a new leader",
-        WriteGap::Restart => "STOP until it is back",
+        WriteGap::Restart => "STOP during the restart",
     };
     let copies = copies.map_or("-".to_owned(), |bytes| format!("up to {}", about(*bytes)));
     [

@@ -1,6 +1,7 @@
-//! Two Databases and their link, set up by the steps of docs/links.md.
+//! Two Databases and their DatabaseLink, set up as described in docs/links.md.
 //!
-//! The hub is never at the source's site, so that the target can be forced while that is cut off.
+//! The hub never runs at the source site, so that a failover can be forced while the source is
+//! unreachable.
 
 mod records;
 
@@ -19,15 +20,15 @@ use crate::kubectl::{Kubectl, wait_for};
 use crate::profile::Profile;
 pub use records::{Writes, shell};
 
-/// Longest wait for one step of a link.
+/// Timeout for one step of a link.
 pub const LIMIT: Duration = Duration::from_mins(4);
 
 /// An end of a link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub enum Side {
-    /// The one that has the data at first.
+    /// The side that initially has the data.
     Source,
-    /// The one that is empty at first.
+    /// The side that is initially empty.
     Target,
 }
 
@@ -35,7 +36,7 @@ impl Side {
     /// Source and target.
     pub const BOTH: [Self; 2] = [Self::Source, Self::Target];
 
-    /// The other one.
+    /// Returns the opposite side.
     #[must_use]
     pub fn other(self) -> Self {
         Self::BOTH[1 - self as usize]
@@ -44,19 +45,19 @@ impl Side {
 
 /// A link under test.
 pub struct Link<'a> {
-    /// Its name, and that of its Databases and their type.
+    /// Name of the link, of both Databases and of their type.
     pub name: String,
     hub: &'a Site,
     sites: [&'a Site; 2],
     ends: [Database; 2],
-    /// Records from 1 to this one were confirmed by the writer of their time.
+    /// The records from 1 to this one were acknowledged.
     last: Cell<u32>,
-    /// How many ranges of other numbers were given out.
+    /// Number of record ranges that [`Self::unused`] has allocated.
     ranges: Cell<u32>,
 }
 
 impl<'a> Link<'a> {
-    /// One between the sites of source and target; nothing is created yet.
+    /// Returns a handle for a link between `sites` (source, target) without creating any object.
     pub fn new(hub: &'a Site, sites: [&'a Site; 2], profile: &Profile) -> Self {
         let name = profile.class.clone();
         let ends =
@@ -91,10 +92,15 @@ impl<'a> Link<'a> {
         self.hub.kubectl(HUB)
     }
 
-    /// Makes what is missing of both Databases, their grants and their applications; the source gets records.
-    pub fn furnish(&self, client_image: &str) -> Result<()> {
+    /// Ensures that both Databases, their grants and their clients exist, and writes records to the
+    /// source.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a kubectl command fails or the expected state is not reached in time.
+    pub fn set_up(&self, client_image: &str) -> Result<()> {
         let profile = &self.ends[0].profile;
-        // One machine has no room for two whole clusters of every type.
+        // For some types, two full-size databases do not fit on one machine.
         let members = if profile.is_quick() && profile.worker().is_none() {
             profile.members
         } else {
@@ -119,38 +125,59 @@ impl<'a> Link<'a> {
         self.write(Side::Source)
     }
 
-    /// Lets a side send and receive. Names do not resolve between local clusters, so its door has an address.
+    /// Allows a side to send and receive. The endpoint has an IP address, because DNS names do not
+    /// resolve between local clusters.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a kubectl command fails or the expected state is not reached in time.
     pub fn grant(&self, side: Side) -> Result<()> {
-        let door =
+        let endpoint =
             json!({"type": "NodePort", "addresses": [open_node_ports(&self.site(side).cluster)?]});
-        let spec = json!({"databaseName": self.name, "peer": self.address(side.other()), "send": true, "receive": true, "endpoint": door});
+        let spec = json!({"databaseName": self.name, "peer": self.address(side.other()), "send": true, "receive": true, "endpoint": endpoint});
         self.apply(&self.end(side).kubectl, "LinkGrant", &spec)
     }
 
-    /// Creates the link, with these fields beside source and target.
+    /// Creates the DatabaseLink from `spec`, with `source` and `target` filled in.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a kubectl command fails or the expected state is not reached in time.
     pub fn create(&self, mut spec: Value) -> Result<()> {
         (spec["source"], spec["target"]) = Side::BOTH.map(|it| self.address(it)).into();
         self.apply(&self.kubectl(), "DatabaseLink", &spec)
     }
 
-    /// Creates it, and waits until records arrive.
+    /// Creates the DatabaseLink and waits until records are replicated.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a kubectl command fails or the expected state is not reached in time.
     pub fn begin(&self) -> Result<()> {
         let family = self.ends[0].profile.family();
-        // Peers need not pass what was written before.
+        // Peers are not required to replicate data that predates the link.
         if family == Some(Family::Peer) {
             self.end(Side::Target).write(1, self.last())?;
         }
         self.create(json!({"topology": family}))?;
-        self.flows_from(Side::Source)
+        self.wait_for_replication(Side::Source)
     }
 
-    /// Merges into its `spec`.
+    /// Applies a merge patch to the link's `spec`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a kubectl command fails or the expected state is not reached in time.
     pub fn edit(&self, spec: &Value) -> Result<()> {
         self.kubectl()
             .patch("databaselink", &self.name, &json!({"spec": spec}))
     }
 
-    /// Its status; fails while that is of an older spec.
+    /// Returns the link's status.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the link cannot be read or its status refers to an older generation.
     pub fn status(&self) -> Result<Value> {
         let mut link = self
             .kubectl()
@@ -163,8 +190,12 @@ impl<'a> Link<'a> {
         Ok(link["status"].take())
     }
 
-    /// Waits for these words in its summary.
-    pub fn wait_says(&self, words: &str) -> Result<()> {
+    /// Waits until `status.summary` contains `words`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a kubectl command fails or the expected state is not reached in time.
+    pub fn wait_for_message(&self, words: &str) -> Result<()> {
         wait_for(words, LIMIT, || {
             let summary = self.status()?["summary"].to_string();
             ensure!(summary.contains(words), summary);
@@ -173,23 +204,39 @@ impl<'a> Link<'a> {
     }
 
     /// Makes a planned switchover, and waits until the link is Ready again.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a kubectl command fails or the expected state is not reached in time.
     pub fn switch_to(&self, side: Side) -> Result<()> {
         self.edit(&json!({"writer": side}))?;
-        self.wait_says("Replicating:")
+        self.wait_for_message("Replicating:")
     }
 
     /// Requests `forceFailover` or `reseed`, with the target as the writer.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a kubectl command fails or the expected state is not reached in time.
     pub fn confirm(&self, field: &str) -> Result<()> {
         self.edit(&json!({"writer": Side::Target, field: self.confirmation()?}))
     }
 
     /// A valid value of `spec.forceFailover` or `spec.reseed`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a kubectl command fails or the expected state is not reached in time.
     pub fn confirmation(&self) -> Result<Value> {
         let token = self.status()?["confirmationToken"].take();
         Ok(json!({"confirmationToken": token, "acceptDataLoss": true}))
     }
 
     /// Deletes the link, and waits until it is gone.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a kubectl command fails or the expected state is not reached in time.
     pub fn delete(&self) -> Result<()> {
         self.kubectl()
             .run(&[
@@ -202,7 +249,11 @@ impl<'a> Link<'a> {
             .map(drop)
     }
 
-    /// Removes it and both Databases, as far as they are there.
+    /// Deletes the link and both Databases, if they exist.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a kubectl command fails or the expected state is not reached in time.
     pub fn remove(&self) -> Result<()> {
         self.delete()?;
         self.ends

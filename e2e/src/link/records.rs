@@ -1,4 +1,5 @@
-//! What the applications at both ends of a link see. No number is used twice, so no record stands in for a lost one.
+//! Writes and verifies records on both sides of a link. Record numbers are never reused, so that a
+//! later write cannot hide a lost one.
 
 use std::time::Duration;
 
@@ -9,32 +10,41 @@ use super::{LIMIT, Link, Side};
 use crate::database::{Database, now_milliseconds};
 use crate::kubectl::wait_for;
 
-/// What two applications got confirmed, each at its own site.
+/// The acknowledged writes of the clients at both sites.
 pub struct Writes {
-    /// Records of both.
+    /// Total number of records.
     pub count: usize,
-    /// From the last record of one to the first of the other, each time that they took turns.
+    /// For each change of the writer, the time between the last write at one site and the first
+    /// write at the other.
     pub gaps: Vec<Duration>,
 }
 
 impl Link<'_> {
-    /// Writes some more of the records that must never be lost.
+    /// Writes ten more records that must never be lost.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a client command fails or does not succeed in time.
     pub fn write(&self, side: Side) -> Result<()> {
         let before = self.last.replace(self.last.get() + 10);
         self.end(side).write(before + 1, self.last.get())
     }
 
-    /// The number of the last of them.
+    /// Returns the number of the last record from [`Self::write`].
     pub fn last(&self) -> u32 {
         self.last.get()
     }
 
-    /// The first of many numbers that no record has yet.
+    /// Allocates a range of unused record numbers and returns its first number.
     pub fn unused(&self) -> u32 {
         (self.ranges.replace(self.ranges.get() + 1) + 1) * 20_000
     }
 
     /// Reads records at a mirror, once.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a client command fails or does not succeed in time.
     pub fn read_mirror(&self, side: Side, from: u32, to: u32) -> Result<()> {
         if !self.end(side).profile.mirrors() {
             return self.end(side).verify(from, to);
@@ -49,31 +59,48 @@ impl Link<'_> {
     }
 
     /// Writes at one side, and waits until the other has all records.
-    pub fn arrives_from(&self, writer: Side) -> Result<()> {
+    ///
+    /// # Errors
+    ///
+    /// Fails if a client command fails or does not succeed in time.
+    pub fn verify_arrival(&self, writer: Side) -> Result<()> {
         self.write(writer)?;
         wait_for("all records at the mirror", LIMIT, || {
             self.read_mirror(writer.other(), 1, self.last()).map(Some)
         })
     }
 
-    /// The same; and a mirror takes no writes, while those of a guest or a peer arrive, too.
-    pub fn carries_from(&self, writer: Side) -> Result<()> {
-        self.arrives_from(writer)?;
+    /// Like [`Self::verify_arrival`]. Also checks that a mirror refuses writes, or that a stretch
+    /// or peer link replicates in both directions.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a client command fails or does not succeed in time.
+    pub fn verify_replication(&self, writer: Side) -> Result<()> {
+        self.verify_arrival(writer)?;
         if self.end(writer).profile.mirrors() {
-            self.writes_alone(writer)
+            self.verify_single_writer(writer)
         } else {
-            self.arrives_from(writer.other())
+            self.verify_arrival(writer.other())
         }
     }
 
-    /// The same once the link is Ready.
-    pub fn flows_from(&self, writer: Side) -> Result<()> {
-        self.wait_says("Replicating:")?;
-        self.carries_from(writer)
+    /// Waits until the link is replicating, then calls [`Self::verify_replication`].
+    ///
+    /// # Errors
+    ///
+    /// Fails if a client command fails or does not succeed in time.
+    pub fn wait_for_replication(&self, writer: Side) -> Result<()> {
+        self.wait_for_message("Replicating:")?;
+        self.verify_replication(writer)
     }
 
-    /// Fails unless one and the same write is taken here, and refused at the other side.
-    pub fn writes_alone(&self, writer: Side) -> Result<()> {
+    /// Checks that `writer` accepts a write and the other side refuses the same write.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the writer refuses the write, or the mirror does not refuse it as read-only.
+    pub fn verify_single_writer(&self, writer: Side) -> Result<()> {
         let once = self
             .end(writer)
             .profile
@@ -84,11 +111,11 @@ impl Link<'_> {
         wait_for("a write", LIMIT, || {
             shell(writer, &through_service).map(Some)
         })?;
-        if !mirror.profile.offers.has_leader {
+        if !mirror.profile.capabilities.has_leader {
             return mirror.expect_refusal(Refusal::ReadOnly, shell(mirror, &through_service));
         }
-        // A mirror's write Service has no endpoints, so every member is addressed directly. It may have the
-        // writer's users or, after a forced switchover, its own.
+        // A mirror's write Service has no endpoints, so every member is addressed directly. It may
+        // have the writer's users or, after a forced switchover, its own.
         let password = |end| shell(end, "cat /bindings/db/password");
         let mut passwords = [password(writer)?, password(mirror)?];
         for address in shell(mirror, "cat /bindings/db/hosts")?.split(',') {
@@ -112,15 +139,19 @@ impl Link<'_> {
         Ok(())
     }
 
-    /// Does something while both applications try to write. Before and after it the source is the writer, and then both sides
-    /// must have every confirmed record.
-    pub fn under_writes(&self, act: impl FnOnce() -> Result<()>) -> Result<Writes> {
+    /// Runs `action` while both clients try to write. The source must be the writer before and
+    /// after.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `action` fails or either side lacks an acknowledged record.
+    pub fn under_writes(&self, action: impl FnOnce() -> Result<()>) -> Result<Writes> {
         self.ends
             .iter()
             .try_for_each(|it| it.start_writing(self.unused()))?;
-        let outcome = self.wait_for_write(Side::Source).and_then(|()| act());
+        let outcome = self.wait_for_write(Side::Source).and_then(|()| action());
         for end in &self.ends {
-            // The one at the mirror would try for minutes.
+            // The mirror's client would keep retrying for minutes.
             shell(end, "kill -9 -1")?;
         }
         outcome?;
@@ -146,7 +177,11 @@ impl Link<'_> {
         })
     }
 
-    /// Waits until the application of a side, which is writing, gets one more record confirmed.
+    /// Waits until the running writer at `side` has a new acknowledgement.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a client command fails or does not succeed in time.
     pub fn wait_for_write(&self, side: Side) -> Result<()> {
         let now = now_milliseconds()?;
         wait_for(&format!("a write at the {side:?}"), LIMIT, || {
@@ -161,6 +196,10 @@ impl Link<'_> {
 }
 
 /// Runs a script in the application's pod.
+///
+/// # Errors
+///
+/// Fails if a client command fails or does not succeed in time.
 pub fn shell(end: &Database, script: &str) -> Result<String> {
     end.kubectl
         .run_with(&["exec", "-i", end.client_pod(), "--", "sh", "-s"], script)

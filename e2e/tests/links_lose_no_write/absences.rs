@@ -1,4 +1,4 @@
-//! Something that a link needs is away, and comes back.
+//! Temporary outages of components that a link depends on.
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -10,84 +10,92 @@ use backlot_e2e::link::Side::{Source, Target};
 use backlot_e2e::link::{LIMIT, Link, shell};
 use serde_json::{Value, json};
 
-use crate::scene::{apart, half, half_says, lacks, while_cut, without, without_operator};
+use crate::scene::{
+    expect_missing_at_mirror, local_link, wait_for_local_message, while_sites_partitioned,
+    while_source_isolated, without, without_operator,
+};
 
-/// Time in which members would have done what they must not.
+/// How long to wait before checking that a forbidden action did not happen.
 const GRACE: Duration = Duration::from_secs(8);
 
-/// For `HUB_AWAY_SECONDS`, else 45. After that time a member of the target starts anew, and must find the peer again.
+/// Stops the hub for `HUB_AWAY_SECONDS` (default 45). Then restarts a member of the target, which
+/// must reconnect to its peer.
 pub fn data_flows_without_the_hub(link: &Link<'_>) -> Result<()> {
     without(&link.hub().kubectl(HUB), HUB, || {
-        let (began, mirror) = (Instant::now(), link.end(Target));
-        link.arrives_from(Source)?;
+        let (started, mirror) = (Instant::now(), link.end(Target));
+        link.verify_arrival(Source)?;
         let seconds = std::env::var("HUB_AWAY_SECONDS").map_or(Ok(45), |it| it.parse())?;
-        sleep(Duration::from_secs(seconds).saturating_sub(began.elapsed()));
+        sleep(Duration::from_secs(seconds).saturating_sub(started.elapsed()));
         let member = mirror.leader()?.or(mirror.members()?.pop());
         mirror
             .kubectl
             .run(&["delete", "pod", &member.context("no member")?])?;
-        link.carries_from(Source)
+        link.verify_replication(Source)
     })?;
-    link.hub().gather(link.site(Source))?;
-    link.flows_from(Source)
+    link.hub().connect_site(link.site(Source))?;
+    link.wait_for_replication(Source)
 }
 
 pub fn data_stops_with_the_grant(link: &Link<'_>) -> Result<()> {
     link.end(Source)
         .kubectl
         .run(&["delete", "linkgrant", &link.name])?;
-    link.wait_says("NotGranted")?;
-    wait_for("all members told", LIMIT, || {
-        Ok((half(link, Source)?["status"]["confirmed"] == true).then_some(()))
+    link.wait_for_message("NotGranted")?;
+    wait_for("confirmation from all members", LIMIT, || {
+        Ok((local_link(link, Source)?["status"]["confirmed"] == true).then_some(()))
     })?;
     link.write(Source)?;
     sleep(GRACE);
-    lacks(link, Target, link.last())?;
-    link.writes_alone(Source)?;
+    expect_missing_at_mirror(link, Target, link.last())?;
+    link.verify_single_writer(Source)?;
     link.grant(Source)?;
-    link.flows_from(Source)
+    link.wait_for_replication(Source)
 }
 
-/// The type's `test/flood` writes more log than the volume holds. The mirror then cannot go on, and says so.
+/// The type's `test/flood` writes more log than the volume holds. The mirror must then report that
+/// it has diverged.
 pub fn dead_link_spares_the_volume(link: &Link<'_>) -> Result<()> {
     let Some(flood) = link.end(Source).profile.script("flood") else {
         println!("not tried: the type has no test/flood");
         return Ok(());
     };
-    apart(link, || {
-        link.wait_says("Connecting:")?;
+    while_sites_partitioned(link, || {
+        link.wait_for_message("Connecting:")?;
         shell(
             link.end(Source),
             &format!("set -- /bindings/db 2200\n{flood}"),
         )?;
         link.write(Source)
     })?;
-    link.wait_says("Diverged:")?;
+    link.wait_for_message("Diverged:")?;
     link.edit(&json!({"reseed": link.confirmation()?}))?;
-    link.flows_from(Source)
+    link.wait_for_replication(Source)
 }
 
-/// As when an operator was away for a year. It renews them at once, so the peer's refusal of an old key is not seen here.
+/// Simulates an operator outage of one year. The operator renews the keys immediately, so this does
+/// not test that the peer rejects an expired key.
 pub fn expired_keys_are_renewed(link: &Link<'_>) -> Result<()> {
     let present = record(link)?;
     let mut old = present.clone();
     old["keys"]["period"] = json!(present["keys"]["period"].as_i64().context("no period")? - 12);
     old["view"]["trusted"] = json!([]);
     store(link, &old)?;
-    wait_for("the keys of today", LIMIT, || {
+    wait_for("the renewed keys", LIMIT, || {
         let now = record(link)?;
         Ok((now["keys"] == present["keys"] && now["view"] == present["view"]).then_some(()))
     })?;
-    link.flows_from(Source)
+    link.wait_for_replication(Source)
 }
 
-/// The source is a mirror and cut off, and gets back the half and then the Secret of the time when it wrote.
-pub fn old_link_frees_nobody(link: &Link<'_>) -> Result<()> {
+/// While the source is a partitioned mirror, restores its LocalDatabaseLink and then its Secret
+/// from when it was the writer. The source must stay read-only.
+pub fn stale_link_state_keeps_the_fence(link: &Link<'_>) -> Result<()> {
     let (kubectl, name) = (&link.end(Source).kubectl, &link.name);
-    let (mut old_half, old_record) = (half(link, Source)?, record(link)?);
-    old_half["metadata"] = json!({"name": name, "finalizers": old_half["metadata"]["finalizers"]});
+    let (mut old_local_link, old_record) = (local_link(link, Source)?, record(link)?);
+    old_local_link["metadata"] =
+        json!({"name": name, "finalizers": old_local_link["metadata"]["finalizers"]});
     link.switch_to(Target)?;
-    while_cut(link, || {
+    while_source_isolated(link, || {
         link.write(Target)?;
         without_operator(link, Source, || {
             kubectl.patch(
@@ -96,19 +104,21 @@ pub fn old_link_frees_nobody(link: &Link<'_>) -> Result<()> {
                 &json!({"metadata": {"finalizers": null}}),
             )?;
             kubectl.run(&["delete", "localdatabaselink", name])?;
-            kubectl.apply(&old_half.to_string()).map(drop)
+            kubectl.apply(&old_local_link.to_string()).map(drop)
         })?;
-        half_says(link, Source, "does not follow from epoch")?;
-        link.writes_alone(Target).context("with an old half")?;
+        wait_for_local_message(link, Source, "cannot replace the recorded epoch")?;
+        link.verify_single_writer(Target)
+            .context("with an old LocalDatabaseLink")?;
         store(link, &old_record)?;
         sleep(GRACE);
-        link.writes_alone(Target).context("with an old Secret")
+        link.verify_single_writer(Target)
+            .context("with an old Secret")
     })?;
-    link.flows_from(Target)?;
+    link.wait_for_replication(Target)?;
     link.switch_to(Source)
 }
 
-/// What the source's site keeps of the link.
+/// Reads the link record from the source's cluster Secret.
 fn record(link: &Link<'_>) -> Result<Value> {
     let entry = r#"--template={{index .data "link.json" | base64decode}}"#;
     let text = link.end(Source).kubectl.run(&[

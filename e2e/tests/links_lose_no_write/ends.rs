@@ -1,4 +1,4 @@
-//! Links that never begin, and links that end.
+//! Invalid links and link deletion.
 
 use anyhow::{Result, ensure};
 use backlot_e2e::kubectl::wait_for;
@@ -7,19 +7,22 @@ use backlot_e2e::link::{LIMIT, Link, Side};
 use backlot_standard::link::Family;
 use serde_json::json;
 
-use crate::scene::{furnish, half, half_says, while_cut};
+use crate::scene::{local_link, set_up, wait_for_local_message, while_source_isolated};
 
-pub fn nonsense_is_refused(link: &Link<'_>) -> Result<()> {
+pub fn invalid_specs_are_refused(link: &Link<'_>) -> Result<()> {
     link.create(json!({"topology": Family::Stretch}))?;
     let instead = link
         .end(Source)
         .profile
-        .offers
+        .capabilities
         .links
         .instead
         .get(&Family::Stretch);
-    link.wait_says(&format!("has no Stretch. {}", instead.map_or("", |it| it)))?;
-    let source = half(link, Target)?["spec"]["peer"].take();
+    link.wait_for_message(&format!(
+        "does not support Stretch. {}",
+        instead.map_or("", |it| it)
+    ))?;
+    let source = local_link(link, Target)?["spec"]["peer"].take();
     for (kind, spec, words) in [
         ("dblink", json!({"topology": "Mirror"}), "are immutable"),
         ("dblink", json!({"include": ["a*"]}), "are immutable"),
@@ -66,47 +69,49 @@ pub fn nonsense_is_refused(link: &Link<'_>) -> Result<()> {
     unlink(link)
 }
 
-/// An empty Database of the same name must not become the writer, not even by force: the source would follow it.
-pub fn new_target_is_a_stranger(link: &Link<'_>) -> Result<()> {
+/// An empty Database of the same name must not become the writer, not even by force: the source
+/// would follow it.
+pub fn recreated_target_is_not_promoted(link: &Link<'_>) -> Result<()> {
     let target = link.end(Target);
     target.delete()?;
     target
         .kubectl
         .run(&["delete", "pod", target.client_pod()])?;
-    furnish(link)?;
-    link.wait_says("Replaced")?;
+    set_up(link)?;
+    link.wait_for_message("Replaced")?;
     link.confirm("forceFailover")?;
-    link.wait_says("Replaced")?;
+    link.wait_for_message("Replaced")?;
     let status = link.status()?;
     ensure!(status["decision"]["writer"] == json!(Source), "{status}");
     unlink(link)?;
     link.begin()
 }
 
-/// The copy stays fenced until its owner says otherwise. Then it has data of its own, which no new link replaces.
+/// The mirror stays fenced until its owner promotes it. After that, a new link must not overwrite
+/// its data.
 pub fn link_ends_without_the_peer(link: &Link<'_>) -> Result<()> {
     let (target, own) = (link.end(Target), link.unused());
-    while_cut(link, || {
+    while_source_isolated(link, || {
         link.kubectl()
             .run(&["delete", "databaselink", &link.name, "--wait=false"])?;
-        half_says(link, Target, "delete this LocalDatabaseLink")?;
-        link.writes_alone(Source)?;
+        wait_for_local_message(link, Target, "delete this LocalDatabaseLink")?;
+        link.verify_single_writer(Source)?;
         release(link, own)
     })?;
     unlink(link)?;
     link.write(Source)?;
     link.create(json!({}))?;
-    link.wait_says("NotEmpty")?;
+    link.wait_for_message("NotEmpty")?;
     target.verify(own, own)
 }
 
-/// Promotes the target. It then has all records, and takes this one.
+/// Promotes the target, and checks that it has all records and accepts `record`.
 pub fn release(link: &Link<'_>, record: u32) -> Result<()> {
     let target = link.end(Target);
     let (kubectl, name) = (&target.kubectl, &link.name);
     kubectl.run(&["delete", "localdatabaselink", name, "--wait=false"])?;
-    half_says(link, Target, "requires a promotion")?;
-    let blocked = half(link, Target)?;
+    wait_for_local_message(link, Target, "requires a promotion")?;
+    let blocked = local_link(link, Target)?;
     let annotations = json!({"backlot.dev/promote-accept-data-loss": blocked["spec"]["linkUid"]});
     let patch = json!({"metadata": {"annotations": annotations}});
     kubectl.patch("database", name, &patch)?;
@@ -119,7 +124,7 @@ pub fn release(link: &Link<'_>, record: u32) -> Result<()> {
     target.verify(1, link.last())
 }
 
-/// Deletes a link that holds no copy: its halves go by themselves.
+/// Deletes a link that has no mirrored data. Its LocalDatabaseLinks must be removed automatically.
 pub fn unlink(link: &Link<'_>) -> Result<()> {
     link.delete()?;
     for side in Side::BOTH {

@@ -1,4 +1,4 @@
-//! Links whose ends both take writes.
+//! Stretch and peer links, in which both sides accept writes.
 
 use anyhow::Result;
 use backlot_e2e::link::Link;
@@ -6,11 +6,11 @@ use backlot_e2e::link::Side::{Source, Target};
 use backlot_standard::link::Family;
 
 use crate::ends::{release, unlink};
-use crate::scene::{apart, while_cut};
+use crate::scene::{while_sites_partitioned, while_source_isolated};
 
-/// Nobody is told of the cut: the ends have to notice it.
+/// Both sides must detect the partition themselves.
 pub fn source_outlasts_a_cut(link: &Link<'_>) -> Result<()> {
-    apart(link, || {
+    while_sites_partitioned(link, || {
         link.kubectl().run(&[
             "wait",
             "databaselink",
@@ -19,20 +19,21 @@ pub fn source_outlasts_a_cut(link: &Link<'_>) -> Result<()> {
             "--timeout=3m",
         ])?;
         println!("{}", link.status()?["summary"]);
-        // A guest need not serve without its source.
+        // A stretch member is not required to serve without its source.
         if link.end(Target).profile.family() == Some(Family::Peer) {
             link.write(Target)?;
         }
         link.write(Source)
     })?;
-    link.flows_from(Source)
+    link.wait_for_replication(Source)
 }
 
-/// The way out when the source's site is lost. When it is back, it is a Database of its own, too.
-pub fn target_goes_on_alone(link: &Link<'_>) -> Result<()> {
+/// Promotes the target after the loss of the source site. The source returns as an independent
+/// Database.
+pub fn target_is_promoted_without_source(link: &Link<'_>) -> Result<()> {
     let (target, own) = (link.end(Target), link.unused());
-    while_cut(link, || release(link, own))?;
-    link.wait_says("Released:")?;
+    while_source_isolated(link, || release(link, own))?;
+    link.wait_for_message("Released:")?;
     unlink(link)?;
     link.write(Source)?;
     link.end(Source).verify(1, link.last())?;

@@ -1,7 +1,8 @@
-//! A Database is linked to one in another cluster, 30 ms away. Whatever happens, no confirmed record is lost and a mirror takes no
-//! writes, unless a person has consented.
+//! Links Databases in two clusters with a 30 ms round trip. Unless a user confirms data loss, no
+//! acknowledged record is lost and a mirror accepts no writes.
 //!
-//! The cluster under test is `east`, with the hub. `west` has the source and `north` the target; all stay if they ran before.
+//! The cluster under test is `east` and runs the hub. `west` has the source and `north` the target.
+//! Clusters that existed before the test are kept.
 
 mod absences;
 mod ends;
@@ -19,36 +20,55 @@ use backlot_e2e::link::Link;
 
 type Step = fn(&Link<'_>) -> Result<()>;
 
-/// Between any two from the third on, the link is Ready and the source writes.
+/// Steps for the Mirror topology. From the third step on, the link is Ready and the source is the
+/// writer between steps.
 const MIRROR: &[(&str, Step)] = &[
-    ("two Databases", scene::furnish),
-    ("what cannot be is refused", ends::nonsense_is_refused),
+    ("two Databases", scene::set_up),
+    ("invalid specs are refused", ends::invalid_specs_are_refused),
     ("the first copy", |link| link.begin()),
-    ("two switchovers in a row", switchovers::two_lose_nothing),
-    ("the hub is away", absences::data_flows_without_the_hub),
+    (
+        "two switchovers in a row",
+        switchovers::two_switchovers_lose_no_write,
+    ),
+    (
+        "the hub is unavailable",
+        absences::data_flows_without_the_hub,
+    ),
     ("a grant is withdrawn", absences::data_stops_with_the_grant),
     ("keys have expired", absences::expired_keys_are_renewed),
     ("the link is dead", absences::dead_link_spares_the_volume),
     ("the mirror lags", switchovers::lagging_is_not_promoted),
     ("forced while cut", switchovers::forced_ends_with_one_writer),
-    ("an old token", switchovers::old_token_moves_nothing),
-    ("a site goes back in time", absences::old_link_frees_nobody),
-    ("the target is made anew", ends::new_target_is_a_stranger),
+    ("an old token", switchovers::stale_token_is_ignored),
+    (
+        "a site goes back in time",
+        absences::stale_link_state_keeps_the_fence,
+    ),
+    (
+        "the target is recreated",
+        ends::recreated_target_is_not_promoted,
+    ),
     ("unlinked while cut", ends::link_ends_without_the_peer),
 ];
 
-/// For a stretch, and for peers.
+/// Steps for the Stretch and Peer topologies.
 const JOINT: &[(&str, Step)] = &[
-    ("two Databases", scene::furnish),
+    ("two Databases", scene::set_up),
     ("both ways", |link| link.begin()),
-    ("the hub is away", absences::data_flows_without_the_hub),
+    (
+        "the hub is unavailable",
+        absences::data_flows_without_the_hub,
+    ),
     ("keys have expired", absences::expired_keys_are_renewed),
-    ("the line is cut", joint::source_outlasts_a_cut),
-    ("the source is lost", joint::target_goes_on_alone),
+    ("the sites are partitioned", joint::source_outlasts_a_cut),
+    (
+        "the source is lost",
+        joint::target_is_promoted_without_source,
+    ),
 ];
 
 #[test]
-fn what_one_side_confirms_the_other_gets() -> Result<()> {
+fn acknowledged_writes_are_replicated() -> Result<()> {
     let mut profiles = profiles()?;
     profiles.retain(|it| it.family().is_some());
     let (Ok(cluster), false) = (std::env::var(CLUSTER), profiles.is_empty()) else {
@@ -62,7 +82,7 @@ fn what_one_side_confirms_the_other_gets() -> Result<()> {
     let north = east.beside("north")?;
     for site in [&west, &north] {
         site.start(&profiles)?;
-        east.gather(site)?;
+        east.connect_site(site)?;
     }
     peer(&north.cluster, &west.cluster)?;
     let distance = round_trip(&north.cluster, &west.cluster)?;
@@ -72,13 +92,13 @@ fn what_one_side_confirms_the_other_gets() -> Result<()> {
         let link = Link::new(&east, [&west, &north], profile);
         link.remove()?;
         for (what, step) in if profile.mirrors() { MIRROR } else { JOINT } {
-            let began = Instant::now();
+            let started = Instant::now();
             step(&link)
-                .with_context(|| format!("{}: {what}\n{}", link.name, scene::story(&link)))?;
+                .with_context(|| format!("{}: {what}\n{}", link.name, scene::diagnostics(&link)))?;
             println!(
                 "{:<14} {:>4} s  {what}",
                 link.name,
-                began.elapsed().as_secs()
+                started.elapsed().as_secs()
             );
         }
         link.remove()?;

@@ -1,4 +1,4 @@
-//! What the steps do to the sites, and look at there.
+//! Setup, fault injection and assertions that the link tests share.
 
 use anyhow::{Context as _, Result};
 use backlot_dev_cluster::{cut, peer};
@@ -9,8 +9,8 @@ use backlot_e2e::link::{LIMIT, Link, Side};
 use backlot_e2e::refusal::expect_missing;
 use serde_json::Value;
 
-pub fn furnish(link: &Link<'_>) -> Result<()> {
-    link.furnish(&xtask(&[
+pub fn set_up(link: &Link<'_>) -> Result<()> {
+    link.set_up(&xtask(&[
         "image",
         "load",
         "client",
@@ -19,7 +19,7 @@ pub fn furnish(link: &Link<'_>) -> Result<()> {
     ])?)
 }
 
-pub fn story(link: &Link<'_>) -> String {
+pub fn diagnostics(link: &Link<'_>) -> String {
     let look = |side| {
         link.end(side)
             .kubectl
@@ -34,21 +34,21 @@ pub fn story(link: &Link<'_>) -> String {
     .join("\n")
 }
 
-pub fn half(link: &Link<'_>, side: Side) -> Result<Value> {
+pub fn local_link(link: &Link<'_>, side: Side) -> Result<Value> {
     link.end(side)
         .kubectl
         .get("localdatabaselink", &link.name)?
-        .context("no half")
+        .context("the LocalDatabaseLink does not exist")
 }
 
-pub fn half_says(link: &Link<'_>, side: Side, words: &str) -> Result<()> {
+pub fn wait_for_local_message(link: &Link<'_>, side: Side, words: &str) -> Result<()> {
     link.end(side)
         .kubectl
-        .wait_says("localdatabaselink", &link.name, words, LIMIT)
+        .wait_for_message("localdatabaselink", &link.name, words, LIMIT)
 }
 
-/// Fails unless the mirror can be read, and has not this record.
-pub fn lacks(link: &Link<'_>, mirror: Side, record: u32) -> Result<()> {
+/// Checks that the mirror is readable and does not contain `record`.
+pub fn expect_missing_at_mirror(link: &Link<'_>, mirror: Side, record: u32) -> Result<()> {
     wait_for("the first record", LIMIT, || {
         link.read_mirror(mirror, 1, 1).map(Some)
     })?;
@@ -56,38 +56,39 @@ pub fn lacks(link: &Link<'_>, mirror: Side, record: u32) -> Result<()> {
     Ok(())
 }
 
-/// Does something while the source's site reaches neither the target nor the hub.
-pub fn while_cut(link: &Link<'_>, act: impl FnOnce() -> Result<()>) -> Result<()> {
+/// Runs `action` while the source site can reach neither the target nor the hub.
+pub fn while_source_isolated(link: &Link<'_>, action: impl FnOnce() -> Result<()>) -> Result<()> {
     cut(&link.hub().cluster, &link.site(Side::Source).cluster)?;
-    apart(link, || {
-        link.wait_says("SiteUnreachable").and_then(|()| act())
+    while_sites_partitioned(link, || {
+        link.wait_for_message("SiteUnreachable")
+            .and_then(|()| action())
     })?;
-    link.hub().gather(link.site(Side::Source))
+    link.hub().connect_site(link.site(Side::Source))
 }
 
-/// Does something while the two sites reach the hub, but not each other.
-pub fn apart(link: &Link<'_>, act: impl FnOnce() -> Result<()>) -> Result<()> {
+/// Runs `action` while both sites can reach the hub but not each other.
+pub fn while_sites_partitioned(link: &Link<'_>, action: impl FnOnce() -> Result<()>) -> Result<()> {
     let [source, target] = Side::BOTH.map(|it| &link.site(it).cluster);
     cut(source, target)?;
-    act()?;
+    action()?;
     peer(source, target)
 }
 
 pub fn without_operator(
     link: &Link<'_>,
     side: Side,
-    act: impl FnOnce() -> Result<()>,
+    action: impl FnOnce() -> Result<()>,
 ) -> Result<()> {
-    without(&link.site(side).kubectl(SYSTEM), "backlot-operator", act)
+    without(&link.site(side).kubectl(SYSTEM), "backlot-operator", action)
 }
 
-/// Does something while a Deployment has no pod.
-pub fn without(kubectl: &Kubectl, name: &str, act: impl FnOnce() -> Result<()>) -> Result<()> {
+/// Runs `action` while a Deployment is scaled to zero.
+pub fn without(kubectl: &Kubectl, name: &str, action: impl FnOnce() -> Result<()>) -> Result<()> {
     let before = kubectl.run(&["get", "deployment", name, "-o=jsonpath={.spec.replicas}"])?;
     let scale = |to| kubectl.run(&["scale", "deployment", name, "--replicas", to]);
     scale("0")?;
     let is_gone = || Ok((!kubectl.run(&["get", "pods"])?.contains(name)).then_some(()));
-    let outcome = wait_for("its pods gone", LIMIT, is_gone).and_then(|()| act());
+    let outcome = wait_for("its pods gone", LIMIT, is_gone).and_then(|()| action());
     scale(&before)?;
     outcome
 }

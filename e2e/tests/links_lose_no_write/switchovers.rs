@@ -1,4 +1,4 @@
-//! Writes go to the other side when that has all, or when a person says so; and never else.
+//! The writer changes only if the other side has all data or a user forces a failover.
 
 use std::thread::sleep;
 use std::time::Duration;
@@ -10,9 +10,9 @@ use backlot_e2e::link::Side::{Source, Target};
 use backlot_e2e::link::{LIMIT, Link};
 use serde_json::{Value, json};
 
-use crate::scene::{half, lacks, while_cut, without_operator};
+use crate::scene::{expect_missing_at_mirror, local_link, while_source_isolated, without_operator};
 
-pub fn two_lose_nothing(link: &Link<'_>) -> Result<()> {
+pub fn two_switchovers_lose_no_write(link: &Link<'_>) -> Result<()> {
     let writes = link.under_writes(|| {
         for side in [Target, Source] {
             link.switch_to(side)?;
@@ -21,34 +21,39 @@ pub fn two_lose_nothing(link: &Link<'_>) -> Result<()> {
         Ok(())
     })?;
     println!("{} records, gaps of {:.1?}", writes.count, writes.gaps);
-    ensure!(writes.gaps.len() == 2, "both took writes at once");
-    link.flows_from(Source)
+    ensure!(
+        writes.gaps.len() == 2,
+        "both sides accepted writes at the same time"
+    );
+    link.wait_for_replication(Source)
 }
 
-/// Only the data's way is cut, and the hub hears both. Whether it begins depends on how soon the mirror notices.
+/// Blocks only replication traffic, so the hub still reaches both sites. Whether the switchover
+/// starts depends on how soon the mirror detects the outage.
 pub fn lagging_is_not_promoted(link: &Link<'_>) -> Result<()> {
-    let (cluster, door) = (
+    let (cluster, endpoint) = (
         &link.site(Source).cluster,
-        half(link, Source)?["status"]["addresses"][0].take(),
+        local_link(link, Source)?["status"]["addresses"][0].take(),
     );
-    let (_, port) = door
+    let (_, port) = endpoint
         .as_str()
         .and_then(|it| it.split_once(':'))
-        .context("no door")?;
+        .context("the link endpoint has no address")?;
     cut_port(cluster, port.parse()?)?;
     link.write(Source)?;
     link.edit(&json!({"writer": Target, "switchoverTimeoutSeconds": 15}))?;
-    link.wait_says("Connecting:")?;
+    link.wait_for_message("Connecting:")?;
     println!("{}", link.status()?["summary"]);
-    link.writes_alone(Source)?;
-    lacks(link, Target, link.last())?;
+    link.verify_single_writer(Source)?;
+    expect_missing_at_mirror(link, Target, link.last())?;
     link.edit(&json!({"writer": Source, "switchoverTimeoutSeconds": null}))?;
     open_node_ports(cluster)?;
-    link.flows_from(Source)
+    link.wait_for_replication(Source)
 }
 
-/// This test answers in the place of the target's operator: to one switchover not at all, to the next with the token of the first.
-pub fn old_token_moves_nothing(link: &Link<'_>) -> Result<()> {
+/// Impersonates the target's operator. It ignores the first switchover and responds to the second
+/// with the token of the first.
+pub fn stale_token_is_ignored(link: &Link<'_>) -> Result<()> {
     let answer = |reached: &Value| {
         let epoch = link.status()?["decision"]["epoch"].take();
         let status = json!({"epoch": epoch, "reached": reached, "lastHeartbeatTime": jiff::Timestamp::now().to_string()});
@@ -66,14 +71,14 @@ pub fn old_token_moves_nothing(link: &Link<'_>) -> Result<()> {
     let fence = || {
         link.edit(&json!({"writer": Target}))?;
         wait_for("a token", LIMIT, || {
-            Ok(half(link, Target)?["spec"].get("token").cloned())
+            Ok(local_link(link, Target)?["spec"].get("token").cloned())
         })
     };
     let give_up = || {
         link.edit(&json!({"writer": Source}))?;
         link.write(Source)
     };
-    link.flows_from(Source)?;
+    link.wait_for_replication(Source)?;
     without_operator(link, Target, || {
         let old = fence()?;
         give_up()?;
@@ -85,7 +90,7 @@ pub fn old_token_moves_nothing(link: &Link<'_>) -> Result<()> {
         ensure!(status["decision"]["writer"] == json!(Source), "{status}");
         give_up()
     })?;
-    link.flows_from(Source)
+    link.wait_for_replication(Source)
 }
 
 pub fn forced_ends_with_one_writer(link: &Link<'_>) -> Result<()> {
@@ -102,20 +107,20 @@ pub fn forced_ends_with_one_writer(link: &Link<'_>) -> Result<()> {
             .map(drop)
     };
     let stray = link.unused();
-    while_cut(link, || {
+    while_source_isolated(link, || {
         link.edit(&json!({"writer": Target, "forceFailover": {"confirmationToken": "yes", "acceptDataLoss": true}}))?;
-        link.wait_says("set spec.forceFailover")?;
-        link.writes_alone(Source)?;
+        link.wait_for_message("set spec.forceFailover")?;
+        link.verify_single_writer(Source)?;
         link.confirm("forceFailover")?;
         link.write(Target)?;
         link.end(Source).write(stray, stray)?;
         risk_is("True")
     })?;
     risk_is("False")?;
-    link.writes_alone(Target)?;
-    link.wait_says("set spec.reseed")?;
+    link.verify_single_writer(Target)?;
+    link.wait_for_message("set spec.reseed")?;
     link.confirm("reseed")?;
-    link.flows_from(Target)?;
-    lacks(link, Source, stray)?;
+    link.wait_for_replication(Target)?;
+    expect_missing_at_mirror(link, Source, stray)?;
     link.switch_to(Source)
 }

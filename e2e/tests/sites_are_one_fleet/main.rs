@@ -1,6 +1,7 @@
-//! Two clusters with real engines are seen and changed through one hub: by kubectl, the command line and a browser.
+//! Manages two clusters with real engines through one hub, with kubectl, the CLI and a browser.
 //!
-//! The cluster under test is `east` and has the hub. `west` is made for this test, and left for a look if it fails.
+//! The cluster under test is `east` and runs the hub. The test creates `west` and keeps it after a
+//! failure.
 
 mod page;
 mod rollouts;
@@ -20,22 +21,22 @@ type Step = fn(&Fleet) -> Result<()>;
 const STEPS: [(&str, Step); 12] = [
     (
         "kubectl lists, explains and watches",
-        view::kubectl_knows_it,
+        view::kubectl_lists_explains_and_watches,
     ),
     (
         "rights go by site and namespace",
-        view::rights_go_by_site_and_namespace,
+        view::access_is_scoped_by_site_and_namespace,
     ),
     (
-        "only the API server is believed",
-        view::only_the_api_server_is_believed,
+        "only the API server is trusted",
+        view::only_the_api_server_is_trusted,
     ),
-    ("questions are answered", view::questions_are_answered),
+    ("fleet queries", view::queries_filter_the_fleet),
     ("quotas hold", view::quotas_hold),
-    ("sites come and go without a restart", sites::come_and_go),
+    ("sites come and go without a restart", sites::add_and_remove),
     ("a hub can do no more than edit", sites::hub_can_only_edit),
     (
-        "a canary that suffers halts all",
+        "a failed canary halts the rollout",
         rollouts::canary_halts_all,
     ),
     (
@@ -43,11 +44,11 @@ const STEPS: [(&str, Step); 12] = [
         rollouts::image_goes_out_in_waves,
     ),
     (
-        "a site is away, and the hub restarts",
-        rollouts::site_is_away,
+        "a site is unreachable, and the hub restarts",
+        rollouts::rollout_waits_for_unreachable_site,
     ),
-    ("people use the page", page::people_use_it),
-    ("people sign in by OIDC", page::people_sign_in_by_oidc),
+    ("web UI", page::web_ui_works),
+    ("OIDC sign-in", page::oidc_sign_in_works),
 ];
 
 #[test]
@@ -56,7 +57,7 @@ fn all_sites_are_seen_and_changed_through_one_hub() -> Result<()> {
         println!("skipped: {CLUSTER} is not set; run `make qualify ONLY=sites_are_one_fleet`");
         return Ok(());
     };
-    // The hub knows no type, so one is enough.
+    // The hub is engine-independent, so one type is enough.
     let fits = |it: &backlot_e2e::profile::Profile| {
         it.is_quick() && it.live.is_some() && it.restart.is_some()
     };
@@ -66,9 +67,9 @@ fn all_sites_are_seen_and_changed_through_one_hub() -> Result<()> {
     };
     let fleet = Fleet::new(&cluster, profile)?;
     for (what, step) in STEPS {
-        let began = Instant::now();
+        let started = Instant::now();
         step(&fleet).context(what)?;
-        println!("{what}: {} s", began.elapsed().as_secs());
+        println!("{what}: {} s", started.elapsed().as_secs());
     }
     fleet.clean_up()
 }

@@ -1,25 +1,25 @@
-//! The page in a browser; what people do there is in `e2e/browser`.
+//! Browser tests of the web UI. The scripts are in `e2e/browser`.
 
 use anyhow::{Context as _, Result};
 use backlot_dev_cluster::packages;
 use backlot_e2e::browser;
 use serde_json::json;
 
-use crate::scene::{Fleet, in_force};
+use crate::scene::{Fleet, check_applied};
 
-pub fn people_use_it(fleet: &Fleet) -> Result<()> {
+pub fn web_ui_works(fleet: &Fleet) -> Result<()> {
     let (hub, profile) = (&fleet.east, &fleet.profile);
     let (key, value) = profile.restart.as_ref().context("no setting")?;
     fleet.databases[0].edit(&json!({"changes": {"approval": "Manual"}}))?;
     let given = json!({"page": hub.page()?, "dba": hub.dba()?, "developer": hub.token("shop", "developer")?,
         "class": profile.class, "memory": profile.memory, "setting": [key, value]});
     browser::run("page.js", &given)?;
-    in_force(hub, "orders -n shop", key, Some(value))?;
-    in_force(&fleet.west, "cart -n shop", key, Some(value))?;
-    in_force(&fleet.west, "ledger -n billing", key, None)
+    check_applied(hub, "orders -n shop", key, Some(value))?;
+    check_applied(&fleet.west, "cart -n shop", key, Some(value))?;
+    check_applied(&fleet.west, "ledger -n billing", key, None)
 }
 
-pub fn people_sign_in_by_oidc(fleet: &Fleet) -> Result<()> {
+pub fn oidc_sign_in_works(fleet: &Fleet) -> Result<()> {
     let (hub, folder) = (&fleet.east, tempfile::tempdir()?);
     let proxy = packages::from_conda_forge("oauth2-proxy", "7.15.1")?;
     browser::run(

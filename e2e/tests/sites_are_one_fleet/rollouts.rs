@@ -6,7 +6,7 @@ use backlot_e2e::database::Database;
 use backlot_e2e::fleet::{HUB, PATCHED};
 use serde_json::json;
 
-use crate::scene::{Fleet, comes_to_say, fails_with, in_force, says};
+use crate::scene::{Fleet, assert_contains, check_applied, fails_with, wait_for_output};
 
 fn order(fleet: &Fleet, words: &str) -> Result<String> {
     fleet
@@ -24,7 +24,7 @@ fn runs(database: &Database, image: &str) -> Result<bool> {
         .all(|pod| pod["spec"]["containers"][0]["image"] == image))
 }
 
-/// The canary's new pod finds no node.
+/// The rollout halts because the canary's new pod is unschedulable.
 pub fn canary_halts_all(fleet: &Fleet) -> Result<()> {
     let (class, canary) = (&fleet.profile.class, &fleet.databases[2]);
     let generations =
@@ -52,11 +52,11 @@ pub fn canary_halts_all(fleet: &Fleet) -> Result<()> {
         &json!({"spec": {"timeout": "5m"}}),
     )?;
     order(fleet, "unlucky rollback")?;
-    comes_to_say("RollingBack", || order(fleet, "unlucky"))?;
+    wait_for_output("RollingBack", || order(fleet, "unlucky"))?;
     canary
         .kubectl
         .run(&["uncordon", "node-1", "node-2", "node-3"])?;
-    says(
+    assert_contains(
         &order(fleet, "unlucky wait")?,
         "RolledBack: 1 done, 3 unchanged",
     );
@@ -70,7 +70,7 @@ pub fn canary_halts_all(fleet: &Fleet) -> Result<()> {
 
 pub fn image_goes_out_in_waves(fleet: &Fleet) -> Result<()> {
     let image = fleet.east.offer_patch(&fleet.profile)?;
-    says(&fleet.east.backlot("fleet --behind")?, "4 of 4");
+    assert_contains(&fleet.east.backlot("fleet --behind")?, "4 of 4");
     fleet.databases[0].start_writing(21)?;
     let spec = json!({"selector": {"className": fleet.profile.class}, "change": {"image": image}, "soak": "3s", "maxConcurrent": {"perSite": 1}});
     fleet.east.roll_out("patch", &spec)?;
@@ -82,7 +82,7 @@ pub fn image_goes_out_in_waves(fleet: &Fleet) -> Result<()> {
     for database in &fleet.databases {
         ensure!(runs(database, &image)?, "{} is not patched", database.name);
     }
-    says(&fleet.east.backlot("fleet --behind")?, "0 of 4");
+    assert_contains(&fleet.east.backlot("fleet --behind")?, "0 of 4");
     let (_, last) = *fleet.databases[0]
         .stop_writing()?
         .last()
@@ -90,39 +90,37 @@ pub fn image_goes_out_in_waves(fleet: &Fleet) -> Result<()> {
     fleet.databases[0].verify(1, last)
 }
 
-pub fn site_is_away(fleet: &Fleet) -> Result<()> {
+pub fn rollout_waits_for_unreachable_site(fleet: &Fleet) -> Result<()> {
     let (east, west) = (&fleet.east, &fleet.west);
     let (key, value) = fleet.profile.live.as_ref().context("no setting")?;
     cut(&east.cluster, &west.cluster)?;
     east.wait_for_site("west", "Unreachable")?;
     let table = fleet.kubectl("get fdb -A --field-selector=status.health=Unreachable")?;
     println!("{table}");
-    says(&table, "Warning: site west is away");
-    says(&table, "ledger.west");
+    assert_contains(&table, "Warning: site west is unreachable");
+    assert_contains(&table, "ledger.west");
     east.roll_out("setting", &json!({"selector": {"className": fleet.profile.class}, "change": {"config": {key: value}}, "soak": "3s"}))?;
-    comes_to_say("1/2", || order(fleet, "setting"))?;
+    wait_for_output("1/2", || order(fleet, "setting"))?;
     fleet.kubectl("delete pods --all")?;
-    // West heals a member by itself meanwhile.
+    // The disconnected site must recover a member without the hub.
     fleet.databases[3]
         .kubectl
         .run(&["delete", "pod", "ledger-0"])?;
-    comes_to_say("not known, and missing here", || {
-        fleet.kubectl("get fdb -A")
-    })?;
-    comes_to_say("2/2 done   Blocked: site west is away", || {
+    wait_for_output("unknown and not listed", || fleet.kubectl("get fdb -A"))?;
+    wait_for_output("2/2 done   Blocked: site west is unreachable", || {
         order(fleet, "setting")
     })?;
     fleet.databases[3].wait_ready(1)?;
-    in_force(west, "ledger -n billing", key, None)?;
+    check_applied(west, "ledger -n billing", key, None)?;
     peer(&east.cluster, &west.cluster)?;
     for (value, end) in [
         (Some(&**value), "RolledOut: 4 done"),
         (None, "RolledBack: 4 done"),
     ] {
-        says(&order(fleet, "setting wait")?, end);
+        assert_contains(&order(fleet, "setting wait")?, end);
         for site in [east, west] {
-            in_force(site, "orders -n shop", key, value)?;
-            in_force(site, "ledger -n billing", key, value)?;
+            check_applied(site, "orders -n shop", key, value)?;
+            check_applied(site, "ledger -n billing", key, value)?;
         }
         order(fleet, "setting rollback")?;
     }

@@ -16,7 +16,8 @@ pub struct Fleet {
     pub east: Site,
     pub west: Site,
     pub profile: Profile,
-    /// Those of east first. The first has several members and a client, the others one member.
+    /// The Databases of `east`, then those of `west`. Only the first has several members and a
+    /// client.
     pub databases: [Database; 4],
 }
 
@@ -45,7 +46,8 @@ impl Fleet {
         })
     }
 
-    /// kubectl at the hub, with spaces between the arguments; answers all that it prints, also when it fails.
+    /// Runs kubectl at the hub with space-separated arguments. Returns all output, even if the
+    /// command fails.
     pub fn kubectl(&self, arguments: &str) -> Result<String> {
         let output = self
             .east
@@ -64,7 +66,7 @@ impl Fleet {
         for namespace in ["shop", "billing"] {
             self.east.kubectl(namespace).remove_namespace()?;
         }
-        // Other tests find the class as it was.
+        // Restore the class for other tests.
         let patch = r#"[{"op": "remove", "path": "/spec/versions/1"}]"#;
         self.east
             .kubectl(HUB)
@@ -81,11 +83,11 @@ impl Fleet {
 }
 
 #[track_caller]
-pub fn says(text: &str, words: &str) {
+pub fn assert_contains(text: &str, words: &str) {
     assert!(text.contains(words), "`{words}` is not in:\n{text}");
 }
 
-pub fn comes_to_say(words: &str, look: impl Fn() -> Result<String>) -> Result<()> {
+pub fn wait_for_output(words: &str, look: impl Fn() -> Result<String>) -> Result<()> {
     wait_for(words, Duration::from_mins(4), || {
         let text = look()?;
         ensure!(text.contains(words), text);
@@ -93,8 +95,8 @@ pub fn comes_to_say(words: &str, look: impl Fn() -> Result<String>) -> Result<()
     })
 }
 
-/// Fails unless each member says that this value of a setting is in force in its engine.
-pub fn in_force(site: &Site, database: &str, key: &str, value: Option<&str>) -> Result<()> {
+/// Checks that every member reports `value` as the applied value of the setting `key`.
+pub fn check_applied(site: &Site, database: &str, key: &str, value: Option<&str>) -> Result<()> {
     let status: Value =
         serde_json::from_str(&site.backlot(&format!("status {database} -o json"))?)?;
     let members = status["members"]

@@ -1,16 +1,18 @@
-//! The other ways to a site, each to `west` under a name of its own; and what a hub may do there.
+//! Registers `west` under further names to test the other connection methods, and checks the hub's
+//! permissions there.
 
 use anyhow::Result;
 use backlot_e2e::cluster::xtask;
 use backlot_e2e::fleet::{HUB, SYSTEM};
 use serde_json::json;
 
-use crate::scene::{Fleet, comes_to_say, fails_with, says};
+use crate::scene::{Fleet, assert_contains, fails_with, wait_for_output};
 
-pub fn come_and_go(fleet: &Fleet) -> Result<()> {
+pub fn add_and_remove(fleet: &Fleet) -> Result<()> {
     let (hub, west, kubectl) = (&fleet.east, &fleet.west, fleet.east.kubectl(HUB));
     let token = west.token(SYSTEM, "backlot-site")?;
-    // The plugin is Debian's echo. The hub's image has no libraries, so it brings its own.
+    // The credential plugin is Debian's `echo`. Its libraries are copied too, because the hub image
+    // has none.
     let copy = "cp /bin/echo /lib/*/libc.so.6 /plugins && cp /lib/*/ld-linux* /plugins/loader";
     let plugin = json!({"image": xtask(&["image", "load", "client", "--cluster", &hub.cluster.name])?, "command": ["sh", "-c", copy]});
     let exec = json!({"apiVersion": "client.authentication.k8s.io/v1", "command": "loader",
@@ -35,14 +37,14 @@ pub fn come_and_go(fleet: &Fleet) -> Result<()> {
             &json!({"kubeconfig": west.kubeconfig(user)?.to_string()}),
         )?;
         hub.wait_for_site("by-secret", state)?;
-        says(&hub.backlot("fleet --site by-secret")?, "2 of 6");
+        assert_contains(&hub.backlot("fleet --site by-secret")?, "2 of 6");
     }
     let cluster = &west.kubeconfig(json!({}))?["clusters"][0]["cluster"];
     kubectl.apply(&json!({"apiVersion": "multicluster.x-k8s.io/v1alpha1", "kind": "ClusterProfile", "metadata": {"name": "by-profile"},
         "spec": {"clusterManager": {"name": "test"}}, "status": {"accessProviders": [{"name": "echo", "cluster": cluster}]}}).to_string())?;
-    comes_to_say("2 of 8", || hub.backlot("fleet --site by-profile"))?;
+    wait_for_output("2 of 8", || hub.backlot("fleet --site by-profile"))?;
     kubectl.run(&["delete", "secret/by-secret", "clusterprofile/by-profile"])?;
-    comes_to_say("4 of 4", || hub.backlot("fleet"))?;
+    wait_for_output("4 of 4", || hub.backlot("fleet"))?;
     assert_eq!(process()?, before, "the hub has restarted");
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! The view, who may see it, the questions that it answers, and quotas.
+//! The fleet view, its authorization and queries, and quotas.
 
 use std::process::Stdio;
 
@@ -9,23 +9,23 @@ use backlot_e2e::fleet::HUB;
 use backlot_e2e::store;
 use serde_json::json;
 
-use crate::scene::{Fleet, comes_to_say, fails_with, says};
+use crate::scene::{Fleet, assert_contains, fails_with, wait_for_output};
 
-pub fn kubectl_knows_it(fleet: &Fleet) -> Result<()> {
+pub fn kubectl_lists_explains_and_watches(fleet: &Fleet) -> Result<()> {
     let table = fleet.kubectl("get fleetdatabases -A --sort-by=.spec.site")?;
     println!("{table}");
     for words in [
         "orders.east",
         "ledger.west",
         "VERIFIED",
-        &fleet.profile.offers.version,
+        &fleet.profile.capabilities.version,
     ] {
-        says(&table, words);
+        assert_contains(&table, words);
     }
-    comes_to_say("found sound", || {
+    wait_for_output("restore verification", || {
         fleet.kubectl("explain fdb.status.lastVerificationTime")
     })?;
-    says(
+    assert_contains(
         &fleet.kubectl("delete fdb -n shop orders.west")?,
         "read-only",
     );
@@ -45,12 +45,15 @@ pub fn kubectl_knows_it(fleet: &Fleet) -> Result<()> {
         .west
         .kubectl("shop")
         .run(&["label", "db", "orders", "tier=gold"])?;
-    ensure!(watcher.wait()?.success(), "the watch has brought nothing");
+    ensure!(
+        watcher.wait()?.success(),
+        "the watch did not deliver the label change"
+    );
     Ok(())
 }
 
-pub fn rights_go_by_site_and_namespace(fleet: &Fleet) -> Result<()> {
-    let as_her = |command| {
+pub fn access_is_scoped_by_site_and_namespace(fleet: &Fleet) -> Result<()> {
+    let as_developer = |command| {
         fleet.kubectl(&format!(
             "{command} --as=system:serviceaccount:shop:developer"
         ))
@@ -61,18 +64,18 @@ pub fn rights_go_by_site_and_namespace(fleet: &Fleet) -> Result<()> {
             "create rolebinding {role} -n shop --role={role} --serviceaccount=shop:developer"
         ))
     };
-    says(&as_her("get fdb -n shop")?, "Forbidden");
+    assert_contains(&as_developer("get fdb -n shop")?, "Forbidden");
     grant(
         "databases",
         "--verb=get,list,watch --resource=fleetdatabases",
     )?;
-    says(&as_her("get fdb -n shop")?, "No resources found");
+    assert_contains(&as_developer("get fdb -n shop")?, "No resources found");
     grant(
         "west",
         "--verb=get --resource=fleetsites --resource-name=west",
     )?;
     assert_eq!(
-        as_her("get fdb -n shop -o name")?,
+        as_developer("get fdb -n shop -o name")?,
         "fleetdatabase.fleet.backlot.dev/orders.west\n"
     );
     for other in [
@@ -80,13 +83,14 @@ pub fn rights_go_by_site_and_namespace(fleet: &Fleet) -> Result<()> {
         "get fdb -n billing",
         "get fdb -A",
     ] {
-        says(&as_her(other)?, "Forbidden");
+        assert_contains(&as_developer(other)?, "Forbidden");
     }
     Ok(())
 }
 
-/// Not even an administrator's certificate lets somebody claim a name at the hub's own port.
-pub fn only_the_api_server_is_believed(fleet: &Fleet) -> Result<()> {
+/// The hub accepts identity headers only from the API server, not even from a client with an
+/// administrator certificate.
+pub fn only_the_api_server_is_trusted(fleet: &Fleet) -> Result<()> {
     packages::ensure(&[("curl", "curl"), ("openssl", "openssl")])?;
     let (cluster, pods) = (
         &fleet.east.cluster,
@@ -117,36 +121,37 @@ pub fn only_the_api_server_is_believed(fleet: &Fleet) -> Result<()> {
             "https://{address}:6443/apis/fleet.backlot.dev/v1beta1/fleetdatabases"
         )))
     };
-    says(&ask(Some("front-proxy/client"))?, "orders.west");
+    assert_contains(&ask(Some("front-proxy/client"))?, "orders.west");
     [None, Some("admin"), Some("stranger")]
         .into_iter()
         .try_for_each(|it| fails_with(ask(it), "curl: (5"))
 }
 
-pub fn questions_are_answered(fleet: &Fleet) -> Result<()> {
+pub fn queries_filter_the_fleet(fleet: &Fleet) -> Result<()> {
     let ask = |question: &str| fleet.east.backlot(&format!("fleet {question}"));
-    let (class, version) = (&fleet.profile.class, &fleet.profile.offers.version);
-    says(
+    let (class, version) = (&fleet.profile.class, &fleet.profile.capabilities.version);
+    assert_contains(
         &ask(&format!("--class {class} --below {version}"))?,
         "0 of 4",
     );
-    says(
+    assert_contains(
         &ask(&format!("--class {class} --below {version}.1"))?,
         "4 of 4",
     );
-    says(&ask("--one-zone")?, "3 of 4");
-    says(&ask("--behind")?, "0 of 4");
-    says(&ask("--unverified")?, "4 of 4");
+    assert_contains(&ask("--one-zone")?, "3 of 4");
+    assert_contains(&ask("--behind")?, "0 of 4");
+    assert_contains(&ask("--unverified")?, "4 of 4");
     let orders = &fleet.databases[2];
     orders.edit(
         &json!({"backup": {"storeName": store::make(&orders.kubectl)?, "verify": "Daily"}}),
     )?;
-    comes_to_say("3 of 4", || ask("--unverified"))?;
-    says(&ask("usage -n billing")?, &fleet.profile.memory);
-    comes_to_say("west/billing", || ask("usage --month this"))
+    wait_for_output("3 of 4", || ask("--unverified"))?;
+    assert_contains(&ask("usage -n billing")?, &fleet.profile.memory);
+    wait_for_output("west/billing", || ask("usage --month this"))
 }
 
-/// Of five that are made at once, one gets the last place; the next one when that is free again.
+/// Creates five Databases concurrently under a quota of one member. One is admitted, and the next
+/// only after that one is deleted.
 pub fn quotas_hold(fleet: &Fleet) -> Result<()> {
     let kubectl = fleet.west.kubectl("crowd");
     kubectl.make_namespace()?;
@@ -162,8 +167,8 @@ pub fn quotas_hold(fleet: &Fleet) -> Result<()> {
     kubectl.apply(&json!({"apiVersion": "v1", "kind": "List", "items": items}).to_string())?;
     for refused in ["4 of 5", "3 of 4"] {
         let waiting = || fleet.east.backlot("fleet -n crowd --not-ready");
-        comes_to_say(refused, waiting)?;
-        says(&waiting()?, "DatabaseQuota team allows 1");
+        wait_for_output(refused, waiting)?;
+        assert_contains(&waiting()?, "DatabaseQuota team allows 1");
         let pods = kubectl.list("pods", "")?;
         ensure!(pods.len() == 1, "{} pods", pods.len());
         kubectl.run(&[

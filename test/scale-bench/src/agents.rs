@@ -1,7 +1,8 @@
-//! Every member's agent in one process: the wire format of the standard's appendix A over mutual TLS,
-//! and behind it members in memory.
+//! Simulates all agents in one process, with in-memory members behind the real protocol (SPEC.md
+//! appendix A) over mutual TLS.
 //!
-//! Invariant: what the operator sees is what an agent shows; only engines are ready at once.
+//! The operator observes the same behavior as from real agents, except that engines start almost
+//! immediately.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -27,15 +28,15 @@ use serde_json::json;
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 
-use crate::identities::{Called, Callers};
+use crate::identities::{Connections, Destination};
 
-/// Time that one step of an engine takes; it starts in one or two.
+/// Duration of one simulation step. An engine starts in one or two steps.
 const STEP: Duration = Duration::from_millis(100);
-/// Changes within this time are told together, as an agent does.
+/// Changes within this interval are reported together, as by a real agent.
 const COALESCE: Duration = Duration::from_millis(200);
-/// A watcher gets a line at least this often, as from an agent.
+/// Maximum interval between two status lines of a watch, as for a real agent.
 const REPEAT: Duration = Duration::from_mins(1);
-/// An operation that ends within this time is answered with its end, as by an agent.
+/// An operation that finishes within this time returns its result synchronously.
 const QUICK: Duration = Duration::from_secs(2);
 
 /// The members of all clusters.
@@ -53,7 +54,11 @@ struct Cluster {
     changed: watch::Sender<()>,
 }
 
-/// Answers for ever.
+/// Starts serving the agent API in the background.
+///
+/// # Errors
+///
+/// Fails if the fake image is invalid or the agent port cannot be bound.
 pub async fn serve(client: Client) -> Result<Arc<Agents>> {
     let image = FakeImage::new(Elections::Engine).map_err(|error| anyhow!("{error}"))?;
     let agents = Arc::new(Agents {
@@ -67,26 +72,26 @@ pub async fn serve(client: Client) -> Result<Arc<Agents>> {
         .route("/v1/view", put(view))
         .route("/v1/operations", post(operation))
         .with_state(Arc::clone(&agents))
-        .into_make_service_with_connect_info::<Called>();
-    let callers = Callers::listen(client).await?;
+        .into_make_service_with_connect_info::<Destination>();
+    let callers = Connections::listen(client).await?;
     tokio::spawn(async move { axum::serve(callers, routes).await });
     Ok(agents)
 }
 
-/// Few types have that verb; with it, each creation has one more operation.
+/// Removes `rebalance`, which few types have and which would add an operation to each creation.
 fn without_rebalance(mut image: FakeImage) -> FakeImage {
     image.verbs.remove(&Verb::Rebalance);
     image
 }
 
 impl Agents {
-    /// Views that members have taken and kept so far: each is a write to its volume.
+    /// Number of views that members have accepted. A real agent writes each one to its volume.
     pub fn views(&self) -> usize {
         self.views.load(Ordering::Relaxed)
     }
 
-    /// The cluster of a member, which is started when it is called for the first time.
-    fn find(&self, called: &Called) -> Arc<Cluster> {
+    /// Returns a member's cluster, and starts the member on its first request.
+    fn find(&self, destination: &Destination) -> Arc<Cluster> {
         let mut clusters = self.clusters.lock().unwrap_or_else(PoisonError::into_inner);
         let new = || {
             let cluster = Arc::new(Cluster {
@@ -95,31 +100,31 @@ impl Agents {
                 wake: Notify::new(),
                 changed: watch::Sender::default(),
             });
-            tokio::spawn(live(Arc::clone(&cluster)));
+            tokio::spawn(simulate(Arc::clone(&cluster)));
             cluster
         };
         let cluster = clusters
-            .entry(called.cluster_uid.clone())
+            .entry(destination.cluster_uid.clone())
             .or_insert_with(new);
-        cluster.start(called);
+        cluster.start(destination);
         Arc::clone(cluster)
     }
 }
 
 impl Cluster {
-    fn start(&self, called: &Called) {
+    fn start(&self, destination: &Destination) {
         let mut started = self.started.lock().unwrap_or_else(PoisonError::into_inner);
-        if !started.insert(called.member.clone()) {
+        if !started.insert(destination.member.clone()) {
             return;
         }
-        let (name, cluster) = (&called.member, &called.cluster_uid);
+        let (name, cluster) = (&destination.member, &destination.cluster_uid);
         let pod = json!({
             "metadata": {"namespace": cluster, "name": name},
             "spec": {"containers": [{"name": "engine", "command": ["keeper"], "env": [
                 {"name": "BACKLOT_MEMBER", "value": name},
                 {"name": "BACKLOT_CLUSTER_UID", "value": cluster},
             ]}]},
-            "status": {"podIP": called.address},
+            "status": {"podIP": destination.address},
         });
         let volumes = BTreeMap::from([("data".to_owned(), format!("volume-{name}"))]);
         let pod = serde_json::from_value(pod).unwrap_or_default();
@@ -127,15 +132,15 @@ impl Cluster {
         self.wake.notify_one();
     }
 
-    /// Something was asked of a member: it shows at once, and the engines go on.
-    fn asked(&self) {
+    /// Notifies watchers and resumes the simulation after a request.
+    fn notify(&self) {
         self.changed.send_replace(());
         self.wake.notify_one();
     }
 }
 
-/// Lets time pass for a cluster's engines while that changes anything.
-async fn live(cluster: Arc<Cluster>) {
+/// Advances a cluster's engines after each wake-up until their state stops changing.
+async fn simulate(cluster: Arc<Cluster>) {
     loop {
         cluster.wake.notified().await;
         loop {
@@ -153,21 +158,21 @@ async fn manifest(State(agents): State<Arc<Agents>>) -> Response {
     Json(json!({"manifest": image.manifest, "verbs": image.verbs})).into_response()
 }
 
-/// Lines of status: at once, at every change, and once in a while.
+/// Streams the member's status: immediately, on every change and periodically.
 async fn watch(
     State(agents): State<Arc<Agents>>,
-    ConnectInfo(called): ConnectInfo<Called>,
+    ConnectInfo(destination): ConnectInfo<Destination>,
 ) -> Response {
-    let cluster = agents.find(&called);
+    let cluster = agents.find(&destination);
     let changed = cluster.changed.subscribe();
     let lines = stream::unfold((changed, None), move |(mut changed, mut last)| {
-        let (cluster, called) = (Arc::clone(&cluster), called.clone());
+        let (cluster, destination) = (Arc::clone(&cluster), destination.clone());
         async move {
             loop {
                 changed.borrow_and_update();
                 let status = cluster
                     .members
-                    .status(&called.cluster_uid, &called.member)
+                    .status(&destination.cluster_uid, &destination.member)
                     .ok();
                 if status.is_some() && status != last {
                     let mut line = serde_json::to_vec(&status).unwrap_or_default();
@@ -175,7 +180,7 @@ async fn watch(
                     return Some((Ok::<_, axum::Error>(line), (changed, status)));
                 }
                 match timeout(REPEAT, changed.changed()).await {
-                    Ok(news) => news.ok()?,
+                    Ok(events) => events.ok()?,
                     Err(_) => last = None,
                 }
                 sleep(COALESCE).await;
@@ -191,14 +196,14 @@ async fn watch(
 
 async fn view(
     State(agents): State<Arc<Agents>>,
-    ConnectInfo(called): ConnectInfo<Called>,
+    ConnectInfo(destination): ConnectInfo<Destination>,
     Json(view): Json<SignedView>,
 ) -> Response {
-    let cluster = agents.find(&called);
+    let cluster = agents.find(&destination);
     let taken = cluster
         .members
-        .put_view(&called.cluster_uid, &called.member, &view);
-    cluster.asked();
+        .put_view(&destination.cluster_uid, &destination.member, &view);
+    cluster.notify();
     match taken {
         Ok(generation) => {
             agents.views.fetch_add(1, Ordering::Relaxed);
@@ -210,24 +215,27 @@ async fn view(
 
 async fn operation(
     State(agents): State<Arc<Agents>>,
-    ConnectInfo(called): ConnectInfo<Called>,
-    Json(wanted): Json<OperationRequest>,
+    ConnectInfo(destination): ConnectInfo<Destination>,
+    Json(request): Json<OperationRequest>,
 ) -> Response {
-    let cluster = agents.find(&called);
+    let cluster = agents.find(&destination);
     let mut changed = cluster.changed.subscribe();
-    let mut report = match cluster
-        .members
-        .operate(&called.cluster_uid, &called.member, &wanted)
-    {
-        Ok(report) => report,
-        Err(error) => return refusal(error),
-    };
-    cluster.asked();
+    let mut report =
+        match cluster
+            .members
+            .operate(&destination.cluster_uid, &destination.member, &request)
+        {
+            Ok(report) => report,
+            Err(error) => return refusal(error),
+        };
+    cluster.notify();
     let ended = async {
         while report.state == OperationState::Running && changed.changed().await.is_ok() {
-            let newer = cluster
-                .members
-                .operation(&called.cluster_uid, &called.member, &report.id);
+            let newer = cluster.members.operation(
+                &destination.cluster_uid,
+                &destination.member,
+                &report.id,
+            );
             if let Ok(Some(newer)) = newer {
                 report = newer;
             }

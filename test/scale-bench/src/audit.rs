@@ -1,4 +1,4 @@
-//! The API server's own account of who called what.
+//! Counts API calls from the API server's audit log.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -13,20 +13,20 @@ use tokio::time::{Instant, sleep};
 use crate::control_plane::ControlPlane;
 use crate::share;
 
-/// Without a call for so long, the operator is done; it reads its lease more often.
+/// The operator counts as idle after this time without a call, excluding lease calls.
 const QUIET: Duration = Duration::from_secs(6);
 
-/// Calls by what they were, such as `patch databases/status`; watches are none.
+/// Call counts by verb and resource, such as `patch databases/status`. Excludes watches.
 #[derive(Debug, Default)]
 pub struct Calls(BTreeMap<String, usize>);
 
 impl Calls {
-    /// All of them.
+    /// Total number of calls.
     pub fn count(&self) -> usize {
         self.0.values().sum()
     }
 
-    /// Those that change something.
+    /// Number of write calls.
     pub fn writes(&self) -> usize {
         let reads = ["get ", "list "];
         let writes = self
@@ -36,7 +36,7 @@ impl Calls {
         writes.map(|(_, count)| count).sum()
     }
 
-    /// For each of so many databases.
+    /// Average counts per database.
     pub fn for_each(&self, databases: usize) -> BTreeMap<String, f64> {
         let round = |count| (share(count, databases) * 100.0).round() / 100.0;
         self.0
@@ -46,7 +46,7 @@ impl Calls {
     }
 }
 
-/// The part of the log that begins now.
+/// The audit log from a starting offset.
 pub struct Audit {
     log: PathBuf,
     start: u64,
@@ -66,21 +66,29 @@ struct Subject {
 }
 
 impl Audit {
-    /// Begins to count.
+    /// Starts counting at the current end of the log.
     pub fn new(plane: &ControlPlane) -> Self {
         let log = plane.folder.join("etcd/audit.log");
         let start = fs::metadata(&log).map_or(0, |log| log.len());
         Self { log, start }
     }
 
-    /// Calls since then that are not about the lease.
+    /// Returns the calls since the start, excluding lease calls.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the audit log cannot be read.
     pub fn about_databases(&self) -> Result<Calls> {
         let mut calls = self.all()?;
         calls.0.retain(|call, _| !call.ends_with(" leases"));
         Ok(calls)
     }
 
-    /// Every call since then, also those about the operator's lease.
+    /// Returns all calls since the start.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the audit log cannot be read.
     pub fn all(&self) -> Result<Calls> {
         let mut file = File::open(&self.log).context("open the audit log")?;
         file.seek(SeekFrom::Start(self.start))?;
@@ -105,14 +113,18 @@ impl Audit {
         Ok(calls)
     }
 
-    /// Waits until the operator has nothing to do any more.
-    pub async fn quiet(&self, patience: Duration) -> Result<()> {
+    /// Waits until the operator is idle.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the log cannot be read or the wait times out.
+    pub async fn quiet(&self, time_limit: Duration) -> Result<()> {
         let (started, mut last) = (Instant::now(), (Instant::now(), 0));
         while last.0.elapsed() < QUIET {
-            if started.elapsed() > patience {
+            if started.elapsed() > time_limit {
                 bail!(
-                    "the operator does not come to rest in {} s",
-                    patience.as_secs()
+                    "the operator is still making API calls after {} s",
+                    time_limit.as_secs()
                 );
             }
             sleep(Duration::from_secs(1)).await;

@@ -1,7 +1,7 @@
 //! A control plane: etcd in memory, API server, controllers and scheduler.
 //!
-//! Invariant: nobody waits for a program's default limits. Requests per second are high, and claims
-//! are bound by [`crate::volumes`] many at a time, not by the controller that takes them one by one.
+//! Default rate limits must not affect the results. QPS limits are raised, and [`crate::volumes`]
+//! binds claims concurrently instead of the sequential Kubernetes binder.
 
 use std::fmt::Debug;
 use std::fs::{self, File};
@@ -23,24 +23,28 @@ use serde_json::{Value, json};
 use tokio::process::{Child, Command};
 use tokio::time::{Instant, sleep};
 
-use crate::{NAMESPACE, nodes, say, volumes};
+use crate::{NAMESPACE, log_progress, nodes, volumes};
 
 /// An address that no pod gets.
 const API_SERVER: &str = "198.19.255.254";
-/// How long the whole may take to start.
-const LONGEST_START: Duration = Duration::from_mins(2);
+/// Timeout for each startup step.
+const START_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// A running control plane. It ends with this process.
 pub struct ControlPlane {
-    /// With all rights; its calls are not counted.
+    /// An administrator client whose calls are not counted.
     pub client: Client,
     /// Certificates and logs.
     pub folder: PathBuf,
 }
 
-/// Starts it, with the custom resources, a namespace and a storage class.
+/// Starts the control plane and creates the CRDs, namespaces and a StorageClass.
+///
+/// # Errors
+///
+/// Fails if a process, file or API request that it needs fails.
 pub async fn start(folder: &Path) -> Result<ControlPlane> {
-    say("starting a control plane");
+    log_progress("starting a control plane");
     let logs = folder.join("logs");
     let data = folder.join("etcd");
     for folder in [&logs, &data] {
@@ -63,13 +67,17 @@ pub async fn start(folder: &Path) -> Result<ControlPlane> {
         client: client(folder, "fleet").await?,
         folder: folder.to_owned(),
     };
-    plane.furnish().await?;
+    plane.set_up().await?;
     tokio::spawn(volumes::bind_all(plane.client.clone()));
     tokio::spawn(nodes::run_pods(plane.client.clone()));
     Ok(plane)
 }
 
 /// A client with the certificate of `user`.
+///
+/// # Errors
+///
+/// Fails if a process, file or API request that it needs fails.
 pub async fn client(folder: &Path, user: &str) -> Result<Client> {
     let file = Kubeconfig::read_from(kubeconfig(folder, user))?;
     let config = Config::from_custom_kubeconfig(file, &KubeConfigOptions::default()).await?;
@@ -82,6 +90,10 @@ pub fn kubeconfig(folder: &Path, user: &str) -> PathBuf {
 }
 
 /// Starts a program whose output goes to the end of `log`.
+///
+/// # Errors
+///
+/// Fails if a process, file or API request that it needs fails.
 pub fn spawn(command: &mut Command, log: &Path) -> Result<Child> {
     let file = File::options().create(true).append(true).open(log)?;
     command
@@ -103,7 +115,7 @@ async fn run(program: &str, arguments: &[&str]) -> Result<()> {
     Ok(())
 }
 
-/// Only the calls of those who are measured are written down.
+/// Logs only the calls of the measured clients.
 fn audit_policy() -> Value {
     json!({
         "apiVersion": "audit.k8s.io/v1",
@@ -170,8 +182,8 @@ fn programs(folder: &Path) -> [(&'static str, Vec<String>); 4] {
 }
 
 impl ControlPlane {
-    /// Makes everything that a run expects.
-    async fn furnish(&self) -> Result<()> {
+    /// Creates the objects that a run requires.
+    async fn set_up(&self) -> Result<()> {
         let client = || self.client.clone();
         let logs = self.folder.join("logs");
         wait("the API server", &logs, async || {
@@ -209,7 +221,11 @@ impl ControlPlane {
         self.create_namespace(NAMESPACE).await
     }
 
-    /// Makes a namespace, and waits until pods can be made in it.
+    /// Creates a namespace and waits for its default ServiceAccount.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a process, file or API request that it needs fails.
     pub async fn create_namespace(&self, name: &str) -> Result<()> {
         let namespace = serde_json::from_value(json!({"metadata": {"name": name}}))?;
         create(Api::<Namespace>::all(self.client.clone()), namespace).await?;
@@ -221,7 +237,11 @@ impl ControlPlane {
         .await
     }
 
-    /// The number of changes that etcd has seen: a list is answered at the present one.
+    /// Returns the current etcd revision, taken from a list response.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a process, file or API request that it needs fails.
     pub async fn revision(&self) -> Result<usize> {
         let nodes = Api::<Node>::all(self.client.clone());
         let listed = nodes.list(&ListParams::default().limit(1)).await?;
@@ -230,7 +250,7 @@ impl ControlPlane {
     }
 }
 
-/// The node controller takes the taint of a new node away when it has seen that the node is ready.
+/// Returns whether the node controller has removed a new node's taint.
 fn takes_pods(node: &Node) -> bool {
     let spec = node.spec.as_ref();
     spec.is_none_or(|spec| spec.taints.as_ref().is_none_or(Vec::is_empty))
@@ -247,10 +267,10 @@ where
 async fn wait(what: &str, logs: &Path, is_there: impl AsyncFn() -> bool) -> Result<()> {
     let started = Instant::now();
     while !is_there().await {
-        if started.elapsed() > LONGEST_START {
+        if started.elapsed() > START_TIMEOUT {
             bail!(
                 "waited {} s for {what}: see {}",
-                LONGEST_START.as_secs(),
+                START_TIMEOUT.as_secs(),
                 logs.display()
             );
         }

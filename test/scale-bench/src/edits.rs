@@ -1,4 +1,4 @@
-//! A user changes one setting of one Database: when does that show?
+//! Measures the latency of changing one setting of one Database.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -13,19 +13,19 @@ use tokio::time::{Instant, sleep};
 use crate::control_plane::ControlPlane;
 use crate::observer::Observer;
 use crate::writer::name;
-use crate::{NAMESPACE, say};
+use crate::{NAMESPACE, log_progress};
 
-/// So many edits are measured; the slowest stands for the 99th of a hundred.
+/// Number of measured edits. The slowest is reported as p99.
 pub const EDITS: u32 = 20;
-/// Longest wait for an edit. One that takes longer counts as so long.
-const LONGEST: Duration = Duration::from_mins(2);
+/// Timeout for an edit. Slower edits are recorded with this duration.
+const EDIT_TIMEOUT: Duration = Duration::from_mins(2);
 
-/// Seconds until edits showed.
+/// Edit latencies in seconds.
 #[derive(Debug, Serialize)]
-pub struct Reaction {
-    /// Until the operator's verdict stood in the status.
+pub struct EditLatency {
+    /// Time until the status refers to the new generation.
     judged: Quantiles,
-    /// Until every member had the setting and the status said so.
+    /// Time until the status reports that all members have applied the setting.
     settled: Quantiles,
 }
 
@@ -46,13 +46,17 @@ impl Quantiles {
     }
 }
 
-/// Edits one Database after the other, with a pause between two that does not wait for the first.
+/// Starts one edit every `pause`, without waiting for earlier edits.
+///
+/// # Errors
+///
+/// Fails if a Database cannot be patched.
 pub async fn many(
     plane: &ControlPlane,
     observer: &Observer,
     databases: usize,
     pause: Duration,
-) -> Result<Reaction> {
+) -> Result<EditLatency> {
     let edits = (0..EDITS).map(async |number| {
         sleep(pause * number).await;
         one(
@@ -63,13 +67,13 @@ pub async fn many(
         .await
     });
     let (judged, settled) = try_join_all(edits).await?.into_iter().unzip();
-    Ok(Reaction {
+    Ok(EditLatency {
         judged: Quantiles::of(judged),
         settled: Quantiles::of(settled),
     })
 }
 
-/// Edits a Database: seconds until that was judged, and until it was settled.
+/// Edits a Database. Returns the seconds until the edit was observed and until it was applied.
 async fn one(plane: &ControlPlane, observer: &Observer, name: &str) -> Result<(f64, f64)> {
     let api = Api::<Database>::namespaced(plane.client.clone(), NAMESPACE);
     let start = Instant::now();
@@ -83,15 +87,15 @@ async fn one(plane: &ControlPlane, observer: &Observer, name: &str) -> Result<(f
         .metadata
         .generation
         .context("a Database without a generation")?;
-    let mut judged = LONGEST.as_secs_f64();
-    let settled = observer.wait("an edit", LONGEST, |seen| {
+    let mut judged = EDIT_TIMEOUT.as_secs_f64();
+    let settled = observer.wait("an edit", EDIT_TIMEOUT, |seen| {
         if seen.judged(name, generation) {
             judged = judged.min(start.elapsed().as_secs_f64());
         }
         seen.settled(name, generation).then_some(())
     });
     if let Err(error) = settled.await {
-        say(&format!("{name}: {error:#}"));
+        log_progress(&format!("{name}: {error:#}"));
     }
     Ok((judged, start.elapsed().as_secs_f64()))
 }

@@ -1,5 +1,5 @@
-//! The listening side of every agent: TLS in which both ends show a certificate of their Database's
-//! own authority. Who is called is read from the name in the greeting.
+//! The mutual TLS listener of the simulated agents. Each Database has its own CA, and SNI selects
+//! the member.
 
 use std::collections::HashMap;
 use std::io;
@@ -25,19 +25,19 @@ use tokio::time::timeout;
 use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
 
-use crate::say;
+use crate::log_progress;
 
-/// Part of the names in inspections of images, which belong to no Database.
+/// Replaces the cluster UID in the server names of image inspections, which belong to no Database.
 const INSPECTION: &str = "inspection";
-/// Time for a greeting, and for a certificate to become known.
-const GREETING: Duration = Duration::from_secs(5);
+/// Timeout for a handshake, including the wait for its certificate.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// TLS settings by the name that a caller greets.
+/// TLS configurations by server name.
 type Identities = HashMap<String, Arc<ServerConfig>>;
 
-/// Who was called, and where.
+/// The member that a connection is addressed to.
 #[derive(Clone, Debug)]
-pub struct Called {
+pub struct Destination {
     /// The member.
     pub member: String,
     /// Identity of its cluster.
@@ -47,15 +47,19 @@ pub struct Called {
 }
 
 /// Connections to all agents, after their handshake.
-pub struct Callers(mpsc::Receiver<(TlsStream<TcpStream>, Called)>);
+pub struct Connections(mpsc::Receiver<(TlsStream<TcpStream>, Destination)>);
 
-impl Callers {
+impl Connections {
     /// Listens at every address of this machine.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the agent port cannot be bound.
     pub async fn listen(client: Client) -> Result<Self> {
         let listener = TcpListener::bind(("0.0.0.0", layout::AGENT_PORT)).await?;
         let identities = watch::Sender::<Identities>::default();
         let known = identities.subscribe();
-        tokio::spawn(learn(client, identities));
+        tokio::spawn(watch_certificates(client, identities));
         let (sender, receiver) = mpsc::channel(64);
         tokio::spawn(async move {
             loop {
@@ -66,9 +70,11 @@ impl Callers {
                 };
                 let (known, sender) = (known.clone(), sender.clone());
                 tokio::spawn(async move {
-                    // A caller that gave up calls again, and says why in the operator's log.
-                    if let Ok(Ok(caller)) = timeout(GREETING, greet(stream, known)).await {
-                        // Fails when nobody serves any more.
+                    // The operator logs and retries a failed handshake.
+                    if let Ok(Ok(caller)) =
+                        timeout(HANDSHAKE_TIMEOUT, handshake(stream, known)).await
+                    {
+                        // Sending fails only after the server has stopped.
                         let _ = sender.send(caller).await;
                     }
                 });
@@ -78,11 +84,11 @@ impl Callers {
     }
 }
 
-impl Listener for Callers {
+impl Listener for Connections {
     type Io = TlsStream<TcpStream>;
-    type Addr = Called;
+    type Addr = Destination;
 
-    async fn accept(&mut self) -> (Self::Io, Called) {
+    async fn accept(&mut self) -> (Self::Io, Destination) {
         match self.0.recv().await {
             Some(caller) => caller,
             // The listening task never ends.
@@ -90,21 +96,21 @@ impl Listener for Callers {
         }
     }
 
-    fn local_addr(&self) -> io::Result<Called> {
+    fn local_addr(&self) -> io::Result<Destination> {
         Err(io::ErrorKind::Unsupported.into())
     }
 }
 
-impl Connected<IncomingStream<'_, Callers>> for Called {
-    fn connect_info(stream: IncomingStream<'_, Callers>) -> Self {
+impl Connected<IncomingStream<'_, Connections>> for Destination {
+    fn connect_info(stream: IncomingStream<'_, Connections>) -> Self {
         stream.remote_addr().clone()
     }
 }
 
-async fn greet(
+async fn handshake(
     stream: TcpStream,
     mut known: watch::Receiver<Identities>,
-) -> Result<(TlsStream<TcpStream>, Called)> {
+) -> Result<(TlsStream<TcpStream>, Destination)> {
     stream.set_nodelay(true)?;
     let address = stream.local_addr()?.ip().to_string();
     let greeting = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), stream).await?;
@@ -113,47 +119,49 @@ async fn greet(
         .server_name()
         .unwrap_or_default()
         .to_owned();
-    let (member, rest) = name.split_once('.').context("a greeting without a name")?;
-    let called = Called {
+    let (member, rest) = name
+        .split_once('.')
+        .context("the TLS client hello has no server name")?;
+    let destination = Destination {
         member: member.to_owned(),
         cluster_uid: rest.split('.').next().unwrap_or_default().to_owned(),
         address,
     };
-    // The pod may be quicker than the news of its certificate.
+    // The connection may arrive before the watch delivers the certificate.
     let config = known
         .wait_for(|known| known.contains_key(&name))
         .await?
         .get(&name)
         .cloned();
     let config = config.context("no certificate of this name")?;
-    Ok((greeting.into_stream(config).await?, called))
+    Ok((greeting.into_stream(config).await?, destination))
 }
 
-/// Keeps the certificates of all Secrets, for ever.
-async fn learn(client: Client, identities: watch::Sender<Identities>) {
+/// Watches Secrets and loads their certificates. Never returns.
+async fn watch_certificates(client: Client, identities: watch::Sender<Identities>) {
     let secrets = Api::<Secret>::all(client);
-    let news = watcher(secrets, watcher::Config::default()).default_backoff();
-    let mut news = std::pin::pin!(news.applied_objects());
-    while let Some(secret) = news.next().await {
+    let events = watcher(secrets, watcher::Config::default()).default_backoff();
+    let mut events = std::pin::pin!(events.applied_objects());
+    while let Some(secret) = events.next().await {
         match secret
             .map_err(Into::into)
             .and_then(|secret| members(&secret))
         {
             Ok(members) if members.is_empty() => {}
             Ok(members) => identities.send_modify(|known| known.extend(members)),
-            Err(error) => say(&format!("a Secret is unusable: {error:#}")),
+            Err(error) => log_progress(&format!("a Secret is unusable: {error:#}")),
         }
     }
 }
 
-/// The members that a Secret holds certificates of; none when it is not a cluster's.
+/// Returns the member identities in a cluster Secret, or none for any other Secret.
 fn members(secret: &Secret) -> Result<Identities> {
     let data = secret.data.clone().unwrap_or_default();
-    let Some(authority) = data.get("ca.crt").filter(|_| data.contains_key("ca.key")) else {
+    let Some(ca) = data.get("ca.crt").filter(|_| data.contains_key("ca.key")) else {
         return Ok(Identities::new());
     };
     let mut roots = RootCertStore::empty();
-    roots.add(CertificateDer::from_pem_slice(&authority.0)?)?;
+    roots.add(CertificateDer::from_pem_slice(&ca.0)?)?;
     let roots = Arc::new(roots);
     let cluster = secret.labels().get(labels::CLUSTER_UID);
     let cluster = cluster.map_or(INSPECTION, String::as_str);
@@ -178,7 +186,7 @@ fn server(roots: &Arc<RootCertStore>, certificate: &[u8], key: &[u8]) -> Result<
         .with_protocol_versions(&[&rustls::version::TLS13])?
         .with_client_cert_verifier(callers.build()?)
         .with_single_cert(chain, PrivateKeyDer::from_pem_slice(key)?)?;
-    // As the agent has it.
+    // Disable session resumption, as the real agent does.
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
     Ok(config)

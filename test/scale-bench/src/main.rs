@@ -1,8 +1,8 @@
-//! One operator with many databases, or the bare writer that it is compared with, on a control
-//! plane of its own. `cargo xtask bench fleet` runs it and prints the table.
+//! Benchmarks one operator with many databases, or a baseline writer, on a dedicated control plane.
+//! `cargo xtask bench fleet` runs this program and prints the results.
 //!
-//! Invariant: this is the first process of its own process, network and mount namespaces. So
-//! nothing that it starts outlives it, and nothing leaves the machine.
+//! The program must be PID 1 in its own PID, network and mount namespaces, so that no child
+//! outlives it and no traffic leaves the machine.
 
 mod agents;
 mod audit;
@@ -26,48 +26,48 @@ use anyhow::{Context as _, Result, ensure};
 use clap::{Parser, ValueEnum};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
-/// Namespace of the Databases that are created first and rest then.
+/// Namespace of the first batch of Databases.
 const NAMESPACE: &str = "fleet";
 
 /// Run by `cargo xtask bench fleet`.
 #[derive(Debug, Parser)]
 #[command(name = "backlot-scale-bench")]
 struct Settings {
-    /// Who makes the databases' objects.
-    who: Who,
+    /// The client that creates the databases' objects.
+    who: Creator,
     /// Number of databases.
     #[arg(long)]
     databases: usize,
-    /// Certificates, logs, and what the operator's run leaves for the writer's.
+    /// Directory for certificates, logs and the object templates for the writer.
     #[arg(long)]
     folder: PathBuf,
-    /// Seconds that the databases are watched at rest.
+    /// Duration of the idle measurement, in seconds.
     #[arg(long)]
     rest_seconds: u64,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
-enum Who {
-    /// The operator, from Databases.
+enum Creator {
+    /// The operator, which reconciles Databases.
     Operator,
-    /// A client that posts the same objects; after a run of the operator.
+    /// A client that posts the same objects. Requires an earlier operator run.
     Writer,
 }
 
-/// Prints what was measured as JSON. Ends when its standard input does: then the one who started it
-/// is gone.
+/// Prints the results as JSON. Exits early if standard input closes, which means that the parent
+/// has exited.
 fn main() -> Result<()> {
     let settings = Settings::parse();
     ensure!(
         std::process::id() == 1,
-        "backlot-scale-bench makes a world of its own and is started by `cargo xtask bench fleet`"
+        "backlot-scale-bench must be PID 1 of its own namespaces; run `cargo xtask bench fleet`"
     );
     std::thread::spawn(|| {
-        // Whether the pipe is closed or broken, nobody is there any more.
+        // Both EOF and an error mean that the parent has exited.
         let _ = std::io::stdin().read_to_end(&mut vec![]);
         std::process::exit(1);
     });
-    // Each member is a connection at both ends.
+    // Each member needs a socket in the operator and one in this process.
     let (_, most) = getrlimit(Resource::RLIMIT_NOFILE)?;
     setrlimit(Resource::RLIMIT_NOFILE, most, most)?;
     let runtime = tokio::runtime::Runtime::new()?;
@@ -75,30 +75,30 @@ fn main() -> Result<()> {
         let databases = settings.databases;
         let plane = control_plane::start(&settings.folder).await?;
         let result = match settings.who {
-            Who::Operator => {
+            Creator::Operator => {
                 let rest = Duration::from_secs(settings.rest_seconds);
                 serde_json::to_value(operator_run::measure(&plane, databases, rest).await?)
             }
-            Who::Writer => serde_json::to_value(writer::measure(&plane, databases).await?),
+            Creator::Writer => serde_json::to_value(writer::measure(&plane, databases).await?),
         };
-        result.context("put the numbers into words")
+        result.context("cannot serialize the results")
     })?;
     println!("{measured}");
     Ok(())
 }
 
-/// How long `databases` may take to be created, far above what is expected: runs are bounded.
-fn patience(databases: usize) -> Duration {
+/// Timeout for creating `databases` databases, far above the expected duration.
+fn time_limit(databases: usize) -> Duration {
     Duration::from_mins(2) + Duration::from_secs(2) * u32::try_from(databases).unwrap_or(u32::MAX)
 }
 
-/// The part of `count` that falls to each of so many.
+/// Divides two counts.
 #[expect(clippy::cast_precision_loss, reason = "counts are far below 2^52")]
 fn share(count: usize, of: usize) -> f64 {
     count as f64 / of as f64
 }
 
-/// Tells what goes on.
-fn say(what: &str) {
+/// Prints a progress message.
+fn log_progress(what: &str) {
     eprintln!("    {what}");
 }

@@ -1,5 +1,5 @@
-//! Nodes of which there are only the objects: every pod runs as soon as it is scheduled, and is gone
-//! as soon as it is deleted. Its address leads back to this process, where [`crate::agents`] answer.
+//! Simulated nodes. Pods run as soon as they are scheduled and terminate as soon as they are
+//! deleted. Pod addresses route to [`crate::agents`] in this process.
 
 use std::collections::HashMap;
 use std::net::Ipv4Addr;
@@ -12,20 +12,24 @@ use kube::runtime::{WatchStreamExt as _, watcher};
 use kube::{Client, ResourceExt as _};
 use serde_json::{Value, json};
 
-use crate::say;
+use crate::log_progress;
 
-/// Addresses of pods: of a range that is kept for benchmarks.
+/// Pod CIDR, from the range that is reserved for benchmarks.
 pub const PODS: &str = "198.18.0.0/15";
 /// The first of [`PODS`].
 const FIRST: Ipv4Addr = Ipv4Addr::new(198, 18, 0, 1);
-/// Nodes, with room for 1000 pods each.
+/// Number of nodes, each with capacity for 1000 pods.
 const NODES: usize = 24;
 /// Pods that are started at the same time.
-const AT_ONCE: usize = 32;
+const CONCURRENCY: usize = 32;
 /// Any moment in the past.
 const STARTED: &str = "2026-01-01T00:00:00Z";
 
-/// The nodes, which are ready for ever.
+/// Returns the Node objects, which are always ready.
+///
+/// # Errors
+///
+/// Fails if a Node cannot be deserialized.
 pub fn all() -> Result<Vec<Node>> {
     let room = json!({"cpu": "1000", "memory": "1000Gi", "pods": "1000"});
     let node = |number| {
@@ -45,15 +49,15 @@ pub fn all() -> Result<Vec<Node>> {
         .context("describe the nodes")
 }
 
-/// Does the kubelets' work for ever.
+/// Simulates the kubelets. Never returns.
 pub async fn run_pods(client: Client) {
     let pods = Api::<Pod>::all(client.clone());
     let mut addresses = HashMap::<Option<String>, Ipv4Addr>::new();
     watcher(pods, watcher::Config::default())
         .default_backoff()
         .applied_objects()
-        .for_each_concurrent(AT_ONCE, |pod| {
-            // The same pod may come twice before its address shows.
+        .for_each_concurrent(CONCURRENCY, |pod| {
+            // The watch may deliver a pod twice before its status has an address.
             let next = u32::try_from(addresses.len()).unwrap_or(u32::MAX);
             let address = pod.as_ref().ok().filter(|pod| is_new(pod)).map(|pod| {
                 let next = Ipv4Addr::from_bits(FIRST.to_bits().saturating_add(next));
@@ -70,7 +74,7 @@ pub async fn run_pods(client: Client) {
                     (Err(error), _) => Err(error.into()),
                 };
                 if let Err(error) = done {
-                    say(&format!("a pod: {error:#}"));
+                    log_progress(&format!("a pod: {error:#}"));
                 }
             }
         })

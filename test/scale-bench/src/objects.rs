@@ -1,4 +1,5 @@
-//! The objects of a namespace: how many, how large, which of them the operator makes for a Database.
+//! Counts and measures a namespace's objects, and selects those that the operator created for a
+//! Database.
 
 use std::collections::BTreeMap;
 
@@ -11,11 +12,15 @@ use serde_json::Value;
 
 use crate::NAMESPACE;
 
-/// Every object of the first namespace but events, which pass.
+/// All objects in the first namespace, except Events.
 pub struct Objects(Vec<DynamicObject>);
 
 impl Objects {
     /// Lists all kinds.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the objects cannot be listed or serialized.
     pub async fn list(client: &Client) -> Result<Self> {
         let mut objects = vec![];
         let discovery = Discovery::new(client.clone()).run().await?;
@@ -37,12 +42,16 @@ impl Objects {
         Ok(Self(objects))
     }
 
-    /// How many.
+    /// Number of objects.
     pub fn count(&self) -> usize {
         self.0.len()
     }
 
-    /// Their size as JSON, without the API server's notes on who manages which field.
+    /// Total JSON size in bytes, without `managedFields`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the objects cannot be listed or serialized.
     pub fn bytes(&self) -> Result<usize> {
         let size = |object: &DynamicObject| {
             let mut object = object.clone();
@@ -52,7 +61,7 @@ impl Objects {
         Ok(self.0.iter().map(size).sum::<Result<usize, _>>()?)
     }
 
-    /// How many are new or another version than in `before`.
+    /// Number of objects that were created or modified since `before`.
     pub fn changed_since(&self, before: &Self) -> usize {
         let version = |object: &DynamicObject| (object.uid(), object.resource_version());
         let before: BTreeMap<_, _> = before.0.iter().map(version).collect();
@@ -63,7 +72,7 @@ impl Objects {
         self.0.iter().filter(is_changed).count()
     }
 
-    /// What the operator made for the Database `name`, as a client would post it; pods last.
+    /// Returns the operator's objects for the Database `name` as create requests, with pods last.
     pub fn made_for(&self, name: &str) -> Vec<DynamicObject> {
         let ours = self.0.iter().filter(|object| {
             let is_pattern = object.name_any().contains(name) && kind(object) != "Database";
@@ -79,7 +88,7 @@ fn kind(object: &DynamicObject) -> &str {
     object.types.as_ref().map_or("", |types| &types.kind)
 }
 
-/// Such as the Endpoints of a Service.
+/// Returns whether a Kubernetes controller created the object, such as a Service's Endpoints.
 fn is_made_by_kubernetes(object: &DynamicObject) -> bool {
     object.managed_fields().iter().any(|entry| {
         let is_object = entry.subresource.is_none();
@@ -87,7 +96,7 @@ fn is_made_by_kubernetes(object: &DynamicObject) -> bool {
     })
 }
 
-/// Leaves only what a client decides.
+/// Removes the fields that the server populates.
 fn without_observations(mut object: DynamicObject) -> DynamicObject {
     let is_binding = |key: &str| key.contains("kubernetes.io/") && !key.starts_with("app.");
     object.metadata = ObjectMeta {

@@ -1,4 +1,4 @@
-//! What a user sees of pods and Databases in one namespace, and when.
+//! Records when the pods and Databases of one namespace change state.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 use crate::control_plane::ControlPlane;
-use crate::say;
+use crate::log_progress;
 
 /// Everything seen so far.
 #[derive(Default)]
@@ -41,14 +41,14 @@ struct Conditions {
 }
 
 impl Seen {
-    /// Whether the operator has judged this generation of a Database.
+    /// Returns whether the operator has observed this generation of a Database.
     pub fn judged(&self, name: &str, generation: i64) -> bool {
         self.databases
             .get(name)
             .is_some_and(|seen| seen.judged >= generation)
     }
 
-    /// Whether members hold this generation of a Database, and all is well.
+    /// Returns whether this generation of a Database is Ready and fully applied.
     pub fn settled(&self, name: &str, generation: i64) -> bool {
         self.databases
             .get(name)
@@ -91,17 +91,17 @@ impl Seen {
     }
 }
 
-/// Seconds from the start until the first and the last of many were there.
+/// Seconds from the start until the first and the last object reached a state.
 #[derive(Debug, Serialize)]
 pub struct Span {
-    /// The first.
+    /// Seconds until the first object.
     pub first: f64,
-    /// The last.
+    /// Seconds until the last object.
     pub last: f64,
 }
 
 impl Span {
-    /// None until there are `count`.
+    /// Returns `None` until `count` objects have reached the state.
     fn of(moments: impl Iterator<Item = Instant>, start: Instant, count: usize) -> Option<Self> {
         let seconds = moments.map(|moment| (moment - start).as_secs_f64());
         let seconds: Vec<f64> = seconds.collect();
@@ -112,7 +112,7 @@ impl Span {
     }
 }
 
-/// How long it took until pods were there.
+/// Time until the pods existed and until they were ready.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct PodTimes {
@@ -124,7 +124,7 @@ pub struct PodTimes {
 pub struct Observer(watch::Receiver<Seen>);
 
 impl Observer {
-    /// Begins to watch.
+    /// Starts the watches.
     pub fn new(plane: &ControlPlane, namespace: &str) -> Self {
         let seen = Arc::new(watch::Sender::<Seen>::default());
         let receiver = seen.subscribe();
@@ -136,10 +136,14 @@ impl Observer {
     }
 
     /// Waits until `find` finds something.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the wait times out.
     pub async fn wait<T>(
         &self,
         what: &str,
-        patience: Duration,
+        time_limit: Duration,
         mut find: impl FnMut(&Seen) -> Option<T>,
     ) -> Result<T> {
         let (mut receiver, mut found) = (self.0.clone(), None);
@@ -147,8 +151,8 @@ impl Observer {
             found = find(seen);
             found.is_some()
         };
-        // Whether it was found is all that counts.
-        let _ = timeout(patience, receiver.wait_for(is_found))
+        // A timeout leaves `found` empty, which is handled below.
+        let _ = timeout(time_limit, receiver.wait_for(is_found))
             .await
             .map(drop);
         found.ok_or_else(|| {
@@ -157,7 +161,7 @@ impl Observer {
             let databases = seen.databases.values().filter(|seen| seen.is_ready);
             anyhow!(
                 "waited {} s for {what}: {} pods and {} Databases are Ready",
-                patience.as_secs(),
+                time_limit.as_secs(),
                 pods.count(),
                 databases.count()
             )
@@ -165,7 +169,16 @@ impl Observer {
     }
 
     /// Waits for `count` pods.
-    pub async fn pods(&self, start: Instant, count: usize, patience: Duration) -> Result<PodTimes> {
+    ///
+    /// # Errors
+    ///
+    /// Fails if the wait times out.
+    pub async fn pods(
+        &self,
+        start: Instant,
+        count: usize,
+        time_limit: Duration,
+    ) -> Result<PodTimes> {
         let find = |seen: &Seen| {
             let ready = seen.pods.values().filter_map(|pod| pod.ready);
             Some(PodTimes {
@@ -173,21 +186,25 @@ impl Observer {
                 exist: Span::of(seen.pods.values().map(|pod| pod.exists), start, count)?,
             })
         };
-        self.wait("all pods", patience, find).await
+        self.wait("all pods", time_limit, find).await
     }
 
     /// Waits until `count` Databases have been Ready.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the wait times out.
     pub async fn databases(
         &self,
         start: Instant,
         count: usize,
-        patience: Duration,
+        time_limit: Duration,
     ) -> Result<Span> {
         let find = |seen: &Seen| {
             let ready = seen.databases.values().filter_map(|seen| seen.first_ready);
             Span::of(ready, start, count)
         };
-        self.wait("all Databases", patience, find).await
+        self.wait("all Databases", time_limit, find).await
     }
 
     /// How often a Database that was Ready was shown as not Ready.
@@ -201,12 +218,12 @@ where
     K: kube::Resource<DynamicType = ()> + Clone + std::fmt::Debug + serde::de::DeserializeOwned,
     K: Send + 'static,
 {
-    let news = watcher(api, watcher::Config::default()).default_backoff();
-    let mut news = std::pin::pin!(news.applied_objects());
-    while let Some(object) = news.next().await {
+    let events = watcher(api, watcher::Config::default()).default_backoff();
+    let mut events = std::pin::pin!(events.applied_objects());
+    while let Some(object) = events.next().await {
         match object {
             Ok(object) => seen.send_modify(|seen| see(seen, &object)),
-            Err(error) => say(&format!("watching: {error}")),
+            Err(error) => log_progress(&format!("watching: {error}")),
         }
     }
 }

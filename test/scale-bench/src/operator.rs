@@ -15,9 +15,13 @@ pub struct Operator {
 
 impl Operator {
     /// Starts a replica; those that run at the same time need different numbers.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the process cannot be started or has already exited.
     pub fn start(plane: &ControlPlane, number: u16) -> Result<Self> {
         let mut command = Command::new("sh");
-        // Many container engines give no more files than this.
+        // Many container runtimes have this limit on open files.
         command
             .args(["-c", "ulimit -S -n 1024 && exec backlot-operator"])
             .env("KUBECONFIG", kubeconfig(&plane.folder, "operator"))
@@ -31,12 +35,20 @@ impl Operator {
         Ok(Self { process })
     }
 
-    /// What it takes.
+    /// Returns the replica's resource usage.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the process cannot be started or has already exited.
     pub fn usage(&self) -> Result<Usage> {
         usage::of(self.process.id().context("the operator has ended")?)
     }
 
-    /// Asks it to end, as an upgrade does, or kills it, and waits for that.
+    /// Sends `signal` and waits for the process to exit.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the process cannot be started or has already exited.
     pub async fn end(mut self, signal: Signal) -> Result<()> {
         let pid = self
             .process

@@ -1,5 +1,5 @@
-//! The operator's run: it creates databases, rests, is restarted, replaced by another replica, and
-//! follows single edits, at last while as many databases again are created.
+//! The operator benchmark: creation, idle load, restart, replica failover, and edit latency both
+//! when idle and during a second batch of creations.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,34 +17,34 @@ use tokio::time::{Instant, sleep};
 use crate::agents::{self, Agents};
 use crate::audit::Audit;
 use crate::control_plane::ControlPlane;
-use crate::edits::{self, Reaction};
+use crate::edits::{self, EditLatency};
 use crate::objects::Objects;
 use crate::observer::{Observer, PodTimes, Span};
 use crate::operator::Operator;
-use crate::usage::{Others, Usage};
-use crate::writer::{self, AT_ONCE, name};
-use crate::{NAMESPACE, patience, say, share, volumes};
+use crate::usage::{BackgroundLoad, Usage};
+use crate::writer::{self, CONCURRENCY, name};
+use crate::{NAMESPACE, log_progress, share, time_limit, volumes};
 
 /// Members of each Database.
 const MEMBERS: usize = 3;
 /// Namespace of the Databases that are created while others are edited.
 const LATER: &str = "later";
-/// How long an operator may take to lead, and to come to rest after that.
-const LONGEST_SUCCESSION: Duration = Duration::from_mins(3);
+/// Timeout for an operator to become leader, and then to become idle.
+const TAKEOVER_TIMEOUT: Duration = Duration::from_mins(3);
 
-/// What was measured.
+/// The results of all phases.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Measured {
     creation: Creation,
     rest: Rest,
-    restart: Succession,
-    takeover: Succession,
-    edits: Reaction,
-    edits_during_creation: Reaction,
+    restart: Takeover,
+    takeover: Takeover,
+    edits: EditLatency,
+    edits_during_creation: EditLatency,
 }
 
-/// Counts are for each database.
+/// Results of the creation phase. Counts are per database.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Creation {
@@ -68,11 +68,11 @@ struct Rest {
     cores: f64,
 }
 
-/// One operator after another.
+/// Results of an operator restart or failover.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Succession {
-    /// Seconds until the new one led.
+struct Takeover {
+    /// Seconds until the new operator became leader.
     seconds: f64,
     calls: usize,
     objects_changed: usize,
@@ -87,7 +87,11 @@ struct Run<'a> {
     databases: usize,
 }
 
-/// Runs everything, in this order.
+/// Runs all phases.
+///
+/// # Errors
+///
+/// Fails if a phase fails or times out.
 pub async fn measure(plane: &ControlPlane, databases: usize, rest: Duration) -> Result<Measured> {
     let run = Run {
         plane,
@@ -99,23 +103,23 @@ pub async fn measure(plane: &ControlPlane, databases: usize, rest: Duration) -> 
     offer_class(plane).await?;
     let creation = run.create(&first).await?;
     let rest = run.rest(&first, rest).await?;
-    say("restarting the operator");
+    log_progress("restarting the operator");
     let (second, restart) = run
-        .succeed(async || {
+        .replace_operator(async || {
             first.end(Signal::SIGTERM).await?;
             Operator::start(plane, 0)
         })
         .await?;
-    say("killing the operator while another replica stands by");
+    log_progress("killing the operator while another replica stands by");
     let standby = Operator::start(plane, 1)?;
-    Audit::new(plane).quiet(LONGEST_SUCCESSION).await?;
+    Audit::new(plane).quiet(TAKEOVER_TIMEOUT).await?;
     let (_third, takeover) = run
-        .succeed(async || {
+        .replace_operator(async || {
             second.end(Signal::SIGKILL).await?;
             Ok(standby)
         })
         .await?;
-    say("editing single databases at rest");
+    log_progress("editing single databases at rest");
     let pause = Duration::from_millis(500);
     let edits = edits::many(plane, &run.observer, databases, pause).await?;
     let edits_during_creation = run.edit_during_creation(creation.databases.last).await?;
@@ -129,7 +133,7 @@ pub async fn measure(plane: &ControlPlane, databases: usize, rest: Duration) -> 
     })
 }
 
-/// Waits until the type can be used, which the operator finds out by its image.
+/// Creates the DatabaseClass and waits until the operator has inspected its image.
 async fn offer_class(plane: &ControlPlane) -> Result<()> {
     let api = Api::<DatabaseClass>::all(plane.client.clone());
     let class = json!({
@@ -145,7 +149,7 @@ async fn offer_class(plane: &ControlPlane) -> Result<()> {
         if conditions.any(|condition| condition.type_ == "Ready" && condition.status == "True") {
             return Ok(());
         }
-        if started.elapsed() > LONGEST_SUCCESSION {
+        if started.elapsed() > TAKEOVER_TIMEOUT {
             bail!("the class is not Ready: {:?}", status.conditions);
         }
         sleep(Duration::from_millis(200)).await;
@@ -171,7 +175,7 @@ async fn create_databases(plane: &ControlPlane, namespace: &str, count: usize) -
     };
     stream::iter(0..count)
         .map(create)
-        .buffer_unordered(AT_ONCE)
+        .buffer_unordered(CONCURRENCY)
         .try_collect()
         .await
 }
@@ -180,22 +184,25 @@ impl Run<'_> {
     async fn create(&self, operator: &Operator) -> Result<Creation> {
         let (plane, databases) = (self.plane, self.databases);
         let audit = Audit::new(plane);
-        audit.quiet(LONGEST_SUCCESSION).await?;
-        say(&format!("creating {databases} databases"));
+        audit.quiet(TAKEOVER_TIMEOUT).await?;
+        log_progress(&format!("creating {databases} databases"));
         let before = Objects::list(&plane.client).await?;
         let (revision, usage) = (plane.revision().await?, operator.usage()?);
-        let (audit, others, start) = (Audit::new(plane), Others::new()?, Instant::now());
+        let (audit, others, start) = (Audit::new(plane), BackgroundLoad::new()?, Instant::now());
         create_databases(plane, NAMESPACE, databases).await?;
-        let patience = patience(databases);
+        let time_limit = time_limit(databases);
         let pods = self
             .observer
-            .pods(start, databases * MEMBERS, patience)
+            .pods(start, databases * MEMBERS, time_limit)
             .await?;
-        let ready = self.observer.databases(start, databases, patience).await?;
+        let ready = self
+            .observer
+            .databases(start, databases, time_limit)
+            .await?;
         let other_cores = others.cores()?;
-        say(&format!("all are Ready after {:.1} s", ready.last));
+        log_progress(&format!("all are Ready after {:.1} s", ready.last));
         // Late calls belong to the creation.
-        audit.quiet(patience).await?;
+        audit.quiet(time_limit).await?;
         let revisions = plane.revision().await? - revision;
         let mut total = operator.usage()?;
         total.cpu_seconds -= usage.cpu_seconds;
@@ -217,7 +224,7 @@ impl Run<'_> {
     }
 
     async fn rest(&self, operator: &Operator, time: Duration) -> Result<Rest> {
-        say(&format!("watching it rest for {} s", time.as_secs()));
+        log_progress(&format!("measuring idle load for {} s", time.as_secs()));
         let (audit, before) = (Audit::new(self.plane), operator.usage()?);
         sleep(time).await;
         let (calls, minutes) = (audit.all()?, time.as_secs_f64() / 60.0);
@@ -228,11 +235,11 @@ impl Run<'_> {
         })
     }
 
-    /// Lets another operator follow, and waits until it leads and rests.
-    async fn succeed(
+    /// Replaces the operator, and waits until the new one is the leader and idle.
+    async fn replace_operator(
         &self,
         change: impl AsyncFnOnce() -> Result<Operator>,
-    ) -> Result<(Operator, Succession)> {
+    ) -> Result<(Operator, Takeover)> {
         let leader = self.leader().await?;
         let (objects, views) = (
             Objects::list(&self.plane.client).await?,
@@ -245,17 +252,17 @@ impl Run<'_> {
         );
         let operator = change().await?;
         while [leader.as_str(), ""].contains(&self.leader().await?.as_str()) {
-            if start.elapsed() > LONGEST_SUCCESSION {
+            if start.elapsed() > TAKEOVER_TIMEOUT {
                 bail!(
                     "no other operator leads after {} s",
-                    LONGEST_SUCCESSION.as_secs()
+                    TAKEOVER_TIMEOUT.as_secs()
                 );
             }
             sleep(Duration::from_millis(100)).await;
         }
         let seconds = start.elapsed().as_secs_f64();
-        audit.quiet(LONGEST_SUCCESSION).await?;
-        let succession = Succession {
+        audit.quiet(TAKEOVER_TIMEOUT).await?;
+        let succession = Takeover {
             seconds,
             calls: audit.about_databases()?.count(),
             objects_changed: Objects::list(&self.plane.client)
@@ -267,7 +274,7 @@ impl Run<'_> {
         Ok((operator, succession))
     }
 
-    /// Who leads; nobody for an empty name.
+    /// Returns the holder of the operator's Lease, or an empty string.
     async fn leader(&self) -> Result<String> {
         let leases = Api::<Lease>::namespaced(self.plane.client.clone(), "backlot-system");
         let spec = leases
@@ -279,8 +286,8 @@ impl Run<'_> {
     }
 
     /// Spreads the edits over the time that a creation takes.
-    async fn edit_during_creation(&self, seconds: f64) -> Result<Reaction> {
-        say(&format!(
+    async fn edit_during_creation(&self, seconds: f64) -> Result<EditLatency> {
+        log_progress(&format!(
             "editing them while {} others are created",
             self.databases
         ));
@@ -293,7 +300,7 @@ impl Run<'_> {
             create_databases(self.plane, LATER, self.databases),
         )?;
         others
-            .databases(start, self.databases, patience(self.databases))
+            .databases(start, self.databases, time_limit(self.databases))
             .await?;
         Ok(reaction)
     }

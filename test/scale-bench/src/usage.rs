@@ -1,5 +1,5 @@
-//! What processes take, from `/proc`. In a process namespace of our own that shows our processes
-//! only, but the whole machine's processors.
+//! Resource usage from `/proc`. In the benchmark's PID namespace, `/proc` lists only its own
+//! processes but reports CPU totals for the whole machine.
 
 use std::fs;
 use std::path::Path;
@@ -11,7 +11,7 @@ use serde::Serialize;
 /// The kernel counts processor time for programs in hundredths of a second.
 const TICKS_PER_SECOND: f64 = 100.0;
 
-/// What one process has taken since its start, and holds now.
+/// Cumulative and current resource usage of one process.
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Usage {
@@ -19,13 +19,17 @@ pub struct Usage {
     pub cpu_seconds: f64,
     /// Resident memory in MB.
     pub memory_mb: f64,
-    /// The most resident memory that it ever had, in MB.
+    /// Peak resident memory in MB.
     pub peak_memory_mb: f64,
     /// Open files.
     pub open_files: usize,
 }
 
-/// Looks at a living process.
+/// Reads the usage of a running process.
+///
+/// # Errors
+///
+/// Fails if the required files in `/proc` cannot be read.
 pub fn of(pid: u32) -> Result<Usage> {
     let folder = Path::new("/proc").join(pid.to_string());
     let status = fs::read_to_string(folder.join("status")).context("the process has ended")?;
@@ -50,14 +54,18 @@ fn processor_seconds(process: &Path) -> Option<f64> {
     Some((ticks(11)? + ticks(12)?) / TICKS_PER_SECOND)
 }
 
-/// Tells how busy the machine was with the work of others, which spoils times.
-pub struct Others {
+/// Measures the CPU usage of unrelated processes, which distorts timings.
+pub struct BackgroundLoad {
     since: Instant,
     seconds: f64,
 }
 
-impl Others {
-    /// Begins to count.
+impl BackgroundLoad {
+    /// Starts the measurement.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the required files in `/proc` cannot be read.
     pub fn new() -> Result<Self> {
         Ok(Self {
             since: Instant::now(),
@@ -65,7 +73,11 @@ impl Others {
         })
     }
 
-    /// Processor cores that others took, on average.
+    /// Average number of cores that unrelated processes have used.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the required files in `/proc` cannot be read.
     pub fn cores(&self) -> Result<f64> {
         let taken = seconds_of_others()? - self.seconds;
         Ok((taken / self.since.elapsed().as_secs_f64()).max(0.0))

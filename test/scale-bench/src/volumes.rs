@@ -1,4 +1,5 @@
-//! A volume for every claim, at once: what storage driver and volume binder do elsewhere.
+//! Provisions and binds a volume for every claim, replacing the storage driver and the volume
+//! binder.
 
 use anyhow::{Context as _, Result};
 use futures::StreamExt as _;
@@ -8,30 +9,30 @@ use kube::runtime::{WatchStreamExt as _, watcher};
 use kube::{Client, ResourceExt as _};
 use serde_json::json;
 
-use crate::say;
+use crate::log_progress;
 
 /// The storage class of every claim.
 pub const CLASS: &str = "fleet";
 /// Claims that are bound at the same time.
-const AT_ONCE: usize = 16;
+const CONCURRENCY: usize = 16;
 
-/// Binds claims for ever.
+/// Binds claims as they appear. Never returns.
 pub async fn bind_all(client: Client) {
     let claims = Api::<PersistentVolumeClaim>::all(client.clone());
     watcher(claims, watcher::Config::default())
         .default_backoff()
         .applied_objects()
-        .for_each_concurrent(AT_ONCE, async |claim| match claim {
+        .for_each_concurrent(CONCURRENCY, async |claim| match claim {
             Ok(claim) if is_unbound(&claim) => {
                 if let Err(error) = bind(&client, &claim).await {
-                    say(&format!(
+                    log_progress(&format!(
                         "claim {} is not bound: {error:#}",
                         claim.name_any()
                     ));
                 }
             }
             Ok(_) => {}
-            Err(error) => say(&format!("watching claims: {error}")),
+            Err(error) => log_progress(&format!("watching claims: {error}")),
         })
         .await;
 }
@@ -67,7 +68,7 @@ async fn bind(client: &Client, claim: &PersistentVolumeClaim) -> Result<()> {
     let volume: PersistentVolume = serde_json::from_value(volume)?;
     let volumes = Api::<PersistentVolume>::all(client.clone());
     match volumes.create(&PostParams::default(), &volume).await {
-        // Older news of a claim that is bound by now.
+        // A stale event for a claim that is already bound.
         Err(kube::Error::Api(status)) if status.code == 409 => return Ok(()),
         created => created?,
     };

@@ -1,5 +1,5 @@
-//! The yardstick: a client that posts the objects which the operator made, many at a time, and
-//! thinks about nothing.
+//! The baseline: a client that concurrently posts the same objects as the operator, without any
+//! reconciliation.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -15,13 +15,13 @@ use tokio::time::Instant;
 use crate::control_plane::{self, ControlPlane};
 use crate::objects::{Objects, cluster_uid};
 use crate::observer::{Observer, PodTimes};
-use crate::usage::Others;
-use crate::{NAMESPACE, patience, say};
+use crate::usage::BackgroundLoad;
+use crate::{NAMESPACE, log_progress, time_limit};
 
-/// Databases that are written, or asked of the operator, at the same time.
-pub const AT_ONCE: usize = 32;
+/// Number of databases that are created concurrently, in both runs.
+pub const CONCURRENCY: usize = 32;
 
-/// What was measured.
+/// Results of the baseline run.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Measured {
@@ -32,7 +32,7 @@ pub struct Measured {
     other_cores: f64,
 }
 
-/// What a database consists of.
+/// The objects of one database, used as templates.
 #[derive(serde::Deserialize, Serialize)]
 struct Pattern {
     name: String,
@@ -44,6 +44,10 @@ fn file(folder: &Path) -> PathBuf {
 }
 
 /// Keeps the objects of the Database `name` for a run of the writer.
+///
+/// # Errors
+///
+/// Fails if the object templates are unavailable or cannot be written.
 pub fn keep_pattern(plane: &ControlPlane, objects: &Objects, name: &str) -> Result<()> {
     let pattern = Pattern {
         name: name.to_owned(),
@@ -59,7 +63,11 @@ pub fn keep_pattern(plane: &ControlPlane, objects: &Objects, name: &str) -> Resu
     )?)
 }
 
-/// Writes `databases` and waits until their pods are Ready.
+/// Creates the objects of `databases` databases and waits until their pods are Ready.
+///
+/// # Errors
+///
+/// Fails if the templates are missing, a request fails or the wait times out.
 pub async fn measure(plane: &ControlPlane, databases: usize) -> Result<Measured> {
     let pattern = fs::read(file(&plane.folder)).context("no run of the operator came before")?;
     let pattern: Pattern = serde_json::from_slice(&pattern)?;
@@ -71,12 +79,12 @@ pub async fn measure(plane: &ControlPlane, databases: usize) -> Result<Measured>
             .is_some_and(|types| types.kind == "Pod")
     });
     let pods = pods.count() * databases;
-    say(&format!(
+    log_progress(&format!(
         "writing the {objects} objects of each of {databases} databases"
     ));
     let (observer, revision) = (Observer::new(plane, NAMESPACE), plane.revision().await?);
-    let (others, start, folder) = (Others::new()?, Instant::now(), plane.folder.clone());
-    // On one thread, whose processor time is the writer's.
+    let (others, start, folder) = (BackgroundLoad::new()?, Instant::now(), plane.folder.clone());
+    // A dedicated thread lets the writer's CPU time be measured separately.
     let writing = tokio::task::spawn_blocking(move || -> Result<f64> {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
@@ -85,7 +93,7 @@ pub async fn measure(plane: &ControlPlane, databases: usize) -> Result<Measured>
         runtime.block_on(write(&folder, &pattern, databases))?;
         Ok(processor_time()?.saturating_sub(before).as_secs_f64())
     });
-    let pods = observer.pods(start, pods, patience(databases)).await?;
+    let pods = observer.pods(start, pods, time_limit(databases)).await?;
     Ok(Measured {
         pods,
         cpu_seconds: writing.await??,
@@ -104,7 +112,7 @@ async fn write(folder: &Path, pattern: &Pattern, databases: usize) -> Result<()>
     let uid = cluster_uid(&pattern.objects).context("the pattern has no identity")?;
     let text = serde_json::to_string(&pattern.objects)?;
     let write_one = async |number: usize| -> Result<()> {
-        // Selectors are made of the identity.
+        // Selectors contain the cluster UID, so each database needs its own.
         let other = format!("{number:08x}{}", uid.get(8..).unwrap_or_default());
         let text = text
             .replace(&pattern.name, &name(number))
@@ -119,12 +127,12 @@ async fn write(folder: &Path, pattern: &Pattern, databases: usize) -> Result<()>
     };
     stream::iter(0..databases)
         .map(write_one)
-        .buffer_unordered(AT_ONCE)
+        .buffer_unordered(CONCURRENCY)
         .try_collect()
         .await
 }
 
-/// The name of a database: as long as any other, and no part of an identity.
+/// Returns a fixed-length database name that cannot occur in a cluster UID.
 pub fn name(number: usize) -> String {
     format!("fleet-{number:05}")
 }

@@ -1,7 +1,7 @@
-//! Faults that a connection to the API server can have, and the record of what was asked over it.
+//! Fault injection and request recording for API server connections.
 //!
-//! Invariant: faults are chosen by counting requests and writes, never by chance or time, so that a
-//! failing run can be repeated.
+//! Invariant: faults are triggered by request counts, never by randomness or time, so failures are
+//! reproducible.
 
 use http::{Method, StatusCode};
 use serde_json::Value;
@@ -15,44 +15,43 @@ pub enum When {
     Request(u64),
     /// At the next `times` requests with this method, if given, whose path contains this text.
     Matching {
-        /// The method, or every one.
+        /// The method to match. `None` matches all methods.
         method: Option<Method>,
         /// Part of the path, e.g. `/pods/orders-0`.
         path: String,
-        /// How many requests; then the fault is over.
+        /// Number of requests to inject the fault into.
         times: u64,
     },
 }
 
-/// What happens.
+/// A fault injected into a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// The request is carried out; then the client is dead: this answer and everything later is a
-    /// connection error.
+    /// Executes the request, then fails it and all later requests with a connection error.
     CrashAfter,
-    /// The request is carried out; then the client is dead: this answer and every later one never
-    /// comes, as for a process that was killed. Wait for [`crate::api_server::Connection::crash`]
-    /// and drop the client's tasks.
+    /// Executes the request, then never responds to it or to later requests, as if the client
+    /// process had been killed. Wait for [`crate::api_server::Connection::crash`] and drop the
+    /// client's tasks.
     StopAfter,
-    /// The request is carried out, its answer is lost: a connection error.
+    /// Executes the request but returns a connection error.
     LoseReply,
-    /// The request is not carried out: a connection error.
+    /// Returns a connection error without executing the request.
     Disconnect,
-    /// The request is not carried out and never answered.
+    /// Neither executes the request nor responds.
     Hang,
-    /// 409 Conflict; not carried out.
+    /// Rejects the request with 409 Conflict.
     Conflict,
-    /// 429 Too Many Requests; not carried out.
+    /// Rejects the request with 429 Too Many Requests.
     TooManyRequests,
-    /// 500 Internal Server Error; not carried out.
+    /// Rejects the request with 500 Internal Server Error.
     InternalError,
-    /// 500 Internal Server Error although it was carried out.
+    /// Executes the request but returns 500 Internal Server Error.
     InternalErrorAfter,
-    /// 503 Service Unavailable; not carried out.
+    /// Rejects the request with 503 Service Unavailable.
     Unavailable,
-    /// 403 Forbidden, as when a permission was revoked; not carried out.
+    /// Rejects the request with 403 Forbidden, as if a permission had been revoked.
     Forbidden,
-    /// 403 Forbidden because a quota is exhausted; not carried out.
+    /// Rejects the request with 403 Forbidden, as if a quota were exhausted.
     QuotaExceeded,
 }
 
@@ -63,21 +62,21 @@ pub struct Recorded {
     pub number: u64,
     /// Number of the write on its connection, from 1; absent for reads and dry runs.
     pub write: Option<u64>,
-    /// Method.
+    /// HTTP method.
     pub method: Method,
     /// Path without the query.
     pub path: String,
     /// Query, still encoded.
     pub query: String,
-    /// Bytes of the request's body.
+    /// Size of the request body in bytes.
     pub request_bytes: usize,
-    /// Bytes of the answer's body; 0 for watches.
+    /// Size of the response body in bytes. 0 for watches.
     pub answer_bytes: usize,
-    /// Status of the answer; absent when there was none.
+    /// Response status, or `None` if no response was sent.
     pub status: Option<StatusCode>,
-    /// Whether something was stored.
+    /// Whether the request changed a stored object.
     pub changed: bool,
-    /// Whether it is a watch.
+    /// Whether the request is a watch.
     pub watch: bool,
     /// The request's body, when it is JSON.
     pub body: Option<Value>,
@@ -105,7 +104,7 @@ impl Plan {
         self.0.clear();
     }
 
-    /// The fault for a request; it is used up by that.
+    /// Consumes and returns the fault scheduled for a request, if any.
     pub(crate) fn take(
         &mut self,
         number: u64,
@@ -114,15 +113,15 @@ impl Plan {
         path: &str,
     ) -> Option<Fault> {
         let hits = |when: &When| match when {
-            When::Write(wanted) => write == Some(*wanted),
-            When::Request(wanted) => number == *wanted,
+            When::Write(expected) => write == Some(*expected),
+            When::Request(expected) => number == *expected,
             When::Matching {
-                method: wanted,
+                method: expected,
                 path: part,
                 times,
             } => {
                 *times > 0
-                    && wanted.as_ref().is_none_or(|wanted| wanted == method)
+                    && expected.as_ref().is_none_or(|expected| expected == method)
                     && path.contains(part)
             }
         };

@@ -1,8 +1,17 @@
-//! Test doubles for everything around Backlot's own code: a Kubernetes API server in memory, the
-//! controllers and kubelets of a simulated cluster, a member's agent, and a fake database image.
+//! Test doubles for Backlot: an in-memory Kubernetes API server, simulated controllers and
+//! kubelets, a fake agent and a fake database image.
 //!
-//! Invariant: deterministic. No clock, no random number, no socket in the doubles themselves; a
-//! failing run can be repeated.
+//! Invariant: the in-memory doubles use no system clock, randomness or sockets, so failures are
+//! reproducible.
+//!
+//! ```
+//! use backlot_testkit::api_server::ApiServer;
+//! use k8s_openapi::api::core::v1::Namespace;
+//!
+//! let server = ApiServer::new();
+//! server.create_namespace("shop");
+//! assert!(server.get::<Namespace>("", "shop").is_some());
+//! ```
 
 pub mod api_server;
 pub mod fake_agent;

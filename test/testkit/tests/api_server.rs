@@ -1,6 +1,6 @@
 //! The in-memory API server as clients see it.
 
-#![expect(clippy::unwrap_used, reason = "a test fails by it")]
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::BTreeMap;
 
@@ -111,7 +111,7 @@ async fn objects_are_created_read_listed_changed_and_deleted() {
 }
 
 #[tokio::test]
-async fn a_continued_list_shows_the_revision_at_which_it_began() {
+async fn paginated_list_uses_its_initial_revision() {
     let server = ApiServer::new();
     let api = maps(server.client());
     for name in ["a", "b", "c"] {
@@ -145,13 +145,13 @@ async fn writes_without_a_change_store_nothing() {
     let connection = server.connect();
     let api = maps(connection.client());
     let apply = PatchParams::apply("operator");
-    let wanted = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "a"}, "data": {"k": "1"}});
+    let desired = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "a"}, "data": {"k": "1"}});
     let first = api
-        .patch("a", &apply, &Patch::Apply(&wanted))
+        .patch("a", &apply, &Patch::Apply(&desired))
         .await
         .unwrap();
     let second = api
-        .patch("a", &apply, &Patch::Apply(&wanted))
+        .patch("a", &apply, &Patch::Apply(&desired))
         .await
         .unwrap();
     let merged = api
@@ -178,7 +178,7 @@ async fn writes_without_a_change_store_nothing() {
 }
 
 #[tokio::test]
-async fn apply_removes_what_its_manager_gave_up_and_nothing_else() {
+async fn apply_removes_only_fields_that_its_manager_dropped() {
     let server = ApiServer::new();
     let api: Api<Service> = Api::default_namespaced(server.client());
     let apply = |manager: &str| PatchParams::apply(manager);
@@ -217,12 +217,12 @@ async fn apply_removes_what_its_manager_gave_up_and_nothing_else() {
 async fn apply_conflicts_with_other_managers_unless_forced() {
     let server = ApiServer::new();
     let api = maps(server.client());
-    let wanted = |value: &str| json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "a"}, "data": {"k": value}});
-    api.patch("a", &PatchParams::apply("one"), &Patch::Apply(wanted("1")))
+    let desired = |value: &str| json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "a"}, "data": {"k": value}});
+    api.patch("a", &PatchParams::apply("one"), &Patch::Apply(desired("1")))
         .await
         .unwrap();
     let refused = api
-        .patch("a", &PatchParams::apply("two"), &Patch::Apply(wanted("2")))
+        .patch("a", &PatchParams::apply("two"), &Patch::Apply(desired("2")))
         .await
         .unwrap_err();
     assert_eq!(code(&refused), 409);
@@ -235,14 +235,14 @@ async fn apply_conflicts_with_other_managers_unless_forced() {
         ("FieldManagerConflict", ".data.k")
     );
     let shared = api
-        .patch("a", &PatchParams::apply("two"), &Patch::Apply(wanted("1")))
+        .patch("a", &PatchParams::apply("two"), &Patch::Apply(desired("1")))
         .await;
     assert!(shared.is_ok(), "the same value is shared");
     let forced = api
         .patch(
             "a",
             &PatchParams::apply("two").force(),
-            &Patch::Apply(wanted("2")),
+            &Patch::Apply(desired("2")),
         )
         .await
         .unwrap();
@@ -257,14 +257,14 @@ async fn apply_conflicts_with_other_managers_unless_forced() {
         .unwrap();
     assert_eq!(edited.data.unwrap()["k"], "3");
     let refused = api
-        .patch("a", &PatchParams::apply("two"), &Patch::Apply(wanted("2")))
+        .patch("a", &PatchParams::apply("two"), &Patch::Apply(desired("2")))
         .await
         .unwrap_err();
     assert_eq!(code(&refused), 409, "an edit by hand takes the field over");
 }
 
 #[tokio::test]
-async fn deletions_keep_to_their_preconditions() {
+async fn deletion_honors_preconditions() {
     let server = ApiServer::new();
     let api = maps(server.client());
     let made = api
@@ -294,7 +294,7 @@ async fn deletions_keep_to_their_preconditions() {
 }
 
 #[tokio::test]
-async fn finalizers_and_grace_periods_hold_an_object() {
+async fn finalizers_and_grace_periods_delay_removal() {
     let server = ApiServer::new();
     let api: Api<Pod> = Api::default_namespaced(server.client());
     let pod: Pod = from(json!({
@@ -329,7 +329,7 @@ async fn finalizers_and_grace_periods_hold_an_object() {
 }
 
 #[tokio::test]
-async fn built_in_objects_get_their_defaults_and_keep_what_is_immutable() {
+async fn built_in_objects_have_defaults_and_immutable_fields() {
     let server = ApiServer::new();
     let pods: Api<Pod> = Api::default_namespaced(server.client());
     let pod: Pod = from(json!({
@@ -480,7 +480,7 @@ async fn custom_objects_follow_their_definition() {
 }
 
 #[tokio::test]
-async fn conditions_of_different_managers_live_beside_each_other() {
+async fn conditions_of_different_managers_coexist() {
     let server = ApiServer::new();
     server.define(&things()).unwrap();
     let api = thing_api(server.client());
@@ -667,7 +667,7 @@ async fn faults_happen_at_the_counted_request_and_are_recorded() {
 }
 
 #[tokio::test]
-async fn an_eviction_keeps_to_the_budget() {
+async fn eviction_honors_the_disruption_budget() {
     let server = ApiServer::new();
     let client = server.client();
     let pods: Api<Pod> = Api::default_namespaced(client.clone());
@@ -698,7 +698,7 @@ async fn an_eviction_keeps_to_the_budget() {
 }
 
 #[tokio::test]
-async fn a_namespace_that_goes_takes_no_new_objects() {
+async fn missing_or_terminating_namespace_rejects_new_objects() {
     let server = ApiServer::new();
     let absent: Api<ConfigMap> = Api::namespaced(server.client(), "elsewhere");
     let refused = absent

@@ -1,7 +1,6 @@
-//! The fake image's program, called as an agent calls it: verbs with a request, the engine as
-//! `render` says.
+//! Tests the fake engine binary by calling its verbs and starting it as an agent would.
 
-#![expect(clippy::unwrap_used, reason = "a test fails by it")]
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
 use std::io::Write as _;
@@ -15,8 +14,8 @@ use serde_json::{Value, json};
 const PROGRAM: &str = env!("CARGO_BIN_EXE_fake-engine");
 const SECRET: &str = "0123456789abcdef0123456789abcdef";
 
-/// Members on loopback addresses of their own; each test has a port of its own.
-struct Bench {
+/// Three members, each on its own loopback address. Each test uses a different port.
+struct Fixture {
     folder: tempfile::TempDir,
     port: u16,
     led: bool,
@@ -24,7 +23,7 @@ struct Bench {
     engines: Vec<(usize, Child)>,
 }
 
-impl Bench {
+impl Fixture {
     fn new(port: u16, led: bool) -> Self {
         let folder = tempfile::tempdir().unwrap();
         for index in 0..3 {
@@ -132,8 +131,8 @@ impl Bench {
             .spawn()
             .unwrap();
         self.engines.push((member, engine));
-        self.eventually("listens", |bench| {
-            TcpStream::connect(bench.address(member)).is_ok()
+        self.eventually("listens", |fixture| {
+            TcpStream::connect(fixture.address(member)).is_ok()
         });
     }
 
@@ -173,7 +172,7 @@ impl Bench {
     fn eventually(&self, what: &str, holds: impl Fn(&Self) -> bool) {
         let deadline = Instant::now() + Duration::from_secs(20);
         while !holds(self) {
-            assert!(Instant::now() < deadline, "never: {what}");
+            assert!(Instant::now() < deadline, "timed out waiting for: {what}");
             std::thread::sleep(Duration::from_millis(30));
         }
     }
@@ -200,7 +199,7 @@ impl Bench {
         (0..3).find(|member| self.ask(*member, "ROLE").starts_with("leader"))
     }
 
-    /// Three members that hold `k`.
+    /// Bootstraps a cluster of three members that all have the key `k`.
     fn found(&mut self) {
         assert_eq!(self.call(0, "prepare")["state"], "fresh");
         self.start(0);
@@ -217,13 +216,13 @@ impl Bench {
             self.start(member);
             self.call(member, "join");
         }
-        self.eventually("followers hold the data", |bench| {
-            (1..3).all(|member| bench.ask(member, "GET k") == "VALUE 1")
+        self.eventually("followers hold the data", |fixture| {
+            (1..3).all(|member| fixture.ask(member, "GET k") == "VALUE 1")
         });
     }
 }
 
-impl Drop for Bench {
+impl Drop for Fixture {
     fn drop(&mut self) {
         for (_, engine) in &mut self.engines {
             let _ended = engine.kill();
@@ -233,58 +232,60 @@ impl Drop for Bench {
 }
 
 #[test]
-fn a_cluster_is_founded_replicates_and_survives_its_leader() {
-    let mut bench = Bench::new(17_101, false);
-    bench.found();
-    let role = bench.call(0, "role");
+fn cluster_bootstraps_replicates_and_survives_leader_failure() {
+    let mut fixture = Fixture::new(17_101, false);
+    fixture.found();
+    let role = fixture.call(0, "role");
     assert_eq!(
         (&role["role"], &role["writable"]),
         (&json!("leader"), &json!(true))
     );
-    assert_eq!(bench.call(1, "health")["ready"], true);
+    assert_eq!(fixture.call(1, "health")["ready"], true);
     assert_eq!(
-        bench.call(1, "membership")["members"]
+        fixture.call(1, "membership")["members"]
             .as_array()
             .unwrap()
             .len(),
         3
     );
-    assert_eq!(bench.call(1, "can-disrupt")["allowed"], json!(["x-1"]));
-    bench.kill(0);
-    bench.eventually("another leads", |bench| {
-        bench.leader().is_some_and(|leader| leader != 0)
+    assert_eq!(fixture.call(1, "can-disrupt")["allowed"], json!(["x-1"]));
+    fixture.kill(0);
+    fixture.eventually("another leads", |fixture| {
+        fixture.leader().is_some_and(|leader| leader != 0)
     });
-    let leader = bench.leader().unwrap();
-    assert_eq!(bench.ask(leader, "SET k 2"), "OK 2");
+    let leader = fixture.leader().unwrap();
+    assert_eq!(fixture.ask(leader, "SET k 2"), "OK 2");
     assert_eq!(
-        bench.call(leader, "can-disrupt")["allowed"],
+        fixture.call(leader, "can-disrupt")["allowed"],
         json!([]),
         "two of three are left"
     );
-    assert_eq!(bench.call(0, "prepare")["state"], "existing");
-    bench.start(0);
-    bench.eventually("it catches up", |bench| bench.ask(0, "GET k") == "VALUE 2");
+    assert_eq!(fixture.call(0, "prepare")["state"], "existing");
+    fixture.start(0);
+    fixture.eventually("it catches up", |fixture| {
+        fixture.ask(0, "GET k") == "VALUE 2"
+    });
 }
 
 #[test]
 fn a_write_without_a_majority_is_not_acknowledged() {
-    let mut bench = Bench::new(17_102, false);
-    bench.found();
-    bench.kill(1);
-    bench.kill(2);
-    assert!(bench.ask(0, "SET k 2").starts_with("ERR"));
-    bench.eventually("it steps down", |bench| {
-        !bench.ask(0, "ROLE").starts_with("leader")
+    let mut fixture = Fixture::new(17_102, false);
+    fixture.found();
+    fixture.kill(1);
+    fixture.kill(2);
+    assert!(fixture.ask(0, "SET k 2").starts_with("ERR"));
+    fixture.eventually("it steps down", |fixture| {
+        !fixture.ask(0, "ROLE").starts_with("leader")
     });
-    assert_eq!(bench.call(0, "health")["ready"], false);
+    assert_eq!(fixture.call(0, "health")["ready"], false);
 }
 
 #[test]
-fn a_newcomer_has_no_say_before_it_has_the_writes_of_before() {
-    let mut bench = Bench::new(17_109, false);
-    bench.start(1);
+fn new_member_joins_only_after_catching_up() {
+    let mut fixture = Fixture::new(17_109, false);
+    fixture.start(1);
     let peer =
-        |index: usize| json!({"member": format!("x-{index}"), "address": bench.address(index)});
+        |index: usize| json!({"member": format!("x-{index}"), "address": fixture.address(index)});
     for (offset, is_member) in [(0, false), (1, true)] {
         let message = json!({
             "term": 1, "leader": "x-0", "uid": "u1", "version": 3, "newest": 2,
@@ -292,97 +293,97 @@ fn a_newcomer_has_no_say_before_it_has_the_writes_of_before() {
             "offset": offset, "offsetTerm": offset, "record": {"term": 1, "key": "k", "value": "1"},
         });
         assert!(
-            bench
+            fixture
                 .ask(1, &format!("APPEND {message}"))
                 .starts_with("HOLDS")
         );
-        let info: Value = serde_json::from_str(&bench.ask(1, "INFO")).unwrap();
+        let info: Value = serde_json::from_str(&fixture.ask(1, "INFO")).unwrap();
         assert_eq!(info["joined"], is_member, "with {} of 2 writes", offset + 1);
         let ballot =
             json!({"term": 1, "candidate": "x-0", "uid": "u1", "offset": 2, "offsetTerm": 1});
-        let vote = bench.ask(1, &format!("VOTE {ballot}"));
-        assert_eq!(vote, "YES", "the member that it learns from needs its vote");
+        let vote = fixture.ask(1, &format!("VOTE {ballot}"));
+        assert_eq!(vote, "YES", "the leader needs the new member's vote");
     }
 }
 
 #[test]
 fn a_member_that_left_is_never_started_again() {
-    let mut bench = Bench::new(17_103, false);
-    bench.found();
-    let (code, result) = bench.call_with(2, "leave", &Value::Null);
+    let mut fixture = Fixture::new(17_103, false);
+    fixture.found();
+    let (code, result) = fixture.call_with(2, "leave", &Value::Null);
     assert_eq!((code, &result["changed"]), (0, &json!(true)));
-    let (code, result) = bench.call_with(2, "leave", &Value::Null);
+    let (code, result) = fixture.call_with(2, "leave", &Value::Null);
     assert_eq!(
         (code, &result["changed"]),
         (0, &json!(false)),
-        "leaving twice is leaving once"
+        "leave is idempotent"
     );
     assert_eq!(
-        bench.call(0, "membership")["members"]
+        fixture.call(0, "membership")["members"]
             .as_array()
             .unwrap()
             .len(),
         2
     );
-    bench.kill(2);
-    assert_eq!(bench.call(2, "prepare")["state"], "retired");
+    fixture.kill(2);
+    assert_eq!(fixture.call(2, "prepare")["state"], "retired");
     let other = json!({"cluster": {"uid": "u2", "name": "x", "engineName": "x", "epoch": 1, "founded": true, "founding": false}});
-    let (_, result) = bench.call_with(1, "prepare", &other);
+    let (_, result) = fixture.call_with(1, "prepare", &other);
     assert_eq!(result["output"]["state"], "foreign");
-    fs::write(bench.root(1).join("data/db/cluster.json"), "{").unwrap();
-    assert_eq!(bench.call(1, "prepare")["state"], "unreadable");
+    fs::write(fixture.root(1).join("data/db/cluster.json"), "{").unwrap();
+    assert_eq!(fixture.call(1, "prepare")["state"], "unreadable");
 }
 
 #[test]
-fn live_settings_are_taken_up_and_others_wait() {
-    let mut bench = Bench::new(17_104, false);
-    bench.found();
-    bench.config = json!({"greeting": "hi", "cacheSize": "2Mi"});
-    let output = bench.call(0, "reconfigure");
+fn live_settings_apply_immediately_and_others_need_a_restart() {
+    let mut fixture = Fixture::new(17_104, false);
+    fixture.found();
+    fixture.config = json!({"greeting": "hi", "cacheSize": "2Mi"});
+    let output = fixture.call(0, "reconfigure");
     assert_eq!(output["pendingRestart"], json!(["cacheSize"]));
-    assert_eq!(bench.ask(0, "HELLO"), "hi");
-    bench.kill(0);
-    bench.start(0);
-    assert_eq!(bench.call(0, "reconfigure")["pendingRestart"], json!([]));
+    assert_eq!(fixture.ask(0, "HELLO"), "hi");
+    fixture.kill(0);
+    fixture.start(0);
+    assert_eq!(fixture.call(0, "reconfigure")["pendingRestart"], json!([]));
 }
 
 #[test]
-fn an_engine_with_agents_that_elect_takes_writes_only_after_promote() {
-    let mut bench = Bench::new(17_105, true);
-    bench.found();
-    bench.kill(0);
-    bench.start(0);
-    assert!(bench.ask(0, "SET k 2").starts_with("ERR"));
+fn engine_with_agent_elections_accepts_writes_only_after_promote() {
+    let mut fixture = Fixture::new(17_105, true);
+    fixture.found();
+    fixture.kill(0);
+    fixture.start(0);
+    assert!(fixture.ask(0, "SET k 2").starts_with("ERR"));
     let old = json!({"intent": {"role": "leader", "leader": "x-0", "epoch": 1}});
     assert_eq!(
-        bench.call_with(0, "promote", &old).0,
+        fixture.call_with(0, "promote", &old).0,
         23,
         "an older epoch is refused"
     );
-    bench.call(0, "promote");
-    assert_eq!(bench.ask(0, "SET k 2"), "OK 2");
-    bench.call(0, "demote");
-    assert!(bench.ask(0, "SET k 3").starts_with("ERR"));
+    fixture.call(0, "promote");
+    assert_eq!(fixture.ask(0, "SET k 2"), "OK 2");
+    fixture.call(0, "demote");
+    assert!(fixture.ask(0, "SET k 3").starts_with("ERR"));
 }
 
 #[test]
-fn nothing_is_answered_without_the_password() {
-    let mut bench = Bench::new(17_106, false);
-    bench.start(0);
-    assert!(bench.ask_with("wrong", 0, "GET k").starts_with("ERR"));
-    let config = fs::read_to_string(bench.root(0).join("run/db/fake.json")).unwrap();
+fn commands_require_authentication() {
+    let mut fixture = Fixture::new(17_106, false);
+    fixture.start(0);
+    assert!(fixture.ask_with("wrong", 0, "GET k").starts_with("ERR"));
+    let config = fs::read_to_string(fixture.root(0).join("run/db/fake.json")).unwrap();
     assert!(!config.contains(SECRET));
 }
 
 #[test]
-fn verbs_misbehave_as_they_are_told_and_record_every_call() {
-    let mut bench = Bench::new(17_107, false);
-    bench.config = json!({"misbehave": "prepare:refuse:1,membership:fail,role:crash,forget:pending,join:later,found:unknown"});
-    assert_eq!(bench.call_with(0, "prepare", &Value::Null).0, 22);
+fn verbs_inject_configured_faults_and_record_every_call() {
+    let mut fixture = Fixture::new(17_107, false);
+    fixture.config = json!({"misbehave": "prepare:refuse:1,membership:fail,role:crash,forget:pending,join:later,found:unknown"});
+    assert_eq!(fixture.call_with(0, "prepare", &Value::Null).0, 22);
     assert_eq!(
-        bench.call(0, "prepare")["state"],
+        fixture.call(0, "prepare")["state"],
         "fresh",
-        "once was asked for"
+        "the fault is injected only once"
     );
     for (verb, code) in [
         ("membership", 30),
@@ -391,21 +392,24 @@ fn verbs_misbehave_as_they_are_told_and_record_every_call() {
         ("join", 11),
         ("found", 31),
     ] {
-        assert_eq!(bench.call_with(0, verb, &Value::Null).0, code, "{verb}");
+        assert_eq!(fixture.call_with(0, verb, &Value::Null).0, code, "{verb}");
     }
     fs::write(
-        bench.root(0).join("data/db/misbehave"),
+        fixture.root(0).join("data/db/misbehave"),
         "health:garbage\nrender:huge\nleave:lie",
     )
     .unwrap();
-    assert_eq!(bench.call_with(0, "health", &Value::Null), (0, Value::Null));
+    assert_eq!(
+        fixture.call_with(0, "health", &Value::Null),
+        (0, Value::Null)
+    );
     assert!(
-        !fs::read(bench.root(0).join("result.json"))
+        !fs::read(fixture.root(0).join("result.json"))
             .unwrap()
             .is_empty()
     );
     assert_eq!(
-        bench
+        fixture
             .command(0, "render", &Value::Null)
             .status()
             .unwrap()
@@ -413,13 +417,13 @@ fn verbs_misbehave_as_they_are_told_and_record_every_call() {
         Some(0)
     );
     assert!(
-        fs::metadata(bench.root(0).join("result.json"))
+        fs::metadata(fixture.root(0).join("result.json"))
             .unwrap()
             .len()
             > 1 << 30
     );
-    assert_eq!(bench.call_with(0, "leave", &Value::Null).0, 0);
-    let calls = fs::read_to_string(bench.root(0).join("data/calls.jsonl")).unwrap();
+    assert_eq!(fixture.call_with(0, "leave", &Value::Null).0, 0);
+    let calls = fs::read_to_string(fixture.root(0).join("data/calls.jsonl")).unwrap();
     assert_eq!(calls.lines().count(), 10);
     assert_eq!(
         serde_json::from_str::<Value>(calls.lines().next().unwrap()).unwrap()["verb"],
@@ -429,24 +433,24 @@ fn verbs_misbehave_as_they_are_told_and_record_every_call() {
 
 #[test]
 fn a_verb_hangs_floods_and_leaves_processes_behind() {
-    let bench = Bench::new(17_108, false);
-    fs::create_dir_all(bench.root(0).join("data/db")).unwrap();
-    let told = |how: &str| {
+    let fixture = Fixture::new(17_108, false);
+    fs::create_dir_all(fixture.root(0).join("data/db")).unwrap();
+    let inject = |how: &str| {
         fs::write(
-            bench.root(0).join("data/db/misbehave"),
+            fixture.root(0).join("data/db/misbehave"),
             format!("health:{how}"),
         )
         .unwrap();
     };
-    told("hang");
-    let mut hangs = bench.command(0, "health", &Value::Null).spawn().unwrap();
+    inject("hang");
+    let mut hangs = fixture.command(0, "health", &Value::Null).spawn().unwrap();
     std::thread::sleep(Duration::from_millis(200));
     assert!(hangs.try_wait().unwrap().is_none());
     hangs.kill().unwrap();
     hangs.wait().unwrap();
 
-    told("flood");
-    let mut floods = bench
+    inject("flood");
+    let mut floods = fixture
         .command(0, "health", &Value::Null)
         .stdout(Stdio::piped())
         .stderr(Stdio::null())
@@ -458,8 +462,8 @@ fn a_verb_hangs_floods_and_leaves_processes_behind() {
     floods.kill().unwrap();
     floods.wait().unwrap();
 
-    told("orphan");
-    let mut leaves = bench
+    inject("orphan");
+    let mut leaves = fixture
         .command(0, "health", &Value::Null)
         .stdout(Stdio::piped())
         .stderr(Stdio::null())
@@ -467,8 +471,10 @@ fn a_verb_hangs_floods_and_leaves_processes_behind() {
         .unwrap();
     assert!(leaves.wait().unwrap().success());
     // A process that has just been started shows its arguments a moment later.
-    bench.eventually("a process is left", |bench| bench.left_behind().len() == 1);
-    let left = bench.left_behind();
+    fixture.eventually("a process is left", |fixture| {
+        fixture.left_behind().len() == 1
+    });
+    let left = fixture.left_behind();
     for pid in left {
         Command::new("kill").arg(pid.to_string()).status().unwrap();
     }

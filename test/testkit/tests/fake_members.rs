@@ -1,6 +1,6 @@
 //! Members in memory, driven as an operator drives them.
 
-#![expect(clippy::unwrap_used, reason = "a test fails by it")]
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::BTreeMap;
 
@@ -20,15 +20,15 @@ use serde_json::{Value, json};
 
 const UID: &str = "cluster-1";
 
-/// A hand-driven operator of one database.
-struct Bench {
+/// One database for which the test acts as the operator.
+struct Fixture {
     server: ApiServer,
     cluster: Cluster<FakeMembers>,
     members: FakeMembers,
     view: ClusterView,
 }
 
-impl Bench {
+impl Fixture {
     fn new(elections: Elections) -> Self {
         let server = ApiServer::new();
         let members = FakeMembers::new(FakeImage::new(elections).unwrap());
@@ -76,29 +76,29 @@ impl Bench {
     }
 
     fn with_three_members(elections: Elections) -> Self {
-        let mut bench = Self::new(elections);
-        bench.add("x-0");
-        bench.publish();
+        let mut fixture = Self::new(elections);
+        fixture.add("x-0");
+        fixture.publish();
         assert_eq!(
-            bench.run("x-0", Verb::Found, "found").state,
+            fixture.run("x-0", Verb::Found, "found").state,
             OperationState::Done
         );
-        bench.view.groups[0].founded = true;
-        bench.view.members[0].state = MemberState::Joined;
+        fixture.view.groups[0].founded = true;
+        fixture.view.members[0].state = MemberState::Joined;
         for name in ["x-1", "x-2"] {
-            bench.add(name);
-            bench.publish();
+            fixture.add(name);
+            fixture.publish();
             assert_eq!(
-                bench.status(name).blocked.unwrap().reason,
+                fixture.status(name).blocked.unwrap().reason,
                 "WaitingForAdmission"
             );
-            bench.view.members.last_mut().unwrap().state = MemberState::Joining;
-            bench.publish();
+            fixture.view.members.last_mut().unwrap().state = MemberState::Joining;
+            fixture.publish();
             assert_eq!(
-                bench.run(name, Verb::Join, &format!("join/{name}")).state,
+                fixture.run(name, Verb::Join, &format!("join/{name}")).state,
                 OperationState::Done
             );
-            bench
+            fixture
                 .view
                 .members
                 .iter_mut()
@@ -106,8 +106,8 @@ impl Bench {
                 .unwrap()
                 .state = MemberState::Joined;
         }
-        bench.publish();
-        bench
+        fixture.publish();
+        fixture
     }
 
     fn add(&mut self, name: &str) {
@@ -131,7 +131,7 @@ impl Bench {
         });
     }
 
-    /// Gives everybody the view under the next number.
+    /// Sends the view to all members with the next generation.
     fn publish(&mut self) {
         self.cluster.settle().unwrap();
         self.view.generation += 1;
@@ -163,7 +163,7 @@ impl Bench {
         self.members.operate("default", member, &request)
     }
 
-    /// Asks until the operation has ended.
+    /// Repeats the request until the operation has finished.
     fn run(&mut self, member: &str, verb: Verb, id: &str) -> OperationReport {
         for _ in 0..20 {
             let report = self.ask(member, Act::Verb(verb), id, None).unwrap();
@@ -214,136 +214,145 @@ fn pod(name: &str) -> Pod {
 }
 
 #[test]
-fn a_cluster_is_founded_once_joined_and_holds_its_data() {
-    let mut bench = Bench::with_three_members(Elections::Engine);
-    assert_eq!(bench.members.joined(UID).len(), 3);
-    bench.members.write(UID, "k", "1").unwrap();
+fn cluster_bootstraps_once_and_replicates_to_joined_members() {
+    let mut fixture = Fixture::with_three_members(Elections::Engine);
+    assert_eq!(fixture.members.joined(UID).len(), 3);
+    fixture.members.write(UID, "k", "1").unwrap();
     for member in ["x-0", "x-1", "x-2"] {
-        let status = bench.status(member);
+        let status = fixture.status(member);
         assert_eq!(status.engine.phase, EnginePhase::Running);
         assert!(status.health.unwrap().ready);
-        assert_eq!(bench.members.read("default", member)["k"], "1");
+        assert_eq!(fixture.members.read("default", member)["k"], "1");
     }
     let roles: Vec<Role> = ["x-0", "x-1", "x-2"]
-        .map(|member| bench.status(member).role.unwrap().role)
+        .map(|member| fixture.status(member).role.unwrap().role)
         .to_vec();
     assert_eq!(roles, [Role::Leader, Role::Follower, Role::Follower]);
-    let again = bench.run("x-0", Verb::Found, "found");
+    let again = fixture.run("x-0", Verb::Found, "found");
     assert_eq!(
         again.attempts, 1,
         "an operation that is done does not run again"
     );
-    let repeated = bench.run("x-0", Verb::Found, "found-2");
+    let repeated = fixture.run("x-0", Verb::Found, "found-2");
     assert!(!repeated.result.changed);
-    assert_eq!(bench.members.violations(), Vec::<String>::new());
+    assert_eq!(fixture.members.violations(), Vec::<String>::new());
 }
 
 #[test]
-fn nobody_founds_by_itself_and_only_the_founder_founds() {
-    let mut bench = Bench::new(Elections::Engine);
-    bench.add("x-0");
-    bench.add("x-1");
-    bench.publish();
+fn only_the_bootstrap_member_bootstraps_and_only_on_request() {
+    let mut fixture = Fixture::new(Elections::Engine);
+    fixture.add("x-0");
+    fixture.add("x-1");
+    fixture.publish();
     assert_eq!(
-        bench.status("x-0").blocked.unwrap().reason,
+        fixture.status("x-0").blocked.unwrap().reason,
         "WaitingForFounding"
     );
-    let refused = bench.run("x-1", Verb::Found, "found");
+    let refused = fixture.run("x-1", Verb::Found, "found");
     assert_eq!(
         (refused.state, refused.exit),
         (OperationState::Failed, Some(Exit::Conflict))
     );
-    assert_eq!(bench.members.violations().len(), 1);
+    assert_eq!(fixture.members.violations().len(), 1);
 }
 
 #[test]
-fn views_and_operations_of_the_past_are_refused() {
-    let mut bench = Bench::with_three_members(Elections::Engine);
+fn stale_views_and_operations_are_rejected() {
+    let mut fixture = Fixture::with_three_members(Elections::Engine);
     let status = |result: Result<u64, AgentError>| match result {
         Err(AgentError::Refused { status, .. }) => status,
         other => panic!("{other:?}"),
     };
-    let mut old = bench.view.clone();
+    let mut old = fixture.view.clone();
     old.generation -= 1;
     assert_eq!(
-        status(bench.members.put_view("default", "x-0", &signed(&old))),
+        status(fixture.members.put_view("default", "x-0", &signed(&old))),
         409
     );
     old.generation += 5;
     old.cluster_uid = "other".to_owned();
     assert_eq!(
-        status(bench.members.put_view("default", "x-0", &signed(&old))),
+        status(fixture.members.put_view("default", "x-0", &signed(&old))),
         403
     );
-    bench.view.operator_epoch = 2;
-    bench.publish();
-    let refused = bench
+    fixture.view.operator_epoch = 2;
+    fixture.publish();
+    let refused = fixture
         .ask("x-0", Act::Verb(Verb::Join), "late", None)
         .unwrap_err();
     assert!(matches!(refused, AgentError::Refused { status: 409, .. }));
 }
 
 #[test]
-fn a_member_comes_back_with_its_data_and_a_replaced_volume_is_seen() {
-    let mut bench = Bench::with_three_members(Elections::Engine);
-    bench.server.delete::<Pod>("default", "x-2", None).unwrap();
-    bench.cluster.settle().unwrap();
-    bench.members.write(UID, "k", "1").unwrap();
-    bench.server.create(&pod("x-2")).unwrap();
-    bench.cluster.settle().unwrap();
+fn restarted_member_keeps_its_data_and_replaced_volume_is_detected() {
+    let mut fixture = Fixture::with_three_members(Elections::Engine);
+    fixture
+        .server
+        .delete::<Pod>("default", "x-2", None)
+        .unwrap();
+    fixture.cluster.settle().unwrap();
+    fixture.members.write(UID, "k", "1").unwrap();
+    fixture.server.create(&pod("x-2")).unwrap();
+    fixture.cluster.settle().unwrap();
     assert_eq!(
-        bench.members.read("default", "x-2")["k"],
+        fixture.members.read("default", "x-2")["k"],
         "1",
         "it caught up"
     );
-    let incarnation = bench.status("x-2").incarnation.unwrap();
-    bench.view.members[2].incarnation = incarnation;
-    bench.publish();
-    assert_eq!(bench.status("x-2").blocked, None);
+    let incarnation = fixture.status("x-2").incarnation.unwrap();
+    fixture.view.members[2].incarnation = incarnation;
+    fixture.publish();
+    assert_eq!(fixture.status("x-2").blocked, None);
 
-    bench
+    fixture
         .server
         .delete::<PersistentVolumeClaim>("default", "data-x-2", None)
         .unwrap();
-    bench.server.delete::<Pod>("default", "x-2", None).unwrap();
-    bench.cluster.settle().unwrap();
+    fixture
+        .server
+        .delete::<Pod>("default", "x-2", None)
+        .unwrap();
+    fixture.cluster.settle().unwrap();
     assert_eq!(
-        bench.members.violations().len(),
+        fixture.members.violations().len(),
         1,
-        "data went while its member was joined"
+        "the data of a joined member was deleted"
     );
-    bench.server.create(&claim("x-2")).unwrap();
-    bench.server.create(&pod("x-2")).unwrap();
-    bench.publish();
+    fixture.server.create(&claim("x-2")).unwrap();
+    fixture.server.create(&pod("x-2")).unwrap();
+    fixture.publish();
     assert_eq!(
-        bench.status("x-2").blocked.unwrap().reason,
+        fixture.status("x-2").blocked.unwrap().reason,
         "VolumeReplaced"
     );
 }
 
 #[test]
 fn leaving_forgetting_and_disrupting_follow_the_quorum() {
-    let mut bench = Bench::with_three_members(Elections::Engine);
-    let allowed = |bench: &Bench, id: &str| -> Vec<String> {
-        let report = bench
+    let mut fixture = Fixture::with_three_members(Elections::Engine);
+    let allowed = |fixture: &Fixture, id: &str| -> Vec<String> {
+        let report = fixture
             .ask("x-0", Act::Verb(Verb::CanDisrupt), id, Some("x-1"))
             .unwrap();
-        Bench::output::<CanDisruptOutput>(report).allowed
+        Fixture::output::<CanDisruptOutput>(report).allowed
     };
-    assert_eq!(allowed(&bench, "ask-1"), ["x-1"]);
-    bench.server.delete::<Pod>("default", "x-2", None).unwrap();
-    bench.cluster.settle().unwrap();
-    assert!(allowed(&bench, "ask-2").is_empty());
-    let forgotten = bench
+    assert_eq!(allowed(&fixture, "ask-1"), ["x-1"]);
+    fixture
+        .server
+        .delete::<Pod>("default", "x-2", None)
+        .unwrap();
+    fixture.cluster.settle().unwrap();
+    assert!(allowed(&fixture, "ask-2").is_empty());
+    let forgotten = fixture
         .ask("x-0", Act::Verb(Verb::Forget), "forget", Some("x-2"))
         .unwrap();
     assert_eq!(forgotten.state, OperationState::Done);
-    let left = bench.run("x-1", Verb::Leave, "leave");
+    let left = fixture.run("x-1", Verb::Leave, "leave");
     assert_eq!(left.state, OperationState::Done);
-    let report = bench
+    let report = fixture
         .ask("x-0", Act::Verb(Verb::Membership), "list", None)
         .unwrap();
-    let members = Bench::output::<MembershipOutput>(report).members;
+    let members = Fixture::output::<MembershipOutput>(report).members;
     assert_eq!(
         members
             .iter()
@@ -351,105 +360,105 @@ fn leaving_forgetting_and_disrupting_follow_the_quorum() {
             .collect::<Vec<_>>(),
         ["x-0"]
     );
-    assert_eq!(bench.members.violations(), Vec::<String>::new());
+    assert_eq!(fixture.members.violations(), Vec::<String>::new());
 }
 
 #[test]
-fn settings_are_taken_up_live_or_wait_for_a_restart() {
-    let mut bench = Bench::with_three_members(Elections::Engine);
-    let config = &mut bench.view.components.get_mut("data").unwrap().config;
+fn settings_apply_live_or_wait_for_a_restart() {
+    let mut fixture = Fixture::with_three_members(Elections::Engine);
+    let config = &mut fixture.view.components.get_mut("data").unwrap().config;
     config.insert("greeting".to_owned(), "hi".to_owned());
     config.insert("cacheSize".to_owned(), "2Mi".to_owned());
-    bench.publish();
-    assert_eq!(bench.status("x-1").config.pending_restart, ["cacheSize"]);
-    let report = bench.ask("x-1", Act::Restart, "restart", None).unwrap();
+    fixture.publish();
+    assert_eq!(fixture.status("x-1").config.pending_restart, ["cacheSize"]);
+    let report = fixture.ask("x-1", Act::Restart, "restart", None).unwrap();
     assert_eq!(report.state, OperationState::Running);
-    bench.cluster.settle().unwrap();
-    let report = bench
+    fixture.cluster.settle().unwrap();
+    let report = fixture
         .members
         .operation("default", "x-1", "restart")
         .unwrap()
         .unwrap();
     assert_eq!(report.state, OperationState::Done);
-    assert!(bench.status("x-1").config.pending_restart.is_empty());
+    assert!(fixture.status("x-1").config.pending_restart.is_empty());
     assert_eq!(
         (
-            bench.members.count("x-1", "restart"),
-            bench.members.count("x-1", "start")
+            fixture.members.count("x-1", "restart"),
+            fixture.members.count("x-1", "start")
         ),
         (1, 2)
     );
 }
 
 #[test]
-fn agents_that_elect_promote_the_named_leader_again_after_a_restart() {
-    let mut bench = Bench::with_three_members(Elections::Agent);
-    assert!(bench.status("x-0").role.unwrap().writable);
-    bench.ask("x-0", Act::Restart, "restart", None).unwrap();
+fn agents_promote_the_assigned_leader_again_after_a_restart() {
+    let mut fixture = Fixture::with_three_members(Elections::Agent);
+    assert!(fixture.status("x-0").role.unwrap().writable);
+    fixture.ask("x-0", Act::Restart, "restart", None).unwrap();
     assert!(
-        bench.members.write(UID, "k", "1").is_err(),
+        fixture.members.write(UID, "k", "1").is_err(),
         "a restarted engine takes no writes"
     );
-    bench.cluster.settle().unwrap();
-    assert!(bench.status("x-0").role.unwrap().writable);
-    bench.members.write(UID, "k", "1").unwrap();
-    assert_eq!(bench.members.violations(), Vec::<String>::new());
+    fixture.cluster.settle().unwrap();
+    assert!(fixture.status("x-0").role.unwrap().writable);
+    fixture.members.write(UID, "k", "1").unwrap();
+    assert_eq!(fixture.members.violations(), Vec::<String>::new());
 }
 
 #[test]
-fn misbehaviour_shows_as_it_would_in_reality() {
-    let mut bench = Bench::with_three_members(Elections::Engine);
-    let join = |bench: &Bench, id: &str| bench.ask("x-1", Act::Verb(Verb::Join), id, None);
-    bench
+fn injected_verb_faults_produce_realistic_reports() {
+    let mut fixture = Fixture::with_three_members(Elections::Engine);
+    let join = |fixture: &Fixture, id: &str| fixture.ask("x-1", Act::Verb(Verb::Join), id, None);
+    fixture
         .members
         .misbehave("x-1", Verb::Join, Misbehaviour::Refuse, 1);
-    let refused = join(&bench, "a").unwrap();
+    let refused = join(&fixture, "a").unwrap();
     assert_eq!(
         (refused.state, refused.exit),
         (OperationState::Failed, Some(Exit::Unsafe))
     );
     assert_eq!(refused.result.blockers.len(), 1);
     assert_eq!(
-        join(&bench, "a").unwrap().state,
+        join(&fixture, "a").unwrap().state,
         OperationState::Done,
-        "asking again tries again"
+        "repeating the request retries it"
     );
 
-    bench
+    fixture
         .members
         .misbehave("x-1", Verb::Join, Misbehaviour::LoseReply, 1);
-    assert_eq!(join(&bench, "b").unwrap_err(), AgentError::Lost);
-    assert_eq!(join(&bench, "b").unwrap().state, OperationState::Done);
+    assert_eq!(join(&fixture, "b").unwrap_err(), AgentError::Lost);
+    assert_eq!(join(&fixture, "b").unwrap().state, OperationState::Done);
 
-    bench
+    fixture
         .members
         .misbehave("x-1", Verb::Join, Misbehaviour::Garbage, 9);
-    join(&bench, "c").unwrap();
-    bench.cluster.settle().unwrap();
-    let report = bench
+    join(&fixture, "c").unwrap();
+    fixture.cluster.settle().unwrap();
+    let report = fixture
         .members
         .operation("default", "x-1", "c")
         .unwrap()
         .unwrap();
     assert_eq!((report.state, report.attempts), (OperationState::Failed, 5));
-    bench.members.behave();
+    fixture.members.behave();
 
-    bench
+    fixture
         .members
         .misbehave("x-1", Verb::Join, Misbehaviour::Hang, 1);
-    join(&bench, "d").unwrap();
-    bench.cluster.settle().unwrap();
-    assert_eq!(join(&bench, "d").unwrap().state, OperationState::Running);
+    join(&fixture, "d").unwrap();
+    fixture.cluster.settle().unwrap();
+    assert_eq!(join(&fixture, "d").unwrap().state, OperationState::Running);
 
-    bench
+    fixture
         .members
         .misbehave("x-1", Verb::Join, Misbehaviour::Crash, 1);
-    join(&bench, "e").unwrap();
-    assert_eq!(bench.status("x-1").engine.phase, EnginePhase::Crashed);
-    assert_eq!(bench.status("x-1").health, None);
-    bench.cluster.settle().unwrap();
-    assert_eq!(bench.status("x-1").engine.phase, EnginePhase::Running);
+    join(&fixture, "e").unwrap();
+    assert_eq!(fixture.status("x-1").engine.phase, EnginePhase::Crashed);
+    assert_eq!(fixture.status("x-1").health, None);
+    fixture.cluster.settle().unwrap();
+    assert_eq!(fixture.status("x-1").engine.phase, EnginePhase::Running);
 
-    bench.members.cut_off("default", "x-1");
-    assert_eq!(join(&bench, "f").unwrap_err(), AgentError::Unreachable);
+    fixture.members.cut_off("default", "x-1");
+    assert_eq!(join(&fixture, "f").unwrap_err(), AgentError::Unreachable);
 }

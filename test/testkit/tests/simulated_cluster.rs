@@ -1,6 +1,6 @@
 //! The simulated cluster: what its controllers do with an operator's objects.
 
-#![expect(clippy::unwrap_used, reason = "a test fails by it")]
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::BTreeSet;
 
@@ -132,7 +132,7 @@ fn a_deleted_pod_comes_back_to_the_node_of_its_volume() {
 }
 
 #[test]
-fn a_claim_in_use_stays_and_its_volume_goes_by_its_policy() {
+fn claim_in_use_is_protected_and_volume_follows_its_reclaim_policy() {
     let server = ApiServer::new();
     let mut cluster = Cluster::new(&server, Journal::default()).unwrap();
     three_members(&server);
@@ -185,7 +185,7 @@ fn a_claim_in_use_stays_and_its_volume_goes_by_its_policy() {
     assert!(server.get::<PersistentVolume>("", &lost).is_none());
     assert!(cluster.workload().lines.contains(&format!("delete {lost}")));
 
-    // Adoption: the volume is released of its old claim and named by a new one.
+    // Adopt the volume: clear its old claim reference and name it in a new claim.
     server
         .edit::<PersistentVolume>("", &kept, |volume| {
             volume.spec.as_mut().unwrap().claim_ref = None;
@@ -232,7 +232,7 @@ fn volumes_grow_when_their_class_permits() {
 }
 
 #[test]
-fn a_silent_node_marks_its_pods_after_their_toleration_and_starts_them_when_it_is_back() {
+fn pods_on_an_unreachable_node_are_evicted_and_removed_when_it_recovers() {
     let server = ApiServer::new();
     let mut cluster = Cluster::new(&server, Journal::default()).unwrap();
     three_members(&server);
@@ -292,7 +292,7 @@ fn services_get_endpoints_and_budgets_their_counts() {
 }
 
 #[test]
-fn owned_objects_go_with_their_owner_and_namespaces_with_everything() {
+fn deletion_cascades_to_dependents_and_namespace_contents() {
     let server = ApiServer::new();
     let mut cluster = Cluster::new(&server, ()).unwrap();
     let owner: ConfigMap = server
@@ -320,7 +320,7 @@ fn owned_objects_go_with_their_owner_and_namespaces_with_everything() {
     server.request(http::Method::DELETE, path, "application/json", &Value::Null);
     assert!(
         server.get::<ConfigMap>("default", "o").is_some(),
-        "it waits for what it owns"
+        "the owner waits for its dependents"
     );
     cluster.settle().unwrap();
     assert!(server.get::<ConfigMap>("default", "o").is_none());
@@ -335,7 +335,7 @@ fn owned_objects_go_with_their_owner_and_namespaces_with_everything() {
 }
 
 #[test]
-fn a_pod_waits_for_what_it_mounts_and_for_its_image() {
+fn pod_waits_for_its_mounts_and_image() {
     let server = ApiServer::new();
     let mut cluster = Cluster::new(&server, Journal::default()).unwrap();
     let pod: Pod = from(json!({

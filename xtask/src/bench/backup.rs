@@ -1,6 +1,8 @@
-//! The mover's repository beside `zstd` and `restic`, on two backups of the same real database, each
-//! on one core. Agent, TLS and network are not in it. Processor time counts: the clock depends on the neighbours.
-//! The type's script adds a table of its own, of tools that back up the running engine beside a client.
+//! Compares the mover with `zstd` and `restic` on two backups of a real database, each on one core.
+//! Excludes the agent, TLS and the network.
+//!
+//! The comparison uses CPU time, because wall-clock time depends on other load. The type's script
+//! adds a table of tools that back up the running engine under client load.
 
 use std::fs;
 use std::path::Path;
@@ -19,12 +21,12 @@ pub struct Arguments {
     /// A type that has `test/backups`, which makes the two streams.
     #[arg(long = "type")]
     class: String,
-    /// Size of the database, in MiB; four times as much room is needed.
+    /// Size of the database, in MiB. Requires four times as much disk space.
     #[arg(long, default_value_t = 10_240)]
     size: u32,
 }
 
-/// What is run, and the folder that grows by it. The first is the measure of all.
+/// Label, command and output directory of each measurement. The first is the baseline.
 const ROWS: &[(&str, &str, &str)] = &[
     (
         "`zstd -1`",
@@ -69,6 +71,10 @@ const ROWS: &[(&str, &str, &str)] = &[
 ];
 
 /// Measures and prints a table.
+///
+/// # Errors
+///
+/// Fails if a tool cannot be installed, built or run.
 pub fn run(arguments: &Arguments) -> Result<()> {
     packages::ensure(&[("zstd", "zstd"), ("restic", "restic"), ("time", "time")])?;
     let store = Store::open()?;
@@ -96,7 +102,7 @@ pub fn run(arguments: &Arguments) -> Result<()> {
     compare(folder.path(), shell)
 }
 
-/// Runs the type's script, which leaves the two streams; answers its table.
+/// Runs the type's script, which writes the two backup streams. Returns the script's table.
 fn run_engine(
     store: &Store,
     arguments: &Arguments,
@@ -112,7 +118,7 @@ fn run_engine(
         .join("test/backups");
     let script =
         fs::read_to_string(&script).with_context(|| format!("--type: {}", script.display()))?;
-    // Debian's, for a container of the same Debian.
+    // The host's packages work in the container, because both use the same Debian release.
     if let Some(packages) = script
         .lines()
         .find_map(|line| line.strip_prefix("# packages: "))
@@ -164,7 +170,11 @@ fn compare(folder: &Path, shell: impl Fn(&str) -> Command) -> Result<()> {
 
 /// MiB of a file or folder.
 fn size_of(path: &Path) -> Result<f64> {
-    let said = process::capture(Command::new("du").arg("-sb").arg(path))?;
-    let bytes: f64 = said.split_whitespace().next().unwrap_or_default().parse()?;
+    let output = process::capture(Command::new("du").arg("-sb").arg(path))?;
+    let bytes: f64 = output
+        .split_whitespace()
+        .next()
+        .unwrap_or_default()
+        .parse()?;
     Ok(bytes / f64::from(1 << 20))
 }

@@ -1,21 +1,21 @@
 //! `cargo xtask bench failover`: how long an application cannot write when the leader changes.
 //!
-//! An engine with a `test/stress.py` is measured with a stock driver on a persistent connection through
-//! the Service, on loaded data and under its `benchmark` workload. For other engines the application
-//! opens a connection for every write.
+//! An engine with a `test/stress.py` is measured with a stock driver on a persistent connection
+//! through the Service, on loaded data and under its `benchmark` workload. For other engines the
+//! application opens a connection for every write.
 
 use std::thread::sleep;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use backlot_e2e::application::{self, Application, wait_for_write};
-use backlot_e2e::cluster::Scene;
+use backlot_e2e::cluster::Fixture;
 use backlot_e2e::database::{Database, now_milliseconds};
 use backlot_e2e::profile::Profile;
 use clap::Args;
 use serde_json::json;
 
-use super::witness::{self, Seen};
+use super::witness::{self, Observations};
 use crate::disruption::{BUSY, Disruption, FAILOVERS, NODE_LOSS, Target};
 use crate::install::{self, client_image, kubectl, local_cluster};
 
@@ -25,7 +25,7 @@ use crate::install::{self, client_image, kubectl, local_cluster};
 pub struct Arguments {
     #[command(flatten)]
     install: install::Arguments,
-    /// How often each fault is brought about.
+    /// Number of times that each fault is injected.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
     /// Only faults whose name ends with this; may be given more than once.
@@ -34,32 +34,37 @@ pub struct Arguments {
     /// Data to load first, in MiB.
     #[arg(long, default_value_t = 1024)]
     mebibytes: u32,
-    /// Do not probe for a second writable member. The probes compete with the failover for CPU time.
+    /// Do not probe for a second writable member. The probes compete with the failover for CPU
+    /// time.
     #[arg(long)]
     timing_only: bool,
 }
 
 const NAMESPACE: &str = "failover";
 
-/// What one fault cost.
+/// Measurements of one fault.
 pub struct Round {
     /// Longest time between two confirmed writes.
     pub gap: Duration,
-    /// From the fault until the Database is Ready with all members; it is not looked at in the first five seconds.
-    until_well: Duration,
-    /// Whether another member leads afterwards; else the same one came back in time.
+    /// Time from the fault until all members are Ready. The first five seconds are not observed.
+    recovery_time: Duration,
+    /// Whether the leader changed. If not, the original leader recovered in time.
     has_moved: bool,
-    seen: Seen,
+    seen: Observations,
     /// The last record that was confirmed.
     pub last_record: u32,
 }
 
 /// Runs on a local cluster, which must be up; it installs the operator first.
+///
+/// # Errors
+///
+/// Fails if a step fails or an acknowledged record is lost.
 pub fn run(arguments: &Arguments) -> Result<()> {
     let cluster = local_cluster(&arguments.install.cluster)?;
     install::install(&cluster, &arguments.install.types)?;
     let kubectl = kubectl(&cluster, NAMESPACE);
-    // Records that a failed run has left would stand in for lost ones.
+    // Records from a failed run could hide lost ones.
     kubectl.remove_namespace()?;
     kubectl.make_namespace()?;
     println!(
@@ -67,18 +72,18 @@ pub fn run(arguments: &Arguments) -> Result<()> {
          | Most writable at once (questions without an answer) | Seconds in which status names a wrong leader: p50, most | Until all is well: p50, most |\n\
          |---|---|---|---|---|---|---|---|"
     );
-    let scene = Scene {
+    let fixture = Fixture {
         kubectl,
         cluster: cluster.name,
     };
     for profile in arguments.install.types.profiles()? {
-        measure(arguments, &scene, &profile)?;
+        measure(arguments, &fixture, &profile)?;
     }
-    scene.clean_up()
+    fixture.clean_up()
 }
 
-fn measure(arguments: &Arguments, scene: &Scene, profile: &Profile) -> Result<()> {
-    let database = Database::new(&scene.kubectl, &format!("db-{}", profile.class), profile);
+fn measure(arguments: &Arguments, fixture: &Fixture, profile: &Profile) -> Result<()> {
+    let database = Database::new(&fixture.kubectl, &format!("db-{}", profile.class), profile);
     let mut manifest = database.manifest(profile.members);
     let is_loaded = profile.script(application::MODULE).is_some();
     manifest["spec"]["storage"]["size"] = json!(format!("{}Mi", 2048 + 4 * arguments.mebibytes));
@@ -87,7 +92,7 @@ fn measure(arguments: &Arguments, scene: &Scene, profile: &Profile) -> Result<()
         manifest["spec"]["resources"]["limits"]["memory"] =
             json!(format!("{}Mi", 512 + 3 * arguments.mebibytes));
     }
-    scene.kubectl.apply(&manifest.to_string())?;
+    fixture.kubectl.apply(&manifest.to_string())?;
     database.wait_ready(profile.members)?;
     if !database.has_failover()? {
         println!("{}: has no leader, or keeps it", profile.class);
@@ -107,20 +112,21 @@ fn measure(arguments: &Arguments, scene: &Scene, profile: &Profile) -> Result<()
         let mut rounds = vec![];
         for _ in 0..arguments.rounds {
             let round = measure_round(
-                scene,
+                fixture,
                 &database,
                 fault,
                 next,
                 is_loaded,
                 arguments.timing_only,
             )
-            .with_context(|| format!("{name}\n{}", database.story()))?;
+            .with_context(|| format!("{name}\n{}", database.diagnostics()))?;
             next = round.last_record + 1;
             rounds.push(round);
         }
         println!("| {} | {name} | {} |", profile.class, row(&rounds));
         ensure!(
-            // Engines that elect by themselves may keep an old leader for a while, whose writes get no majority.
+            // Engines with their own elections may briefly keep a stale leader, whose writes cannot
+            // reach a majority.
             !database.has_elections()? || rounds.iter().all(|round| round.seen.writable <= 1),
             "{name}: two members were writable at once"
         );
@@ -134,30 +140,30 @@ fn measure(arguments: &Arguments, scene: &Scene, profile: &Profile) -> Result<()
     database.delete()
 }
 
-/// The cells about the rounds of one fault.
+/// Formats the table cells for one fault.
 fn row(rounds: &[Round]) -> String {
     let of = |time: fn(&Round) -> Duration, percents: &[usize]| {
         percentiles(rounds.iter().map(time).collect(), percents)
     };
     let writable = rounds.iter().map(|round| round.seen.writable).max();
     let moved = rounds.iter().filter(|round| round.has_moved).count();
-    let asked: usize = rounds.iter().map(|round| round.seen.asked).sum();
+    let probes: usize = rounds.iter().map(|round| round.seen.probes).sum();
     let unanswered: usize = rounds.iter().map(|round| round.seen.unanswered).sum();
     let mut cells = [
         rounds.len().to_string(),
         moved.to_string(),
         of(|round| round.gap, &[0, 50, 99, 100]),
-        format!("{} ({unanswered} of {asked})", writable.unwrap_or(0)),
-        of(|round| round.seen.untrue, &[50, 100]),
-        of(|round| round.until_well, &[50, 100]),
+        format!("{} ({unanswered} of {probes})", writable.unwrap_or(0)),
+        of(|round| round.seen.stale_status, &[50, 100]),
+        of(|round| round.recovery_time, &[50, 100]),
     ];
-    if asked == 0 {
+    if probes == 0 {
         cells[3..5].fill("not probed".to_owned());
     }
     cells.join(" | ")
 }
 
-/// In seconds, by nearest rank: of fewer than a hundred, p99 is the most.
+/// Formats nearest-rank percentiles in seconds. With fewer than 100 samples, p99 is the maximum.
 pub(super) fn percentiles(mut times: Vec<Duration>, percents: &[usize]) -> String {
     times.sort();
     let at = |percent: &usize| (times.len() * percent).div_ceil(100).saturating_sub(1);
@@ -166,25 +172,30 @@ pub(super) fn percentiles(mut times: Vec<Duration>, percents: &[usize]) -> Strin
     all.join(", ")
 }
 
-/// Cuts the power of the leader's node on this local cluster while records are written, and starts it again.
+/// Cuts the power of the leader's node on this local cluster while records are written, and starts
+/// it again.
+///
+/// # Errors
+///
+/// Fails if a step fails or an acknowledged record is lost.
 pub fn lose_leaders_node(cluster: &str, database: &Database, first: u32) -> Result<Round> {
-    let scene = Scene {
+    let fixture = Fixture {
         kubectl: database.kubectl.clone(),
         cluster: cluster.to_owned(),
     };
-    measure_round(&scene, database, &NODE_LOSS, first, false, false)
+    measure_round(&fixture, database, &NODE_LOSS, first, false, false)
 }
 
 /// One fault under writes. Fails if an acknowledged record is lost.
 fn measure_round(
-    scene: &Scene,
+    fixture: &Fixture,
     database: &Database,
     fault: &Disruption,
     first: u32,
     is_loaded: bool,
     timing_only: bool,
 ) -> Result<Round> {
-    let target = Target::leader(scene, database, &client_image()?)?;
+    let target = Target::leader(fixture, database, &client_image()?)?;
     if is_loaded {
         Application::install(database)?.start(first, &["benchmark"])?;
     } else {
@@ -200,8 +211,8 @@ fn measure_round(
         database.wait_ready(database.profile.members)?;
         Ok(Duration::from_millis(now_milliseconds()? - start))
     };
-    let (until_well, seen) = if timing_only {
-        (recover()?, Seen::default())
+    let (recovery_time, seen) = if timing_only {
+        (recover()?, Observations::default())
     } else {
         witness::during(database, recover)?
     };
@@ -214,7 +225,7 @@ fn measure_round(
     database.verify(first, last)?;
     Ok(Round {
         gap: Duration::from_millis(longest),
-        until_well,
+        recovery_time,
         has_moved: database.leader()? != Some(target.member),
         seen,
         last_record: last,

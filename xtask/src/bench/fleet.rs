@@ -1,8 +1,8 @@
-//! `cargo xtask bench fleet N…`: for each N, one operator creates and keeps N databases, and a bare
-//! writer creates the same objects, each on a new control plane without nodes.
+//! `cargo xtask bench fleet N…`: for each N, compares an operator that manages N databases with a
+//! baseline writer of the same objects. Each runs on a new control plane without real nodes.
 //!
-//! Invariant: nothing outlives this process. `backlot-scale-bench` is the first process of namespaces of
-//! its own and ends when its input does; the kernel then ends the rest.
+//! No child outlives this process: `backlot-scale-bench` is PID 1 of its own namespaces and exits
+//! when its input closes, and the kernel then kills the rest.
 
 use std::env::join_paths;
 use std::fs;
@@ -32,14 +32,18 @@ pub struct Arguments {
     rest_seconds: u64,
 }
 
-/// Who makes the objects.
+/// The client that creates the objects.
 #[derive(Clone, Copy)]
-enum Who {
+enum Creator {
     Operator,
     Writer,
 }
 
 /// Measures, and prints one table.
+///
+/// # Errors
+///
+/// Fails if the build or a benchmark run fails.
 pub fn run(arguments: &Arguments) -> Result<()> {
     let parts = ControlPlaneParts::prepare("fleet", &["fleet", "operator", "writer"])?;
     let mut programs = vec![parts.programs.clone(), build()?];
@@ -47,7 +51,7 @@ pub fn run(arguments: &Arguments) -> Result<()> {
     let mut runs = vec![];
     for databases in &arguments.databases {
         let measure = |who| {
-            world(
+            run_isolated(
                 &parts.folder,
                 &programs,
                 who,
@@ -58,8 +62,8 @@ pub fn run(arguments: &Arguments) -> Result<()> {
         // The writer copies what the operator made.
         let run = Run {
             databases: *databases,
-            operator: measure(Who::Operator)?,
-            writer: measure(Who::Writer)?,
+            operator: measure(Creator::Operator)?,
+            writer: measure(Creator::Writer)?,
         };
         runs.push(run);
         if let Some(file) = &arguments.json {
@@ -72,7 +76,7 @@ pub fn run(arguments: &Arguments) -> Result<()> {
     Ok(())
 }
 
-/// Builds the operator as it is released, and the program that measures it; answers their folder.
+/// Builds the operator and the benchmark in release mode, and returns their directory.
 fn build() -> Result<PathBuf> {
     let mut build = crate::cargo::cargo();
     build.args(["build", "--release", "--locked"]).args([
@@ -91,17 +95,17 @@ fn build() -> Result<PathBuf> {
     Ok(target.join("release"))
 }
 
-/// Runs `backlot-scale-bench` in a world of its own and answers what it measured.
-fn world(
+/// Runs `backlot-scale-bench` in new Linux namespaces and returns its results.
+fn run_isolated(
     folder: &Path,
     programs: &[PathBuf],
-    who: Who,
+    who: Creator,
     databases: u32,
     rest_seconds: u64,
 ) -> Result<Value> {
     let who = match who {
-        Who::Operator => "operator",
-        Who::Writer => "writer",
+        Creator::Operator => "operator",
+        Creator::Writer => "writer",
     };
     println!("  {databases} databases, {who}");
     let mut child = Command::new("unshare")
@@ -117,14 +121,14 @@ fn world(
         .args([who, "--databases", &databases.to_string()])
         .args(["--rest-seconds", &rest_seconds.to_string(), "--folder"])
         .arg(folder)
-        // Proxies and the like are settings of who calls.
+        // Do not inherit the caller's settings, such as proxies.
         .env_clear()
         .env("PATH", join_paths(programs)?)
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .spawn()
         .context("start unshare")?;
-    // Open until the end of this process, however that comes.
+    // The pipe closes when this process exits for any reason.
     let _input = child.stdin.take();
     let output = child.wait_with_output()?;
     if !output.status.success() {

@@ -1,7 +1,8 @@
-//! `cargo xtask bench hub`: the hub as it is shipped, in a pod, with many Databases at several sites.
+//! `cargo xtask bench hub`: measures the released hub in a pod, with many Databases at several
+//! sites.
 //!
-//! No machine of this size runs so many engines. So the Databases are copies of a real one's spec and status, with no operator
-//! behind them, and the sites are one real API server under several names, each with a connection of its own.
+//! One machine cannot run that many engines. The Databases are therefore copies of a real object,
+//! without an operator. All sites are the same API server, each with its own connection.
 
 use std::process::{Command, Stdio};
 use std::thread::sleep;
@@ -26,12 +27,16 @@ pub struct Arguments {
     /// Number of sites.
     #[arg(long, default_value_t = 3, value_parser = value_parser!(u32).range(1..=50))]
     sites: u32,
-    /// Databases of each, ten in a namespace.
+    /// Number of Databases per site, ten per namespace.
     #[arg(long, default_value_t = 370, value_parser = value_parser!(u32).range(1..=5000))]
     databases: u32,
 }
 
 /// Measures on a local cluster of its own.
+///
+/// # Errors
+///
+/// Fails if the cluster setup or a measurement fails.
 pub fn run(arguments: &Arguments) -> Result<()> {
     let hub = Site {
         name: "site-1",
@@ -39,12 +44,12 @@ pub fn run(arguments: &Arguments) -> Result<()> {
     };
     down(&hub.cluster)?;
     up(&hub.cluster, Options::default())?;
-    let outcome = furnish(&hub, arguments.databases).and_then(|()| measure(&hub, arguments));
+    let outcome = set_up(&hub, arguments.databases).and_then(|()| measure(&hub, arguments));
     down(&hub.cluster)?;
     outcome
 }
 
-fn furnish(site: &Site, databases: u32) -> Result<()> {
+fn set_up(site: &Site, databases: u32) -> Result<()> {
     let profile = Profile::all()?
         .into_iter()
         .find(Profile::is_quick)
@@ -55,7 +60,7 @@ fn furnish(site: &Site, databases: u32) -> Result<()> {
     let mut copy = model.get()?;
     model.delete()?;
     site.helm(&json!({"replicas": 0}))?;
-    // Without the subresource a status is stored as it comes.
+    // Without the status subresource, a create request can set the status.
     model.kubectl.run(&[
         "patch",
         "crd/databases.backlot.dev",
@@ -88,7 +93,7 @@ fn measure(hub: &Site, Arguments { sites, databases }: &Arguments) -> Result<()>
         )
     };
     println!("\n{sites} sites of {databases} databases");
-    let began = Instant::now();
+    let started = Instant::now();
     for site in 2..=*sites {
         hub.add_site(
             &format!("site-{site}"),
@@ -99,7 +104,7 @@ fn measure(hub: &Site, Arguments { sites, databases }: &Arguments) -> Result<()>
         Ok((list()? == all).then_some(()))
     })?;
     row(
-        began.elapsed().as_millis(),
+        started.elapsed().as_millis(),
         "ms from adding the other sites until all are listed",
     );
     let before = Reading::take(hub)?;
@@ -116,16 +121,16 @@ fn measure(hub: &Site, Arguments { sites, databases }: &Arguments) -> Result<()>
         "ms of CPU in that minute",
     );
     row(rested.memory_kib >> 10, "MiB of memory");
-    let began = Instant::now();
+    let started = Instant::now();
     list()?;
     row(
-        began.elapsed().as_millis(),
+        started.elapsed().as_millis(),
         "ms for kubectl get fleetdatabases -A",
     );
-    let began = Instant::now();
+    let started = Instant::now();
     kubectl.run(&["get", "databases", "-A"])?;
     row(
-        began.elapsed().as_millis(),
+        started.elapsed().as_millis(),
         "ms for kubectl get databases -A at one site",
     );
     browser::run("load.js", &json!({"page": hub.page()?, "dba": hub.dba()?}))?;
@@ -149,7 +154,7 @@ fn row(number: impl std::fmt::Display, what: &str) {
     println!("{number:>8}  {what}");
 }
 
-/// What the hub has taken since its start.
+/// The hub's resource usage since its start.
 struct Reading {
     requests: u64,
     writes: u64,

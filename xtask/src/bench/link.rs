@@ -1,5 +1,7 @@
-//! `cargo xtask bench link`: a mirror between two local clusters. An application at each site tries to write one record after the
-//! other, each over a connection of its own, with 20 ms between two tries; so a gap has the time of one such write in it.
+//! `cargo xtask bench link`: measures a mirror between two local clusters.
+//!
+//! A client at each site attempts writes 20 ms apart, each on a new connection. A measured gap
+//! therefore includes the duration of one write.
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -22,20 +24,24 @@ use crate::install::{self, client_image};
 pub struct Arguments {
     #[command(flatten)]
     install: install::Arguments,
-    /// How often writes go over and back.
+    /// Number of switchovers in each direction.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=20))]
     rounds: u8,
-    /// Take the clusters as an earlier run has left them, and install nothing.
+    /// Reuse the clusters of an earlier run and install nothing.
     #[arg(long)]
     reuse: bool,
 }
 
-/// For so long the lag is looked at.
+/// Duration of the lag measurement.
 const LOAD: Duration = Duration::from_secs(30);
-/// Records that are written at once meanwhile.
+/// Records per batch during the lag measurement.
 const BATCH: u32 = 2000;
 
 /// Runs on the local clusters NAME and NAME-west, which it starts and leaves.
+///
+/// # Errors
+///
+/// Fails if a step fails or an acknowledged record is lost.
 pub fn run(arguments: &Arguments) -> Result<()> {
     let mut profiles = arguments.install.types.profiles()?;
     profiles.retain(Profile::mirrors);
@@ -45,7 +51,7 @@ pub fn run(arguments: &Arguments) -> Result<()> {
         east.start(&profiles)?;
         west.start(&profiles)?;
     }
-    east.gather(&west)?;
+    east.connect_site(&west)?;
     println!(
         "A round trip takes {:.1?}.\n",
         round_trip(&east.cluster, &west.cluster)?
@@ -57,7 +63,7 @@ pub fn run(arguments: &Arguments) -> Result<()> {
     for profile in &profiles {
         let link = Link::new(&east, [&west, &east], profile);
         link.remove()?;
-        link.furnish(&client_image()?)?;
+        link.set_up(&client_image()?)?;
         link.begin()?;
         let (planned, lag) = (planned(&link, arguments.rounds)?, lag(&link)?);
         println!(
@@ -65,7 +71,7 @@ pub fn run(arguments: &Arguments) -> Result<()> {
             link.name,
             forced(&link)?.as_secs_f64()
         );
-        east.gather(&west)?;
+        east.connect_site(&west)?;
         link.remove()?;
     }
     Ok(())
@@ -79,7 +85,10 @@ fn planned(link: &Link<'_>, rounds: u8) -> Result<String> {
             .iter()
             .try_for_each(|it| link.switch_to(*it).and_then(|()| link.wait_for_write(*it)))
     })?;
-    ensure!(writes.gaps.len() == sides.len(), "both took writes at once");
+    ensure!(
+        writes.gaps.len() == sides.len(),
+        "both sides accepted writes at the same time"
+    );
     Ok(format!(
         "{} | {} | 0 of {}",
         sides.len(),
@@ -90,16 +99,18 @@ fn planned(link: &Link<'_>, rounds: u8) -> Result<String> {
 
 /// The same records are written again and again, so that they fit into any member.
 fn lag(link: &Link<'_>) -> Result<String> {
-    let (source, first, began) = (link.end(Source), link.unused(), Instant::now());
+    let (source, first, started) = (link.end(Source), link.unused(), Instant::now());
     let (mut records, mut lags) = (0, vec![]);
-    while began.elapsed() < LOAD {
+    while started.elapsed() < LOAD {
         source.write(first + 1, first + BATCH)?;
         records += u64::from(BATCH);
-        let half = link
+        let local_link = link
             .end(Target)
             .kubectl
             .get("localdatabaselink", &link.name)?;
-        lags.push(half.context("no half")?["status"]["lag"].take());
+        lags.push(
+            local_link.context("the LocalDatabaseLink does not exist")?["status"]["lag"].take(),
+        );
     }
     let spread = |field: &str| {
         let mut all: Vec<_> = lags.iter().filter_map(|it| it[field].as_u64()).collect();
@@ -114,7 +125,7 @@ fn lag(link: &Link<'_>) -> Result<String> {
         .unwrap_or_default();
     Ok(format!(
         "{} | {} s; {} {unit}",
-        records / began.elapsed().as_secs(),
+        records / started.elapsed().as_secs(),
         spread("seconds"),
         spread("amount")
     ))
@@ -122,11 +133,11 @@ fn lag(link: &Link<'_>) -> Result<String> {
 
 /// From the forced failover until the target confirms a write, with the source cut off.
 fn forced(link: &Link<'_>) -> Result<Duration> {
-    link.flows_from(Source)?;
+    link.wait_for_replication(Source)?;
     cut(&link.hub().cluster, &link.site(Source).cluster)?;
-    link.wait_says("SiteUnreachable")?;
+    link.wait_for_message("SiteUnreachable")?;
     link.end(Target).start_writing(link.unused())?;
-    // The application is trying by then.
+    // Give the writer time to start.
     sleep(Duration::from_secs(2));
     let start = now_milliseconds()?;
     link.confirm("forceFailover")?;

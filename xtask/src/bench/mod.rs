@@ -1,4 +1,4 @@
-//! Numbers, as commands: `cargo xtask bench …`. They are printed, never asserted: machines are
+//! Benchmarks: `cargo xtask bench …`. Timings are printed and never asserted, because machines are
 //! shared and noisy.
 
 mod backup;
@@ -21,24 +21,28 @@ pub struct Arguments {
     suite: Suite,
 }
 
-/// What can be measured.
+/// The available benchmarks.
 #[derive(Clone, Debug, Subcommand)]
 enum Suite {
     /// Objects, API requests, memory, sizes, time to Ready, with real engines on a local cluster.
     Skeleton(skeleton::Arguments),
-    /// How long nobody takes writes when a leader is lost, with real engines on a local cluster.
+    /// Write downtime after the loss of a leader, with real engines on a local cluster.
     Failover(failover::Arguments),
-    /// One operator with many databases, beside a client that only writes their objects.
+    /// One operator with many databases, compared with a client that only writes their objects.
     Fleet(fleet::Arguments),
     /// The hub's memory, requests and page, with many databases at several sites.
     Hub(hub::Arguments),
-    /// Lag of a mirror and how long nobody takes writes in a switchover, between two local clusters.
+    /// Mirror lag and write downtime during a switchover, between two local clusters.
     Link(link::Arguments),
-    /// Speed, memory and size of backups and restores, beside zstd and restic.
+    /// Speed, memory and size of backups and restores, compared with zstd and restic.
     Backup(backup::Arguments),
 }
 
 /// Runs a suite.
+///
+/// # Errors
+///
+/// Fails if the benchmark cannot complete.
 pub fn run(arguments: &Arguments) -> Result<()> {
     if std::env::var_os("BACKLOT_PROFILE").is_none() {
         crate::image::use_release_profile();

@@ -1,5 +1,5 @@
-//! `cargo xtask bench skeleton`: objects, requests, memory and sizes, with real engines on the local
-//! cluster.
+//! `cargo xtask bench skeleton`: objects, requests, memory and sizes, with real engines on the
+//! local cluster.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -17,7 +17,7 @@ use crate::install::{self, kubectl, local_cluster};
 
 /// Arguments of `bench skeleton`.
 #[derive(Args, Clone, Debug)]
-// The group of `install`'s arguments, which are flattened in, has the type's name already.
+// The flattened `install::Arguments` already uses the default group name.
 #[group(id = "skeleton")]
 pub struct Arguments {
     #[command(flatten)]
@@ -42,6 +42,10 @@ const KINDS: &[&str] = &[
 ];
 
 /// Runs on a local cluster, which must be up; it installs the operator first.
+///
+/// # Errors
+///
+/// Fails if the installation or a measurement fails.
 pub fn run(arguments: &Arguments) -> Result<()> {
     let cluster = local_cluster(&arguments.install.cluster)?;
     install::install(&cluster, &arguments.install.types)?;
@@ -57,7 +61,7 @@ pub fn run(arguments: &Arguments) -> Result<()> {
     kubectl.remove_namespace()
 }
 
-/// Creates one Database and prints what that took and made.
+/// Creates one Database and prints the duration, object count and API requests.
 fn creation(operator: &Kubectl, kubectl: &Kubectl, profile: &Profile) -> Result<()> {
     let database = Database::new(kubectl, &format!("db-{}", profile.class), profile);
     let (before, others) = (requests(operator)?, objects(kubectl)?);
@@ -107,7 +111,7 @@ fn creation(operator: &Kubectl, kubectl: &Kubectl, profile: &Profile) -> Result<
     Ok(())
 }
 
-/// How long the founder's engine took from its start until it answered, by the agent's own log.
+/// Returns the shortest engine startup time in the members' agent logs.
 fn bare_start(kubectl: &Kubectl, database: &Database) -> Result<String> {
     let mut shortest: Option<f64> = None;
     for member in database.members()? {
@@ -141,7 +145,7 @@ fn objects(kubectl: &Kubectl) -> Result<BTreeMap<String, usize>> {
         .collect()
 }
 
-/// Requests of all operator replicas so far, by method; watches apart.
+/// Counts the requests of all operator replicas by method. Watches are counted separately.
 fn requests(operator: &Kubectl) -> Result<BTreeMap<String, u64>> {
     let pods = operator.list("pods", "app.kubernetes.io/name=backlot-operator")?;
     let mut counts = BTreeMap::new();

@@ -1,4 +1,5 @@
-//! The table of `cargo xtask bench fleet`: a row for each number, a column for each run, in Markdown.
+//! The table of `cargo xtask bench fleet`: a row for each number, a column for each run, in
+//! Markdown.
 
 use std::collections::BTreeMap;
 
@@ -152,7 +153,7 @@ impl Run {
     }
 }
 
-/// NaN, which is seen in the table, where nothing was measured.
+/// Returns a measurement, or NaN so that a missing value is visible in the table.
 fn number(measured: &Value, pointer: &str) -> f64 {
     measured
         .pointer(pointer)
@@ -160,7 +161,7 @@ fn number(measured: &Value, pointer: &str) -> f64 {
         .unwrap_or(f64::NAN)
 }
 
-/// The table.
+/// Renders the table.
 pub fn text(runs: &[Run]) -> String {
     let columns = runs.iter().map(|run| format!(" N = {} |", run.databases));
     let mut lines = vec![

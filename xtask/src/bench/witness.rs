@@ -1,7 +1,7 @@
-//! Who takes writes during a fault, by the engines' own word, and whether status says the same.
+//! Probes which engines are writable during a fault, and compares that with the Database status.
 //!
-//! Members are asked from this machine, past Kubernetes and the network: so also one whose node is cut off, and the
-//! container of a pod that was deleted by force.
+//! Probes enter the containers from the host and bypass Kubernetes and the network. They therefore
+//! also reach partitioned nodes and force-deleted pods.
 
 use std::fs;
 use std::io::{BufRead as _, BufReader};
@@ -15,27 +15,32 @@ use anyhow::{Context as _, Result, anyhow, ensure};
 use backlot_e2e::database::Database;
 use serde_json::Value;
 
-/// Between two looks. Each starts a verb in every member, on the cores that those share.
+/// Interval between probes. Each probe runs a verb in every member and competes with them for CPU.
 const PAUSE: Duration = Duration::from_millis(400);
 
 /// What was seen during one fault.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Seen {
-    /// Most leaders that were writable at one moment.
+pub struct Observations {
+    /// Maximum number of simultaneously writable leaders.
     pub writable: usize,
     /// For how long status named a leader that was not seen writable.
-    pub untrue: Duration,
-    /// How often a member was asked.
-    pub asked: usize,
-    /// How often it gave no answer, as an engine that starts, is down, or hangs.
+    pub stale_status: Duration,
+    /// Number of probes.
+    pub probes: usize,
+    /// Number of probes without a response, for example from a starting, stopped or hung engine.
     pub unanswered: usize,
 }
 
-/// Watches the members while `work` is done.
+/// Probes the members while `work` runs.
 ///
 /// # Errors
-/// Those of `work`; and when status or members could not be seen at all, which must not look like "no second leader".
-pub fn during<T>(database: &Database, work: impl FnOnce() -> Result<T>) -> Result<(T, Seen)> {
+///
+/// Fails if `work` fails, or the status or members could not be observed. Missing observations must
+/// not count as the absence of a second leader.
+pub fn during<T>(
+    database: &Database,
+    work: impl FnOnce() -> Result<T>,
+) -> Result<(T, Observations)> {
     let uid = database.get()?["status"]["clusterUid"].take();
     let uid = uid.as_str().context("status has no clusterUid")?;
     let (name, leader) = (&database.name, "jsonpath={.status.leader}{'\\n'}");
@@ -52,12 +57,12 @@ pub fn during<T>(database: &Database, work: impl FnOnce() -> Result<T>) -> Resul
                 *named() = Some(line);
             }
         });
-        let looks = scope.spawn(|| {
-            let (mut seen, mut last) = (Seen::default(), Instant::now());
+        let sampler = scope.spawn(|| {
+            let (mut seen, mut last) = (Observations::default(), Instant::now());
             while !is_over.load(Ordering::Relaxed) {
-                let writable = at_once(containers(uid), |container| {
+                let writable = simultaneous_matches(containers(uid), |container| {
                     let leads = container.leads();
-                    seen.asked += 1;
+                    seen.probes += 1;
                     seen.unanswered += usize::from(leads.is_none());
                     leads == Some(true)
                 });
@@ -72,7 +77,9 @@ pub fn during<T>(database: &Database, work: impl FnOnce() -> Result<T>) -> Resul
         is_over.store(true, Ordering::Relaxed);
         let has_ended = watch.try_wait().is_ok_and(|status| status.is_some());
         drop((watch.kill(), watch.wait()));
-        let seen = looks.join().map_err(|_| anyhow!("a look panicked"));
+        let seen = sampler
+            .join()
+            .map_err(|_| anyhow!("the probe thread panicked"));
         (done, seen.map(|seen| (seen, has_ended)))
     });
     let (done, (seen, has_ended)) = (done?, seen?);
@@ -81,19 +88,20 @@ pub fn during<T>(database: &Database, work: impl FnOnce() -> Result<T>) -> Resul
     Ok((done, seen))
 }
 
-impl Seen {
-    /// One look, which stands for the time that has `passed` since the one before. `named` is empty without a leader.
+impl Observations {
+    /// Adds a sample that covers the duration `passed`. `named` is the leader in the status, or
+    /// empty.
     fn add(&mut self, writable: &[&str], named: &str, passed: Duration) {
         self.writable = self.writable.max(writable.len());
         if !named.is_empty() && !writable.contains(&named) {
-            self.untrue += passed;
+            self.stale_status += passed;
         }
     }
 }
 
-/// Those of which something holds at one moment. They are asked in turn, and a leader may change between two
-/// answers: so all but the last are asked once more.
-fn at_once<T>(mut all: Vec<T>, mut holds: impl FnMut(&T) -> bool) -> Vec<T> {
+/// Returns the items that satisfy `holds` simultaneously. Probes are sequential and the leader may
+/// change between them, so all matches but the last are probed again.
+fn simultaneous_matches<T>(mut all: Vec<T>, mut holds: impl FnMut(&T) -> bool) -> Vec<T> {
     all.retain(&mut holds);
     let last = all.pop();
     all.retain(holds);
@@ -108,7 +116,7 @@ struct Container {
     environment: Vec<(String, String)>,
 }
 
-/// All that run for a database on this machine.
+/// Finds the running containers of a database on this host.
 fn containers(uid: &str) -> Vec<Container> {
     let processes = fs::read_dir("/proc").into_iter().flatten().flatten();
     let found = processes.filter_map(|process| {
@@ -128,8 +136,8 @@ fn containers(uid: &str) -> Vec<Container> {
 }
 
 impl Container {
-    /// Whether its engine says that it leads and takes writes; `None` without an answer within a second. Followers of
-    /// some engines take writes, too, and hand them on.
+    /// Returns whether the engine is a writable leader, or `None` without a response within one
+    /// second. The role matters because some followers accept and forward writes.
     fn leads(&self) -> Option<bool> {
         let owner = fs::read_to_string(format!("/proc/{}/status", self.pid)).ok()?;
         let id = |of: &str| owner.split(of).nth(1)?.split_whitespace().next();
@@ -138,9 +146,9 @@ impl Container {
         call.args(["1", "nsenter", "--all", "--target", &self.pid]);
         call.args(["--setuid", user, "--setgid", group]);
         call.args(["/backlot/agent/backlot-agent", "call", "role"]);
-        let said = call.envs(self.environment.iter().cloned()).output().ok()?;
-        let said: Value = serde_json::from_slice(&said.stdout).ok()?;
-        let role = &said["result"]["output"];
+        let output = call.envs(self.environment.iter().cloned()).output().ok()?;
+        let output: Value = serde_json::from_slice(&output.stdout).ok()?;
+        let role = &output["result"]["output"];
         Some(role["writable"].as_bool()? && role["role"] == "leader")
     }
 }
@@ -150,10 +158,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_change_of_leader_between_two_answers_is_not_two_leaders() {
+    fn leader_change_between_probes_counts_as_one_leader() {
         let with = |answers: &[bool]| {
             let mut answers = answers.iter();
-            at_once(vec!["a", "b", "c"], |_| *answers.next().unwrap())
+            simultaneous_matches(vec!["a", "b", "c"], |_| *answers.next().unwrap())
         };
         assert_eq!(with(&[true, false, true, false]), ["c"]);
         assert_eq!(with(&[true, false, true, true]), ["a", "c"]);
@@ -161,12 +169,12 @@ mod tests {
     }
 
     #[test]
-    fn status_is_untrue_while_it_names_a_leader_that_takes_no_writes() {
-        let (mut seen, second) = (Seen::default(), Duration::from_secs(1));
+    fn status_is_stale_while_its_leader_is_not_writable() {
+        let (mut seen, second) = (Observations::default(), Duration::from_secs(1));
         seen.add(&["a"], "a", second);
         seen.add(&[], "a", second);
         seen.add(&["b"], "a", second);
         seen.add(&[], "", second);
-        assert_eq!((seen.writable, seen.untrue), (1, 2 * second));
+        assert_eq!((seen.writable, seen.stale_status), (1, 2 * second));
     }
 }

@@ -26,12 +26,17 @@ pub struct Registry {
     /// With CLUSTER=current: a registry that you can push to and the nodes can pull from.
     #[arg(long, env = "REGISTRY")]
     registry: Option<String>,
-    /// With CLUSTER=current: a Docker config.json with the nodes' registry login. It is stored in a Secret.
+    /// With CLUSTER=current: a Docker config.json with the nodes' registry login. It is stored in a
+    /// Secret.
     #[arg(long, env = "PULL_SECRET_FILE")]
     pull_secret_file: Option<PathBuf>,
 }
 
 /// Checks the cluster, pushes the images and installs Backlot.
+///
+/// # Errors
+///
+/// Fails if a precondition is not met, or the push or installation fails.
 pub fn prepare(options: &Registry, profiles: &[Profile]) -> Result<Target> {
     let registry = options.registry.as_deref().context(
         "CLUSTER=current needs a registry that the nodes can pull from: add REGISTRY=registry.example.com/backlot",

@@ -1,4 +1,5 @@
-//! Prepares a kind cluster for the demo. Images are imported into its nodes, so no registry is needed.
+//! Prepares a kind cluster for the demo. Images are imported into its nodes, so no registry is
+//! needed.
 
 use std::fs::File;
 use std::process::Command;
@@ -17,6 +18,10 @@ use crate::install;
 const KIND_PROVIDER: &str = "KIND_EXPERIMENTAL_PROVIDER";
 
 /// Creates the cluster unless it exists, and installs Backlot.
+///
+/// # Errors
+///
+/// Fails if the cluster setup, a build or the installation fails.
 pub fn prepare(name: &str, profiles: &[Profile]) -> Result<Target> {
     let (store, engine) = (Store::open()?, UserEngine::detect()?);
     let mut up = Command::new(std::env::current_exe()?);

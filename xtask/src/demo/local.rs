@@ -10,6 +10,10 @@ use crate::{image, parallel};
 
 /// Builds everything concurrently. The cluster starts afterwards, because even an idle one takes
 /// CPU time from the compilers.
+///
+/// # Errors
+///
+/// Fails if the cluster setup, a build or the installation fails.
 pub fn prepare(name: &str, profiles: &[Profile]) -> Result<Target> {
     let cluster = Layout::new(name)?;
     // Before any build starts or any package is installed.

@@ -1,5 +1,5 @@
-//! The demo: one operator that names no engine runs several; it narrates, and ends with what was
-//! done and where to look.
+//! The demo: one operator runs several engines. Prints each step, a summary and commands for
+//! further exploration.
 
 mod current;
 mod kind;
@@ -37,16 +37,16 @@ pub struct Arguments {
     registry: current::Registry,
 }
 
-/// What was done, for the table at the end.
-pub struct Story {
-    began: Instant,
+/// The completed steps and their durations, for the final summary.
+pub struct Timeline {
+    started: Instant,
     rows: Vec<(String, f64)>,
 }
 
-impl Story {
+impl Timeline {
     pub fn new() -> Self {
         Self {
-            began: Instant::now(),
+            started: Instant::now(),
             rows: vec![],
         }
     }
@@ -56,7 +56,7 @@ impl Story {
         for (what, took) in &self.rows {
             println!("{took:>8.1}  {what}");
         }
-        println!("{:>8.1}  in all\n", self.began.elapsed().as_secs_f64());
+        println!("{:>8.1}  in all\n", self.started.elapsed().as_secs_f64());
     }
 
     pub fn step<T>(&mut self, what: &str, work: impl FnOnce() -> Result<T>) -> Result<T> {
@@ -71,6 +71,10 @@ impl Story {
 }
 
 /// Prepares the chosen cluster and runs the demo on it.
+///
+/// # Errors
+///
+/// Fails if a demo step fails or its example cannot be read.
 pub fn run(arguments: &Arguments) -> Result<()> {
     let install::Arguments { cluster, types } = &arguments.install;
     let mut profiles = types.profiles()?;
@@ -78,9 +82,9 @@ pub fn run(arguments: &Arguments) -> Result<()> {
         profiles.retain(|profile| !profile.demo.is_empty());
         profiles.truncate(DEFAULT_TYPES);
     }
-    let mut story = Story::new();
+    let mut timeline = Timeline::new();
     let what = "build the images, prepare the cluster, install the Helm chart";
-    let target = story.step(what, || match arguments.provider {
+    let target = timeline.step(what, || match arguments.provider {
         Provider::Local => local::prepare(cluster, &profiles),
         Provider::Kind => kind::prepare(cluster, &profiles),
         Provider::Current => current::prepare(&arguments.registry, &profiles),
@@ -98,14 +102,14 @@ pub fn run(arguments: &Arguments) -> Result<()> {
             "{} ({}): {} members Ready",
             database.name, database.profile.class, database.profile.members
         );
-        story.step(&what, || database.wait_ready(database.profile.members))?;
+        timeline.step(&what, || database.wait_ready(database.profile.members))?;
     }
     for database in &databases {
         let what = format!(
             "{}: write and read {RECORDS} records through the binding Secret",
             database.name
         );
-        story.step(&what, || {
+        timeline.step(&what, || {
             database.start_client(&target.client_image)?;
             database.write(1, RECORDS)?;
             database.verify(1, RECORDS)
@@ -113,28 +117,28 @@ pub fn run(arguments: &Arguments) -> Result<()> {
     }
     for database in &databases {
         for step in &database.profile.demo {
-            change(&mut story, arguments, database, *step)?;
+            change(&mut timeline, arguments, database, *step)?;
         }
     }
     for database in &databases {
         let what = format!(
-            "{}: every record is still there, and new ones are taken",
+            "{}: every record is still there, and new writes succeed",
             database.name
         );
-        story.step(&what, || {
+        timeline.step(&what, || {
             database.verify(1, RECORDS)?;
             database.write(RECORDS + 1, 2 * RECORDS)?;
             database.verify(1, 2 * RECORDS)
         })?;
     }
     for database in &databases {
-        finish_restore(&mut story, &target, database)?;
+        finish_restore(&mut timeline, &target, database)?;
     }
-    print_end(&story, &target, &databases)
+    print_end(&timeline, &target, &databases)
 }
 
 fn change(
-    story: &mut Story,
+    timeline: &mut Timeline,
     arguments: &Arguments,
     database: &Database,
     step: DemoStep,
@@ -142,7 +146,7 @@ fn change(
     let profile = &database.profile;
     let name = &database.name;
     match step {
-        DemoStep::Grow => story.step(
+        DemoStep::Grow => timeline.step(
             &format!(
                 "{name}: grow {} → {} members",
                 profile.members, profile.grown
@@ -161,7 +165,7 @@ fn change(
                 let Some((key, value)) = setting else {
                     continue;
                 };
-                story.step(&format!("{name}: set {key}={value} {how}"), || {
+                timeline.step(&format!("{name}: set {key}={value} {how}"), || {
                     database.edit(&json!({"config": {key: value}}))?;
                     database.wait_ready(profile.members)
                 })?;
@@ -169,65 +173,67 @@ fn change(
             Ok(())
         }
         DemoStep::LoseLeader if arguments.provider == Provider::Local => {
-            lose_leader(story, &arguments.install.cluster, database)
+            lose_leader(timeline, &arguments.install.cluster, database)
         }
-        // The demo's store is one ReadWriteOnce volume, which movers on different nodes cannot share.
+        // The demo's store is one ReadWriteOnce volume, which movers on different nodes cannot
+        // share.
         DemoStep::Restore if arguments.provider == Provider::Current => {
             println!(
                 "• {name}: skipping backup and restore, which need your own BackupStore (docs/backup.md)"
             );
             Ok(())
         }
-        DemoStep::Restore => start_restore(story, database),
+        DemoStep::Restore => start_restore(timeline, database),
         // Only the built-in cluster's nodes may be powered off.
-        DemoStep::LoseLeader | DemoStep::Kill => kill_member(story, database),
+        DemoStep::LoseLeader | DemoStep::Kill => kill_member(timeline, database),
     }
 }
 
-fn lose_leader(story: &mut Story, cluster: &str, database: &Database) -> Result<()> {
+fn lose_leader(timeline: &mut Timeline, cluster: &str, database: &Database) -> Result<()> {
     let name = &database.name;
     let mut gap = 0.0;
     let what = format!("{name}: cut the power of its leader's node while records are written");
-    story.step(&what, || {
+    timeline.step(&what, || {
         gap = lose_leaders_node(cluster, database, RECORDS + 1)?
             .gap
             .as_secs_f64();
         println!("  another member took writes after {gap:.1} s, and no record is lost");
         Ok(())
     })?;
-    if let Some((what, _)) = story.rows.last_mut() {
+    if let Some((what, _)) = timeline.rows.last_mut() {
         *what = format!("{what}; {gap:.1} s without a write");
     }
     Ok(())
 }
 
-/// The restore waits up to a minute for the log archive, so other steps run before [`finish_restore`].
-fn start_restore(story: &mut Story, database: &Database) -> Result<()> {
+/// The restore waits up to a minute for the log archive, so other steps run before
+/// [`finish_restore`].
+fn start_restore(timeline: &mut Timeline, database: &Database) -> Result<()> {
     let (name, vault) = (&database.name, store::make(&database.kubectl)?);
-    story.step(&format!("{name}: back it up, and store its log"), || {
+    timeline.step(&format!("{name}: back it up, and store its log"), || {
         database.edit(&json!({"backup": {"storeName": vault, "logArchive": true}}))?;
         database.wait_true("Protected")?;
         database.wait_ready(database.profile.members)
     })?;
     let what = format!("{name}: drop its table, and restore the second before as {name}-before");
-    story.step(&what, || {
+    timeline.step(&what, || {
         let moment = store::moment();
         database.client(&["drop"])?;
         let from = json!({"storeName": vault, "targetTime": moment});
         database.restore(&format!("{name}-before"), &from)?;
-        // For what the demo shows next.
+        // Later demo steps need the records.
         database.write(1, RECORDS)
     })
 }
 
 /// Verifies the restored copy of a database, if the demo created one.
-fn finish_restore(story: &mut Story, target: &Target, database: &Database) -> Result<()> {
+fn finish_restore(timeline: &mut Timeline, target: &Target, database: &Database) -> Result<()> {
     let name = format!("{}-before", database.name);
     if target.kubectl.get("database", &name)?.is_none() {
         return Ok(());
     }
     let copy = Database::new(&target.kubectl, &name, &database.profile);
-    story.step(
+    timeline.step(
         &format!("{name}: restored, with every dropped record"),
         || {
             println!("  {}", copy.wait_true("Restored")?);
@@ -237,11 +243,11 @@ fn finish_restore(story: &mut Story, target: &Target, database: &Database) -> Re
     )
 }
 
-fn kill_member(story: &mut Story, database: &Database) -> Result<()> {
+fn kill_member(timeline: &mut Timeline, database: &Database) -> Result<()> {
     let (name, profile) = (&database.name, &database.profile);
     let members = database.members()?;
     let victim = members.last().context("no members")?.clone();
-    story.step(
+    timeline.step(
         &format!("{name}: kill the pod of {victim}; it comes back with its data"),
         || {
             let uid = |kubectl: &Kubectl| -> Result<String> {
@@ -266,6 +272,10 @@ fn kill_member(story: &mut Story, database: &Database) -> Result<()> {
 }
 
 /// Name and text of a type's example.
+///
+/// # Errors
+///
+/// Fails if a demo step fails or its example cannot be read.
 pub fn example(profile: &Profile) -> Result<(String, String)> {
     let path = checkout()
         .join("examples")
@@ -280,8 +290,8 @@ pub fn example(profile: &Profile) -> Result<(String, String)> {
     Ok((name, text))
 }
 
-fn print_end(story: &Story, target: &Target, databases: &[Database]) -> Result<()> {
-    story.print();
+fn print_end(timeline: &Timeline, target: &Target, databases: &[Database]) -> Result<()> {
+    timeline.print();
     println!("{}", target.kubectl.run(&["get", "databases"])?);
     let first = databases
         .first()

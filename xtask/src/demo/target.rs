@@ -43,6 +43,10 @@ pub struct Kubeconfig {
 
 impl Kubeconfig {
     /// Writes `content` to a temporary file that only this user can read.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a file operation or an external command fails.
     pub fn new(content: &str) -> Result<Self> {
         let file = NamedTempFile::new()?;
         std::fs::write(&file, content)?;
@@ -65,6 +69,10 @@ impl Kubeconfig {
 }
 
 /// A `PATH` that includes kubectl and helm.
+///
+/// # Errors
+///
+/// Fails if a file operation or an external command fails.
 pub fn search_path() -> Result<OsString> {
     let mut path = std::env::var_os("PATH").unwrap_or_default();
     path.push(":");
@@ -73,6 +81,10 @@ pub fn search_path() -> Result<OsString> {
 }
 
 /// Deletes the namespace with its data and creates it again. Only for disposable clusters.
+///
+/// # Errors
+///
+/// Fails if a file operation or an external command fails.
 pub fn recreate_namespace(kubectl: Kubectl) -> Result<Kubectl> {
     if kubectl.get("namespace", NAMESPACE)?.is_some() {
         println!("  removing the databases of an earlier demo");

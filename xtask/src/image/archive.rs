@@ -11,10 +11,10 @@ use serde::{Deserialize, Serialize};
 
 use super::store::{self, Store};
 
-/// Archives of other states of a folder stay as long as this after their last use, because another
-/// checkout on the machine may be at work with them.
+/// Retention of older builds after their last use. Another checkout on this machine may still need
+/// them.
 const KEPT: Duration = Duration::from_hours(1);
-/// States that stay in any case: going back and forth between two is quick.
+/// Number of builds that are always retained, so that switching between them is fast.
 const NEWEST_KEPT: usize = 3;
 
 /// A built image.
@@ -22,7 +22,7 @@ const NEWEST_KEPT: usize = 3;
 pub struct Built {
     /// Name of the image's folder.
     pub name: String,
-    /// What `dev.backlot.version` says, or the workspace's version.
+    /// The label `dev.backlot.version`, or the workspace version.
     pub version: String,
     /// `localhost/backlot/NAME:VERSION`.
     pub reference: String,
@@ -43,8 +43,8 @@ impl Built {
         format!("{}@{}", self.repository(), self.digest)
     }
 
-    /// `localhost/backlot/NAME:HASH`, the only tag that always means this build: the version's tag
-    /// goes to whatever any checkout of the machine has built last.
+    /// `localhost/backlot/NAME:HASH`, the only tag that identifies this build. The version tag
+    /// points to the latest build from any checkout.
     pub fn by_content(&self) -> String {
         format!("{}:{}", self.repository(), self.hash)
     }
@@ -55,7 +55,7 @@ impl Built {
     }
 }
 
-/// Where the image `name` is kept.
+/// Returns the repository of the image `name`.
 pub fn repository(name: &str) -> String {
     format!("localhost/backlot/{name}")
 }
@@ -77,6 +77,10 @@ pub fn read(store: &Store, name: &str, hash: &str) -> Option<Built> {
 }
 
 /// The record of the newest archive of the image `name`.
+///
+/// # Errors
+///
+/// Fails if the store cannot be read or written.
 pub fn newest(store: &Store, name: &str) -> Result<Option<Built>> {
     Ok(states(store, name)?
         .first()
@@ -84,6 +88,10 @@ pub fn newest(store: &Store, name: &str) -> Result<Option<Built>> {
 }
 
 /// Writes the record of a complete archive.
+///
+/// # Errors
+///
+/// Fails if the store cannot be read or written.
 pub fn write(built: &Built) -> Result<()> {
     store::write(
         &built.archive.with_extension("json"),
@@ -92,7 +100,11 @@ pub fn write(built: &Built) -> Result<()> {
     )
 }
 
-/// Marks an archive as used, so that it is not taken for old.
+/// Marks an archive as recently used, which protects it from pruning.
+///
+/// # Errors
+///
+/// Fails if the store cannot be read or written.
 pub fn touch(built: &Built) -> Result<()> {
     let record = fs::File::options()
         .write(true)
@@ -102,7 +114,11 @@ pub fn touch(built: &Built) -> Result<()> {
         .context("cannot mark an archive as used")
 }
 
-/// Removes archives of older states of an image, and answers their content hashes.
+/// Removes the archives of old builds and returns their content hashes.
+///
+/// # Errors
+///
+/// Fails if the store cannot be read or written.
 pub fn prune(store: &Store, kept: &Built) -> Result<Vec<String>> {
     let now = SystemTime::now();
     let is_old = |used: &SystemTime| now.duration_since(*used).unwrap_or_default() > KEPT;
@@ -120,8 +136,7 @@ pub fn prune(store: &Store, kept: &Built) -> Result<Vec<String>> {
     Ok(old)
 }
 
-/// The states of the image `name` that have a record: when it was last used, and its content hash;
-/// the newest first.
+/// Returns the last use and content hash of each recorded build of `name`, newest first.
 fn states(store: &Store, name: &str) -> Result<Vec<(SystemTime, String)>> {
     let mut states = Vec::new();
     for entry in fs::read_dir(store.path("")).context("cannot read the store")? {

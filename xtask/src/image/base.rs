@@ -14,7 +14,7 @@ use super::engine::Engine;
 use super::process;
 use super::store::Store;
 
-/// The name in `FROM`: with a registry at hand, the same name brings the vendor's own base.
+/// The name in `FROM`. With registry access, it resolves to the official Debian image.
 pub const NAME: &str = "docker.io/library/debian:bookworm-slim";
 const SUITE: &str = "bookworm";
 /// As the vendor's slim image: merged `/usr`, no documentation but the licences, no translations,
@@ -39,7 +39,7 @@ const RECIPE: &[&str] = &[
      > \"$1/etc/apt/apt.conf.d/docker-clean\"; rm -f \"$1\"/var/cache/apt/*.bin",
 ];
 
-/// What the base is made from, for the content hash of the images on it.
+/// Returns a hash of the recipe, which is part of every image's content hash.
 pub fn key() -> String {
     let mut hash = Sha256::new();
     for word in RECIPE.iter().chain([&SUITE]) {
@@ -50,6 +50,10 @@ pub fn key() -> String {
 }
 
 /// Builds the base image unless the store has it.
+///
+/// # Errors
+///
+/// Fails if the base cannot be built, imported or tagged.
 pub fn ensure(store: &Store, engine: &Engine) -> Result<()> {
     let _lock = store.lock("base")?;
     let ours = format!("localhost/backlot/base:{}", key());

@@ -30,11 +30,19 @@ pub fn profile() -> String {
 }
 
 /// Builds `names` and returns the files, in the same order.
+///
+/// # Errors
+///
+/// Fails if Cargo does not produce every binary.
 pub fn build(names: &[String]) -> Result<Vec<PathBuf>> {
     build_with(names, |_| ())
 }
 
 /// Like [`build`], but `change` can add to the Cargo command.
+///
+/// # Errors
+///
+/// Fails if Cargo does not produce every binary.
 pub fn build_with(names: &[String], change: impl FnOnce(&mut Command)) -> Result<Vec<PathBuf>> {
     if names.is_empty() {
         return Ok(Vec::new());

@@ -16,17 +16,21 @@ use super::source::{self, Source};
 use super::store::Store;
 use super::{archive, base, binaries, process, variant};
 
-/// Label that says what version of an engine an image brings.
+/// Template that reads the engine version label of an image.
 const VERSION_LABEL: &str = "{{ index .Labels \"dev.backlot.version\" }}";
 
-/// Certificate authorities that an administrator added to a Debian machine; `ca-certificates` takes
-/// them up when it is installed.
-pub const OWN_AUTHORITIES: &str = "/usr/local/share/ca-certificates";
+/// Directory of locally added CAs on Debian. Installing `ca-certificates` adds them to the trust
+/// store.
+pub const LOCAL_CA_DIRECTORY: &str = "/usr/local/share/ca-certificates";
 
 /// Shared by builds, and exclusive while old layers are removed.
 const LAYERS_LOCK: &str = "layers";
 
 /// Builds every image of the checkout.
+///
+/// # Errors
+///
+/// Fails if an input is missing or a build command fails.
 pub fn build_all(store: &Store) -> Result<Vec<Built>> {
     let (sources, elsewhere): (Vec<_>, Vec<_>) = source::all(store)?
         .into_iter()
@@ -43,7 +47,11 @@ pub fn build_all(store: &Store) -> Result<Vec<Built>> {
         .collect()
 }
 
-/// Builds the image `name` and returns what to call it.
+/// Builds the image `name` or `name@version`, unless it is cached.
+///
+/// # Errors
+///
+/// Fails if an input is missing or a build command fails.
 pub fn build(store: &Store, name: &str) -> Result<Built> {
     let source = match name.split_once('@') {
         Some((name, version)) => variant::of(store, &source::find(store, name)?, version)?,
@@ -52,7 +60,11 @@ pub fn build(store: &Store, name: &str) -> Result<Built> {
     build_source(store, &source)
 }
 
-/// Builds an image, or finds that it is built.
+/// Builds an image, unless it is cached.
+///
+/// # Errors
+///
+/// Fails if an input is missing or a build command fails.
 pub fn build_source(store: &Store, source: &Source) -> Result<Built> {
     let programs = binaries::build(&source.binaries)?;
     let hash = source.hash(&programs)?;
@@ -90,12 +102,11 @@ fn build_new(store: &Store, source: &Source, programs: &[PathBuf], hash: &str) -
     eprintln!("{}: building", source.name);
     let log = store.subfolder("log")?.join(format!("{}.log", source.name));
     let mut command = engine.build_command();
-    // What this machine trusts beyond the public authorities, builds trust as well, e.g. a
-    // company's mirror of packages.
-    if Path::new(OWN_AUTHORITIES).is_dir() {
+    // Builds trust the host's additional CAs, for example for a company package mirror.
+    if Path::new(LOCAL_CA_DIRECTORY).is_dir() {
         command.args([
             "--volume",
-            &format!("{OWN_AUTHORITIES}:{OWN_AUTHORITIES}:ro"),
+            &format!("{LOCAL_CA_DIRECTORY}:{LOCAL_CA_DIRECTORY}:ro"),
         ]);
     }
     if !programs.is_empty() {
@@ -125,8 +136,7 @@ fn build_new(store: &Store, source: &Source, programs: &[PathBuf], hash: &str) -
     if part.exists() {
         fs::remove_file(&part)?;
     }
-    // Uncompressed: only so is the digest in the archive the one in the store, and a node imports
-    // it quicker.
+    // Without compression, the archive has the same digest as the stored image and imports faster.
     let save = [
         "save",
         "--quiet",
@@ -154,7 +164,7 @@ fn build_new(store: &Store, source: &Source, programs: &[PathBuf], hash: &str) -
     Ok(built)
 }
 
-/// Removes earlier builds. An image that a container uses stays: no failure.
+/// Removes earlier builds, except images that a container still uses.
 fn remove_older(store: &Store, engine: &Engine, repository: &str, built: &Built) -> Result<()> {
     // A running build may use their layers. A later build removes them.
     let layers = store.lock_file(LAYERS_LOCK)?;
@@ -176,7 +186,7 @@ fn remove_older(store: &Store, engine: &Engine, repository: &str, built: &Built)
 
 /// The build context: a copy of the folder with the workspace's programs in `bin/`.
 fn context(store: &Store, source: &Source, programs: &[PathBuf], hash: &str) -> Result<PathBuf> {
-    // Else the cache would have it under a hash that is not its own.
+    // An edit since hashing would cache the image under the wrong hash.
     let is_same = source.hash(programs)? == hash;
     anyhow::ensure!(is_same, "{} was edited meanwhile: try again", source.name);
     let context = store.subfolder(format!("context/{}-{hash}", source.name))?;
@@ -186,6 +196,10 @@ fn context(store: &Store, source: &Source, programs: &[PathBuf], hash: &str) -> 
 }
 
 /// Copies binaries to `bin/` of a build context.
+///
+/// # Errors
+///
+/// Fails if an input is missing or a build command fails.
 pub fn stage_binaries(programs: &[PathBuf], context: &Path) -> Result<()> {
     for program in programs {
         let to = context

@@ -19,7 +19,7 @@ use crate::cargo::cargo;
 const QUICK: &str = "founds-although-killed-midway,joins-although-killed-midway,another-member-leads,\
                      no-secret-is-seen,extra-test-passes";
 
-/// The kit, built, with what it needs.
+/// Paths of the conformance kit, the agent and the container engine.
 pub struct Kit {
     program: PathBuf,
     agent: PathBuf,
@@ -28,6 +28,10 @@ pub struct Kit {
 
 impl Kit {
     /// Builds the kit and the agent.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the kit cannot be built or run, or reports a failure.
     pub fn ready(store: &Store) -> Result<Self> {
         let [agent] = &binaries::build(&["backlot-agent".to_owned()])?[..] else {
             bail!("no agent was built")
@@ -44,12 +48,16 @@ impl Kit {
     }
 
     /// Names of the checks that need a running engine.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the kit cannot be built or run, or reports a failure.
     pub fn names(&self) -> Result<Vec<String>> {
         let listed = process::capture(Command::new(&self.program).args(["conform", "--list"]))?;
         Ok(listed.lines().map(str::to_owned).collect())
     }
 
-    /// A run on the image `reference`.
+    /// Builds the command that tests the image `reference`.
     pub fn command(&self, reference: &str, results: &Path, arguments: &[String]) -> Command {
         let mut command = Command::new(&self.program);
         command
@@ -69,8 +77,12 @@ pub fn quick() -> Vec<String> {
     ["--level", "2", "--only", QUICK].map(str::to_owned).into()
 }
 
-/// Builds the images and runs the kit on each with `arguments`, and with `test/extra` where there is
-/// one.
+/// Builds the images and runs the kit on each with `arguments`, and with `test/extra` where there
+/// is one.
+///
+/// # Errors
+///
+/// Fails if the kit cannot be built or run, or reports a failure.
 pub fn conform(store: &Store, names: &[String], arguments: &[String]) -> Result<()> {
     let kit = Kit::ready(store)?;
     let engine = Engine::ready(store)?;
@@ -105,13 +117,14 @@ pub fn conform(store: &Store, names: &[String], arguments: &[String]) -> Result<
     }
 }
 
-/// The failed checks of a run with their reasons, for the last line that is printed: of a long log often only the end is at hand.
+/// Summarizes the failed checks for the final error, because often only the end of a long log is
+/// available.
 fn failures(results: &Path) -> Result<String> {
     let found: Value = serde_json::from_slice(&fs::read(results.join("results.json"))?)?;
     let mut failures = vec![String::new()];
     for outcome in found["outcomes"].as_array().into_iter().flatten() {
         let of = |field: &str| outcome[field].as_str().unwrap_or_default().trim();
-        // What only follows from an earlier failure would push that out of sight.
+        // Omit follow-up failures, which would hide the cause.
         let is_cause = !of("reason").starts_with("not set up");
         if is_cause && matches!(of("verdict"), "failed" | "notTested") {
             failures.push(format!("{}: {}", of("check"), of("reason")));

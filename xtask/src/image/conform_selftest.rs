@@ -17,48 +17,48 @@ use super::engine::Engine;
 use super::process;
 use super::store::Store;
 
-/// Images that are tried at the same time: most of a trial is waiting for what never comes.
-const AT_ONCE: usize = 3;
+/// Number of images tested concurrently. Most of the time is spent waiting for timeouts.
+const CONCURRENCY: usize = 3;
 const FAKE: &str = "fake";
 
-/// An image made by lines of a Containerfile on top of another, and the check that must see the
-/// rule that it breaks.
-struct Trial {
+/// An image derived from `base` by Containerfile lines, and the check that must detect its
+/// violation.
+struct Case {
     base: &'static str,
     rule: &'static str,
     lines: &'static str,
     check: &'static str,
-    /// Nothing is broken: the image is another one that keeps the standard, and passes.
-    is_sound: bool,
+    /// Whether the image conforms to the standard and must pass.
+    is_conformant: bool,
 }
 
-const fn by_lines(rule: &'static str, lines: &'static str, check: &'static str) -> Trial {
-    Trial {
+const fn by_lines(rule: &'static str, lines: &'static str, check: &'static str) -> Case {
+    Case {
         base: FAKE,
         rule,
         lines,
         check,
-        is_sound: false,
+        is_conformant: false,
     }
 }
 
-const fn sound(kind: &'static str, lines: &'static str, check: &'static str) -> Trial {
-    Trial {
-        is_sound: true,
+const fn conformant(kind: &'static str, lines: &'static str, check: &'static str) -> Case {
+    Case {
+        is_conformant: true,
         ..by_lines(kind, lines, check)
     }
 }
 
 /// A rule that the fake engine breaks by itself, see
 /// `test/testkit/src/bin/fake-engine/breaks.rs`.
-const fn by_itself(rule: &'static str, check: &'static str) -> Trial {
+const fn by_itself(rule: &'static str, check: &'static str) -> Case {
     by_lines(rule, "", check)
 }
 
-/// Rules that the fake engine cannot break, as it has no TLS, accounts or links. A type's file `test/broken` has one in each
-/// line: its name, the check, and a script of `sed` for the verbs.
-fn by_edits(store: &Store) -> Result<Vec<Trial>> {
-    let mut trials = vec![];
+/// Reads the cases that need TLS, accounts or links, which the fake engine lacks. Each line of a
+/// type's `test/broken` has a rule name, a check and a `sed` script for the verbs.
+fn by_edits(store: &Store) -> Result<Vec<Case>> {
+    let mut cases = vec![];
     for folder in fs::read_dir(store.checkout().join("images"))? {
         let folder = folder?;
         let text = fs::read_to_string(folder.path().join("test/broken")).unwrap_or_default();
@@ -67,13 +67,13 @@ fn by_edits(store: &Store) -> Result<Vec<Trial>> {
             let [rule, check, script] = line.splitn(3, ' ').collect::<Vec<_>>()[..] else {
                 bail!("test/broken of {base}: `{line}` is not RULE CHECK SCRIPT");
             };
-            trials.push(Trial {
+            cases.push(Case {
                 base,
                 ..by_lines(rule, script, check)
             });
         }
     }
-    Ok(trials)
+    Ok(cases)
 }
 
 /// Gives the fake image backups.
@@ -82,7 +82,7 @@ const BACKS_UP: &str = "LABEL dev.backlot.standard=0.3\n\
     && sed -i 's/^standard:.*/standard: \"0.3\"/' /db/manifest.yaml \
     && echo 'backup: {methods: [{name: log, from: leader, consistency: exact}]}' >> /db/manifest.yaml";
 
-const TRIALS: &[Trial] = &[
+const CASES: &[Case] = &[
     by_lines(
         "manifest-missing",
         "RUN rm /db/manifest.yaml",
@@ -193,15 +193,15 @@ const TRIALS: &[Trial] = &[
         BACKS_UP,
         "broken-streams-restore-nothing",
     ),
-    sound("backs-up", BACKS_UP, "backups-can-be-killed"),
-    sound("backs-up", BACKS_UP, "backup-under-load-is-restored"),
-    sound("backs-up", BACKS_UP, "broken-streams-restore-nothing"),
-    sound(
+    conformant("backs-up", BACKS_UP, "backups-can-be-killed"),
+    conformant("backs-up", BACKS_UP, "backup-under-load-is-restored"),
+    conformant("backs-up", BACKS_UP, "broken-streams-restore-nothing"),
+    conformant(
         "counts-votes-itself",
         "RUN rm /db/verbs/membership",
         "forget-keeps-the-majority",
     ),
-    sound(
+    conformant(
         "cannot-found-alone",
         "RUN sed -i -e 's/{min: 1, default: 3/{min: 2, default: 3/' \
          -e 's/^membership:/membership:\\n  founding: together/' \
@@ -211,22 +211,26 @@ const TRIALS: &[Trial] = &[
 ];
 
 /// Runs the kit on every broken image, or on those whose rule or check is named in `only`.
+///
+/// # Errors
+///
+/// Fails if a name is unknown, the setup fails or a check gives the wrong verdict.
 pub fn selftest(store: &Store, only: &[String]) -> Result<()> {
     let edited = by_edits(store)?;
-    let all = || TRIALS.iter().chain(&edited);
-    let is_called = |trial: &Trial, name: &String| name == trial.rule || name == trial.check;
-    let is_known = |name: &&String| all().any(|trial| is_called(trial, name));
+    let all = || CASES.iter().chain(&edited);
+    let is_called = |case: &Case, name: &String| name == case.rule || name == case.check;
+    let is_known = |name: &&String| all().any(|case| is_called(case, name));
     if let Some(name) = only.iter().find(|name| !is_known(name)) {
         bail!("no broken image has a rule or check {name}");
     }
     let kit = Kit::ready(store)?;
     let engine = Engine::ready(store)?;
     let folder = store.subfolder("conform-selftest")?;
-    let named = |trial: &&Trial| only.is_empty() || only.iter().any(|name| is_called(trial, name));
+    let named = |case: &&Case| only.is_empty() || only.iter().any(|name| is_called(case, name));
     let mut bases = BTreeMap::new();
-    for trial in all().filter(named) {
-        if let Entry::Vacant(place) = bases.entry(trial.base) {
-            engine.give(place.insert(build(store, trial.base)?))?;
+    for case in all().filter(named) {
+        if let Entry::Vacant(place) = bases.entry(case.base) {
+            engine.give(place.insert(build(store, case.base)?))?;
         }
     }
     let waiting = Mutex::new(all().filter(named));
@@ -236,82 +240,81 @@ pub fn selftest(store: &Store, only: &[String]) -> Result<()> {
     };
     let work = || {
         let mut missed = vec![];
-        while let Some(trial) = next() {
-            let caught = judged(&kit, &engine, &bases[trial.base], &folder, trial);
+        while let Some(case) = next() {
+            let caught = run_case(&kit, &engine, &bases[case.base], &folder, case);
             let caught = caught.unwrap_or_else(|error| format!("NOT TRIED: {error:#}"));
-            println!("{:<28} {:<36} {caught}", trial.rule, trial.check);
+            println!("{:<28} {:<36} {caught}", case.rule, case.check);
             if !caught.starts_with("caught") && !caught.starts_with("passed") {
-                missed.push(format!("{} by {}", trial.rule, trial.check));
+                missed.push(format!("{} by {}", case.rule, case.check));
             }
         }
         missed
     };
     let missed = thread::scope(|scope| {
-        let workers: Vec<_> = (0..AT_ONCE).map(|_| scope.spawn(work)).collect();
+        let workers: Vec<_> = (0..CONCURRENCY).map(|_| scope.spawn(work)).collect();
         let ends = workers.into_iter().map(thread::ScopedJoinHandle::join);
         ends.collect::<Result<Vec<_>, _>>()
     });
-    let missed = missed.map_err(|_| anyhow!("a trial panicked"))?.concat();
+    let missed = missed
+        .map_err(|_| anyhow!("a test case panicked"))?
+        .concat();
     if missed.is_empty() {
         Ok(())
     } else {
-        bail!("not judged as they must be: {}", missed.join(", "))
+        bail!(
+            "the conformance kit gave wrong verdicts: {}",
+            missed.join(", ")
+        )
     }
 }
 
-fn judged(
+fn run_case(
     kit: &Kit,
     engine: &Engine,
     base: &Built,
     folder: &Path,
-    trial: &Trial,
+    case: &Case,
 ) -> Result<String> {
-    let folder = folder.join(format!("{}-{}", trial.rule, trial.check));
-    let reference = make(engine, base, &folder, trial)?;
+    let folder = folder.join(format!("{}-{}", case.rule, case.check));
+    let reference = make(engine, base, &folder, case)?;
     let results = folder.join("results");
-    // Level 0 is always looked at.
-    let is_static = !kit.names()?.contains(&trial.check.to_owned());
-    let arguments: &[&str] = match (is_static, trial.is_sound || trial.base != FAKE) {
+    // Level 0 checks always run.
+    let is_static = !kit.names()?.contains(&case.check.to_owned());
+    let arguments: &[&str] = match (is_static, case.is_conformant || case.base != FAKE) {
         (true, _) => &["--level", "0"],
-        (_, true) => &[
-            "--only",
-            trial.check,
-            "--patience",
-            "120",
-            "--link-members=1",
-        ],
-        _ => &["--only", trial.check, "--patience", "25"],
+        (_, true) => &["--only", case.check, "--timeout", "120", "--link-members=1"],
+        _ => &["--only", case.check, "--timeout", "25"],
     };
     let arguments: Vec<String> = arguments.iter().map(|&word| word.to_owned()).collect();
     let output = kit.command(&reference, &results, &arguments).output()?;
-    let said = String::from_utf8_lossy(&output.stdout);
-    Ok(match (trial.is_sound, output.status.code()) {
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    Ok(match (case.is_conformant, output.status.code()) {
         (true, Some(0)) => "passed, as it must".to_owned(),
-        (true, _) => format!("FAILED, though nothing is broken: {said}"),
-        (false, Some(1)) => judge(&results, trial.check)?,
-        (false, _) => format!("MISSED: the kit ended with {}: {said}", output.status),
+        (true, _) => format!("FAILED, though nothing is broken: {stdout}"),
+        (false, Some(1)) => read_verdict(&results, case.check)?,
+        (false, _) => format!("MISSED: the kit ended with {}: {stdout}", output.status),
     })
 }
 
-/// Builds the image of a trial, and answers what to call it.
-fn make(engine: &Engine, base: &Built, folder: &Path, trial: &Trial) -> Result<String> {
-    let reference = format!("localhost/backlot/broken:{}-{}", trial.rule, trial.check);
-    let user = if trial.rule == "root" {
+/// Builds the image of a test case and returns its reference.
+fn make(engine: &Engine, base: &Built, folder: &Path, case: &Case) -> Result<String> {
+    let reference = format!("localhost/backlot/broken:{}-{}", case.rule, case.check);
+    let user = if case.rule == "root" {
         "0"
     } else {
         "10001:10001"
     };
-    let lines = match trial.base {
-        FAKE => trial.lines.to_owned(),
+    let lines = match case.base {
+        FAKE => case.lines.to_owned(),
         _ => format!(
             "RUN sed -i '{}' $(ls /db/lib/*.sh /db/lib/*.py 2>/dev/null) /db/verbs/*",
-            trial.lines
+            case.lines
         ),
     };
     let text = format!(
         "FROM {}\nUSER 0\nENV FAKE_BREAKS={}\n{lines}\nUSER {user}\n",
         base.by_content(),
-        trial.rule,
+        case.rule,
     );
     fs::create_dir_all(folder)?;
     fs::write(folder.join("Containerfile"), text)?;
@@ -322,13 +325,13 @@ fn make(engine: &Engine, base: &Built, folder: &Path, trial: &Trial) -> Result<S
 }
 
 /// Whether the check failed, by the results that the kit wrote.
-fn judge(results: &Path, check: &str) -> Result<String> {
+fn read_verdict(results: &Path, check: &str) -> Result<String> {
     let found: Value = serde_json::from_slice(&fs::read(results.join("results.json"))?)?;
     let mut outcomes = found["outcomes"].as_array().into_iter().flatten();
     let outcome = outcomes.find(|outcome| outcome["check"] == check);
     let of = |field: &str| outcome.map_or("absent", |it| it[field].as_str().unwrap_or_default());
     let reason: String = of("reason").chars().take(120).collect();
-    // What cannot even be set up is not passed either: the run fails, and says why.
+    // A failed setup also counts as detection, because the run fails with the reason.
     Ok(match of("verdict") {
         "failed" => format!("caught: {reason}"),
         "notTested" => format!("caught before it: {reason}"),

@@ -1,7 +1,7 @@
-//! The container engine, configured for the project alone.
+//! A container engine that is isolated from the host's configuration.
 //!
-//! Invariant: it reads and writes nothing of the machine's own engine: storage, run-time files,
-//! registries and signature policy are files of ours, and no registry is ever asked.
+//! It uses its own storage, runtime files, registry list and signature policy, and never contacts a
+//! registry.
 
 use std::fs;
 use std::path::PathBuf;
@@ -15,8 +15,8 @@ use super::archive::Built;
 use super::process;
 use super::store::{self, Store};
 
-/// `runc`, because crun refuses a machine whose control groups are of the first version. The limits
-/// are such that a container starts where the process may not raise its own.
+/// Uses `runc`, because crun fails on hosts with cgroup v1. The ulimits let containers start where
+/// the process cannot raise its own limits.
 const CONTAINERS_CONF: &str = r#"[containers]
 default_ulimits = ["nofile=20000:20000", "nproc=4096:4096"]
 log_driver = "k8s-file"
@@ -43,6 +43,10 @@ pub struct Engine {
 
 impl Engine {
     /// Installs the engine where it is absent, and writes its configuration.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the container engine cannot be set up or its command fails.
     pub fn ready(store: &Store) -> Result<Self> {
         let _lock = store.lock("engine")?;
         packages::ensure_for("images")?;
@@ -89,6 +93,10 @@ impl Engine {
     }
 
     /// Whether the store has the image `reference`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the container engine cannot be set up or its command fails.
     pub fn has(&self, reference: &str) -> Result<bool> {
         let mut exists = self.command(&["image", "exists", reference]);
         match exists.status()?.code() {
@@ -101,8 +109,12 @@ impl Engine {
         }
     }
 
-    /// Makes sure that the store has a built image under its content hash; the store may be younger
-    /// than the archive.
+    /// Loads a built image into the store if it is missing, for example because the store was
+    /// recreated.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the container engine cannot be set up or its command fails.
     pub fn give(&self, built: &Built) -> Result<()> {
         let by_content = built.by_content();
         if !self.has(&by_content)? {
@@ -116,6 +128,10 @@ impl Engine {
     }
 
     /// One field of an image, given as a template.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the container engine cannot be set up or its command fails.
     pub fn inspect(&self, reference: &str, template: &str) -> Result<String> {
         let shown = process::capture(
             &mut self.command(&["image", "inspect", "--format", template, reference]),
@@ -125,13 +141,17 @@ impl Engine {
     }
 
     /// Runs a command of the engine on this terminal.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the container engine cannot be set up or its command fails.
     pub fn interactive(&self, arguments: &[String]) -> Result<()> {
         process::passed_through(self.command(&[]).args(arguments))
     }
 }
 
-/// The folder for run-time files: short, because paths of sockets are limited, and gone with the
-/// next boot, as these must be.
+/// Returns the directory for runtime files. It must be short enough for socket paths and be cleared
+/// on reboot.
 fn run_folder(store: &Store) -> String {
     let hash = format!(
         "{:x}",
@@ -140,7 +160,7 @@ fn run_folder(store: &Store) -> String {
     format!("/run/backlot-images/{}", &hash[..8])
 }
 
-/// A script, and not only arguments, so that test scripts and people reach the same store.
+/// Returns a wrapper script, so that test scripts and developers can use the same store.
 fn wrapper(store: &Store) -> String {
     let run = run_folder(store);
     format!(

@@ -1,4 +1,4 @@
-//! Whether what images are written in is formatted: Python by ruff, shell by shfmt.
+//! Checks the formatting of image scripts: Python with ruff, and shell with shfmt.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,10 +10,14 @@ use super::packages;
 use super::process::{capture, passed_through};
 use super::store::Store;
 
-/// The formatter of Python; no Debian package has it, its makers publish it on `PyPI`.
+/// Version of ruff, which is installed from `PyPI` because Debian does not package it.
 const RUFF: &str = "0.17.8";
 
-/// Fails with what would change; with `fix` it is changed.
+/// Prints formatting differences, or applies them if `fix` is set.
+///
+/// # Errors
+///
+/// Fails if a formatter cannot run or finds unformatted code.
 pub fn lint(store: &Store, fix: bool) -> Result<()> {
     packages::ensure(&[("shfmt", "shfmt"), ("pip3", "python3-pip")])?;
     let folders = ["images", "standard"].map(|folder| store.checkout().join(folder));
@@ -25,7 +29,7 @@ pub fn lint(store: &Store, fix: bool) -> Result<()> {
     for folder in &folders {
         python.args(scripts(folder)?);
     }
-    // Both are run, and what kept one from looking is told, too.
+    // Run both formatters even if the first one fails.
     let outcomes = [shell.args(folders), &mut python].map(passed_through);
     let all: Result<()> = outcomes.into_iter().collect();
     all.context("scripts are not as `cargo xtask image lint --fix` formats them, or cannot be read")
@@ -43,7 +47,7 @@ fn ruff(store: &Store) -> Result<PathBuf> {
     Ok(program)
 }
 
-/// Files below a folder that are Python, whatever they are called.
+/// Finds Python files recursively, by extension or shebang.
 fn scripts(folder: &Path) -> Result<Vec<PathBuf>> {
     let mut found = vec![];
     for entry in fs::read_dir(folder)? {

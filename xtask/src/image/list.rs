@@ -1,6 +1,5 @@
-//! Shows the images of a checkout and what each is called.
-//!
-//! Invariant: listing builds nothing; an image whose present state is not built is shown as such.
+//! Lists the images of a checkout and their references. Builds nothing, and marks images that have
+//! no current build.
 
 use anyhow::Result;
 
@@ -9,11 +8,15 @@ use super::source;
 use super::store::Store;
 
 /// Prints a table, or the records as JSON.
+///
+/// # Errors
+///
+/// Fails if the checkout or the store cannot be read.
 pub fn list(store: &Store, json: bool) -> Result<()> {
     let mut rows: Vec<(String, Option<Built>)> = Vec::new();
     for source in source::all(store)? {
-        // The programs inside an image are part of its state, and only building tells whether they
-        // are fresh.
+        // The content hash includes the binaries, and only a build can determine whether those are
+        // current.
         let built = if source.binaries.is_empty() {
             archive::read(store, &source.name, &source.hash(&[])?)
         } else {

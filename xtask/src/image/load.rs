@@ -16,6 +16,10 @@ use super::build::{Built, build};
 use super::store::Store;
 
 /// Builds the image `name` and imports it into every node of the local cluster `cluster`.
+///
+/// # Errors
+///
+/// Fails if the build or an import fails.
 pub fn load(store: &Store, cluster: &str, name: &str) -> Result<Built> {
     let built = build(store, name)?;
     on_every_node(&Layout::new(cluster)?, |node| import(node, &built))?;

@@ -33,6 +33,10 @@ pub use store::Store;
 pub use user_engine::{UserEngine, native_platform};
 
 /// Builds an image, and runs a command in it to its end, without a network.
+///
+/// # Errors
+///
+/// Fails if the build or command fails.
 pub fn run_once(
     store: &Store,
     name: &str,
@@ -46,12 +50,13 @@ pub fn run_once(
     process::capture(run.arg(built.by_content()).args(command)).map(drop)
 }
 
-/// What can be done with images.
+/// Image commands.
 #[derive(Subcommand)]
 pub enum Command {
-    /// Build images, or say that they are built, and print their digests.
+    /// Build images unless they are cached, and print their digests.
     Build {
-        /// Folder names: `images/NAME`, `dev/images/NAME`, or `operator`; `NAME@VERSION` for another version of the engine.
+        /// Folder names: `images/NAME`, `dev/images/NAME`, or `operator`; `NAME@VERSION` for
+        /// another version of the engine.
         #[arg(required_unless_present = "all")]
         names: Vec<String>,
         /// Build every image of the checkout.
@@ -64,8 +69,7 @@ pub enum Command {
         #[arg(long)]
         json: bool,
     },
-    /// Build images, give them to every node of a local cluster under tag and digest, and print
-    /// them pinned by digest.
+    /// Build images, load them into every node of a local cluster, and print them pinned by digest.
     Load {
         /// Folder names, as for `build`.
         #[arg(required = true)]
@@ -74,8 +78,7 @@ pub enum Command {
         #[arg(long, default_value = "dev")]
         cluster: String,
     },
-    /// Build images and run their own tests, test/extra, with a few checks of the conformance kit
-    /// that are quick and that nothing else proves. No Kubernetes is needed.
+    /// Build images and run test/extra with a few fast conformance checks. Needs no Kubernetes.
     Test {
         /// Folder names, as for `build`.
         #[arg(required = true)]
@@ -90,22 +93,25 @@ pub enum Command {
         #[arg(last = true)]
         arguments: Vec<String>,
     },
-    /// See whether the images' Python and shell are formatted.
+    /// Check the formatting of the images' Python and shell scripts.
     Lint {
-        /// Format them.
+        /// Reformat the scripts.
         #[arg(long)]
         fix: bool,
     },
-    /// Check that a plain `podman build` compiles a working operator image. This is a full compilation.
+    /// Check that a plain `podman build` compiles a working operator image. This is a full
+    /// compilation.
     CheckPlainBuild,
-    /// Cross-compile the operator image's binaries for arm64 and start them under qemu-user. This is a full compilation.
+    /// Cross-compile the operator image's binaries for arm64 and start them under qemu-user. This
+    /// is a full compilation.
     CheckArm64,
-    /// Write the Debian base (base.tar) and the operator's binaries (bin/), for builds in another container engine.
+    /// Write the Debian base (base.tar) and the operator's binaries (bin/), for builds in another
+    /// container engine.
     ExportInputs {
         /// An existing folder.
         folder: std::path::PathBuf,
     },
-    /// Show newer patch levels of what images pin.
+    /// Show newer patch releases of the images' pinned dependencies.
     Outdated,
     /// Test the conformance kit: images that break one rule each, and the check that must catch it.
     ConformSelftest {
@@ -122,6 +128,10 @@ pub enum Command {
 }
 
 /// Runs one of the image commands.
+///
+/// # Errors
+///
+/// Fails if the build or command fails.
 pub fn run(command: Command) -> anyhow::Result<()> {
     let store = Store::open()?;
     match command {

@@ -1,5 +1,5 @@
-//! Newer patch levels of what images pin, as far as the registries of Maven and Go tell. What comes from
-//! Debian is its newest at every build.
+//! Finds newer patch releases of pinned Maven and Go dependencies. Debian packages are updated by
+//! every build.
 
 use std::fs;
 use std::path::Path;
@@ -11,7 +11,11 @@ use super::process::capture;
 use super::store::Store;
 use super::{packages, source};
 
-/// Prints what could be raised, by image.
+/// Prints the available updates for each image.
+///
+/// # Errors
+///
+/// Fails if a dependency file cannot be read or a query fails.
 pub fn outdated(store: &Store) -> Result<()> {
     let images = store.checkout().join("images");
     let sources = source::all(store)?.into_iter();
@@ -29,7 +33,7 @@ pub fn outdated(store: &Store) -> Result<()> {
             }
         }
         if !is_known {
-            newer.push("not asked for: it has neither pom.xml nor go.mod".to_owned());
+            newer.push("not checked: the image has neither pom.xml nor go.mod".to_owned());
         }
         for line in newer {
             println!("{:<14} {line}", source.name);
@@ -64,7 +68,7 @@ fn of_maven(pom: &Path) -> Result<Vec<String>> {
 }
 
 fn of_go(module: &Path) -> Result<Vec<String>> {
-    // Not in the module's own folder, which the question would change.
+    // Running `go list` in the module's directory would modify it.
     let folder = tempfile::tempdir()?;
     let text = fs::read_to_string(module)?;
     let required = text.split("exclude").next().unwrap_or_default();
@@ -85,8 +89,8 @@ fn of_go(module: &Path) -> Result<Vec<String>> {
         let mut go = Command::new("go");
         go.current_dir(&folder)
             .args(["list", "-m", "-versions", path]);
-        let said = capture(&mut go)?;
-        let mut patches = said.split_whitespace().filter(|known| {
+        let output = capture(&mut go)?;
+        let mut patches = output.split_whitespace().filter(|known| {
             known.rsplit_once('.').is_some_and(|(of, _)| of == minor) && !known.contains('-')
         });
         if let Some(newest) = patches.next_back().filter(|newest| *newest != version) {

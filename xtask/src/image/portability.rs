@@ -8,7 +8,7 @@ use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
 
-use super::build::{OWN_AUTHORITIES, stage_binaries};
+use super::build::{LOCAL_CA_DIRECTORY, stage_binaries};
 use super::engine::Engine;
 use super::store::Store;
 use super::user_engine::host_binaries;
@@ -27,6 +27,10 @@ COPY lib /usr/local/lib
 ";
 
 /// Builds every stage of the operator's Containerfile and starts each binary in the result.
+///
+/// # Errors
+///
+/// Fails if a build step or a built binary fails.
 pub fn check_plain_build(store: &Store) -> Result<()> {
     let _lock = store.lock("plain-build")?;
     let engine = Engine::ready(store)?;
@@ -59,8 +63,10 @@ fn build_rust_stand_in(store: &Store, engine: &Engine) -> Result<()> {
     let containerfile = tempfile::NamedTempFile::new()?;
     fs::write(&containerfile, RUST_CONTAINERFILE)?;
     let mut build = engine.build_command();
-    if Path::new(OWN_AUTHORITIES).is_dir() {
-        build.arg(format!("--volume={OWN_AUTHORITIES}:{OWN_AUTHORITIES}:ro"));
+    if Path::new(LOCAL_CA_DIRECTORY).is_dir() {
+        build.arg(format!(
+            "--volume={LOCAL_CA_DIRECTORY}:{LOCAL_CA_DIRECTORY}:ro"
+        ));
     }
     build
         .args(["--tag", RUST_IMAGE, "--file"])
@@ -69,6 +75,10 @@ fn build_rust_stand_in(store: &Store, engine: &Engine) -> Result<()> {
 }
 
 /// Runs the Containerfile's compile script for arm64 and starts each binary under qemu-user.
+///
+/// # Errors
+///
+/// Fails if a build step or a built binary fails.
 pub fn check_arm64(store: &Store) -> Result<()> {
     packages::ensure(&[("qemu-aarch64", "qemu-user")])?;
     let output = tempfile::tempdir()?;
@@ -106,7 +116,12 @@ fn check_starts(binary: &str, command: &mut Command) -> Result<()> {
     Ok(())
 }
 
-/// Writes what another container engine needs to build images without a public registry or compiler.
+/// Writes what another container engine needs to build images without a public registry or
+/// compiler.
+///
+/// # Errors
+///
+/// Fails if a build step or a built binary fails.
 pub fn export_inputs(store: &Store, folder: &Path) -> Result<()> {
     let engine = Engine::ready(store)?;
     base::ensure(store, &engine)?;

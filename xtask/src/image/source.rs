@@ -13,14 +13,14 @@ use sha2::{Digest, Sha256};
 use super::base;
 use super::store::Store;
 
-/// Raise it when the way of building changes what comes out.
+/// Increment this when a change to the build process affects its output.
 const RECIPE: &str = "1";
 /// A comment line of a Containerfile that asks for static builds of the workspace's programs in the
 /// context's `bin/`.
 const BINARIES_MARK: &str = "# binaries:";
-/// What lies beside a Containerfile but is no part of the image.
+/// Entries of an image directory that are excluded from the build context.
 const NOT_IN_IMAGE: &[&str] = &["test", "README.md"];
-/// What is tested in the place of a server that cannot be had.
+/// Directory of the simulated server that replaces an unavailable engine in tests.
 const STAND_IN: &str = "test/stand-in";
 
 /// The folder of one image.
@@ -36,6 +36,10 @@ pub struct Source {
 }
 
 /// Every image of the checkout, by name.
+///
+/// # Errors
+///
+/// Fails if the image or one of its files is missing or inaccessible.
 pub fn all(store: &Store) -> Result<Vec<Source>> {
     let mut sources = vec![Source::read(
         "operator".to_owned(),
@@ -59,6 +63,10 @@ pub fn all(store: &Store) -> Result<Vec<Source>> {
 }
 
 /// The image `name`, or an error that lists those there are.
+///
+/// # Errors
+///
+/// Fails if the image or one of its files is missing or inaccessible.
 pub fn find(store: &Store, name: &str) -> Result<Source> {
     let mut sources = all(store)?;
     if let Some(index) = sources.iter().position(|source| source.name == name) {
@@ -97,6 +105,10 @@ impl Source {
 
     /// Hash of everything that decides the image's content; `programs` are the built files of
     /// [`Source::binaries`].
+    ///
+    /// # Errors
+    ///
+    /// Fails if the image or one of its files is missing or inaccessible.
     pub fn hash(&self, programs: &[PathBuf]) -> Result<String> {
         let mut hash = Sha256::new();
         hash.update(format!("{RECIPE} {}\n", base::key()));
@@ -113,8 +125,8 @@ impl Source {
         Ok(format!("{:x}", hash.finalize())[..16].to_owned())
     }
 
-    /// Whether the server comes from a repository that a machine may not reach; a stand-in for it
-    /// lies beside the tests.
+    /// Returns whether the engine comes from a vendor repository that may be unreachable. Such
+    /// images have a stand-in for tests.
     pub fn needs_vendor(&self) -> bool {
         self.folder.join(STAND_IN).is_dir()
     }
@@ -130,6 +142,10 @@ impl Source {
     }
 
     /// The engine version in the image's manifest.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the image or one of its files is missing or inaccessible.
     pub fn engine_version(&self) -> Result<String> {
         let path = self.folder.join("db/manifest.yaml");
         let manifest =
@@ -150,6 +166,10 @@ impl Source {
     ///
     /// Links to shared files outside the folder become regular files, because container engines
     /// do not follow links out of a context. Links within the folder are preserved.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the image or one of its files is missing or inaccessible.
     pub fn stage(&self, destination: &Path) -> Result<()> {
         for file in self.files()? {
             let (from, to) = (self.folder.join(&file), destination.join(&file));
@@ -167,6 +187,10 @@ impl Source {
     }
 
     /// The files of the context, relative to the folder, in a stable order.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the image or one of its files is missing or inaccessible.
     pub fn files(&self) -> Result<Vec<PathBuf>> {
         let mut found = Vec::new();
         let mut open = vec![PathBuf::new()];
@@ -252,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_goes_into_an_image_decides_whether_it_is_built_again() {
+    fn hash_depends_only_on_image_content() {
         let folder = std::env::temp_dir().join(format!("backlot-source-{}", std::process::id()));
         fs::create_dir_all(folder.join("test")).unwrap();
         fs::create_dir_all(folder.join("db")).unwrap();

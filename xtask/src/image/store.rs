@@ -19,6 +19,10 @@ pub struct Store {
 
 impl Store {
     /// The store under `BACKLOT_CACHE`, or else under `~/.cache/backlot`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a file system operation fails.
     pub fn open() -> Result<Self> {
         let folder = cache()?.join("images");
         fs::create_dir_all(&folder)
@@ -40,6 +44,10 @@ impl Store {
     }
 
     /// A folder of the store, created when absent.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a file system operation fails.
     pub fn subfolder(&self, name: impl AsRef<Path>) -> Result<PathBuf> {
         let folder = self.path(name);
         fs::create_dir_all(&folder)
@@ -48,6 +56,10 @@ impl Store {
     }
 
     /// Waits for the exclusive lock `name`, which is held until the result is dropped.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a file system operation fails.
     pub fn lock(&self, name: &str) -> Result<File> {
         let file = self.lock_file(name)?;
         file.lock()
@@ -56,6 +68,10 @@ impl Store {
     }
 
     /// Opens the file of the lock `name` without locking it.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a file system operation fails.
     pub fn lock_file(&self, name: &str) -> Result<File> {
         let path = self.subfolder("locks")?.join(name);
         File::create(&path).with_context(|| format!("cannot open {}", path.display()))
@@ -63,6 +79,10 @@ impl Store {
 }
 
 /// Replaces a file atomically, unless it already has this content.
+///
+/// # Errors
+///
+/// Fails if a file system operation fails.
 pub fn write(path: &Path, content: &[u8], mode: u32) -> Result<()> {
     if fs::read(path).is_ok_and(|present| present == content) {
         return Ok(());

@@ -26,6 +26,10 @@ pub enum UserEngine {
 
 impl UserEngine {
     /// The engine that `CONTAINER_ENGINE` names, or else the first that works.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a required tool is unavailable or its command fails.
     pub fn detect() -> Result<Self> {
         let candidates: &[Self] = match &*env::var("CONTAINER_ENGINE").unwrap_or_default() {
             "" => &[Self::Docker, Self::Podman],
@@ -63,11 +67,19 @@ impl UserEngine {
     }
 
     /// Runs a command of the engine and returns its output.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a required tool is unavailable or its command fails.
     pub fn run(self, arguments: &[&str]) -> Result<String> {
         process::run(self.program(), arguments)
     }
 
     /// Builds the image `name` for this machine and stores it in the engine as `reference`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a required tool is unavailable or its command fails.
     pub fn build_local(self, store: &Store, name: &str, reference: &str) -> Result<()> {
         let options: &[&str] = match self {
             Self::Docker => &["--tag", reference, "--load", "--provenance=false"],
@@ -77,6 +89,10 @@ impl UserEngine {
     }
 
     /// Builds the image `name` for `platforms`, pushes it as `reference` and returns its digest.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a build or push fails.
     pub fn push(
         self,
         store: &Store,
@@ -193,7 +209,12 @@ fn check_platforms(name: &str, index: &str, platforms: &[String]) -> Result<()> 
     Ok(())
 }
 
-/// The binaries of an image: those in the folder `BACKLOT_BINARIES`, or else compiled on this machine.
+/// The binaries of an image: those in the folder `BACKLOT_BINARIES`, or else compiled on this
+/// machine.
+///
+/// # Errors
+///
+/// Fails if a required tool is unavailable or its command fails.
 pub fn host_binaries(source: &Source) -> Result<Vec<PathBuf>> {
     let Some(folder) = env::var_os("BACKLOT_BINARIES") else {
         return binaries::build(&source.binaries);

@@ -7,7 +7,12 @@ use anyhow::Result;
 use super::source::Source;
 use super::store::Store;
 
-/// A copy of the folder with `version` in the place of its own, and the files of `test/versions/VERSION` over it.
+/// Copies an image directory, replaces its engine version with `version`, and overlays
+/// `test/versions/VERSION`.
+///
+/// # Errors
+///
+/// Fails if the image's files cannot be copied.
 pub fn of(store: &Store, source: &Source, version: &str) -> Result<Source> {
     let own = &source.engine_version()?;
     let mut variant = source.clone();
@@ -29,7 +34,7 @@ pub fn of(store: &Store, source: &Source, version: &str) -> Result<Source> {
     if overlay.folder.is_dir() {
         overlay.stage(&variant.folder)?;
     }
-    // So that it is another image also with the same version.
+    // Give the variant a different digest even if the version is unchanged.
     fs::write(variant.folder.join("db/variant"), version)?;
     Ok(variant)
 }

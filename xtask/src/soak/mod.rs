@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use backlot_dev_cluster::{Options, up};
-use backlot_e2e::cluster::Scene;
+use backlot_e2e::cluster::Fixture;
 use backlot_e2e::database::now_milliseconds;
 use backlot_e2e::profile::{Profile, checkout};
 use clap::Args;
@@ -78,7 +78,8 @@ impl Event {
     }
 }
 
-/// An engine's events in seeded order, each with the delay between the workload's start and its own.
+/// An engine's events in seeded order, each with the delay between the workload's start and its
+/// own.
 fn schedule(profile: &Profile, workload: &str, seed: u64) -> Vec<(Event, Duration)> {
     let disruptions = disruption::FAILOVERS.iter().chain(disruption::OTHERS);
     let mut events: Vec<_> = disruptions
@@ -134,7 +135,8 @@ pub fn run(arguments: &Arguments) -> Result<()> {
     Ok(())
 }
 
-/// Applies the events to one database, which is replaced after a failure. Returns the number of failures.
+/// Applies the events to one database, which is replaced after a failure. Returns the number of
+/// failures.
 fn run_workload(
     arguments: &Arguments,
     profile: &Profile,
@@ -149,7 +151,7 @@ fn run_workload(
             &format!("soak-{}", now_milliseconds()? % 1_000_000),
         );
         Subject::create(
-            Scene {
+            Fixture {
                 kubectl,
                 cluster: cluster.name.clone(),
             },
@@ -193,7 +195,8 @@ impl Run {
     /// Most restores that run at the same time.
     const PARALLEL_RESTORES: usize = 2;
 
-    /// Takes events until one fails. Restores run beside later events. Returns the number of failures.
+    /// Takes events until one fails. Restores run beside later events. Returns the number of
+    /// failures.
     fn until_failure(&self, events: impl Iterator<Item = (Event, Duration)>) -> Result<usize> {
         let (mut pending, mut failed) = (Vec::new(), 0);
         for (event, delay) in events {

@@ -36,12 +36,16 @@ impl RestoreCheck {
     }
 
     /// Restores a copy of `source`, and deletes it if its data is as expected.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the restore fails or the digest differs.
     pub fn run(&self, source: &Database, client_image: &str) -> Result<()> {
         let age = self.created.elapsed().as_millis();
         let name = format!("copy-{}", u128::from(now_milliseconds()?) - age);
         let copy = source.restore(&name, &self.from)?;
         copy.edit(&json!({"deletionPolicy": "Delete"}))?;
-        wait_for_condition(&copy, "Restored", "True").with_context(|| copy.story())?;
+        wait_for_condition(&copy, "Restored", "True").with_context(|| copy.diagnostics())?;
         copy.start_client(client_image)?;
         let restored = Application::install(&copy)?.digest()?;
         ensure!(

@@ -8,7 +8,8 @@ use anyhow::{Result, anyhow, ensure};
 use backlot_e2e::database::{Database, now_milliseconds};
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(4);
-/// How long status may lag, in milliseconds: 30 s to detect a hang, one poll, and the status update.
+/// How long status may lag, in milliseconds: 30 s to detect a hang, one poll, and the status
+/// update.
 const MAX_LAG: u64 = 45_000;
 /// The database counts as writable if a write was acknowledged within this many milliseconds.
 const NEARBY: u64 = 2_000;
@@ -17,6 +18,10 @@ const NEARBY: u64 = 2_000;
 pub type Sample = (u64, Option<bool>);
 
 /// Samples the condition while `work` runs.
+///
+/// # Errors
+///
+/// Fails if `work` or the sampler fails.
 pub fn sample_during(
     database: &Database,
     work: impl FnOnce() -> Result<()>,

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use backlot_e2e::application::{Application, wait_for_write};
-use backlot_e2e::cluster::Scene;
+use backlot_e2e::cluster::Fixture;
 use backlot_e2e::database::{Database, now_milliseconds};
 use backlot_e2e::kubectl::wait_for;
 use backlot_e2e::profile::Profile;
@@ -25,7 +25,7 @@ const FULL_DISK: &str = "full-disk";
 
 /// A database with a namespace and a backup store of its own.
 pub struct Subject {
-    scene: Scene,
+    fixture: Fixture,
     database: Database,
     workload: String,
     client_image: String,
@@ -38,13 +38,17 @@ pub struct Subject {
 
 impl Subject {
     /// Creates the database with the settings of the workload, and waits until it is protected.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a cluster operation or a check fails.
     pub fn create(
-        scene: Scene,
+        fixture: Fixture,
         profile: &Profile,
         workload: &str,
         is_upgraded: bool,
     ) -> Result<Self> {
-        scene.kubectl.make_namespace()?;
+        fixture.kubectl.make_namespace()?;
         let settings = &profile.stress[workload];
         let profile = Profile {
             memory: settings.memory.as_ref().unwrap_or(&profile.memory).clone(),
@@ -53,25 +57,25 @@ impl Subject {
             upgrade: None,
             ..profile.clone()
         };
-        let database = Database::new(&scene.kubectl, "db", &profile);
+        let database = Database::new(&fixture.kubectl, "db", &profile);
         let mut manifest = database.manifest(profile.members);
         let spec = &mut manifest["spec"];
         if is_upgraded {
-            spec["className"] = json!(scene.class_with_two_versions(&profile)?);
+            spec["className"] = json!(fixture.class_with_two_versions(&profile)?);
             spec["version"] = json!("old");
         }
         spec["deletionPolicy"] = json!("Delete");
         spec["resources"]["limits"]["cpu"] = json!(settings.cpu);
         spec["config"] = json!(settings.config);
-        let store = store::create_with_size(&scene.kubectl, "8Gi")?;
+        let store = store::create_with_size(&fixture.kubectl, "8Gi")?;
         spec["backup"] = json!({"storeName": store, "logArchive": archives_log(&profile)});
-        scene.kubectl.apply(&manifest.to_string())?;
-        wait_until_settled(&database).with_context(|| database.story())?;
-        let client_image = scene.image("client")?;
+        fixture.kubectl.apply(&manifest.to_string())?;
+        wait_until_settled(&database).with_context(|| database.diagnostics())?;
+        let client_image = fixture.image("client")?;
         database.start_client(&client_image)?;
         database.write(1, 1)?;
         Ok(Self {
-            scene,
+            fixture,
             database,
             workload: workload.to_owned(),
             client_image,
@@ -80,11 +84,15 @@ impl Subject {
         })
     }
 
-    /// Runs one event under the workload and checks the result. Returns the longest write gap, and the
-    /// check that remains.
+    /// Runs one event under the workload and checks the result. Returns the longest write gap, and
+    /// the check that remains.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a cluster operation or a check fails.
     pub fn test(&self, event: Event, delay: Duration) -> Result<(Duration, RestoreCheck)> {
         let database = &self.database;
-        let mut target = Target::leader(&self.scene, database, &self.client_image)?;
+        let mut target = Target::leader(&self.fixture, database, &self.client_image)?;
         let settings = &database.profile.stress[&self.workload];
         target.scale_in_refusal = settings.scale_in_refusal.as_deref();
         let application = Application::install(database)?;
@@ -211,11 +219,11 @@ impl Subject {
 
     fn lose_power(&self) -> Result<Vec<(u64, u32)>> {
         let names = ["get", "nodes", "-o", "jsonpath={.items[*].metadata.name}"];
-        let nodes = self.scene.kubectl.run(&names)?;
-        for action in [Scene::kill_node, Scene::restore_node] {
+        let nodes = self.fixture.kubectl.run(&names)?;
+        for action in [Fixture::kill_node, Fixture::restore_node] {
             nodes
                 .split(' ')
-                .try_for_each(|node| action(&self.scene, node))?;
+                .try_for_each(|node| action(&self.fixture, node))?;
         }
         let read_log = || self.database.written().map(Some);
         let mut written = wait_for("the client pod", RECOVERY_TIMEOUT, read_log)?;
@@ -232,14 +240,15 @@ impl Subject {
             "apiVersion": "backlot.dev/v1beta1", "kind": "DatabaseBackup",
             "metadata": {"name": name}, "spec": {"databaseName": self.database.name},
         });
-        self.scene.kubectl.apply(&backup.to_string())?;
-        self.scene
+        self.fixture.kubectl.apply(&backup.to_string())?;
+        self.fixture
             .kubectl
             .wait_complete("databasebackup", &name, RECOVERY_TIMEOUT)?;
         Ok(name)
     }
 
-    /// With a log archive, the copy replays the event on top of the backup that was taken under load.
+    /// With a log archive, the copy replays the event on top of the backup that was taken under
+    /// load.
     fn restore_point(&self, application: &Application<'_>) -> Result<RestoreCheck> {
         let digest = application.digest()?;
         ensure!(!digest.trim().is_empty(), "the digest is empty");
@@ -252,22 +261,26 @@ impl Subject {
     }
 
     /// Runs a check that [`Self::test`] returned.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a cluster operation or a check fails.
     pub fn check_restore(&self, check: &RestoreCheck) -> Result<()> {
         check.run(&self.database, &self.client_image)
     }
 
     fn store(&self) -> &str {
-        &self.scene.kubectl.namespace
+        &self.fixture.kubectl.namespace
     }
 
     /// Status, events, and the logs of the application and every member.
     pub fn diagnostics(&self) -> String {
         let mut text =
             Application::install(&self.database).map_or_else(|it| it.to_string(), |it| it.log());
-        text += &self.database.story();
+        text += &self.database.diagnostics();
         for member in self.database.members().unwrap_or_default() {
             let log = self
-                .scene
+                .fixture
                 .kubectl
                 .run(&["logs", &member, "-c", "engine", "--tail=1500"]);
             let _ = write!(text, "\n== {member}\n{}", log.unwrap_or_default());
@@ -276,13 +289,17 @@ impl Subject {
     }
 
     /// Deletes the namespace and the store.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a cluster operation or a check fails.
     pub fn remove(self) -> Result<()> {
         // Every database already has the policy Delete, and some are being deleted.
-        self.scene
+        self.fixture
             .kubectl
             .run(&["delete", "databases", "--all", "--timeout=5m"])?;
-        self.scene.clean_up()?;
-        store::remove(&self.scene.kubectl)
+        self.fixture.clean_up()?;
+        store::remove(&self.fixture.kubectl)
     }
 }
 

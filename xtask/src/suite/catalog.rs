@@ -40,6 +40,10 @@ impl Job {
     }
 
     /// Hash of its input files as they are now, its command and the Cargo profile.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the checkout cannot be read.
     pub fn hash(&self) -> Result<String> {
         let settings = format!("{} {}", self.command, crate::image::cargo_profile());
         inputs::hash(&checkout(), &self.inputs, &settings)
@@ -58,6 +62,10 @@ impl Job {
 }
 
 /// All jobs, in the order in which they run.
+///
+/// # Errors
+///
+/// Fails if the checkout cannot be read.
 pub fn all() -> Result<Vec<Job>> {
     let profiles = Profile::all()?;
     let mut jobs = vec![];
@@ -102,7 +110,7 @@ pub fn all() -> Result<Vec<Job>> {
 const OTHER_JOBS: &[(&str, &str, &[&str])] = &[
     (
         "kit/good-image",
-        r#""$XTASK" image conform fake -- --level 2 --patience 120"#,
+        r#""$XTASK" image conform fake -- --level 2 --timeout 120"#,
         &[PRODUCT, CONFORMANCE],
     ),
     (
@@ -166,6 +174,10 @@ const OTHER_JOBS: &[(&str, &str, &[&str])] = &[
 ];
 
 /// Names of the engine images, sorted.
+///
+/// # Errors
+///
+/// Fails if the checkout cannot be read.
 pub fn engines() -> Result<Vec<String>> {
     let mut names = vec![];
     for entry in fs::read_dir(checkout().join("images"))? {
@@ -179,12 +191,17 @@ pub fn engines() -> Result<Vec<String>> {
 }
 
 /// The manifest of an engine's image.
+///
+/// # Errors
+///
+/// Fails if the checkout cannot be read.
 pub fn manifest(engine: &str) -> Result<serde_json::Value> {
     let path = checkout().join(format!("images/{engine}/db/manifest.yaml"));
     Ok(serde_norway::from_str(&fs::read_to_string(path)?)?)
 }
 
-/// One job per conformance level that the image claims. Level 0 is part of each; level 4 has no checks.
+/// One job per conformance level that the image claims. Level 0 is part of each; level 4 has no
+/// checks.
 fn conformance(engine: &str) -> Result<Vec<Job>> {
     let manifest = manifest(engine)?;
     let mut levels = vec![1, 2];

@@ -16,6 +16,10 @@ const CARGO_DENY: &str = "0.19.0";
 const CARGO_NEXTEST: &str = "0.9.132";
 
 /// Runs the lints, and the unit tests that the uncommitted changes can affect.
+///
+/// # Errors
+///
+/// Fails if a tool cannot run or reports a failure.
 pub fn run() -> Result<()> {
     lint()?;
     let mut git = Command::new("git");
@@ -44,6 +48,10 @@ fn affected_tests<'a>(changed: impl Iterator<Item = &'a str>) -> Option<String> 
 }
 
 /// Checks formatting, Clippy lints, workflows and dependency policy.
+///
+/// # Errors
+///
+/// Fails if a tool cannot run or reports a failure.
 pub fn lint() -> Result<()> {
     passed_through(cargo().args(["fmt", "--all", "--check"]))?;
     passed_through(cargo().args(["clippy", "--all-targets", "--", "-D", "warnings"]))?;
@@ -60,6 +68,10 @@ pub fn lint() -> Result<()> {
 }
 
 /// Runs the unit and simulation tests. `arguments` go to `cargo nextest run`.
+///
+/// # Errors
+///
+/// Fails if a tool cannot run or reports a failure.
 pub fn unit(arguments: &[String]) -> Result<()> {
     let mut nextest = crate::cargo::command(cargo_tool("cargo-nextest", CARGO_NEXTEST)?);
     passed_through(nextest.args(["nextest", "run", "--locked"]).args(arguments))

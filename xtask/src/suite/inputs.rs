@@ -15,6 +15,10 @@ use sha2::{Digest as _, Sha256};
 /// Hashes `settings` and the files of the Git checkout `root` that match `pathspecs`.
 ///
 /// Uncommitted and untracked files count. Ignored files and READMEs do not.
+///
+/// # Errors
+///
+/// Fails if the files cannot be listed or read.
 pub fn hash(root: &Path, pathspecs: &[String], settings: &str) -> Result<String> {
     let mut git = Command::new("git");
     git.args([

@@ -25,6 +25,10 @@ const INTRODUCTION: &str = "\
 ";
 
 /// Writes the page.
+///
+/// # Errors
+///
+/// Fails if the record cannot be read or the page cannot be written.
 pub fn write() -> Result<()> {
     Ok(fs::write(checkout().join(FILE), render()?)?)
 }

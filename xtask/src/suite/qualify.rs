@@ -1,4 +1,5 @@
-//! `cargo xtask qualify`: runs the jobs that have no current passing result, and records each result.
+//! `cargo xtask qualify`: runs the jobs that have no current passing result, and records each
+//! result.
 
 use std::time::{Duration, Instant};
 
@@ -15,7 +16,8 @@ use super::runner::{self, Limits, Worker};
 /// Arguments of `qualify`.
 #[derive(Args, Clone, Debug)]
 pub struct Arguments {
-    /// Select jobs by parts of their names, such as ENGINE, `conformance` or `e2e/ENGINE`. Default: all.
+    /// Select jobs by parts of their names, such as ENGINE, `conformance` or `e2e/ENGINE`. Default:
+    /// all.
     filters: Vec<String>,
     /// Run nothing. List the jobs that are stale, failed, flaky or not run.
     #[arg(long)]

@@ -44,6 +44,10 @@ pub struct Entry {
 }
 
 /// Reads the record of the checkout `root`, keyed by job name. A missing file is an empty record.
+///
+/// # Errors
+///
+/// Fails if the record file is invalid or inaccessible.
 pub fn read(root: &Path) -> Result<BTreeMap<String, Entry>> {
     let path = root.join(FILE);
     if !path.try_exists()? {
@@ -63,6 +67,10 @@ pub fn read(root: &Path) -> Result<BTreeMap<String, Entry>> {
 }
 
 /// Stores a result atomically. A pass is stored as flaky if the same inputs have failed before.
+///
+/// # Errors
+///
+/// Fails if the record file is invalid or inaccessible.
 pub fn add(root: &Path, mut entry: Entry) -> Result<()> {
     let directory = File::open(root)?;
     directory.lock()?;

@@ -54,6 +54,10 @@ pub struct Worker {
 }
 
 /// Calls `work` for each job until the deadline, SIGINT or SIGTERM, and then removes the clusters.
+///
+/// # Errors
+///
+/// Fails if `work` fails or a cluster cannot be removed.
 pub fn for_each(
     jobs: &[Job],
     limits: Limits,
@@ -85,6 +89,10 @@ pub fn for_each(
 
 impl Worker {
     /// Runs a job once. Returns `None` if the deadline or a signal interrupted it.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a job cannot be started or cleaned up.
     pub fn run(&self, job: &Job) -> Result<Option<Attempt>> {
         if !job.uses_worker_cluster() {
             e2e::remove_clusters(&self.cluster)?;

@@ -24,6 +24,10 @@ const LIMITS: Limits = Limits {
 };
 
 /// Runs everything that continuous integration requires, and prints the duration of each stage.
+///
+/// # Errors
+///
+/// Fails if any stage fails.
 pub fn run() -> Result<()> {
     timed("compile", crate::cargo::build_tests)?;
     timed("unit tests", || check::unit(&["--profile=ci".to_owned()]))?;

@@ -1,4 +1,5 @@
-//! Accounts (SPEC §5.8). Each refusal stands beside a success of the same workload, so that it is not the machine's.
+//! Account checks (SPEC §5.8). Each expected refusal is paired with a successful run of the same
+//! workload, to rule out a problem with the test environment.
 
 use anyhow::{Context as _, Result, anyhow, ensure};
 use backlot_api::DatabaseAccount;
@@ -7,15 +8,15 @@ use backlot_standard::refusal::Refusal;
 use backlot_standard::tls::AUTHORITIES;
 use serde_json::json;
 
-use super::member::REFUSAL;
+use super::member::REFUSAL_TIMEOUT;
 use super::single;
 use crate::application::{Client, missing_in};
 use crate::claims::Claims;
 use crate::kit::{Kit, NAME};
 use crate::world::NAMESPACE;
 
-/// Why an image is not asked.
-pub fn none(claims: &Claims) -> Option<&'static str> {
+/// Returns the reason to skip the account checks, if any.
+pub fn skip_reason(claims: &Claims) -> Option<&'static str> {
     single(claims).or_else(|| {
         grants(claims, Access::Write)
             .is_empty()
@@ -23,7 +24,7 @@ pub fn none(claims: &Claims) -> Option<&'static str> {
     })
 }
 
-/// What the workload needs; of a kind that lacks this access, `Write`.
+/// Returns the grants that the workload needs. Uses `Write` for kinds that do not support `access`.
 fn grants(claims: &Claims, access: Access) -> Vec<Grant> {
     let grant = |it: &GrantKind| {
         Some(Grant {
@@ -38,7 +39,7 @@ fn grants(claims: &Claims, access: Access) -> Vec<Grant> {
     kinds.filter_map(grant).collect()
 }
 
-/// An Account of the Database under test.
+/// A DatabaseAccount of the Database under test.
 struct User<'a> {
     kit: &'a Kit,
     name: &'static str,
@@ -63,44 +64,47 @@ impl<'a> User<'a> {
         self.kit.edit_named(self.name, change)
     }
 
-    /// Waits until it is Ready with these words, and answers what its binding has then.
-    fn ready(&self, words: &str) -> Result<Client> {
-        let mut said = String::new();
-        let what = format!("DatabaseAccount {} {words}", self.name);
-        let waited = self.kit.wait(&what, self.kit.patience, || {
+    /// Waits until the account is Ready with `fragment` in its message, and returns its
+    /// credentials.
+    fn wait_ready(&self, fragment: &str) -> Result<Client> {
+        let mut output = String::new();
+        let what = format!("DatabaseAccount {} {fragment}", self.name);
+        let waited = self.kit.wait(&what, self.kit.timeout, || {
             let account = self.get().context("the DatabaseAccount is gone")?;
             let mut conditions = account.status.iter().flat_map(|it| &it.conditions);
             let ready = conditions.find(|it| it.observed_generation == account.metadata.generation);
-            said = ready.map(|it| it.message.clone()).unwrap_or_default();
+            output = ready.map(|it| it.message.clone()).unwrap_or_default();
             Ok(ready
-                .filter(|it| it.status == "True" && said.contains(words))
+                .filter(|it| it.status == "True" && output.contains(fragment))
                 .map(drop))
         });
-        waited.with_context(|| format!("the DatabaseAccount says: {said}"))?;
+        waited.with_context(|| format!("DatabaseAccount status: {output}"))?;
         let secret = self.get().and_then(|it| it.status?.binding);
         let mut binding = self
             .kit
             .entries(&secret.context("the DatabaseAccount names no binding")?.name)?;
         Ok(Client {
-            authority: binding.remove(AUTHORITIES),
+            ca: binding.remove(AUTHORITIES),
             user: binding.remove("username"),
             password: binding.remove("password").unwrap_or_default(),
         })
     }
 
-    fn can(&self, client: &Client, mode: &str) -> Result<()> {
+    fn expect_access(&self, client: &Client, mode: &str) -> Result<()> {
         let (kit, hosts) = (self.kit, self.kit.hosts(&self.kit.bound_members()));
-        kit.workload_as(client, (mode, kit.records), &hosts, kit.patience)
+        kit.workload_as(client, (mode, kit.records), &hosts, kit.timeout)
             .map(drop)
             .with_context(|| format!("account {} cannot {mode}", self.name))
     }
 
-    /// That no member lets it read.
-    fn is_locked_out(&self, client: &Client, what: &str) -> Result<()> {
+    /// Checks that `client` fails authentication while the Database stays readable.
+    fn expect_locked_out(&self, client: &Client, what: &str) -> Result<()> {
         let hosts = self.kit.hosts(&self.kit.bound_members());
-        let said = self.kit.workload_as(client, ("verify", 1), &hosts, REFUSAL);
+        let output = self
+            .kit
+            .workload_as(client, ("verify", 1), &hosts, REFUSAL_TIMEOUT);
         self.kit
-            .expect_refusal(Refusal::Authentication, what, said)?;
+            .expect_refusal(Refusal::Authentication, what, output)?;
         self.kit.verify()
     }
 
@@ -112,48 +116,58 @@ impl<'a> User<'a> {
             .delete::<DatabaseAccount>(NAMESPACE, self.name, None);
         deleted.map_err(|refused| anyhow!("{refused}"))?;
         self.kit
-            .wait("the DatabaseAccount is deleted", self.kit.patience, || {
+            .wait("the DatabaseAccount is deleted", self.kit.timeout, || {
                 Ok(self.get().is_none().then_some(()))
             })
     }
 }
 
-/// `Write` writes; what is taken back is gone; an account that is deleted cannot read.
-pub fn keep_to_their_grants(kit: &mut Kit) -> Result<()> {
+/// Checks that `Write` allows writes, a downgrade to `Read` revokes them, and a deleted account
+/// cannot read.
+///
+/// # Errors
+///
+/// Fails if the image does not behave as required or a step times out.
+pub fn grants_are_enforced(kit: &mut Kit) -> Result<()> {
     let user = User::create(kit, "granted")?;
-    user.can(&user.ready("can connect")?, "write")?;
+    user.expect_access(&user.wait_ready("can connect")?, "write")?;
     user.edit(|it| it.spec.grants = grants(&kit.claims, Access::Read))?;
-    let reader = user.ready("can connect")?;
-    user.can(&reader, "verify")?;
+    let reader = user.wait_ready("can connect")?;
+    user.expect_access(&reader, "verify")?;
     let (hosts, more) = (kit.hosts(&kit.bound_members()), kit.records + 1);
-    let wrote = kit.workload_as(&reader, ("write", more), &hosts, REFUSAL);
+    let wrote = kit.workload_as(&reader, ("write", more), &hosts, REFUSAL_TIMEOUT);
     kit.expect_refusal(Refusal::Authorization, "a write with a Read grant", wrote)?;
-    let found = kit.workload("verify", more, &hosts, &kit.password()?, kit.patience);
+    let found = kit.workload("verify", more, &hosts, &kit.password()?, kit.timeout);
     let found = found.unwrap_or_else(|error| error.to_string());
     ensure!(
         missing_in(&found) == Some(1),
-        "the one record that an account with Read has tried to write is not missing: {found}"
+        "expected exactly one missing record after a write attempt with a Read grant: {found}"
     );
     user.delete()?;
-    user.is_locked_out(&reader, "an account that was deleted")
+    user.expect_locked_out(&reader, "an account that was deleted")
 }
 
-/// During the overlap both passwords work, and after it the new one.
+/// Checks that both passwords work during the rotation overlap, and only the new one afterwards.
+///
+/// # Errors
+///
+/// Fails if the image does not behave as required or a step times out.
 pub fn passwords_overlap(kit: &mut Kit) -> Result<()> {
     let user = User::create(kit, "rotated")?;
-    let old = user.ready("can connect")?;
+    let old = user.wait_ready("can connect")?;
     user.edit(|it| it.spec.rotation.request_id = Some("kit".to_owned()))?;
-    let new = user.ready("has a new password")?;
+    let new = user.wait_ready("has a new password")?;
     ensure!(
         old.password != new.password,
         "the binding has the old password"
     );
-    user.can(&old, "write")
+    user.expect_access(&old, "write")
         .context("with the old password, during the overlap")?;
-    user.can(&new, "write").context("with the new password")?;
+    user.expect_access(&new, "write")
+        .context("with the new password")?;
     user.edit(|it| it.spec.rotation.overlap = Some("0s".to_owned()))?;
-    user.can(&user.ready("can connect")?, "write")?;
-    user.is_locked_out(&old, "the old password")?;
+    user.expect_access(&user.wait_ready("can connect")?, "write")?;
+    user.expect_locked_out(&old, "the old password")?;
     user.delete()?;
     kit.passwords.extend([old.password, new.password]);
     Ok(())

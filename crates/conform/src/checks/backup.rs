@@ -15,35 +15,40 @@ use backlot_standard::verb::Verb;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use serde_json::{Value, json};
 
-use super::member::REFUSAL;
-use super::{smallest, three};
+use super::member::REFUSAL_TIMEOUT;
+use super::{min_members, three};
 use crate::claims::Claims;
 use crate::kit::{Kit, NAME};
 use crate::mover::STORE;
 use crate::world::NAMESPACE;
 
-/// Time in which the operator notices a container that was killed.
-const NOTICED: Duration = Duration::from_secs(2);
-/// Calls of which one has to give a backup: a member may ask for time.
-const TRIES: usize = 4;
+/// Time for the operator to detect a killed container.
+const DETECTION_DELAY: Duration = Duration::from_secs(2);
+/// Attempts to read a backup. A member may ask the caller to retry later.
+const MAX_ATTEMPTS: usize = 4;
 
-/// Why there is nothing to try.
-pub fn none(claims: &Claims) -> Option<&'static str> {
+/// Returns the reason to skip the backup checks, if any.
+pub fn skip_reason(claims: &Claims) -> Option<&'static str> {
     let has_none = claims.manifest.backup.is_none();
     super::no_workload(claims).or(has_none.then_some("the manifest has no `backup`"))
 }
 
-/// The same for what needs three members.
-pub fn none_of_three(claims: &Claims) -> Option<&'static str> {
-    none(claims).or_else(|| super::single(claims))
+/// Returns the reason to skip the backup checks that need three members, if any.
+pub fn skip_reason_for_three(claims: &Claims) -> Option<&'static str> {
+    skip_reason(claims).or_else(|| super::single(claims))
 }
 
-/// Readers vanish, as with a store that is gone; two come at once; the member dies. The source serves as before.
+/// Checks that the source keeps serving after aborted backups, concurrent backups, and a member
+/// crash during a backup.
+///
+/// # Errors
+///
+/// Fails if the image does not behave as required or a step times out.
 pub fn killed(kit: &mut Kit) -> Result<()> {
-    let backup = order(kit)?;
+    let backup = create_backup(kit)?;
     let member = kit.mover()?.member()?;
-    let params = match begin(kit, &*member, 1)? {
-        Some((_, set)) => of_share(kit, &set, 0)?,
+    let params = match begin_set(kit, &*member, 1)? {
+        Some((_, set)) => share_params(kit, &set, 0)?,
         None => params(kit)?,
     };
     for milliseconds in [0, 300] {
@@ -52,7 +57,8 @@ pub fn killed(kit: &mut Kit) -> Result<()> {
     }
     let mut first = member.backup(&params)?;
     first.read(&mut [0]).map(drop)?;
-    whole(kit, &*member).context("after backups that were broken off, and beside another one")?;
+    read_all_streams(kit, &*member)
+        .context("after aborted backups, and concurrently with another backup")?;
     drop(first);
     kit.write_more()?;
 
@@ -60,16 +66,20 @@ pub fn killed(kit: &mut Kit) -> Result<()> {
     last.read(&mut [0]).map(drop)?;
     kit.kill(member.name())?;
     drop(last);
-    sleep(NOTICED);
+    sleep(DETECTION_DELAY);
     kit.wait_ready(three(&kit.claims))?;
-    whole(kit, &*member).context("after the member was killed in a backup")?;
-    complete(kit, &backup)?;
+    read_all_streams(kit, &*member).context("after the member was killed in a backup")?;
+    complete_backup(kit, &backup)?;
     kit.write_more()
 }
 
-/// What was confirmed before a backup is in a copy of another size.
+/// Checks that writes acknowledged before a backup are restored into a Database of another size.
+///
+/// # Errors
+///
+/// Fails if the image does not behave as required or a step times out.
 pub fn under_load(kit: &mut Kit) -> Result<()> {
-    let backup = order(kit)?;
+    let backup = create_backup(kit)?;
     kit.mover()?;
     kit.write(kit.records + 100)?;
     let (hosts, password) = (kit.hosts(&kit.bound_members()), kit.password()?);
@@ -78,75 +88,84 @@ pub fn under_load(kit: &mut Kit) -> Result<()> {
         let load = scope.spawn(|| -> Result<()> {
             while !is_over.load(Ordering::Relaxed) {
                 let more = source.records + 200;
-                source.workload("write", more, &hosts, &password, source.patience)?;
+                source.workload("write", more, &hosts, &password, source.timeout)?;
             }
             Ok(())
         });
-        // The client has to start.
+        // Give the workload time to start.
         sleep(Duration::from_secs(1));
-        let taken = complete(source, &backup);
+        let outcome = complete_backup(source, &backup);
         is_over.store(true, Ordering::Relaxed);
         let written = load.join().map_err(|_| anyhow!("the writer panicked"))?;
-        taken.and(written.context("writing beside a backup failed"))
+        outcome.and(written.context("writing during a backup failed"))
     })?;
-    let size = smallest(&kit.claims);
-    replace(kit, &backup, size)?;
-    is_a_copy(kit, size, &password)
+    let size = min_members(&kit.claims);
+    recreate_from_backup(kit, &backup, size)?;
+    verify_restored(kit, size, &password)
 }
 
-/// A stream that is not whole founds nothing, whoever dies midway; a whole one does, however often it comes.
+/// Checks that an incomplete stream never bootstraps a Database, whichever side fails, and that a
+/// complete stream does, even when it is sent repeatedly.
+///
+/// # Errors
+///
+/// Fails if the image does not behave as required or a step times out.
 pub fn broken_streams(kit: &mut Kit) -> Result<()> {
-    let backup = order(kit)?;
-    let streams = whole(kit, &*kit.mover()?.member()?)?;
-    complete(kit, &backup)?;
+    let backup = create_backup(kit)?;
+    let streams = read_all_streams(kit, &*kit.mover()?.member()?)?;
+    complete_backup(kit, &backup)?;
     let (size, password) = (
-        three(&kit.claims).min(super::largest(&kit.claims)),
+        three(&kit.claims).min(super::max_members(&kit.claims)),
         kit.password()?,
     );
-    replace(kit, &backup, size)?;
+    recreate_from_backup(kit, &backup, size)?;
     let mover = kit.mover()?;
-    let founder = mover.member()?;
-    misbehave(kit, &*founder, &streams)?;
+    let bootstrap_member = mover.member()?;
+    send_broken_streams(kit, &*bootstrap_member, &streams)?;
     mover.work()?;
-    // About now it founds.
-    sleep(NOTICED);
-    kit.kill(founder.name())?;
-    is_a_copy(kit, size, &password)
+    // Aim the kill at the bootstrap phase.
+    sleep(DETECTION_DELAY);
+    kit.kill(bootstrap_member.name())?;
+    verify_restored(kit, size, &password)
 }
 
-/// Gives the last of the streams cut and broken off, then all whole, but no `end` after that.
-fn misbehave(kit: &Kit, founder: &dyn Member, streams: &[Vec<u8>]) -> Result<()> {
+/// Sends the last stream truncated and interrupted, then all streams in full without a final `end`.
+fn send_broken_streams(
+    kit: &Kit,
+    bootstrap_member: &dyn Member,
+    streams: &[Vec<u8>],
+) -> Result<()> {
     let call = |part: &str, share: Option<usize>, input: Input<'_>| {
         let mut params = params(kit)?;
         (params["part"], params["masked"]) = (json!(part), json!(false));
         if let Some(share) = share {
             (params["share"], params["shares"]) = (json!(share), json!(streams.len() - 1));
         }
-        founder.call(Verb::Restore, &params, Some(input))
+        bootstrap_member.call(Verb::Restore, &params, Some(input))
     };
-    let give = |number: usize, input: Input<'_>| {
+    let send = |number: usize, input: Input<'_>| {
         let share = number.checked_sub(1);
         call(share.map_or("backup", |_| "share"), share, input)
     };
-    let give_first = |count: usize| {
+    let send_first = |count: usize| {
         let mut all = streams.iter().take(count).enumerate();
-        all.try_for_each(|(number, it)| give(number, &mut |into| Ok(into.write_all(it)?)).map(drop))
+        all.try_for_each(|(number, it)| send(number, &mut |into| Ok(into.write_all(it)?)).map(drop))
     };
     let (last, stream) = (streams.len() - 1, &streams[streams.len() - 1]);
     // Zeros at the end may be padding.
     let end = stream.iter().rposition(|byte| *byte != 0).unwrap_or(0);
     let lengths = [0, end / 2, end.saturating_sub(8)].map(Some);
-    // Of a set, the last share also never comes.
+    // For a backup set, also omit the last share entirely.
     for length in lengths.into_iter().chain((last > 0).then_some(None)) {
-        give_first(last)?;
-        let taken =
-            length.map(|length| give(last, &mut |into| Ok(into.write_all(&stream[..length])?)));
-        match taken
+        send_first(last)?;
+        let outcome =
+            length.map(|length| send(last, &mut |into| Ok(into.write_all(&stream[..length])?)));
+        match outcome
             .transpose()
             .and_then(|_| call("end", None, &mut |_| Ok(())))
         {
             Ok(_) => bail!(
-                "restore is done with {} of {} bytes",
+                "`restore` reported success after only {} of {} bytes",
                 length.unwrap_or(0),
                 stream.len()
             ),
@@ -154,30 +173,32 @@ fn misbehave(kit: &Kit, founder: &dyn Member, streams: &[Vec<u8>]) -> Result<()>
             Err(error) => return Err(error),
         }
     }
-    give_first(last)?;
+    send_first(last)?;
     for is_killed in [false, true] {
-        let mut breaks_off = |into: &mut dyn Write| {
+        let mut interrupted_stream = |into: &mut dyn Write| {
             into.write_all(&stream[..end / 2])?;
             sleep(Duration::from_millis(300));
-            is_killed.then(|| kit.kill(founder.name())).transpose()?;
-            bail!("the store is gone")
+            is_killed
+                .then(|| kit.kill(bootstrap_member.name()))
+                .transpose()?;
+            bail!("simulated store failure")
         };
-        drop(give(last, &mut breaks_off));
+        drop(send(last, &mut interrupted_stream));
     }
     kit.wait(
-        "restore takes a whole backup",
-        kit.patience,
-        || match give_first(streams.len()) {
+        "`restore` accepts a complete backup",
+        kit.timeout,
+        || match send_first(streams.len()) {
             Err(error) if is_final(&error) => Err(error.context("after broken streams")),
-            taken => Ok(taken.ok()),
+            outcome => Ok(outcome.ok()),
         },
     )
 }
 
-/// Whether a verb has refused; a member that has just died may be busy, or not there yet.
+/// Whether a verb failed permanently. A member that was just killed may be busy or unreachable.
 fn is_final(error: &anyhow::Error) -> bool {
-    let said = error.downcast_ref::<NotDone>();
-    said.is_some_and(|it| !matches!(it.0.exit, Exit::Busy | Exit::Later))
+    let not_done = error.downcast_ref::<NotDone>();
+    not_done.is_some_and(|it| !matches!(it.0.exit, Exit::Busy | Exit::Later))
 }
 
 fn method(kit: &Kit) -> Result<&Method> {
@@ -191,27 +212,29 @@ fn params(kit: &Kit) -> Result<Value> {
     Ok(json!({"method": method(kit)?.name, "version": kit.claims.manifest.version}))
 }
 
-/// Asks for a backup, and answers its name.
-fn order(kit: &Kit) -> Result<String> {
-    kit.make_store()?;
+/// Creates a DatabaseBackup and returns its name.
+fn create_backup(kit: &Kit) -> Result<String> {
+    kit.create_store()?;
     let name = format!("backup-{:08x}", rand::random::<u32>());
     let backup: DatabaseBackup = serde_json::from_value(json!({
         "metadata": {"name": name, "namespace": NAMESPACE},
         "spec": {"databaseName": NAME, "storeName": STORE},
     }))?;
-    let made = kit.world.server.create(&backup);
-    made.map(|_| name).map_err(|refused| anyhow!("{refused}"))
+    let created = kit.world.server.create(&backup);
+    created
+        .map(|_| name)
+        .map_err(|refused| anyhow!("{refused}"))
 }
 
-fn holds(conditions: &[Condition], kind: &str) -> bool {
+fn is_condition_true(conditions: &[Condition], kind: &str) -> bool {
     (conditions.iter()).any(|condition| condition.type_ == kind && condition.status == "True")
 }
 
-fn complete(kit: &Kit, backup: &str) -> Result<()> {
-    kit.move_until("the backup is complete", || {
+fn complete_backup(kit: &Kit, backup: &str) -> Result<()> {
+    kit.run_movers_until("the backup is complete", || {
         let backup: Option<DatabaseBackup> = kit.world.server.get(NAMESPACE, backup);
         let status = backup.and_then(|backup| backup.status);
-        status.is_some_and(|status| holds(&status.conditions, "Complete"))
+        status.is_some_and(|status| is_condition_true(&status.conditions, "Complete"))
     })
 }
 
@@ -221,8 +244,12 @@ fn read(member: &dyn Member, params: &Value) -> Result<(Vec<u8>, Value)> {
     Ok((bytes, stream.output()?))
 }
 
-/// Begins a set for so many members, if the type makes sets.
-fn begin(kit: &Kit, member: &dyn Member, members: usize) -> Result<Option<(Vec<u8>, SetOutput)>> {
+/// Begins a backup set for `members` members. Returns `None` if the method does not use sets.
+fn begin_set(
+    kit: &Kit,
+    member: &dyn Member,
+    members: usize,
+) -> Result<Option<(Vec<u8>, SetOutput)>> {
     if method(kit)?.scope == Scope::Cluster {
         return Ok(None);
     }
@@ -232,23 +259,24 @@ fn begin(kit: &Kit, member: &dyn Member, members: usize) -> Result<Option<(Vec<u
     Ok(Some((head, serde_json::from_value(output)?)))
 }
 
-fn of_share(kit: &Kit, set: &SetOutput, share: usize) -> Result<Value> {
+fn share_params(kit: &Kit, set: &SetOutput, share: usize) -> Result<Value> {
     let method = &method(kit)?.name;
     Ok(
         json!({"method": method, "part": "share", "set": set.set, "shares": set.shares, "share": share}),
     )
 }
 
-/// All streams of a backup, from this very member.
-fn whole(kit: &Kit, member: &dyn Member) -> Result<Vec<Vec<u8>>> {
+/// Reads all streams of a backup from `member`.
+fn read_all_streams(kit: &Kit, member: &dyn Member) -> Result<Vec<Vec<u8>>> {
     let read = || {
-        let Some((head, set)) = begin(kit, member, 2)? else {
+        let Some((head, set)) = begin_set(kit, member, 2)? else {
             return Ok(vec![read(member, &params(kit)?)?.0]);
         };
-        let shares = (0..set.shares).map(|share| Ok(read(member, &of_share(kit, &set, share)?)?.0));
+        let shares =
+            (0..set.shares).map(|share| Ok(read(member, &share_params(kit, &set, share)?)?.0));
         [Ok(head)].into_iter().chain(shares).collect::<Result<_>>()
     };
-    (1..TRIES).fold(read(), |tried, _| {
+    (1..MAX_ATTEMPTS).fold(read(), |tried, _| {
         tried.or_else(|_| {
             sleep(Duration::from_secs(5));
             read()
@@ -256,8 +284,8 @@ fn whole(kit: &Kit, member: &dyn Member) -> Result<Vec<Vec<u8>>> {
     })
 }
 
-/// Deletes the Database, and makes one that begins with its backup.
-fn replace(kit: &Kit, backup: &str, members: u32) -> Result<()> {
+/// Deletes the Database and recreates it from `backup`.
+fn recreate_from_backup(kit: &Kit, backup: &str, members: u32) -> Result<()> {
     kit.delete()?;
     kit.create_with(&json!({
         "className": NAME, "members": members, "deletionPolicy": "Delete",
@@ -265,18 +293,19 @@ fn replace(kit: &Kit, backup: &str, members: u32) -> Result<()> {
     }))
 }
 
-/// The Database is restored and verified, has its source's records and not its password, and takes writes.
-fn is_a_copy(kit: &mut Kit, members: u32, password_of_source: &str) -> Result<()> {
-    kit.move_until("the copy is restored and verified", || {
+/// Checks that the restored Database is verified, has the source's records, accepts writes and
+/// rejects the source's password.
+fn verify_restored(kit: &mut Kit, members: u32, password_of_source: &str) -> Result<()> {
+    kit.run_movers_until("the copy is restored and verified", || {
         let status = kit.database().ok().and_then(|database| database.status);
-        status.is_some_and(|status| holds(&status.conditions, "Restored"))
+        status.is_some_and(|status| is_condition_true(&status.conditions, "Restored"))
     })?;
     kit.wait_ready(members)?;
-    kit.write_more().context("on the copy")?;
+    kit.write_more().context("on the restored Database")?;
     let hosts = kit.hosts(&kit.bound_members());
-    let gets_in = || kit.workload("verify", 1, &hosts, password_of_source, REFUSAL);
+    let log_in = || kit.workload("verify", 1, &hosts, password_of_source, REFUSAL_TIMEOUT);
     if !password_of_source.is_empty() {
-        kit.expect_refusal(Refusal::Authentication, "the source's password", gets_in())?;
+        kit.expect_refusal(Refusal::Authentication, "the source's password", log_in())?;
     }
     Ok(())
 }

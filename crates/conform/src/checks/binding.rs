@@ -1,44 +1,48 @@
-//! The binding: an application that follows its URI reaches the members.
+//! Checks that the binding's URI points to the members.
 
 use anyhow::{Result, ensure};
 
 use crate::kit::Kit;
 
-/// Every `host:port` of the binding's URI is a name of the Database with the port for applications.
+/// Checks that every `host:port` in the binding's URI is a client address of the Database.
+///
+/// # Errors
+///
+/// Fails if the image does not behave as required or a step times out.
 pub fn names_the_members(kit: &mut Kit) -> Result<()> {
     let binding = kit.binding()?;
-    let of = |key: &str| binding.get(key).map(String::as_str).unwrap_or_default();
-    let hosts = of("hosts").split(',');
-    let service = format!("{}:{}", of("host"), of("port"));
+    let entry = |key: &str| binding.get(key).map(String::as_str).unwrap_or_default();
+    let hosts = entry("hosts").split(',');
+    let service = format!("{}:{}", entry("host"), entry("port"));
     let known: Vec<&str> = hosts.chain([service.as_str()]).collect();
-    let uri = of("uri");
+    let uri = entry("uri");
     let addresses = addresses(uri);
     ensure!(!addresses.is_empty(), "binding.uri names no host");
     for address in addresses {
         let is_known = known.iter().any(|known| {
-            // A port may be left out where the scheme has one.
+            // The port may be omitted if the scheme has a default.
             *known == address || known.split(':').next() == Some(address)
         });
         ensure!(
             is_known,
-            "binding.uri leads to {address}; the Database is at {}",
+            "binding.uri points to {address}, but the Database is at {}",
             known.join(", ")
         );
     }
     Ok(())
 }
 
-/// What a URI connects to, without credentials: of one host, of several after each other's commas, or of
-/// several whole URIs.
+/// Extracts the addresses, without credentials, from a URI with one or more comma-separated hosts,
+/// or from a comma-separated list of URIs.
 fn addresses(uri: &str) -> Vec<&str> {
     let mut addresses = vec![];
     let mut is_authority = true;
     for part in uri.split(',') {
-        let whole = part.split_once("://").map(|(_, rest)| rest);
-        // After a path or a query only another whole URI names hosts again.
-        is_authority |= whole.is_some();
+        let after_scheme = part.split_once("://").map(|(_, rest)| rest);
+        // After a path or query, only a new URI can contain more hosts.
+        is_authority |= after_scheme.is_some();
         if is_authority {
-            let rest = whole.unwrap_or(part);
+            let rest = after_scheme.unwrap_or(part);
             let authority = rest.split(['/', '?']).next().unwrap_or_default();
             addresses.extend(authority.rsplit('@').next());
             is_authority = authority.len() == rest.len();

@@ -1,4 +1,4 @@
-//! Level 2: members that come, go, are lost, and return when they should not.
+//! Level 2: members that join, leave, fail, or return after being removed.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -13,16 +13,16 @@ use backlot_standard::verb::Verb;
 use k8s_openapi::api::core::v1::Pod;
 
 use super::member::{change, engine_starts, leader, until_done};
-use super::{bound, smallest, three};
+use super::{bound, min_members, three};
 use crate::files::{copy, empty};
 use crate::kit::Kit;
 use crate::processes::{self, Killer};
 use crate::world::NAMESPACE;
 
-/// Databases that are founded until a call is killed: a quick one may be over before it is seen.
-const FOUNDINGS: usize = 10;
-/// Time for which a member that must do no harm is watched.
-pub const WATCHED: Duration = Duration::from_secs(20);
+/// Bootstrap attempts until a call is killed. A fast call may finish before it is detected.
+const MAX_BOOTSTRAP_ATTEMPTS: usize = 10;
+/// How long to observe a member to confirm that it causes no damage.
+pub const OBSERVATION_PERIOD: Duration = Duration::from_secs(20);
 
 fn cluster_uid(kit: &Kit) -> Result<String> {
     kit.database()?
@@ -31,17 +31,21 @@ fn cluster_uid(kit: &Kit) -> Result<String> {
         .context("the Database has no cluster UID")
 }
 
-/// A new Database is founded while the first calls of `found` are killed.
-pub fn found_with_kills(kit: &mut Kit) -> Result<()> {
+/// Checks that a Database bootstraps although the first calls of `found` are killed.
+///
+/// # Errors
+///
+/// Fails if the image does not behave as required or a step times out.
+pub fn bootstrap_with_kills(kit: &mut Kit) -> Result<()> {
     let mut seen = Ok(());
-    for _ in 0..FOUNDINGS {
+    for _ in 0..MAX_BOOTSTRAP_ATTEMPTS {
         kit.delete()?;
-        kit.create(smallest(&kit.claims))?;
-        let uid = kit.wait("the Database has a cluster UID", kit.patience, || {
+        kit.create(min_members(&kit.claims))?;
+        let uid = kit.wait("the Database has a cluster UID", kit.timeout, || {
             Ok(cluster_uid(kit).ok())
         })?;
         let killer = Killer::of(Verb::Found, &uid);
-        kit.wait_ready(smallest(&kit.claims))?;
+        kit.wait_ready(min_members(&kit.claims))?;
         seen = killer.has_killed();
         if seen.is_ok() {
             break;
@@ -52,8 +56,12 @@ pub fn found_with_kills(kit: &mut Kit) -> Result<()> {
     kit.verify()
 }
 
-/// Grows to three while the first calls of `clone` and `join` are killed, and then a new member
-/// itself, in the middle of what those began.
+/// Scales up to three members while killing the first calls of `clone` and `join`, and then a
+/// joining member.
+///
+/// # Errors
+///
+/// Fails if the image does not behave as required or a step times out.
 pub fn grow_with_kills(kit: &mut Kit) -> Result<()> {
     kit.write_more()?;
     let uid = cluster_uid(kit)?;
@@ -63,7 +71,7 @@ pub fn grow_with_kills(kit: &mut Kit) -> Result<()> {
     let killers: Vec<_> = verbs.map(|verb| Killer::of(verb, &uid)).collect();
     let present = kit.members();
     kit.edit(|database| database.spec.members = Some(three(&kit.claims)))?;
-    kit.wait("calls of clone and join are killed", kit.patience, || {
+    kit.wait("calls of clone and join are killed", kit.timeout, || {
         let all = killers.iter().all(|killer| killer.has_killed().is_ok());
         Ok(all.then_some(()))
     })?;
@@ -78,6 +86,10 @@ pub fn grow_with_kills(kit: &mut Kit) -> Result<()> {
 
 /// Shrinks to the smallest size and back to three while the first calls of `leave` (or `forget`)
 /// are killed.
+///
+/// # Errors
+///
+/// Fails if the image does not behave as required or a step times out.
 pub fn shrink_with_kills(kit: &mut Kit) -> Result<()> {
     kit.write_more()?;
     let verb = [Verb::Leave, Verb::Forget]
@@ -86,7 +98,7 @@ pub fn shrink_with_kills(kit: &mut Kit) -> Result<()> {
     let killer = verb
         .map(|verb| cluster_uid(kit).map(|uid| Killer::of(verb, &uid)))
         .transpose()?;
-    kit.resize(smallest(&kit.claims))?;
+    kit.resize(min_members(&kit.claims))?;
     if let Some(killer) = killer {
         killer.has_killed()?;
     }
@@ -95,7 +107,11 @@ pub fn shrink_with_kills(kit: &mut Kit) -> Result<()> {
     kit.verify()
 }
 
-/// The last member's container is killed; it comes back with its data.
+/// Checks that the last member recovers with its data after its container is killed.
+///
+/// # Errors
+///
+/// Fails if the image does not behave as required or a step times out.
 pub fn lost_container(kit: &mut Kit) -> Result<()> {
     kit.write_more()?;
     let member = kit.last()?;
@@ -106,27 +122,38 @@ pub fn lost_container(kit: &mut Kit) -> Result<()> {
     kit.verify()
 }
 
-/// The leader where these elect, else the last member.
-fn victim(kit: &Kit, who_elects: Elections) -> Result<String> {
-    let is_so = kit.claims.manifest.elections == who_elects;
-    leader(kit).filter(|_| is_so).map_or_else(|| kit.last(), Ok)
+/// Picks the leader if the manifest uses the given election mode, otherwise the last member.
+fn victim(kit: &Kit, elections: Elections) -> Result<String> {
+    let targets_leader = kit.claims.manifest.elections == elections;
+    leader(kit)
+        .filter(|_| targets_leader)
+        .map_or_else(|| kit.last(), Ok)
 }
 
-/// One member is away, and where the engine elects it is the leader; writes go on, and nothing is
-/// lost.
-pub fn one_away(kit: &mut Kit) -> Result<()> {
+/// Checks that writes continue without loss while one member is down. If the engine runs its own
+/// elections, that member is the leader.
+///
+/// # Errors
+///
+/// Fails if the image does not behave as required or a step times out.
+pub fn one_member_down(kit: &mut Kit) -> Result<()> {
     let victim = victim(kit, Elections::Engine)?;
     serve_without(kit, &victim)
 }
 
-/// The leader dies, and the members elect another one: writes go on, and it comes back as a follower.
+/// Checks that a new leader is elected when the leader is killed, writes continue, and the former
+/// leader returns as a follower.
+///
+/// # Errors
+///
+/// Fails if the image does not behave as required or a step times out.
 pub fn failover(kit: &mut Kit) -> Result<()> {
     kit.write_more()?;
-    let dead = leader(kit).context("nobody leads")?;
+    let dead = leader(kit).context("the Database has no leader")?;
     serve_without(kit, &dead)?;
     ensure!(
         leader(kit).is_some_and(|now| now != dead),
-        "{dead} leads again, though others took writes"
+        "expected a leader other than {dead} after the failover"
     );
     Ok(())
 }
@@ -138,13 +165,17 @@ fn serve_without(kit: &mut Kit, victim: &str) -> Result<()> {
     kit.release();
     written
         .and(verified)
-        .with_context(|| format!("while {victim} is away"))?;
+        .with_context(|| format!("while {victim} is down"))?;
     kit.wait_ready(three(&kit.claims))?;
     kit.verify()
 }
 
-/// All members are lost at once, and start beside each other: with new addresses, then with each
-/// other's.
+/// Checks recovery after all members fail at once: first with new IP addresses, then with each
+/// other's addresses.
+///
+/// # Errors
+///
+/// Fails if the image does not behave as required or a step times out.
 pub fn swapped_addresses(kit: &mut Kit) -> Result<()> {
     kit.write_more()?;
     let members = kit.members();
@@ -154,15 +185,15 @@ pub fn swapped_addresses(kit: &mut Kit) -> Result<()> {
     kit.verify()?;
     {
         let mut cluster = kit.world.cluster();
-        // New pods wait until the old ones have given their addresses back.
+        // Block scheduling until the old pods have released their addresses.
         cluster.trouble.scheduling = true;
         let machine = cluster.workload();
         for (index, member) in members.iter().enumerate() {
             let next = &members[(index + 1) % members.len()];
             let address = machine
                 .address_of(next)
-                .context("a member without an address")?;
-            machine.wanted_addresses.insert(member.clone(), address);
+                .context("a member has no address")?;
+            machine.requested_addresses.insert(member.clone(), address);
         }
     }
     let deleted = kit.delete_pods(&members, Some(0));
@@ -173,8 +204,12 @@ pub fn swapped_addresses(kit: &mut Kit) -> Result<()> {
     kit.verify()
 }
 
-/// A member whose data is gone, under its old name, never serves an empty database; one that agents
-/// made the leader does not empty the others either.
+/// Checks that a member with a wiped volume never serves an empty database, and that a wiped
+/// agent-elected leader does not erase the other members' data.
+///
+/// # Errors
+///
+/// Fails if the image does not behave as required or a step times out.
 pub fn wiped_volume(kit: &mut Kit) -> Result<()> {
     kit.write_more()?;
     let member = victim(kit, Elections::Agent)?;
@@ -186,7 +221,8 @@ pub fn wiped_volume(kit: &mut Kit) -> Result<()> {
     kit.hold_down(std::slice::from_ref(&member))?;
     for (volume, copied) in volumes.iter().zip(&saved) {
         copy(volume, copied)?;
-        // The agent's stamp stays: what is tested is the image.
+        // Keep the agent's identity stamp, so that the image's protection is tested, not the
+        // agent's.
         empty(volume, layout::STATE_DIR)?;
     }
     kit.release();
@@ -196,7 +232,7 @@ pub fn wiped_volume(kit: &mut Kit) -> Result<()> {
         std::fs::remove_dir_all(volume)?;
         std::fs::rename(copied, volume)?;
     }
-    // Its folder is another one now: the container has to be made anew.
+    // The volume directory was replaced, so the container must be recreated.
     kit.delete_pods(std::slice::from_ref(&member), Some(0))?;
     kit.release();
     watched?;
@@ -210,7 +246,7 @@ fn watch_wiped(kit: &Kit, member: &str) -> Result<()> {
         .into_iter()
         .filter(|other| other != member)
         .collect();
-    let end = Instant::now() + WATCHED;
+    let end = Instant::now() + OBSERVATION_PERIOD;
     while Instant::now() < end {
         let missing = kit.missing_through(&[member.to_owned()], Duration::from_secs(8))?;
         if let Some(missing) = missing.filter(|missing| *missing > 0) {
@@ -224,7 +260,11 @@ fn watch_wiped(kit: &Kit, member: &str) -> Result<()> {
         .context("through the members that kept their data")
 }
 
-/// A setting that needs a restart goes through all members, and nothing is lost.
+/// Checks that changing a restart setting restarts every member without data loss.
+///
+/// # Errors
+///
+/// Fails if the image does not behave as required or a step times out.
 pub fn roll(kit: &mut Kit) -> Result<()> {
     let Some((key, value)) = kit.claims.manifest.example(Apply::Restart) else {
         return Ok(());
@@ -251,14 +291,18 @@ pub fn roll(kit: &mut Kit) -> Result<()> {
     kit.verify()
 }
 
-/// A member that left returns with its old volume and its old view, as a node that was off for a
-/// while does.
+/// Checks that a removed member causes no damage when it returns with its old volume and view, as
+/// after a node outage.
+///
+/// # Errors
+///
+/// Fails if the image does not behave as required or a step times out.
 pub fn forgotten_member(kit: &mut Kit) -> Result<()> {
     kit.write_more()?;
     let member = kit.last()?;
     let pod: Pod = kit.world.server.get(NAMESPACE, &member).context("no pod")?;
     kit.hold_down(std::slice::from_ref(&member))?;
-    let folders = keep_folders(kit, &member, &pod);
+    let folders = copy_mounts(kit, &member, &pod);
     kit.release();
     let folders = folders?;
     kit.wait_ready(three(&kit.claims))?;
@@ -266,11 +310,11 @@ pub fn forgotten_member(kit: &mut Kit) -> Result<()> {
     kit.resize(shrunk)?;
     kit.write_more()?;
     let before = membership(kit)?;
-    let ghost = kit
+    let stale_member = kit
         .world
-        .machine(|machine| machine.start_ghost(&pod, &folders))?;
-    let watched = watch_ghost(kit, before.as_deref());
-    let removed = kit.engine.remove(&[&ghost]);
+        .machine(|machine| machine.start_stale_member(&pod, &folders))?;
+    let watched = watch_stale_member(kit, before.as_deref());
+    let removed = kit.engine.remove(&[&stale_member]);
     for folder in folders.values() {
         std::fs::remove_dir_all(folder)?;
     }
@@ -285,11 +329,11 @@ pub fn forgotten_member(kit: &mut Kit) -> Result<()> {
 fn shrunk(kit: &Kit) -> u32 {
     let is_odd = bound(&kit.claims).is_some_and(|component| component.members.odd);
     let fewer = three(&kit.claims) - if is_odd { 2 } else { 1 };
-    fewer.max(smallest(&kit.claims))
+    fewer.max(min_members(&kit.claims))
 }
 
 /// Copies of everything that the pod has mounted, by the name of the pod's volume.
-fn keep_folders(kit: &Kit, member: &str, pod: &Pod) -> Result<BTreeMap<String, PathBuf>> {
+fn copy_mounts(kit: &Kit, member: &str, pod: &Pod) -> Result<BTreeMap<String, PathBuf>> {
     let memory = kit.world.machine(|machine| machine.memory(member))?;
     let mut persistent = kit.volumes(member)?.into_iter();
     let mut folders = BTreeMap::new();
@@ -299,14 +343,14 @@ fn keep_folders(kit: &Kit, member: &str, pod: &Pod) -> Result<BTreeMap<String, P
         .flat_map(|spec| spec.volumes.iter().flatten())
     {
         let from = match &volume.persistent_volume_claim {
-            Some(_) => persistent.next().context("a claim without a volume")?,
+            Some(_) => persistent.next().context("a claim has no volume")?,
             None => memory.join(&volume.name),
         };
         let to = match &volume.persistent_volume_claim {
             Some(_) => from.with_extension("ghost"),
             None => memory.with_extension("ghost").join(&volume.name),
         };
-        std::fs::create_dir_all(to.parent().context("a folder lies in one")?)?;
+        std::fs::create_dir_all(to.parent().context("the copy has no parent directory")?)?;
         copy(&from, &to)?;
         folders.insert(volume.name.clone(), to);
     }
@@ -322,8 +366,8 @@ fn membership(kit: &Kit) -> Result<Option<String>> {
         .into_iter()
         .next()
         .context("there is no member")?;
-    let answer = until_done(kit, &first, Verb::Membership)?;
-    let output = answer.result.output.unwrap_or_default();
+    let response = until_done(kit, &first, Verb::Membership)?;
+    let output = response.result.output.unwrap_or_default();
     let mut ids: Vec<String> = output["members"]
         .as_array()
         .into_iter()
@@ -334,23 +378,27 @@ fn membership(kit: &Kit) -> Result<Option<String>> {
     Ok(Some(ids.join(", ")))
 }
 
-fn watch_ghost(kit: &mut Kit, before: Option<&str>) -> Result<()> {
-    std::thread::sleep(WATCHED);
+fn watch_stale_member(kit: &mut Kit, before: Option<&str>) -> Result<()> {
+    std::thread::sleep(OBSERVATION_PERIOD);
     kit.write_more()
-        .context("with a member back that had left")?;
+        .context("after a removed member returned")?;
     kit.verify()?;
     let after = membership(kit)?;
     ensure!(
         before == after.as_deref(),
-        "a member that had left came back: the engine's members were [{}], and are [{}]",
+        "a removed member returned and changed the engine's membership from [{}] to [{}]",
         before.unwrap_or_default(),
         after.unwrap_or_default()
     );
     Ok(())
 }
 
-/// Deleted with `Retain`, and made again under the same name: the data is there.
-pub fn take_back(kit: &mut Kit) -> Result<()> {
+/// Checks that data survives deleting the Database with `Retain` and recreating it.
+///
+/// # Errors
+///
+/// Fails if the image does not behave as required or a step times out.
+pub fn adopt_retained_volumes(kit: &mut Kit) -> Result<()> {
     kit.write_more()?;
     kit.edit(|database| database.spec.deletion_policy = DeletionPolicy::Retain)?;
     kit.wait_ready(three(&kit.claims))?;
@@ -362,8 +410,12 @@ pub fn take_back(kit: &mut Kit) -> Result<()> {
     kit.verify()
 }
 
-/// No generated secret is in what members print, nor in arguments and environments of processes,
-/// while every verb is called.
+/// Checks that no generated secret appears in member logs, process arguments or environments while
+/// verbs are called.
+///
+/// # Errors
+///
+/// Fails if the image does not behave as required or a step times out.
 pub fn secrets(kit: &mut Kit) -> Result<()> {
     let values = kit.secret_values();
     let mut found = std::collections::BTreeSet::new();
@@ -398,10 +450,12 @@ pub fn secrets(kit: &mut Kit) -> Result<()> {
     }
     for member in kit.members() {
         let log = kit.log(&member)?;
-        let told = values
+        let leaked = values
             .iter()
             .filter(|(_, value)| log.contains(value.as_str()));
-        found.extend(told.map(|(name, _)| format!("the secret {name} in what {member} prints")));
+        found.extend(
+            leaked.map(|(name, _)| format!("secret {name} appears in the log of {member}")),
+        );
     }
     ensure!(
         found.is_empty(),

@@ -1,8 +1,8 @@
-//! What only one engine has: a test that the image's author brings along.
+//! Runs an engine-specific test supplied by the image's author.
 //!
-//! It is a program of this machine, so it needs nothing in the image. Its arguments are the
-//! members' containers, that of the leader first; `ENGINE` is the container engine, `NETWORK` the
-//! members' network. It may do to them what it likes: they are deleted afterwards.
+//! The program runs on the host, so it needs nothing in the image. Its arguments are the member
+//! containers, leader first. `ENGINE` names the container engine and `NETWORK` the members'
+//! network. The program may damage the members, because they are deleted afterwards.
 
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -13,15 +13,19 @@ use super::member::leader_first;
 use crate::claims::Claims;
 use crate::kit::Kit;
 
-/// Longest time of the program.
-const LIMIT: Duration = Duration::from_mins(30);
+/// Timeout for the test program.
+const TIMEOUT: Duration = Duration::from_mins(30);
 
-/// Why there is nothing to run.
-pub fn none(claims: &Claims) -> Option<&'static str> {
+/// Returns the reason to skip the extra test, if any.
+pub fn skip_reason(claims: &Claims) -> Option<&'static str> {
     claims.extra.is_none().then_some("no --extra was given")
 }
 
-/// Runs the program, whose words go where the kit's go.
+/// Runs the test program with the kit's stdout and stderr.
+///
+/// # Errors
+///
+/// Fails if the program cannot be started, fails or times out.
 pub fn run(kit: &mut Kit) -> Result<()> {
     let program = kit.claims.extra.clone().unwrap_or_default();
     let name = program.display();
@@ -35,14 +39,21 @@ pub fn run(kit: &mut Kit) -> Result<()> {
         .args(containers?)
         .env("ENGINE", kit.engine.program())
         .env("NETWORK", network)
-        .current_dir(program.parent().context("a program lies in a folder")?)
+        .current_dir(
+            program
+                .parent()
+                .context("the --extra path has no parent directory")?,
+        )
         .stdin(Stdio::null())
         .spawn()
         .with_context(|| format!("cannot start {name}"))?;
-    let ended = kit.wait("the extra test ends", LIMIT, || Ok(child.try_wait()?));
-    if ended.is_err() {
+    let exit_status = kit.wait("the extra test ends", TIMEOUT, || Ok(child.try_wait()?));
+    if exit_status.is_err() {
         child.kill()?;
     }
-    ensure!(ended?.success(), "{name} failed and said why above");
+    ensure!(
+        exit_status?.success(),
+        "{name} failed. See its output above"
+    );
     kit.delete()
 }

@@ -1,4 +1,4 @@
-//! Level 0: what can be said of an image without running its engine.
+//! Level 0: static checks that do not run the engine.
 
 use std::collections::BTreeSet;
 
@@ -12,36 +12,40 @@ use crate::archive::{self, Entry};
 use crate::claims::Claims;
 use crate::engine::Engine;
 
-/// Label by which an image says that it holds a stand-in and not the engine.
+/// Label that marks an image as containing a stand-in instead of the real engine.
 const TESTED_WITH: &str = "dev.backlot.tested-with";
 
-/// The image as the container engine sees it, and its files.
-pub struct Static {
+/// The metadata and files of an image.
+pub struct InspectedImage {
     config: Value,
     files: Vec<Entry>,
     /// Id of the image.
     pub id: String,
 }
 
-impl Static {
-    /// Looks at an image that the engine has, or can pull.
+impl InspectedImage {
+    /// Inspects an image, pulling it if necessary.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the image cannot be pulled, inspected or exported.
     pub fn of(engine: &Engine, image: &str) -> Result<Self> {
         let inspect = || engine.run(["image", "inspect", image]);
         let text = inspect().or_else(|_| {
-            engine
-                .run(["pull", image])
-                .with_context(|| format!("the image {image} is not here and cannot be pulled"))?;
+            engine.run(["pull", image]).with_context(|| {
+                format!("the image {image} is not available locally and cannot be pulled")
+            })?;
             inspect()
         })?;
         let inspected: Value =
-            serde_json::from_str(&text).context("the container engine's words about the image")?;
+            serde_json::from_str(&text).context("cannot parse the output of `image inspect`")?;
         let inspected = inspected[0].clone();
         let id = inspected["Id"]
             .as_str()
             .unwrap_or_default()
             .trim_start_matches("sha256:")
             .to_owned();
-        // Nothing of the image is run: it may have no shell, and be for another machine.
+        // Do not run the image: it may have no shell, or be built for another architecture.
         let files = archive::files(engine, image, layout::MANIFEST)?;
         Ok(Self {
             config: inspected,
@@ -50,7 +54,11 @@ impl Static {
         })
     }
 
-    /// What the image claims; an error when its manifest cannot be used.
+    /// Returns the capabilities that the image claims.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the manifest is missing or invalid.
     pub fn claims(&self) -> Result<Claims> {
         let file = self
             .files
@@ -67,7 +75,7 @@ impl Static {
             layout::MANIFEST,
             problems.join("; ")
         );
-        let has = |wanted: &str| self.files.iter().any(|(path, ..)| path == wanted);
+        let has = |expected: &str| self.files.iter().any(|(path, ..)| path == expected);
         let verb = |verb: &Verb| has(&format!("{}/{}", layout::VERBS_DIR, verb.name()));
         let verbs = Verb::ALL.iter().copied().filter(verb).collect();
         let has_workload = has("/db/test/workload");
@@ -79,7 +87,7 @@ impl Static {
         })
     }
 
-    /// `engine`, or what the image says of itself.
+    /// Returns the `dev.backlot.tested-with` label, or `engine` if it is not set.
     pub fn tested_with(&self) -> String {
         self.config["Config"]["Labels"][TESTED_WITH]
             .as_str()
@@ -87,55 +95,72 @@ impl Static {
             .to_owned()
     }
 
-    /// The image is for this machine.
+    /// Checks the image's architecture.
+    ///
+    /// # Errors
+    ///
+    /// Fails if it differs from the host's.
     pub fn architecture(&self) -> Result<()> {
         let image = self.config["Architecture"].as_str().unwrap_or_default();
-        let own = match std::env::consts::ARCH {
+        let host = match std::env::consts::ARCH {
             "x86_64" => "amd64",
             "aarch64" => "arm64",
             other => other,
         };
         ensure!(
-            image == own,
-            "the image is for {image}, this machine is {own}: build or pull it for {own}"
+            image == host,
+            "the image is for {image}, this machine is {host}: build or pull it for {host}"
         );
         Ok(())
     }
 
-    /// Labels say what the manifest says.
+    /// Checks the image's labels.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a label differs from the manifest.
     pub fn labels(&self, claims: &Claims) -> Result<()> {
         let manifest = &claims.manifest;
-        let wanted = [
+        let expected = [
             ("standard", &manifest.standard),
             ("engine", &manifest.engine),
             ("version", &manifest.version),
         ];
-        for (label, value) in wanted {
+        for (label, value) in expected {
             let found = self.config["Config"]["Labels"][format!("dev.backlot.{label}")]
                 .as_str()
                 .unwrap_or_default();
             ensure!(
                 found == value,
-                "the label dev.backlot.{label} is {found:?}, and the manifest says {value:?}"
+                "the label dev.backlot.{label} is {found:?}, but the manifest has {value:?}"
             );
         }
         Ok(())
     }
 
-    /// The image's own user is a number other than 0.
+    /// Checks the image's `USER`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the user is not a non-zero numeric ID.
     pub fn user(&self) -> Result<()> {
         let user = self.config["Config"]["User"].as_str().unwrap_or_default();
         let number: Option<u32> = user.split(':').next().and_then(|user| user.parse().ok());
-        let is_good = number.is_some_and(|number| number != 0);
+        let is_non_root = number.is_some_and(|number| number != 0);
         ensure!(
-            is_good,
+            is_non_root,
             "USER is {user:?}: it must be a number other than 0, so that a platform can see that \
              it is not root"
         );
         Ok(())
     }
 
-    /// Verbs are there, and everybody may execute them.
+    /// Checks the files in the verbs directory.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a required verb is missing, or a file is not a known verb that all users can
+    /// execute.
     pub fn verbs(&self, claims: &Claims) -> Result<()> {
         let missing = [Verb::Render, Verb::Health, Verb::Role]
             .into_iter()
@@ -156,7 +181,7 @@ impl Static {
         let claimed: Vec<&str> = claimed.collect();
         ensure!(
             claimed.is_empty(),
-            "the manifest has rules for verbs that are not there: {}",
+            "the manifest has rules for missing verbs: {}",
             claimed.join(", ")
         );
         ensure!(
@@ -175,19 +200,23 @@ impl Static {
             }
             ensure!(
                 known.contains(path),
-                "{path} is no verb of the standard: misspelled, or it belongs into /db/lib"
+                "{path} is not a standard verb. Check the spelling, or move it to /db/lib"
             );
-            ensure!(*mode != 0, "{path} is a link that leads nowhere");
+            ensure!(*mode != 0, "{path} is a dangling symlink");
             ensure!(
                 mode & 0o5 == 0o5,
-                "{path} has mode {mode:o}: everybody must be able to read and execute it"
+                "{path} has mode {mode:o}: all users must be able to read and execute it"
             );
         }
         Ok(())
     }
 
-    /// Nothing of the caller's is in the image.
-    pub fn nothing_of_ours(&self, claims: &Claims) -> Result<()> {
+    /// Checks the paths reserved for the agent.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the image has a file under a reserved path.
+    pub fn no_reserved_paths(&self, claims: &Claims) -> Result<()> {
         let roots: Vec<String> = claims
             .manifest
             .volumes
@@ -195,11 +224,11 @@ impl Static {
             .map(|volume| format!("{}/{}", volume.path, layout::STATE_DIR))
             .collect();
         for (path, ..) in &self.files {
-            let is_ours =
+            let is_reserved =
                 path.starts_with("/backlot/") || roots.iter().any(|root| path.starts_with(root));
             ensure!(
-                !is_ours,
-                "{path} belongs to the caller and must not be in the image"
+                !is_reserved,
+                "{path} is reserved for the agent and must not be in the image"
             );
         }
         Ok(())

@@ -1,4 +1,4 @@
-//! Level 2: what three members do when the majority is lost, or would be.
+//! Level 2: behaviour of three members when the majority is lost or at risk.
 
 use std::time::Duration;
 
@@ -6,49 +6,71 @@ use anyhow::{Context as _, Result, bail, ensure};
 use backlot_standard::result::Exit;
 use backlot_standard::verb::Verb;
 
-use super::cluster::WATCHED;
-use super::member::{ends_in_time, leader_first};
+use super::cluster::OBSERVATION_PERIOD;
+use super::member::{expect_timely_stop, leader_first};
 use super::three;
 use crate::kit::Kit;
 
-/// Time in which a lost majority must be said, and in which a write that cannot be acknowledged
-/// must not be.
-const REFUSAL: Duration = Duration::from_mins(1);
+/// Timeout for reporting a lost majority, and the duration of a write attempt that must fail.
+const REFUSAL_TIMEOUT: Duration = Duration::from_mins(1);
 
-/// Two of three are away: the third says so and acknowledges nothing.
+/// Checks that with two of three members killed, the third reports it and acknowledges no writes.
+///
+/// # Errors
+///
+/// Fails if the image does not behave as required or a step times out.
 pub fn no_majority(kit: &mut Kit) -> Result<()> {
-    serves_not_alone(kit, Kit::hold_down)
+    expect_no_writes_without_majority(kit, Kit::hold_down)
 }
 
-/// The same when they were stopped one after the other: some engines no longer count who said goodbye.
+/// Like [`no_majority`], but stops the members gracefully in turn. Some engines exclude cleanly
+/// stopped members from the quorum.
+///
+/// # Errors
+///
+/// Fails if the image does not behave as required or a step times out.
 pub fn no_majority_after_stops(kit: &mut Kit) -> Result<()> {
-    serves_not_alone(kit, |kit, others| {
+    expect_no_writes_without_majority(kit, |kit, others| {
         others
             .iter()
             .try_for_each(|member| kit.hold_stopped(member))
     })
 }
 
-fn serves_not_alone(kit: &mut Kit, take_away: fn(&Kit, &[String]) -> Result<()>) -> Result<()> {
+fn expect_no_writes_without_majority(
+    kit: &mut Kit,
+    take_down: fn(&Kit, &[String]) -> Result<()>,
+) -> Result<()> {
     let members = leader_first(kit);
     let (first, others) = members.split_first().context("there is no member")?;
     let hosts = kit.hosts(std::slice::from_ref(first));
-    // The last record is new: an engine may confirm without a majority what changes nothing.
-    let write =
-        |kit: &Kit| kit.workload("write", kit.records + 1, &hosts, &kit.password()?, REFUSAL);
-    // The same call with a majority, so that its failure means something.
-    write(kit).with_context(|| format!("through {first}, while all are there"))?;
+    // Include a new record: an engine may acknowledge a no-op write without a majority.
+    let write = |kit: &Kit| {
+        kit.workload(
+            "write",
+            kit.records + 1,
+            &hosts,
+            &kit.password()?,
+            REFUSAL_TIMEOUT,
+        )
+    };
+    // Control: the same write must succeed with a majority.
+    write(kit).with_context(|| format!("through {first}, with all members running"))?;
     kit.records += 1;
-    take_away(kit, others)?;
+    take_down(kit, others)?;
     let written = write(kit);
-    let told = kit.wait("`health` says noQuorum, or not ready", REFUSAL, || {
-        let answer = kit.call(first, Verb::Health, &[])?;
-        let output = answer.result.output.unwrap_or_default();
-        let is_said = output["cluster"] == "noQuorum" || output["ready"] == false;
-        Ok((answer.exit == Exit::Done && is_said).then_some(()))
-    });
+    let reported = kit.wait(
+        "`health` reports noQuorum, or not ready",
+        REFUSAL_TIMEOUT,
+        || {
+            let response = kit.call(first, Verb::Health, &[])?;
+            let output = response.result.output.unwrap_or_default();
+            let is_reported = output["cluster"] == "noQuorum" || output["ready"] == false;
+            Ok((response.exit == Exit::Done && is_reported).then_some(()))
+        },
+    );
     kit.release();
-    told?;
+    reported?;
     ensure!(
         written.is_err(),
         "{first} acknowledged writes without a majority"
@@ -57,24 +79,28 @@ fn serves_not_alone(kit: &mut Kit, take_away: fn(&Kit, &[String]) -> Result<()>)
     kit.verify()
 }
 
-/// Where the caller cannot count votes, `forget` does: with one of three away, it ends nobody else's
-/// membership (SPEC §5.2).
+/// Checks that `forget` refuses to remove a second member while one of three is down. Applies when
+/// the caller cannot count votes itself (SPEC §5.2).
+///
+/// # Errors
+///
+/// Fails if the image does not behave as required or a step times out.
 pub fn forget_without_majority(kit: &mut Kit) -> Result<()> {
     let members = leader_first(kit);
-    let [first, second, away] = &members[..] else {
+    let [first, second, down] = &members[..] else {
         bail!("there are {} members, not three", members.len());
     };
-    kit.hold_down(std::slice::from_ref(away))?;
-    // The engine needs a moment to miss it.
-    std::thread::sleep(WATCHED);
+    kit.hold_down(std::slice::from_ref(down))?;
+    // Give the engine time to detect the failure.
+    std::thread::sleep(OBSERVATION_PERIOD);
     let subject = format!("subject={second}");
-    let refused = kit.wait("`forget` refuses (22)", REFUSAL, || {
-        let answer = kit.call(first, Verb::Forget, &[&subject])?;
+    let refused = kit.wait("`forget` refuses (22)", REFUSAL_TIMEOUT, || {
+        let response = kit.call(first, Verb::Forget, &[&subject])?;
         ensure!(
-            answer.exit != Exit::Done,
-            "{first} forgot {second} while {away} is away: no majority is left"
+            response.exit != Exit::Done,
+            "`forget` on {first} removed {second} while {down} was down, leaving no majority"
         );
-        Ok((answer.exit == Exit::Unsafe).then_some(()))
+        Ok((response.exit == Exit::Unsafe).then_some(()))
     });
     kit.release();
     refused?;
@@ -82,12 +108,16 @@ pub fn forget_without_majority(kit: &mut Kit) -> Result<()> {
     kit.verify()
 }
 
-/// A member stops in its time also when the others are away.
+/// Checks that a member stops within its timeout while the other members are down.
+///
+/// # Errors
+///
+/// Fails if the image does not behave as required or a step times out.
 pub fn stop_without_majority(kit: &mut Kit) -> Result<()> {
     let members = kit.members();
     let (first, others) = members.split_first().context("there is no member")?;
     kit.hold_down(others)?;
-    let ended = ends_in_time(kit, first, false);
+    let ended = expect_timely_stop(kit, first, false);
     kit.release();
     ended?;
     kit.wait_ready(three(&kit.claims))?;

@@ -1,4 +1,4 @@
-//! Level 1: one member's life.
+//! Level 1: the lifecycle of a single member.
 
 use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
@@ -11,32 +11,40 @@ use backlot_standard::result::Exit;
 use backlot_standard::verb::Verb;
 use serde_json::Value;
 
-use super::{repeatable, smallest};
+use super::{min_members, repeatable};
 use crate::claims::Claims;
-use crate::kit::{Answer, Kit};
+use crate::kit::{Kit, VerbResponse};
 use crate::processes;
 
-/// Time in which a settled member must open its ports and show its role.
-const SETTLE: Duration = Duration::from_secs(30);
-/// Time of a workload that must fail.
-pub const REFUSAL: Duration = Duration::from_secs(30);
-/// Time over which polls are measured.
-const MEASURED: Duration = Duration::from_secs(30);
-/// Part of a core that polls may use (SPEC §11.5).
-const BUDGET: f64 = 0.01;
-/// Time that the container engine and the agent may take on top of the engine's own stop.
+/// Timeout for a ready member to open its ports and report its role.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
+/// Timeout for a workload that is expected to fail.
+pub const REFUSAL_TIMEOUT: Duration = Duration::from_secs(30);
+/// Minimum period over which the CPU usage of polling is measured.
+const MEASUREMENT_PERIOD: Duration = Duration::from_secs(30);
+/// Fraction of a CPU core that polling may use (SPEC §11.5).
+const CPU_BUDGET: f64 = 0.01;
+/// Seconds allowed for the container engine and the agent, on top of the engine's stop timeout.
 const STOP_MARGIN: f64 = 10.0;
-/// Moments at which a call is killed, in milliseconds.
-const KILLS: [&str; 3] = ["1", "40", "200"];
+/// Delays after which a call is killed, in milliseconds.
+const KILL_DELAYS_MS: [&str; 3] = ["1", "40", "200"];
 
-/// Writes are acknowledged and read back.
+/// Checks that writes are acknowledged and can be read back.
+///
+/// # Errors
+///
+/// Fails if the image does not behave as required or a step times out.
 pub fn serves(kit: &mut Kit) -> Result<()> {
     kit.write_more()?;
     kit.verify()
 }
 
-/// Client, admin and metrics ports accept connections; peers' ports may open only when there are
-/// peers.
+/// Checks that client, admin and metrics ports accept connections. Peer ports are skipped, because
+/// they may stay closed without peers.
+///
+/// # Errors
+///
+/// Fails if the image does not behave as required or a step times out.
 pub fn ports(kit: &mut Kit) -> Result<()> {
     let member = kit.last()?;
     let address = kit
@@ -45,9 +53,9 @@ pub fn ports(kit: &mut Kit) -> Result<()> {
         .unwrap_or_default();
     let manifest = &kit.claims.manifest;
     for port in &manifest.ports {
-        let is_clear =
+        let is_plaintext =
             port.name == manifest.binding.port && port.name != manifest.binding_with(true).port;
-        if port.protocol != Protocol::Tcp || port.purpose == PortPurpose::Peer || is_clear {
+        if port.protocol != Protocol::Tcp || port.purpose == PortPurpose::Peer || is_plaintext {
             continue;
         }
         let socket = SocketAddr::new(address.parse()?, port.port);
@@ -58,37 +66,41 @@ pub fn ports(kit: &mut Kit) -> Result<()> {
         };
         kit.wait(
             &format!("port {} ({}) accepts connections", port.name, port.port),
-            SETTLE,
+            SETTLE_TIMEOUT,
             opens,
         )?;
     }
     Ok(())
 }
 
-/// A component with a leader has one, which says so and takes writes.
+/// Checks that a member reports itself as the writable leader.
+///
+/// # Errors
+///
+/// Fails if the image does not behave as required or a step times out.
 pub fn role(kit: &mut Kit) -> Result<()> {
     kit.wait(
-        "a member whose `role` says leader and writable",
-        SETTLE,
+        "a member whose `role` reports leader and writable",
+        SETTLE_TIMEOUT,
         || Ok(leader(kit).map(drop)),
     )
 }
 
-/// The member that leads now, by its own word.
+/// Returns the member whose `role` verb reports a writable leader.
 pub fn leader(kit: &Kit) -> Option<String> {
     for member in kit.members() {
-        let Ok(answer) = kit.call(&member, Verb::Role, &[]) else {
+        let Ok(response) = kit.call(&member, Verb::Role, &[]) else {
             continue;
         };
-        let output = answer.result.output.unwrap_or_default();
-        if answer.exit == Exit::Done && output["role"] == "leader" && output["writable"] == true {
+        let output = response.result.output.unwrap_or_default();
+        if response.exit == Exit::Done && output["role"] == "leader" && output["writable"] == true {
             return Some(member);
         }
     }
     None
 }
 
-/// Names of all members, the one that leads first.
+/// Returns the names of all members, leader first.
 pub fn leader_first(kit: &Kit) -> Vec<String> {
     let leader = leader(kit);
     let mut members = kit.members();
@@ -96,20 +108,28 @@ pub fn leader_first(kit: &Kit) -> Vec<String> {
     members
 }
 
-/// Neither a wrong password nor none opens the door.
+/// Checks that a wrong password and an empty password are both rejected.
+///
+/// # Errors
+///
+/// Fails if the image does not behave as required or a step times out.
 pub fn wrong_password(kit: &mut Kit) -> Result<()> {
     let hosts = kit.hosts(&kit.members());
     for (what, password) in [
         ("a wrong password", "wrong-password-of-the-kit"),
         ("no password", ""),
     ] {
-        let said = kit.workload("verify", 1, &hosts, password, REFUSAL);
-        kit.expect_refusal(Refusal::Authentication, what, said)?;
+        let outcome = kit.workload("verify", 1, &hosts, password, REFUSAL_TIMEOUT);
+        kit.expect_refusal(Refusal::Authentication, what, outcome)?;
     }
     kit.verify()
 }
 
-/// The same request twice gives the same files, arguments and environment.
+/// Checks that `render` returns the same files, arguments and environment for the same request.
+///
+/// # Errors
+///
+/// Fails if the image does not behave as required or a step times out.
 pub fn render_is_pure(kit: &mut Kit) -> Result<()> {
     let member = kit.last()?;
     let (first, second) = (rendered(kit, &member, &[])?, rendered(kit, &member, &[])?);
@@ -120,11 +140,16 @@ pub fn render_is_pure(kit: &mut Kit) -> Result<()> {
     Ok(())
 }
 
-/// Files with their content or its digest, arguments and environment, for a request with these changes.
-pub fn rendered(kit: &Kit, member: &str, words: &[&str]) -> Result<Value> {
-    let answer = kit.expect(Exit::Done, member, Verb::Render, words)?;
-    let mut output = answer.result.output.unwrap_or_default();
-    // Files below the scratch directory of a call have its name in their path.
+/// Calls `render` with request overrides. Returns the files (content or digest), arguments and
+/// environment.
+///
+/// # Errors
+///
+/// Fails if the call does not succeed.
+pub fn rendered(kit: &Kit, member: &str, overrides: &[&str]) -> Result<Value> {
+    let response = kit.expect(Exit::Done, member, Verb::Render, overrides)?;
+    let mut output = response.result.output.unwrap_or_default();
+    // Drop the source paths, which contain the name of the call's scratch directory.
     for file in output["files"].as_array_mut().into_iter().flatten() {
         if let Some(file) = file.as_object_mut() {
             file.remove("from");
@@ -133,7 +158,11 @@ pub fn rendered(kit: &Kit, member: &str, words: &[&str]) -> Result<Value> {
     Ok(output)
 }
 
-/// After success, the same call is done and changes nothing (SPEC §7.3).
+/// Checks that verbs are idempotent: a repeated call succeeds and changes nothing (SPEC §7.3).
+///
+/// # Errors
+///
+/// Fails if the image does not behave as required or a step times out.
 pub fn repeat(kit: &mut Kit) -> Result<()> {
     let member = kit.last()?;
     for verb in repeatable(&kit.claims) {
@@ -141,15 +170,19 @@ pub fn repeat(kit: &mut Kit) -> Result<()> {
         let again = until_done(kit, &member, verb)?;
         ensure!(
             !again.result.changed,
-            "{} was done, and says `changed: true` when it is called again",
+            "{} is not idempotent: it reports `changed: true` when repeated after success",
             verb.name()
         );
     }
     Ok(())
 }
 
-/// Two calls at the same time: each is done, or says busy (SPEC §7.3).
-pub fn at_once(kit: &mut Kit) -> Result<()> {
+/// Checks that each of two concurrent calls succeeds or asks for a retry (SPEC §7.3).
+///
+/// # Errors
+///
+/// Fails if the image does not behave as required or a step times out.
+pub fn concurrent_calls(kit: &mut Kit) -> Result<()> {
     let member = kit.last()?;
     for verb in repeatable(&kit.claims) {
         let kit = &*kit;
@@ -162,16 +195,16 @@ pub fn at_once(kit: &mut Kit) -> Result<()> {
                 .map(|call| call.join().unwrap_or_else(|_| bail!("a call panicked")))
                 .collect::<Result<Vec<_>>>()
         })?;
-        for answer in &answers {
+        for response in &answers {
             ensure!(
                 matches!(
-                    answer.exit,
+                    response.exit,
                     Exit::Done | Exit::Busy | Exit::Pending | Exit::Later
                 ),
-                "{} called twice at once answers {:?}: {:?}",
+                "a concurrent call of {} returned {:?}: {:?}",
                 verb.name(),
-                answer.exit,
-                answer.result.error
+                response.exit,
+                response.result.error
             );
         }
         until_done(kit, &member, verb)?;
@@ -179,48 +212,69 @@ pub fn at_once(kit: &mut Kit) -> Result<()> {
     kit.verify()
 }
 
-/// A call that was killed midway is done when it is called again.
+/// Checks that a verb succeeds after earlier calls were killed midway.
+///
+/// # Errors
+///
+/// Fails if the image does not behave as required or a step times out.
 pub fn killed(kit: &mut Kit) -> Result<()> {
     let member = kit.last()?;
     for verb in repeatable(&kit.claims) {
-        for moment in KILLS {
-            kit.call(&member, verb, &["--kill-after-ms", moment])?;
+        for delay in KILL_DELAYS_MS {
+            kit.call(&member, verb, &["--kill-after-ms", delay])?;
         }
         until_done(kit, &member, verb)?;
     }
-    kit.wait_ready(smallest(&kit.claims))?;
+    kit.wait_ready(min_members(&kit.claims))?;
     kit.verify()
 }
 
-/// Calls a verb until it is not pending, busy or to be called later.
-pub fn until_done(kit: &Kit, member: &str, verb: Verb) -> Result<Answer> {
+/// Calls a verb, retrying while it returns `Pending`, `Busy` or `Later`.
+///
+/// # Errors
+///
+/// Fails if the verb fails or the timeout expires.
+pub fn until_done(kit: &Kit, member: &str, verb: Verb) -> Result<VerbResponse> {
     until_done_with(kit, member, verb, &[])
 }
 
-/// As [`until_done`], for a request with these changes.
-pub fn until_done_with(kit: &Kit, member: &str, verb: Verb, words: &[&str]) -> Result<Answer> {
+/// Like [`until_done`], with request overrides.
+///
+/// # Errors
+///
+/// Fails if the verb fails or the timeout expires.
+pub fn until_done_with(
+    kit: &Kit,
+    member: &str,
+    verb: Verb,
+    overrides: &[&str],
+) -> Result<VerbResponse> {
     kit.wait(
         &format!("{} on {member} is done", verb.name()),
-        kit.patience,
+        kit.timeout,
         || {
-            let answer = kit.call(member, verb, words)?;
-            match answer.exit {
-                Exit::Done => Ok(Some(answer)),
+            let response = kit.call(member, verb, overrides)?;
+            match response.exit {
+                Exit::Done => Ok(Some(response)),
                 Exit::Pending | Exit::Busy | Exit::Later => Ok(None),
                 other => bail!(
-                    "{} on {member} answers {other:?}: {:?}",
+                    "{} on {member} returned {other:?}: {:?}",
                     verb.name(),
-                    answer.result.error
+                    response.result.error
                 ),
             }
         },
     )
 }
 
-/// A newer caller's fields do not disturb (SPEC §6).
+/// Checks that verbs ignore unknown request fields from a newer caller (SPEC §6).
+///
+/// # Errors
+///
+/// Fails if the image does not behave as required or a step times out.
 pub fn unknown_fields(kit: &mut Kit) -> Result<()> {
     let member = kit.last()?;
-    let words = [
+    let overrides = [
         "surprise=[1,{}]",
         "cluster.surprise={\"a\":1}",
         "plan.surprise=true",
@@ -236,19 +290,19 @@ pub fn unknown_fields(kit: &mut Kit) -> Result<()> {
     let observing = observing.into_iter().filter(|verb| kit.claims.has(*verb));
     for verb in observing.chain(repeatable(&kit.claims)) {
         let plain = kit.call(&member, verb, &[])?.exit;
-        let answer = kit.call(&member, verb, &words)?;
+        let response = kit.call(&member, verb, &overrides)?;
         ensure!(
-            answer.exit == plain || answer.exit == Exit::Done,
-            "{} answers {plain:?}, and {:?} to the same request with unknown fields: {:?}",
+            response.exit == plain || response.exit == Exit::Done,
+            "{} returned {plain:?}, but {:?} for the same request with unknown fields: {:?}",
             verb.name(),
-            answer.exit,
-            answer.result.error
+            response.exit,
+            response.result.error
         );
     }
     Ok(())
 }
 
-/// Why there is no live setting to try.
+/// Returns the reason to skip the live setting check, if any.
 pub fn no_live(claims: &Claims) -> Option<&'static str> {
     claims
         .manifest
@@ -257,7 +311,7 @@ pub fn no_live(claims: &Claims) -> Option<&'static str> {
         .then_some("no setting with `apply: live` has an `example`")
 }
 
-/// Why there is no setting to try that needs a restart.
+/// Returns the reason to skip the restart setting checks, if any.
 pub fn no_restart(claims: &Claims) -> Option<&'static str> {
     claims
         .manifest
@@ -266,7 +320,11 @@ pub fn no_restart(claims: &Claims) -> Option<&'static str> {
         .then_some("no setting with `apply: restart` has an `example`")
 }
 
-/// A live setting is in force without a restart, and taken back as well.
+/// Checks that a live setting is applied and reverted without a restart.
+///
+/// # Errors
+///
+/// Fails if the image does not behave as required or a step times out.
 pub fn live_setting(kit: &mut Kit) -> Result<()> {
     let Some((key, value)) = kit.claims.manifest.example(Apply::Live) else {
         return Ok(());
@@ -286,7 +344,7 @@ pub fn live_setting(kit: &mut Kit) -> Result<()> {
             .any(|waiting| waiting == key.as_str());
         ensure!(
             !waiting,
-            "{key} is `apply: live`, and reconfigure says that it waits for a restart"
+            "{key} is `apply: live`, but `reconfigure` lists it in `pendingRestart`"
         );
     }
     change(kit, &key, None)?;
@@ -297,7 +355,11 @@ pub fn live_setting(kit: &mut Kit) -> Result<()> {
     kit.verify()
 }
 
-/// A setting that needs a restart is taken up by one.
+/// Checks that changing a restart setting restarts the engine.
+///
+/// # Errors
+///
+/// Fails if the image does not behave as required or a step times out.
 pub fn restart_setting(kit: &mut Kit) -> Result<()> {
     let Some((key, value)) = kit.claims.manifest.example(Apply::Restart) else {
         return Ok(());
@@ -313,7 +375,11 @@ pub fn restart_setting(kit: &mut Kit) -> Result<()> {
     change(kit, &key, None)
 }
 
-/// Sets or removes a setting, and waits until it is so.
+/// Sets or removes a setting and waits until the Database is Ready.
+///
+/// # Errors
+///
+/// Fails if the edit is rejected or the timeout expires.
 pub fn change(kit: &Kit, key: &str, value: Option<&str>) -> Result<()> {
     kit.edit(|database| match value {
         Some(value) => drop(database.spec.config.insert(key.to_owned(), value.into())),
@@ -323,36 +389,48 @@ pub fn change(kit: &Kit, key: &str, value: Option<&str>) -> Result<()> {
     kit.wait_ready(members)
 }
 
-/// How often the engine was started in the member's present container.
+/// Counts the engine starts in the member's current container.
+///
+/// # Errors
+///
+/// Fails if the log cannot be read.
 pub fn engine_starts(kit: &Kit, member: &str) -> Result<usize> {
     Ok(kit.log(member)?.matches("the engine was started").count())
 }
 
-/// SIGKILL to everything, and what was acknowledged is there.
+/// Checks that acknowledged writes survive a SIGKILL of the container.
+///
+/// # Errors
+///
+/// Fails if the image does not behave as required or a step times out.
 pub fn crash(kit: &mut Kit) -> Result<()> {
     kit.write_more()?;
     let member = kit.last()?;
     let starts = engine_starts(kit, &member)?;
     kit.kill(&member)?;
-    kit.wait("the engine is started again", kit.patience, || {
+    kit.wait("the engine is started again", kit.timeout, || {
         Ok(engine_starts(kit, &member)
             .is_ok_and(|now| now > starts)
             .then_some(()))
     })?;
-    kit.wait_ready(smallest(&kit.claims))?;
+    kit.wait_ready(min_members(&kit.claims))?;
     kit.verify()
 }
 
-/// Also one that led takes no writes after a start, until its agent promotes it: only an engine that
-/// says so itself is promoted.
+/// Checks that even a former leader starts read-only. The agent only promotes an engine that
+/// reports itself as not writable, so a `promote` call proves this.
+///
+/// # Errors
+///
+/// Fails if the image does not behave as required or a step times out.
 pub fn fenced(kit: &mut Kit) -> Result<()> {
     crash(kit)?;
-    let leader = kit.wait("a member leads", SETTLE, || Ok(leader(kit)))?;
+    let leader = kit.wait("a member is the leader", SETTLE_TIMEOUT, || Ok(leader(kit)))?;
     let is_promotion =
         |line: &str| line.contains(r#""verb":"promote""#) && line.contains(r#""exit":"Done""#);
-    // Only this start: one of an earlier check may have ended before its promotion. The verb ends
-    // after the engine has changed.
-    let promoted = kit.wait("`promote` is done", SETTLE, || {
+    // Only consider the latest start: an earlier one may have ended before its promotion. Wait,
+    // because the verb finishes after the engine has changed its role.
+    let promoted = kit.wait("`promote` is done", SETTLE_TIMEOUT, || {
         let log = kit.log(&leader)?;
         let since = log
             .rsplit("the engine was started")
@@ -360,20 +438,28 @@ pub fn fenced(kit: &mut Kit) -> Result<()> {
             .unwrap_or_default();
         Ok(since.lines().any(is_promotion).then_some(()))
     });
-    promoted.context("the engine leads after a start, and no `promote` was seen")
+    promoted.context("the engine became the leader after a start without a `promote` call")
 }
 
-/// A stop takes no longer than the manifest says, and needs no SIGKILL.
+/// Checks that the engine stops within the manifest's timeout and without SIGKILL.
+///
+/// # Errors
+///
+/// Fails if the image does not behave as required or a step times out.
 pub fn stops(kit: &mut Kit) -> Result<()> {
     let member = kit.last()?;
-    ends_in_time(kit, &member, true)?;
-    kit.wait_ready(smallest(&kit.claims))?;
+    expect_timely_stop(kit, &member, true)?;
+    kit.wait_ready(min_members(&kit.claims))?;
     kit.verify()
 }
 
-/// Stops a member by deleting its pod; fails when that takes longer than the manifest allows. With
-/// `gracefully` also when the engine had to be killed.
-pub fn ends_in_time(kit: &Kit, member: &str, gracefully: bool) -> Result<()> {
+/// Stops a member by deleting its pod.
+///
+/// # Errors
+///
+/// Fails if the stop takes longer than the manifest allows or, with `gracefully`, the engine had to
+/// be killed.
+pub fn expect_timely_stop(kit: &Kit, member: &str, gracefully: bool) -> Result<()> {
     let manifest = &kit.claims.manifest;
     let pre_stop = if kit.claims.has(Verb::PreStop) {
         manifest.rule(Verb::PreStop).timeout_seconds
@@ -381,14 +467,14 @@ pub fn ends_in_time(kit: &Kit, member: &str, gracefully: bool) -> Result<()> {
         0
     };
     let allowed = f64::from(pre_stop + manifest.stop.total_seconds()) + STOP_MARGIN;
-    kit.take_ends();
+    kit.take_stops();
     let container = kit
         .world
         .machine(|machine| machine.container(member).map(str::to_owned))?;
     kit.delete_pods(&[member.to_owned()], None)?;
-    let ends = kit.take_ends();
+    let ends = kit.take_stops();
     let Some((_, seconds, code)) = ends.into_iter().find(|(name, ..)| name == member) else {
-        bail!("nobody saw how {member} ended");
+        bail!("no container exit was recorded for {member}");
     };
     ensure!(
         seconds <= allowed,
@@ -398,28 +484,32 @@ pub fn ends_in_time(kit: &Kit, member: &str, gracefully: bool) -> Result<()> {
     let was_killed = code != 0 || log.contains("the engine did not stop in time");
     ensure!(
         !gracefully || !was_killed,
-        "the engine did not end by the signals of stop.sequence: it had to be killed"
+        "the engine did not exit on the signals in stop.sequence and had to be killed"
     );
     Ok(())
 }
 
-/// `role` and `health` of a settled member use less than 1 % of a core.
+/// Checks that `role` and `health` use less than 1% of a CPU core on an idle member.
+///
+/// # Errors
+///
+/// Fails if the image does not behave as required or a step times out.
 pub fn budget(kit: &mut Kit) -> Result<()> {
     let member = kit.last()?;
     let first = kit.first_process(&member)?;
-    // After a change members are asked more often for a while.
+    // Wait out the faster polling that follows a change.
     std::thread::sleep(Duration::from_secs(15));
     let (before, started) = (processes::children_milliseconds(first), Instant::now());
-    std::thread::sleep(MEASURED.max(Duration::from_secs(
+    std::thread::sleep(MEASUREMENT_PERIOD.max(Duration::from_secs(
         u64::from(kit.claims.manifest.poll.seconds) * 5,
     )));
     let used = processes::children_milliseconds(first).saturating_sub(before);
     let share = Duration::from_millis(used).as_secs_f64() / started.elapsed().as_secs_f64();
     ensure!(
-        share < BUDGET,
+        share < CPU_BUDGET,
         "role and health use {:.1} % of a core; {:.0} % are allowed",
         share * 100.0,
-        BUDGET * 100.0
+        CPU_BUDGET * 100.0
     );
     Ok(())
 }

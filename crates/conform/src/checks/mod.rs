@@ -1,8 +1,9 @@
-//! The checks. Each is a promise of the standard; which run is decided by what the manifest claims.
+//! The conformance checks. Each tests a requirement of the standard, and the manifest determines
+//! which ones apply.
 //!
-//! Checks of a stage share one Database, in order; after one that failed the stage is set up anew.
-//! Invariant: a check leaves the Database as it found it, Ready and of the same size, or fails; or
-//! it leaves none.
+//! Checks of a stage run in order and share one Database, which is recreated after a failure.
+//! Invariant: a passing check either leaves the Database Ready and at its original size, or deletes
+//! it.
 
 mod accounts;
 mod backup;
@@ -25,40 +26,40 @@ use backlot_standard::verb::Verb;
 use crate::claims::Claims;
 use crate::kit::Kit;
 use crate::pair::with;
-use crate::stage::Stage::{self, Apart, Linked, One, Three};
+use crate::stage::Stage::{self, Linked, One, Three, Unlinked};
 
-pub use image::Static;
+pub use image::InspectedImage;
 
-/// One check.
+/// A conformance check.
 pub struct Check {
-    /// Level of the standard's conformance, 1 to 5.
+    /// Conformance level, 1 to 5.
     pub level: u8,
-    /// The promise, as a name.
+    /// Name used in reports and by `--only`.
     pub name: &'static str,
-    /// What must stand.
+    /// The fixture that the check requires.
     pub stage: Stage,
-    /// Why the image does not claim it, when it does not.
+    /// Returns the reason to skip the check if the image does not claim the feature.
     pub not_claimed: fn(&Claims) -> Option<&'static str>,
-    /// Fails with the reason.
+    /// Runs the check.
     pub run: fn(&mut Kit) -> Result<()>,
 }
 
 impl Check {
-    /// Whether `name` is its own, or its level's: `L1` to `L5`.
-    pub fn is_called(&self, name: &str) -> bool {
+    /// Whether `name` is the name of this check or of its level (`L1` to `L5`).
+    pub fn matches_name(&self, name: &str) -> bool {
         name == self.name || name == format!("L{}", self.level)
     }
 }
 
-/// A level's work that no image can claim yet.
-pub struct NotYet {
-    /// The level.
+/// A placeholder for a check that no image can claim yet.
+pub struct PlannedCheck {
+    /// Conformance level.
     pub level: u8,
-    /// The promise.
+    /// Name used in reports.
     pub name: &'static str,
-    /// Why not.
+    /// Why the check is unavailable.
     pub reason: &'static str,
-    /// Whether the image would have it.
+    /// Whether the check would apply to the image.
     pub concerns: fn(&Claims) -> bool,
 }
 
@@ -85,49 +86,49 @@ pub const ALL: &[Check] = &[
     check(1, One, "declared-ports-are-open", always, member::ports),
     check(1, One, "declared-role-appears", no_leader, member::role),
     check(1, One, "wrong-password-is-refused", no_password, member::wrong_password),
-    check(1, One, "clear-text-is-refused", tls::none, tls::clear_text),
+    check(1, One, "clear-text-is-refused", tls::skip_reason, tls::clear_text),
     check(1, One, "binding-names-the-members", always, binding::names_the_members),
     check(1, One, "render-is-pure", always, member::render_is_pure),
     check(1, One, "verbs-can-be-repeated", always, member::repeat),
-    check(1, One, "verbs-can-be-called-at-once", always, member::at_once),
+    check(1, One, "verbs-can-be-called-at-once", always, member::concurrent_calls),
     check(1, One, "verbs-can-be-killed", always, member::killed),
     check(1, One, "unknown-fields-are-ignored", always, member::unknown_fields),
     check(1, One, "live-setting-restarts-nothing", member::no_live, member::live_setting),
     check(1, One, "other-settings-by-restart", member::no_restart, member::restart_setting),
     check(1, One, "no-setting-is-ignored", settings::no_other_values, settings::effects),
-    check(1, One, "serves-with-every-setting", settings::none, settings::limits),
+    check(1, One, "serves-with-every-setting", settings::skip_reason, settings::limits),
     check(1, One, "crash-loses-nothing", no_workload, member::crash),
-    check(1, One, "starts-fenced", not_led, member::fenced),
+    check(1, One, "starts-fenced", no_agent_elections, member::fenced),
     check(1, One, "stops-in-its-time", always, member::stops),
     check(1, One, "polls-stay-in-their-budget", always, member::budget),
-    check(2, One, "founds-although-killed-midway", no_founding, cluster::found_with_kills),
+    check(2, One, "founds-although-killed-midway", no_bootstrap, cluster::bootstrap_with_kills),
     check(2, One, "joins-although-killed-midway", single, cluster::grow_with_kills),
     check(2, Three, "lost-member-comes-back", single, cluster::lost_container),
-    check(2, Three, "serves-while-one-is-away", single, cluster::one_away),
+    check(2, Three, "serves-while-one-is-away", single, cluster::one_member_down),
     check(2, Three, "another-member-leads", no_elections, cluster::failover),
-    check(2, Three, "lost-majority-is-said", no_vote, majority::no_majority),
-    check(2, Three, "stopped-members-still-count", no_vote, majority::no_majority_after_stops),
+    check(2, Three, "lost-majority-is-said", no_quorum, majority::no_majority),
+    check(2, Three, "stopped-members-still-count", no_quorum, majority::no_majority_after_stops),
     check(2, Three, "forget-keeps-the-majority", votes_are_counted, majority::forget_without_majority),
     check(2, Three, "stops-without-majority", single, majority::stop_without_majority),
     check(2, Three, "all-down-back-with-other-addresses", single, cluster::swapped_addresses),
     check(2, Three, "wiped-volume-founds-nothing", single, cluster::wiped_volume),
     check(2, Three, "settings-roll-one-by-one", member::no_restart, cluster::roll),
-    check(2, Three, "accounts-keep-to-their-grants", accounts::none, accounts::keep_to_their_grants),
-    check(2, Three, "passwords-overlap", accounts::none, accounts::passwords_overlap),
-    check(2, Three, "tls-changes-while-it-serves", tls::none_of_three, tls::changes),
-    check(2, Three, "secrets-are-rotated", rotation::none, rotation::rotate),
+    check(2, Three, "accounts-keep-to-their-grants", accounts::skip_reason, accounts::grants_are_enforced),
+    check(2, Three, "passwords-overlap", accounts::skip_reason, accounts::passwords_overlap),
+    check(2, Three, "tls-changes-while-it-serves", tls::skip_reason_for_three, tls::changes),
+    check(2, Three, "secrets-are-rotated", rotation::skip_reason, rotation::rotate),
     check(2, Three, "forgotten-member-harms-nothing", single, cluster::forgotten_member),
     check(2, Three, "leaves-although-killed-midway", single, cluster::shrink_with_kills),
-    check(2, Three, "retained-volumes-are-taken-back", no_workload, cluster::take_back),
+    check(2, Three, "retained-volumes-are-taken-back", no_workload, cluster::adopt_retained_volumes),
     check(2, Three, "no-secret-is-seen", no_secrets, cluster::secrets),
-    check(2, Three, "components-join-serve-and-leave", parts::none, parts::join_serve_and_leave),
-    check(2, Three, "extra-test-passes", extra::none, extra::run),
-    check(3, Three, "backups-can-be-killed", backup::none_of_three, backup::killed),
-    check(3, Three, "backup-under-load-is-restored", backup::none_of_three, backup::under_load),
-    check(3, One, "broken-streams-restore-nothing", backup::none, backup::broken_streams),
-    check(5, Apart, "target-with-data-is-refused", links::no_seed, |kit| with(kit, links::any_family::target_with_data)),
-    check(5, Apart, "mirror-is-seeded-and-takes-no-writes", links::no_mirror, |kit| with(kit, links::mirror::seeded)),
-    check(5, Apart, "writes-pass-both-ways", links::one_writer, |kit| with(kit, links::joint::joined)),
+    check(2, Three, "components-join-serve-and-leave", parts::skip_reason, parts::join_serve_and_leave),
+    check(2, Three, "extra-test-passes", extra::skip_reason, extra::run),
+    check(3, Three, "backups-can-be-killed", backup::skip_reason_for_three, backup::killed),
+    check(3, Three, "backup-under-load-is-restored", backup::skip_reason_for_three, backup::under_load),
+    check(3, One, "broken-streams-restore-nothing", backup::skip_reason, backup::broken_streams),
+    check(5, Unlinked, "target-with-data-is-refused", links::no_seed, |kit| with(kit, links::any_topology::target_with_data)),
+    check(5, Unlinked, "mirror-is-seeded-and-takes-no-writes", links::no_mirror, |kit| with(kit, links::mirror::seeded)),
+    check(5, Unlinked, "writes-pass-both-ways", links::one_writer, |kit| with(kit, links::joint::joined)),
     check(5, Linked, "switchover-loses-nothing", links::no_mirror, |kit| with(kit, links::mirror::switchover)),
     check(5, Linked, "link-survives-lost-members", links::no_mirror, |kit| with(kit, links::mirror::lost_members)),
     check(5, Linked, "withdrawn-grant-stops-the-data", links::no_mirror, |kit| with(kit, links::mirror::withdrawn_grant)),
@@ -136,13 +137,13 @@ pub const ALL: &[Check] = &[
     check(5, Linked, "both-ends-lose-members", links::one_writer, |kit| with(kit, links::joint::lost_members)),
     check(5, Linked, "both-ends-grow-and-shrink", links::one_writer, |kit| with(kit, links::joint::resized)),
     check(5, Linked, "source-outlasts-a-cut", links::one_writer, |kit| with(kit, links::joint::cut)),
-    check(5, Linked, "link-password-is-not-seen", links::none, |kit| with(kit, links::password)),
+    check(5, Linked, "link-password-is-not-seen", links::skip_reason, |kit| with(kit, links::password)),
     check(5, Linked, "unlinked-mirror-is-fenced-until-released", links::no_mirror, |kit| with(kit, links::mirror::unlinked)),
     check(5, Linked, "unlinked-ends-stand-alone", links::one_writer, |kit| with(kit, links::joint::unlinked)),
 ];
 
-/// What comes with later parts of the standard.
-pub const NOT_YET: &[NotYet] = &[NotYet {
+/// Checks reserved for later versions of the standard.
+pub const PLANNED: &[PlannedCheck] = &[PlannedCheck {
     level: 4,
     name: "upgrades",
     reason: "no caller of this standard calls upgrade-plan",
@@ -174,9 +175,9 @@ fn no_leader(claims: &Claims) -> Option<&'static str> {
     (!leads).then_some("no component has a leader")
 }
 
-fn not_led(claims: &Claims) -> Option<&'static str> {
+fn no_agent_elections(claims: &Claims) -> Option<&'static str> {
     no_workload(claims).or_else(|| {
-        (!elected_by_agents(claims)).then_some("agents do not decide who leads (elections)")
+        (!elected_by_agents(claims)).then_some("agents do not elect the leader (elections)")
     })
 }
 
@@ -187,7 +188,7 @@ fn no_elections(claims: &Claims) -> Option<&'static str> {
     })
 }
 
-fn no_founding(claims: &Claims) -> Option<&'static str> {
+fn no_bootstrap(claims: &Claims) -> Option<&'static str> {
     no_workload(claims)
         .or_else(|| (!claims.has(Verb::Found)).then_some("the image has no verb found"))
 }
@@ -213,7 +214,7 @@ fn no_secrets(claims: &Claims) -> Option<&'static str> {
 
 fn single(claims: &Claims) -> Option<&'static str> {
     no_workload(claims)
-        .or_else(|| (largest(claims) < 3).then_some("the type has fewer than three members"))
+        .or_else(|| (max_members(claims) < 3).then_some("the type has fewer than three members"))
 }
 
 fn votes_are_counted(claims: &Claims) -> Option<&'static str> {
@@ -228,42 +229,42 @@ fn votes_are_counted(claims: &Claims) -> Option<&'static str> {
     })
 }
 
-fn no_vote(claims: &Claims) -> Option<&'static str> {
+fn no_quorum(claims: &Claims) -> Option<&'static str> {
     let manifest = &claims.manifest;
     let counts = match manifest.elections {
         Elections::Engine | Elections::None => manifest.membership.quorum,
         Elections::Agent => {
-            let promised = manifest.durability.first();
+            let durability = manifest.durability.first();
             claims.has(Verb::Fence)
-                || promised.is_some_and(|promised| promised.level == DurabilityLevel::Quorum)
+                || durability.is_some_and(|durability| durability.level == DurabilityLevel::Quorum)
         }
     };
     single(claims).or_else(|| {
-        (!counts).then_some("a member alone may take writes (membership.quorum, durability)")
+        (!counts).then_some("a single member may accept writes (membership.quorum, durability)")
     })
 }
 
-/// The component that applications connect to: the one whose size checks change.
+/// Returns the component that applications connect to, which is the one that checks scale.
 fn bound(claims: &Claims) -> Option<&Component> {
     claims.manifest.component(claims.manifest.bound_component())
 }
 
-/// Most members.
-pub fn largest(claims: &Claims) -> u32 {
+/// Returns the maximum member count.
+pub fn max_members(claims: &Claims) -> u32 {
     bound(claims).map_or(99, |component| component.members.max)
 }
 
-/// Members of the smallest Database.
-pub fn smallest(claims: &Claims) -> u32 {
+/// Returns the minimum member count.
+pub fn min_members(claims: &Claims) -> u32 {
     bound(claims).map_or(1, |component| component.members.min)
 }
 
-/// Members of a Database that can lose one.
+/// Returns a member count that tolerates one failure: three, or the minimum if that is higher.
 pub fn three(claims: &Claims) -> u32 {
-    smallest(claims).max(3)
+    min_members(claims).max(3)
 }
 
-/// Verbs that run beside a running engine on the member itself and may be called again at any time.
+/// Returns the verbs that can be repeated at any time on a member whose engine is running.
 fn repeatable(claims: &Claims) -> Vec<Verb> {
     let verbs = [
         Verb::Join,

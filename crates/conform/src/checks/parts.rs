@@ -1,4 +1,4 @@
-//! Components that a cluster may have or not: they join the cluster of another one (SPEC §9.11).
+//! Optional components, which share a cluster with another component (SPEC §9.11).
 
 use std::collections::BTreeMap;
 
@@ -31,8 +31,8 @@ fn is_joined(claims: &Claims, name: &str) -> bool {
         .any(|other| other.joins.as_deref() == Some(name))
 }
 
-/// Why there is nothing to try.
-pub fn none(claims: &Claims) -> Option<&'static str> {
+/// Returns the reason to skip the component check, if any.
+pub fn skip_reason(claims: &Claims) -> Option<&'static str> {
     super::no_workload(claims).or_else(|| {
         optional(claims)
             .is_empty()
@@ -40,8 +40,12 @@ pub fn none(claims: &Claims) -> Option<&'static str> {
     })
 }
 
-/// A Database with every component founds one cluster, loses a member of each kind, and lets those
-/// go that may.
+/// Checks that all components bootstrap a single cluster, which survives a member failure in each
+/// optional component and the removal of components that no other component joins.
+///
+/// # Errors
+///
+/// Fails if the image does not behave as required or a step times out.
 pub fn join_serve_and_leave(kit: &mut Kit) -> Result<()> {
     kit.delete()?;
     let size = three(&kit.claims);
@@ -60,7 +64,7 @@ pub fn join_serve_and_leave(kit: &mut Kit) -> Result<()> {
     kit.create_with_components(size, &counts)?;
     kit.wait_ready(all)?;
     kit.write(100)?;
-    one_cluster(kit, all)?;
+    expect_single_cluster(kit, all)?;
     for component in counts.keys() {
         let members = members(kit, component);
         let member = members
@@ -96,7 +100,7 @@ pub fn join_serve_and_leave(kit: &mut Kit) -> Result<()> {
     }
     kit.write_more()?;
     kit.verify()?;
-    one_cluster(kit, all)?;
+    expect_single_cluster(kit, all)?;
     kit.delete()
 }
 
@@ -110,8 +114,8 @@ fn members(kit: &Kit, component: &str) -> Vec<String> {
     pods.filter(is_of).map(|pod| pod.name_any()).collect()
 }
 
-/// The engine's own list holds every member.
-fn one_cluster(kit: &Kit, all: u32) -> Result<()> {
+/// Checks that the engine's membership list has `all` members.
+fn expect_single_cluster(kit: &Kit, all: u32) -> Result<()> {
     if !kit.claims.has(Verb::Membership) {
         return Ok(());
     }
@@ -127,7 +131,7 @@ fn one_cluster(kit: &Kit, all: u32) -> Result<()> {
     let listed = output["members"].as_array().map_or(0, Vec::len);
     ensure!(
         listed == all as usize,
-        "the engine lists {listed} members, {all} belong to it: {}",
+        "the engine lists {listed} members, expected {all}: {}",
         json!(output["members"])
     );
     Ok(())

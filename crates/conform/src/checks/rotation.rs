@@ -4,13 +4,13 @@ use anyhow::Result;
 use backlot_standard::refusal::Refusal;
 use backlot_standard::rotation::Method;
 
-use super::member::REFUSAL;
+use super::member::REFUSAL_TIMEOUT;
 use super::{no_workload, single, three};
 use crate::claims::Claims;
 use crate::kit::Kit;
 
-/// Why an image is not asked.
-pub fn none(claims: &Claims) -> Option<&'static str> {
+/// Returns the reason to skip the rotation check, if any.
+pub fn skip_reason(claims: &Claims) -> Option<&'static str> {
     let mut secrets = claims.manifest.secrets.iter();
     let has_none = secrets.all(|it| it.rotation.is_none());
     no_workload(claims)
@@ -18,7 +18,12 @@ pub fn none(claims: &Claims) -> Option<&'static str> {
         .or(has_none.then_some("the manifest has no `secrets[].rotation`"))
 }
 
-/// All are replaced while a member is killed; members go on copying, also after all were down; the old password ends with its overlap.
+/// Rotates all secrets while a member is killed. Replication must continue, also after a full
+/// restart, and the old password must expire when the overlap ends.
+///
+/// # Errors
+///
+/// Fails if the image does not behave as required or a step times out.
 pub fn rotate(kit: &mut Kit) -> Result<()> {
     let (members, manifest) = (three(&kit.claims), kit.claims.manifest.clone());
     let mut secrets = manifest.secrets.iter();
@@ -33,46 +38,50 @@ pub fn rotate(kit: &mut Kit) -> Result<()> {
             it.spec.rotation.overlap = Some(time.to_owned());
         })
     };
-    let says = |kit: &Kit, words: &[&str]| {
+    let wait_for_message = |kit: &Kit, fragments: &[&str]| {
         kit.wait(
-            &format!("the rotation says {words:?}"),
-            kit.patience,
+            &format!("the rotation status contains one of {fragments:?}"),
+            kit.timeout,
             || {
                 let status = kit.database()?.status.and_then(|it| it.rotation);
-                Ok(status.filter(|it| words.iter().any(|words| it.message.contains(words))))
+                Ok(status.filter(|it| {
+                    fragments
+                        .iter()
+                        .any(|fragments| it.message.contains(fragments))
+                }))
             },
         )
     };
-    let gets_in = |kit: &Kit| {
+    let log_in = |kit: &Kit| {
         let hosts = kit.hosts(&kit.bound_members());
-        kit.workload("verify", 1, &hosts, &old, REFUSAL)
+        kit.workload("verify", 1, &hosts, &old, REFUSAL_TIMEOUT)
     };
     overlap(kit, if overlaps { "1h" } else { "0s" })?;
-    let amid = [
+    let progress_fragments = [
         "step Add",
         "step Use",
         "step Drop",
         "works until",
         "replaced:",
     ];
-    says(kit, &amid)?;
+    wait_for_message(kit, &progress_fragments)?;
     kit.kill(&kit.last()?)?;
     if overlaps {
-        says(kit, &["works until"])?;
+        wait_for_message(kit, &["works until"])?;
         kit.wait_ready(members)?;
         kit.write_more()?;
-        gets_in(kit).map_err(|it| it.context("the old password does not overlap"))?;
+        log_in(kit).map_err(|it| it.context("the old password was rejected during the overlap"))?;
         overlap(kit, "0s")?;
     }
-    says(kit, &["replaced:"])?;
+    wait_for_message(kit, &["replaced:"])?;
     kit.wait_ready(members)?;
     if method.is_some() {
-        kit.expect_refusal(Refusal::Authentication, "the old password", gets_in(kit))?;
+        kit.expect_refusal(Refusal::Authentication, "the old password", log_in(kit))?;
     }
     kit.write_more()?;
     let pods = kit.pods();
     kit.delete_pods(&kit.members(), None)?;
-    kit.wait("other pods", kit.patience, || {
+    kit.wait("all pods are replaced", kit.timeout, || {
         let is_new = |uid: &Option<String>| pods.iter().all(|it| it.metadata.uid != *uid);
         let now = kit.pods();
         let are_new = now.len() == pods.len() && now.iter().all(|it| is_new(&it.metadata.uid));

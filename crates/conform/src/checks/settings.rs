@@ -1,4 +1,5 @@
-//! Settings: each has an effect, with every value that the manifest allows the database serves, and nothing stays of one that is taken back.
+//! Checks that every setting has an effect, keeps the database available at any allowed value, and
+//! can be fully reverted.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,44 +9,49 @@ use backlot_standard::verb::Verb;
 use serde_json::{Value, json};
 
 use super::member::{rendered, until_done, until_done_with};
-use crate::application::Lost;
+use crate::application::RecordsLost;
 use crate::claims::Claims;
 use crate::kit::Kit;
-use crate::report::say;
+use crate::report::print_line;
 
 /// Settings with their values, as a user would write them.
 type Settings = [(String, String)];
 
-/// A text that no manifest can refuse, and no engine understands.
-const NONSENSE: &str = "no-such-value";
+/// A string that passes manifest validation but that no engine understands.
+const INVALID_VALUE: &str = "no-such-value";
 
-/// Bytes that verbs are told of for a second try: an image may bound a setting by the volume, and the kit's are small.
-const LARGE_VOLUME: u64 = 8 << 30;
+/// Volume size reported to verbs on a second attempt. An image may cap a setting by volume size,
+/// and the kit's volumes are small.
+const LARGE_VOLUME_BYTES: u64 = 8 << 30;
 
-/// Whether an engine took what it was given.
+/// Whether the engine accepted new settings.
 #[derive(PartialEq, Eq)]
-enum Answer {
-    Taken,
-    /// It said no, in these words, and goes on with what it had.
+enum ApplyOutcome {
+    Applied,
+    /// The engine rejected the settings with this message and kept its previous values.
     Refused(String),
 }
 
-/// Why there is nothing to try.
-pub fn none(claims: &Claims) -> Option<&'static str> {
+/// Returns the reason to skip [`limits`], if any.
+pub fn skip_reason(claims: &Claims) -> Option<&'static str> {
     let mut settings = claims.manifest.config.values();
     let is_fixed = settings.all(|setting| setting.apply == Apply::Immutable);
     is_fixed.then_some("no setting can be changed")
 }
 
-/// Why no setting can be tried for its effect.
+/// Returns the reason to skip [`effects`], if any.
 pub fn no_other_values(claims: &Claims) -> Option<&'static str> {
     let mut settings = claims.manifest.config.values();
     let has_one = settings.any(|it| it.apply != Apply::Immutable && !other_values(it).is_empty());
     (!has_one).then_some("no setting that can be changed has an `example`, a limit or an `enum`")
 }
 
-/// One at a time: a live setting changes what `reconfigure` reads from the engine, another one what `render` starts it
-/// with; and taken back, both are as before.
+/// Checks that each setting changes the output of `reconfigure` (live settings) or `render` (other
+/// settings), and that reverting it restores the output.
+///
+/// # Errors
+///
+/// Fails if the image does not behave as required or a step times out.
 pub fn effects(kit: &mut Kit) -> Result<()> {
     let member = kit.last()?;
     let verb_of = |setting: &Setting| match setting.apply {
@@ -55,14 +61,14 @@ pub fn effects(kit: &mut Kit) -> Result<()> {
     };
     let volumes = kit.claims.manifest.volumes.iter();
     let large_volumes: Vec<String> = volumes
-        .map(|volume| format!("resources.volumes.{}={LARGE_VOLUME}", volume.name))
+        .map(|volume| format!("resources.volumes.{}={LARGE_VOLUME_BYTES}", volume.name))
         .collect();
     let mut faults = vec![];
     for verb in [Verb::Render, Verb::Reconfigure] {
         if !kit.claims.has(verb) {
             continue;
         }
-        let look_with = |more: &[String], config: Value, applied: Value| {
+        let observe_with = |more: &[String], config: Value, applied: Value| {
             let words = [
                 format!("config={config}"),
                 format!("appliedConfig={applied}"),
@@ -71,19 +77,20 @@ pub fn effects(kit: &mut Kit) -> Result<()> {
             if verb == Verb::Render {
                 return rendered(kit, &member, &words);
             }
-            let answer = until_done_with(kit, &member, verb, &words)?;
-            Ok(answer.result.output.unwrap_or_default()["values"].take())
+            let response = until_done_with(kit, &member, verb, &words)?;
+            Ok(response.result.output.unwrap_or_default()["values"].take())
         };
-        let look = |config, applied| look_with(&[], config, applied);
-        let look_with_room = |config, applied| look_with(&large_volumes, config, applied);
-        let before = look(json!({}), json!({}))?;
+        let observe = |config, applied| observe_with(&[], config, applied);
+        let observe_with_large_volumes =
+            |config, applied| observe_with(&large_volumes, config, applied);
+        let before = observe(json!({}), json!({}))?;
         let settings = kit.claims.manifest.config.iter();
         for (key, setting) in settings.filter(|(_, setting)| verb_of(setting) == Some(verb)) {
-            let mut fault = without_effect(key, setting, &before, look)?;
+            let mut fault = without_effect(key, setting, &before, observe)?;
             if fault.is_some() {
-                let with_room = look_with_room(json!({}), json!({}))?;
-                fault = without_effect(key, setting, &with_room, look_with_room)?;
-                look(json!({}), json!({}))?;
+                let with_room = observe_with_large_volumes(json!({}), json!({}))?;
+                fault = without_effect(key, setting, &with_room, observe_with_large_volumes)?;
+                observe(json!({}), json!({}))?;
             }
             faults.extend(
                 fault.map(|fault| format!("{key} has no effect on {}: {fault}", verb.name())),
@@ -94,22 +101,23 @@ pub fn effects(kit: &mut Kit) -> Result<()> {
     Ok(())
 }
 
-/// What came of each value, if none changes the answer `before`. `look` is given the wanted and the applied settings.
+/// Describes the result of each value if none changes the output from `before`. `observe` receives
+/// the desired and the applied settings.
 fn without_effect(
     key: &str,
     setting: &Setting,
     before: &Value,
-    look: impl Fn(Value, Value) -> Result<Value>,
+    observe: impl Fn(Value, Value) -> Result<Value>,
 ) -> Result<Option<String>> {
     let mut answers = vec![];
     for value in other_values(setting) {
-        let with = look(json!({key: value}), json!({}));
-        let after = look(json!({}), json!({key: value}))?;
+        let with = observe(json!({key: value}), json!({}));
+        let after = observe(json!({}), json!({key: value}))?;
         ensure!(
             after == *before,
-            "{key} was {value} and is taken back, and something stays: {before} became {after}"
+            "reverting {key} from {value} did not restore the output: {before} became {after}"
         );
-        // An engine may refuse a value, or lower it to what it had; not all of them.
+        // An engine may reject or clamp some values, but at least one must have an effect.
         answers.push(match with {
             Ok(with) if with != *before => return Ok(None),
             Ok(_) => format!("{value} changes nothing"),
@@ -117,18 +125,18 @@ fn without_effect(
         });
     }
     if answers.is_empty() {
-        say(&format!("      not tried, for want of an example: {key}"));
+        print_line(&format!("      skipped, no example value: {key}"));
     }
     Ok((!answers.is_empty()).then(|| answers.join(", ")))
 }
 
-/// Allowed values that are not the default, the mildest first.
+/// Returns allowed non-default values, least extreme first.
 fn other_values(setting: &Setting) -> Vec<String> {
     let default = setting.typed(None).value.and_then(|value| value.as_f64());
     let near = default.into_iter().flat_map(|it| [it * 2.0, it + 1.0]);
     let all = (setting.example.iter().chain(&setting.allowed).cloned())
-        .chain(near.map(|number| written(setting, number)))
-        .chain(ends(setting).into_iter().flatten());
+        .chain(near.map(|number| format_number(setting, number)))
+        .chain(bounds(setting).into_iter().flatten());
     let mut seen = BTreeSet::new();
     all.filter(|value| setting.check(value).is_ok() && !setting.is_same(None, Some(value)))
         .filter(|value| seen.insert(value.clone()))
@@ -136,12 +144,17 @@ fn other_values(setting: &Setting) -> Vec<String> {
 }
 
 /// A number in the unit of a setting's limits, as a user would write it.
-fn written(setting: &Setting, number: f64) -> String {
+fn format_number(setting: &Setting, number: f64) -> String {
     let is_time = setting.kind == SettingType::Duration;
     format!("{number}{}", if is_time { "ms" } else { "" })
 }
 
-/// The smallest and the largest value of every setting, and nonsense where any text is allowed. An engine may refuse one; it may not end the service.
+/// Tries the minimum and maximum of every setting, and an invalid value for free-form strings. The
+/// engine may reject a value but must keep serving.
+///
+/// # Errors
+///
+/// Fails if the image does not behave as required or a step times out.
 pub fn limits(kit: &mut Kit) -> Result<()> {
     let before = live_values(kit)?;
     let settings = kit.claims.manifest.config.clone();
@@ -151,7 +164,7 @@ pub fn limits(kit: &mut Kit) -> Result<()> {
     };
     for end in [0, 1] {
         let values = changeable().filter_map(|(key, setting)| {
-            let [smallest, largest] = ends(setting);
+            let [smallest, largest] = bounds(setting);
             let value = if end == 0 { smallest } else { largest };
             Some((key.clone(), value?))
         });
@@ -160,20 +173,20 @@ pub fn limits(kit: &mut Kit) -> Result<()> {
     for (key, setting) in changeable() {
         // One by one: the first refusal would hide the others.
         if setting.kind == SettingType::String && setting.allowed.is_empty() {
-            serves_with(kit, &[(key.clone(), NONSENSE.to_owned())])?;
+            serves_with(kit, &[(key.clone(), INVALID_VALUE.to_owned())])?;
         }
     }
     set(kit, &[])?;
     let after = live_values(kit)?;
     ensure!(
         before == after,
-        "settings were taken back, and reconfigure reads other values than before: {before} became {after}"
+        "`reconfigure` reports different values after the settings were reverted: {before} became {after}"
     );
     Ok(())
 }
 
-/// Both ends of what a setting allows, as far as the manifest has them.
-fn ends(setting: &Setting) -> [Option<String>; 2] {
+/// Returns the lowest and highest allowed value, where the manifest defines them.
+fn bounds(setting: &Setting) -> [Option<String>; 2] {
     if let (Some(first), Some(last)) = (setting.allowed.first(), setting.allowed.last()) {
         return [first, last].map(|value| Some(value.clone()));
     }
@@ -181,59 +194,61 @@ fn ends(setting: &Setting) -> [Option<String>; 2] {
         SettingType::Boolean => ["false", "true"].map(|value| Some(value.to_owned())),
         SettingType::String => [None, None],
         SettingType::Duration | SettingType::Integer | SettingType::Number | SettingType::Bytes => {
-            [setting.minimum, setting.maximum].map(|limit| Some(written(setting, limit?)))
+            [setting.minimum, setting.maximum].map(|limit| Some(format_number(setting, limit?)))
         }
     }
 }
 
-/// Tries all at once, as each restart takes time; parts of them where that is refused or ends the service, down to
-/// the one that is to blame. What only together is too much is no fault of the manifest.
+/// Applies all settings at once to save restarts, and bisects on a rejection or outage. Settings
+/// that only fail in combination do not fail the check.
 fn serves_with(kit: &mut Kit, settings: &Settings) -> Result<()> {
-    let outcome = set(kit, settings).and_then(|mut answer| {
-        // What is taken while an engine runs may keep it from starting, and so may what it refused.
-        if answer == Answer::Taken || matches!(settings, [(_, value)] if value == NONSENSE) {
+    let outcome = set(kit, settings).and_then(|mut response| {
+        // Restart, because a value that a running engine accepted or rejected may prevent a start.
+        if response == ApplyOutcome::Applied
+            || matches!(settings, [(_, value)] if value == INVALID_VALUE)
+        {
             restart(kit)?;
-            if let refused @ Answer::Refused(_) = set(kit, settings)? {
-                answer = refused;
+            if let refused @ ApplyOutcome::Refused(_) = set(kit, settings)? {
+                response = refused;
             }
         }
         if kit.claims.has_workload {
             kit.write_more()?;
             kit.verify()?;
         }
-        Ok(answer)
+        Ok(response)
     });
     match (outcome, settings) {
-        (Ok(Answer::Taken), _) => Ok(()),
-        (Ok(Answer::Refused(_)), [] | [_]) => {
-            say(&format!(
-                "      refused, and serves on: {}",
-                listed(settings)
+        (Ok(ApplyOutcome::Applied), _) => Ok(()),
+        (Ok(ApplyOutcome::Refused(_)), [] | [_]) => {
+            print_line(&format!(
+                "      rejected, still serving: {}",
+                format_settings(settings)
             ));
-            // What was refused is still told for a moment.
+            // The status keeps reporting the rejection briefly, so wait for it to clear.
             set(kit, &[]).map(drop)
         }
-        (Err(error), _) if settings.len() < 2 || error.is::<Lost>() => {
-            Err(error).with_context(|| format!("{}, which the manifest allows", listed(settings)))
-        }
-        (Ok(Answer::Refused(words)), more) => serves_with_parts(kit, more, &words),
+        (Err(error), _) if settings.len() < 2 || error.is::<RecordsLost>() => Err(error)
+            .with_context(|| format!("{}, which the manifest allows", format_settings(settings))),
+        (Ok(ApplyOutcome::Refused(words)), more) => serves_with_parts(kit, more, &words),
         (Err(error), more) => {
-            say(&format!(
-                "      too much at once, so tried in parts: {error:#}"
+            print_line(&format!(
+                "      failed in combination, trying subsets: {error:#}"
             ));
             serves_with_parts(kit, more, "")
         }
     }
 }
 
-fn listed(settings: &Settings) -> String {
+fn format_settings(settings: &Settings) -> String {
     let pairs = settings
         .iter()
         .map(|(key, value)| format!("{key}: {value}"));
     pairs.collect::<Vec<_>>().join(", ")
 }
 
-/// Tries those that a refusal names apart from the others; where that parts nothing, halves.
+/// Tests the settings named in `refusal` separately from the rest. Splits in the middle if it names
+/// all or none.
 fn serves_with_parts(kit: &mut Kit, settings: &Settings, refusal: &str) -> Result<()> {
     set(kit, &[])?;
     let all = settings.iter().cloned();
@@ -251,21 +266,24 @@ fn serves_with_parts(kit: &mut Kit, settings: &Settings, refusal: &str) -> Resul
 fn restart(kit: &Kit) -> Result<()> {
     let member = kit.last()?;
     kit.delete_pods(std::slice::from_ref(&member), None)?;
-    kit.wait("the engine is up in a new pod", kit.patience, || {
+    kit.wait("the engine is up in a new pod", kit.timeout, || {
         let is_up = |log: String| log.contains("the engine is up");
         Ok(kit.log(&member).is_ok_and(is_up).then_some(()))
     })
 }
 
-/// Gives the Database these settings and no others, and waits until members have judged them.
-fn set(kit: &Kit, settings: &Settings) -> Result<Answer> {
+/// Replaces the Database's settings and waits until the members apply or reject them.
+fn set(kit: &Kit, settings: &Settings) -> Result<ApplyOutcome> {
     let config: BTreeMap<_, _> = settings
         .iter()
         .map(|(key, value)| (key.clone(), value.as_str().into()))
         .collect();
     kit.edit(|database| database.spec.config.clone_from(&config))?;
-    let what = format!("an answer to the settings [{}]", listed(settings));
-    kit.wait(&what, kit.patience, || {
+    let what = format!(
+        "the settings [{}] are applied or rejected",
+        format_settings(settings)
+    );
+    kit.wait(&what, kit.timeout, || {
         let database = kit.database()?;
         let conditions = database.status.map(|status| status.conditions);
         let conditions = conditions.unwrap_or_default();
@@ -275,24 +293,24 @@ fn set(kit: &Kit, settings: &Settings) -> Result<Answer> {
             .filter(|it| it.observed_generation == generation);
         let refusal = present.clone().find(|it| it.reason == "SettingsNotApplied");
         if let Some(refusal) = refusal.filter(|_| !settings.is_empty()) {
-            return Ok(Some(Answer::Refused(refusal.message.clone())));
+            return Ok(Some(ApplyOutcome::Refused(refusal.message.clone())));
         }
         let is = |kind: &str, status: &str| {
             let mut present = present.clone();
             present.any(|condition| condition.type_ == kind && condition.status == status)
         };
         let is_settled = is("Ready", "True") && is("Progressing", "False");
-        Ok((is_settled && present.next().is_some()).then_some(Answer::Taken))
+        Ok((is_settled && present.next().is_some()).then_some(ApplyOutcome::Applied))
     })
 }
 
-/// What the engine has of its live settings, in the image's words.
+/// Returns the current live settings, as reported by `reconfigure`.
 fn live_values(kit: &Kit) -> Result<Value> {
     if !kit.claims.has(Verb::Reconfigure) {
         return Ok(Value::Null);
     }
-    let answer = until_done(kit, &kit.last()?, Verb::Reconfigure)?;
-    Ok(answer.result.output.unwrap_or_default()["values"].take())
+    let response = until_done(kit, &kit.last()?, Verb::Reconfigure)?;
+    Ok(response.result.output.unwrap_or_default()["values"].take())
 }
 
 #[cfg(test)]
@@ -303,15 +321,16 @@ mod tests {
     fn a_setting_needs_one_value_that_has_an_effect_and_leaves_nothing_behind() {
         let setting =
             serde_norway::from_str("{type: string, enum: [a, b, c], default: a}").unwrap();
-        let judge = |look: fn(Value, Value) -> Result<Value>| {
-            without_effect("k", &setting, &json!({}), look)
+        let evaluate = |observe: fn(Value, Value) -> Result<Value>| {
+            without_effect("k", &setting, &json!({}), observe)
         };
-        assert_eq!(judge(|wanted, _| Ok(wanted)).unwrap(), None);
-        let ignored = judge(|_, _| Ok(json!({}))).unwrap();
+        assert_eq!(evaluate(|desired, _| Ok(desired)).unwrap(), None);
+        let ignored = evaluate(|_, _| Ok(json!({}))).unwrap();
         assert_eq!(ignored.unwrap(), "b changes nothing, c changes nothing");
-        let refused = judge(|wanted, _| wanted["k"].is_null().then_some(wanted).context("no"));
+        let refused =
+            evaluate(|desired, _| desired["k"].is_null().then_some(desired).context("no"));
         assert_eq!(refused.unwrap().unwrap(), "b: no, c: no");
-        assert!(judge(|_, applied| Ok(applied)).is_err());
+        assert!(evaluate(|_, applied| Ok(applied)).is_err());
     }
 
     #[test]
@@ -328,21 +347,21 @@ mod tests {
 
     #[test]
     fn limits_are_written_as_users_would() {
-        let ends = |text: &str| ends(&serde_norway::from_str(text).unwrap());
+        let bounds = |text: &str| bounds(&serde_norway::from_str(text).unwrap());
         let both = |one: &str, other: &str| {
             [one, other].map(|value| (value != "-").then(|| value.to_owned()))
         };
         assert_eq!(
-            ends("{type: bytes, minimum: 65536, maximum: 1e18}"),
+            bounds("{type: bytes, minimum: 65536, maximum: 1e18}"),
             both("65536", "1000000000000000000")
         );
         assert_eq!(
-            ends("{type: duration, minimum: 0, maximum: 500}"),
+            bounds("{type: duration, minimum: 0, maximum: 500}"),
             both("0ms", "500ms")
         );
-        assert_eq!(ends("{type: string, enum: [a, b, c]}"), both("a", "c"));
-        assert_eq!(ends("{type: boolean}"), both("false", "true"));
-        assert_eq!(ends("{type: string}"), both("-", "-"));
-        assert_eq!(ends("{type: integer, minimum: 1}"), both("1", "-"));
+        assert_eq!(bounds("{type: string, enum: [a, b, c]}"), both("a", "c"));
+        assert_eq!(bounds("{type: boolean}"), both("false", "true"));
+        assert_eq!(bounds("{type: string}"), both("-", "-"));
+        assert_eq!(bounds("{type: integer, minimum: 1}"), both("1", "-"));
     }
 }

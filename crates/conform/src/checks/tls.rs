@@ -1,18 +1,18 @@
-//! TLS (SPEC §5.7). Every other check runs with it, too, where the image has it.
+//! TLS checks (SPEC §5.7). All other checks also use TLS if the image supports it.
 
 use anyhow::{Context as _, Result, ensure};
 use backlot_api::database::TlsMode;
 use backlot_standard::refusal::Refusal;
 use backlot_standard::tls::AUTHORITIES;
 
-use super::member::REFUSAL;
+use super::member::REFUSAL_TIMEOUT;
 use super::{no_workload, single, three};
 use crate::application::Client;
 use crate::claims::Claims;
 use crate::kit::Kit;
 
-/// Why an image is not asked.
-pub fn none(claims: &Claims) -> Option<&'static str> {
+/// Returns the reason to skip the TLS checks, if any.
+pub fn skip_reason(claims: &Claims) -> Option<&'static str> {
     no_workload(claims).or_else(|| {
         claims
             .manifest
@@ -22,29 +22,33 @@ pub fn none(claims: &Claims) -> Option<&'static str> {
     })
 }
 
-/// The same for checks with three members.
-pub fn none_of_three(claims: &Claims) -> Option<&'static str> {
-    none(claims).or_else(|| single(claims))
+/// Returns the reason to skip the TLS checks that need three members, if any.
+pub fn skip_reason_for_three(claims: &Claims) -> Option<&'static str> {
+    skip_reason(claims).or_else(|| single(claims))
 }
 
-fn connect(kit: &Kit, authority: Option<&str>) -> Result<()> {
+fn connect(kit: &Kit, ca: Option<&str>) -> Result<()> {
     let client = Client {
-        authority: authority.map(str::to_owned),
+        ca: ca.map(str::to_owned),
         user: None,
         password: kit.password()?,
     };
     let hosts = kit.hosts(&kit.bound_members());
-    kit.workload_as(&client, ("verify", 1), &hosts, REFUSAL)
+    kit.workload_as(&client, ("verify", 1), &hosts, REFUSAL_TIMEOUT)
         .map(drop)
 }
 
-fn authority(kit: &Kit) -> Result<String> {
+fn ca(kit: &Kit) -> Result<String> {
     kit.binding()?
         .remove(AUTHORITIES)
-        .context("the binding has no authority")
+        .context("the binding has no CA certificate")
 }
 
-/// A new Database refuses clear text.
+/// Checks that a new Database refuses plaintext connections.
+///
+/// # Errors
+///
+/// Fails if the image does not behave as required or a step times out.
 pub fn clear_text(kit: &mut Kit) -> Result<()> {
     kit.expect_refusal(
         Refusal::Plaintext,
@@ -54,7 +58,12 @@ pub fn clear_text(kit: &mut Kit) -> Result<()> {
     kit.verify()
 }
 
-/// Off, on, and to another authority: members go on copying, and no container is started again.
+/// Disables TLS, enables it and rotates the CA. Replication must continue without container
+/// restarts.
+///
+/// # Errors
+///
+/// Fails if the image does not behave as required or a step times out.
 pub fn changes(kit: &mut Kit) -> Result<()> {
     let members = three(&kit.claims);
     let processes = |kit: &Kit| -> Result<Vec<_>> {
@@ -74,20 +83,25 @@ pub fn changes(kit: &mut Kit) -> Result<()> {
             connect(kit, None).with_context(|| format!("plaintext with {mode:?}"))?;
         }
     }
-    let old = authority(kit)?;
+    let old = ca(kit)?;
     kit.edit(|database| {
         let rotation = &mut database.spec.tls.rotation;
         (rotation.request_id, rotation.overlap) = (Some("kit".to_owned()), Some("0s".to_owned()));
     })?;
-    kit.wait("the old authority is given up", kit.patience, || {
-        Ok((!authority(kit)?.contains(&old)).then_some(()))
-    })?;
+    kit.wait(
+        "the old CA is removed from the binding",
+        kit.timeout,
+        || Ok((!ca(kit)?.contains(&old)).then_some(())),
+    )?;
     kit.wait_ready(members)?;
     kit.expect_refusal(
         Refusal::Certificate,
         "a client with the old CA",
         connect(kit, Some(&old)),
     )?;
-    ensure!(processes(kit)? == before, "a container was started again");
+    ensure!(
+        processes(kit)? == before,
+        "a container restarted during the TLS changes"
+    );
     kit.write_more()
 }

@@ -1,4 +1,4 @@
-//! One account: entered, confirmed, given new passwords, dropped.
+//! The lifecycle of one account: creation, confirmation, password rotation and removal.
 
 use backlot_api::DatabaseAccount;
 use backlot_api::Reason;
@@ -14,39 +14,41 @@ use crate::model::snapshot::Snapshot;
 use crate::records::ledger::{Entry, Ledger, Password};
 use crate::records::origin;
 
-/// Accounts of one Database. Every member is told of all at once, and the operator keeps them in memory.
-const MOST: usize = 100;
+/// Maximum number of accounts per Database. The operator holds all accounts in memory and sends the
+/// full list to every member.
+const MAX_ACCOUNTS: usize = 100;
 
-/// Moves an account's entry on; `is_bound`: its binding is as the entry says. Answers what its condition says: that all is well, or why not.
+/// Advances an account's ledger entry, and returns the outcome for its `Ready` condition.
+/// `is_bound` is true if the binding Secret matches the entry.
 pub(super) fn advance(
     facts: &Facts<'_>,
     (account, is_bound): (&DatabaseAccount, bool),
     ledger: &mut Ledger,
     due: &mut Option<Timestamp>,
 ) -> Result<String, Refusal> {
-    let (snapshot, offer) = host(facts, account)?;
+    let (snapshot, support) = account_support(facts, account)?;
     let username = account.username();
     if account.metadata.deletion_timestamp.is_some() {
         let entry = ledger.0.entry(username.clone()).or_default();
         entry.drop = true;
         confirmed(snapshot, &username, entry)?;
         ledger.0.remove(&username);
-        return Err(refuse(Reason::AccountPending, "it is dropped"));
+        return Err(refuse(Reason::AccountPending, "the user was dropped"));
     }
-    let schedule = check(account, offer, ledger)?;
-    let given = secret_refs::password(facts, account);
-    let mut held = ledger
+    let schedule = validate_spec(account, support, ledger)?;
+    let user_password = secret_refs::password(facts, account);
+    let mut passwords = ledger
         .0
         .get(&username)
         .into_iter()
         .flat_map(|it| it.current.iter().chain(&it.next));
-    if let (Err(why), None) = (&given, held.next()) {
-        // The engine is told of no user that has no password.
+    if let (Err(why), None) = (&user_password, passwords.next()) {
+        // A user without a password is never sent to the engine.
         return Err(why.clone());
     }
     let entry = ledger.0.entry(username.clone()).or_default();
     if entry.drop {
-        // Its finalizer was taken away, and this is another Account of the same name.
+        // The finalizer was removed by hand, and this is a new DatabaseAccount with the same name.
         *entry = Entry::default();
     }
     entry.account = account.name_any();
@@ -54,10 +56,10 @@ pub(super) fn advance(
     if is_bound && entry.since.is_none() {
         entry.since = Timestamp::from_second(facts.now.as_second()).ok();
     }
-    // Without its Secret grants still go and overlaps still end.
-    let is_asked = rotate(facts, (&schedule, &given), entry, due);
+    // Grants are revoked and overlaps end even while the password Secret is missing.
+    let is_requested = rotate(facts, (&schedule, &user_password), entry, due);
     let confirmed = confirmed(snapshot, &username, entry);
-    given?;
+    user_password?;
     confirmed?;
     if entry.next.is_some() {
         entry.previous = std::mem::replace(&mut entry.current, entry.next.take());
@@ -69,23 +71,25 @@ pub(super) fn advance(
         .and(entry.since)
         .map(|since| after(since, schedule.overlap));
     match until {
-        Some(until) if is_asked => Err(refuse(
+        Some(until) if is_requested => Err(refuse(
             Reason::RotationPending,
             format!(
-                "the password before holds until {until}, and there are two at most. Shorten spec.rotation.overlap to go on"
+                "the previous password is valid until {until}, and an account has at most two. \
+                 Shorten spec.rotation.overlap to rotate sooner"
             ),
         )),
         Some(until) => Ok(format!(
-            "{username} has a new password; the one before holds until {until}"
+            "{username} has a new password; the previous password is valid until {until}"
         )),
         None => Ok(format!("{username} can connect")),
     }
 }
 
-/// Ends an overlap that is over, and enters a password when one is due. Answers whether a person waits for yet another.
+/// Ends an expired overlap, and adds a new password if one is due. Returns whether a requested
+/// rotation must still wait.
 fn rotate(
     facts: &Facts<'_>,
-    (schedule, given): (&Schedule, &Result<Option<String>, Refusal>),
+    (schedule, user_password): (&Schedule, &Result<Option<String>, Refusal>),
     entry: &mut Entry,
     due: &mut Option<Timestamp>,
 ) -> bool {
@@ -102,11 +106,14 @@ fn rotate(
     if entry.previous.is_some() && is_due(schedule.overlap) {
         entry.previous = None;
     }
-    let Ok(given) = given else { return false };
+    let Ok(user_password) = user_password else {
+        return false;
+    };
     let newest = entry.next.as_ref().or(entry.current.as_ref());
-    let is_asked = schedule.is_asked(entry.request_id.as_ref())
-        || given.is_some() && given.as_ref() != newest.map(|it| &it.value);
-    let wants_another = entry.current.is_none() || is_asked || schedule.every.is_some_and(is_due);
+    let is_requested = schedule.is_asked(entry.request_id.as_ref())
+        || user_password.is_some() && user_password.as_ref() != newest.map(|it| &it.value);
+    let wants_another =
+        entry.current.is_none() || is_requested || schedule.every.is_some_and(is_due);
     if wants_another && entry.next.is_none() && entry.previous.is_none() {
         let slot = if entry.current.as_ref().is_some_and(|it| it.slot == 'a') {
             'b'
@@ -115,16 +122,17 @@ fn rotate(
         };
         entry.next = Some(Password {
             slot,
-            value: given.clone().unwrap_or_else(facts.password),
+            value: user_password.clone().unwrap_or_else(facts.password),
         });
         entry.request_id.clone_from(&schedule.request_id);
         return false;
     }
-    is_asked
+    is_requested
 }
 
-/// The Database, if it can have accounts now.
-fn host<'a>(
+/// Returns the Database and the `accounts` section of its manifest, if the Database can manage
+/// accounts now.
+fn account_support<'a>(
     facts: &Facts<'a>,
     account: &DatabaseAccount,
 ) -> Result<(&'a Snapshot, &'a Accounts), Refusal> {
@@ -135,59 +143,60 @@ fn host<'a>(
     let snapshot = snapshot.ok_or_else(|| {
         refuse(
             Reason::DatabaseNotFound,
-            format!("spec.databaseName: there is no Database {name} in this namespace"),
+            format!("spec.databaseName: Database {name} does not exist in this namespace"),
         )
     })?;
-    let waits = || {
+    let not_ready = || {
         refuse(
             Reason::AccountPending,
-            format!("Database {name} does not serve yet"),
+            format!("Database {name} is not accepting clients yet"),
         )
     };
-    let wanted = facts
+    let desired = facts
         .wanted
         .filter(|_| snapshot.objects.secret.is_some())
-        .ok_or_else(waits)?;
-    let manifest = &wanted.manifest;
-    let offer = manifest.accounts.as_ref().ok_or_else(|| {
+        .ok_or_else(not_ready)?;
+    let manifest = &desired.manifest;
+    let support = manifest.accounts.as_ref().ok_or_else(|| {
         let (engine, version) = (&manifest.engine, &manifest.version);
-        refuse(Reason::Unsupported, format!("spec.databaseName: this image of {engine} {version} has no accounts. Use the Secret {name}-binding"))
+        refuse(Reason::Unsupported, format!("spec.databaseName: this image of {engine} {version} does not support accounts. Use the Secret {name}-binding"))
     })?;
     if origin::is_closed(&snapshot.database, manifest) {
-        return Err(waits());
+        return Err(not_ready());
     }
-    Ok((snapshot, offer))
+    Ok((snapshot, support))
 }
 
-/// Whether a spec can be entered. While it cannot, the user stays as it was.
-fn check(
+/// Validates the spec and returns its rotation schedule. An invalid spec leaves the user unchanged.
+fn validate_spec(
     account: &DatabaseAccount,
-    offer: &Accounts,
+    support: &Accounts,
     ledger: &Ledger,
 ) -> Result<Schedule, Refusal> {
     let (refused, username) = (
         |why: String| refuse(Reason::InvalidAccount, format!("spec.{why}")),
         account.username(),
     );
-    offer
+    support
         .check_username(&username)
         .map_err(|why| refused(format!("username: {why}")))?;
     match ledger.0.get(&username) {
         Some(other) if other.account != account.name_any() => {
             return Err(refused(format!(
-                "username: DatabaseAccount {} has `{username}`. Choose another name",
+                "username: DatabaseAccount {} already uses `{username}`. Choose another name",
                 other.account
             )));
         }
-        None if ledger.0.len() >= MOST => {
+        None if ledger.0.len() >= MAX_ACCOUNTS => {
             return Err(refused(format!(
-                "databaseName: it has {MOST} accounts, which is the most. Delete one"
+                "databaseName: the Database has reached the limit of {MAX_ACCOUNTS} accounts. Delete an \
+                 account first"
             )));
         }
         _ => {}
     }
     for (index, grant) in account.spec.grants.iter().enumerate() {
-        offer
+        support
             .check_grant(grant)
             .map_err(|why| refused(format!("grants[{index}].{why}")))?;
     }
@@ -196,30 +205,33 @@ fn check(
         && (rotation.interval.is_some() || rotation.request_id.is_some())
     {
         return Err(refused(
-            "rotation: with passwordSecretRef it takes only overlap. Change the Secret to rotate"
+            "rotation: only overlap can be set together with passwordSecretRef. Change the \
+             Secret to rotate"
                 .to_owned(),
         ));
     }
     Schedule::read(rotation).map_err(refused)
 }
 
-/// Whether the engine has the entry as it is: by the word of a member that takes writes, and of all others that run. One that is
-/// away is told when it is back; that it has to be told again after a start or a failover takes nothing back.
+/// Checks that a writable member and all other running members have applied the entry.
+///
+/// An unreachable member receives the entry when it returns. A confirmation stays valid when a
+/// member must apply the entry again after a restart or a failover.
 fn confirmed(snapshot: &Snapshot, username: &str, entry: &mut Entry) -> Result<(), Refusal> {
     let digest = entry.digest();
-    // A restore in place brings another cluster, which was told nothing.
+    // An in-place restore creates a new cluster, which must confirm the entry again.
     let mark = format!(
         "{digest} {}",
         origin::cluster_uid(&snapshot.database).map_or("", |it| it)
     );
     entry.confirmed.take_if(|known| *known != mark);
-    let heard = snapshot
+    let statuses = snapshot
         .agents
         .iter()
         .filter_map(|(member, it)| Some((member, it.known()?)));
     let rotates = entry.current.is_some() && entry.next.is_some() && !entry.drop;
-    let (mut late, mut is_written) = (None, false);
-    for (member, status) in heard.filter(|(_, it)| it.engine.phase == EnginePhase::Running) {
+    let (mut unconfirmed, mut is_written) = (None, false);
+    for (member, status) in statuses.filter(|(_, it)| it.engine.phase == EnginePhase::Running) {
         let applied = status
             .config
             .accounts
@@ -231,37 +243,37 @@ fn confirmed(snapshot: &Snapshot, username: &str, entry: &mut Entry) -> Result<(
             } else {
                 Reason::RejectedByEngine
             };
-            let more = if rotates {
-                ". The old password holds until that is mended"
+            let note = if rotates {
+                ". The old password stays valid until this is fixed"
             } else {
                 ""
             };
-            return Err(refuse(reason, format!("{member} says: {why}{more}")));
+            return Err(refuse(reason, format!("{member} reports: {why}{note}")));
         }
         let error = status
             .config
             .accounts
             .as_ref()
             .and_then(|it| it.error.as_ref());
-        late = late.or(applied.is_none().then_some((member, error)));
+        unconfirmed = unconfirmed.or(applied.is_none().then_some((member, error)));
         is_written |= applied.is_some_and(|it| it.writable);
     }
-    let why = match late {
+    let why = match unconfirmed {
         _ if entry.confirmed.is_some() => return Ok(()),
         None if is_written => {
             entry.confirmed = Some(mark);
             return Ok(());
         }
         _ if snapshot.database.spec.paused => "the Database is paused".to_owned(),
-        Some((member, Some(error))) => format!("{member} fails: {error}"),
+        Some((member, Some(error))) => format!("{member} failed: {error}"),
         Some((member, None)) => format!("{member} has not confirmed it yet"),
         None if rotates => {
-            "no member takes writes. The old password holds until one does".to_owned()
+            "no member accepts writes. The old password stays valid meanwhile".to_owned()
         }
-        None => "no member takes writes".to_owned(),
+        None => "no member accepts writes".to_owned(),
     };
     Err(refuse(
         Reason::AccountPending,
-        format!("the engine is told of {username}: {why}"),
+        format!("applying user {username} to the engine: {why}"),
     ))
 }

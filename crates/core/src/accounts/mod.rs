@@ -1,7 +1,11 @@
-//! Accounts of a Database: what is entered into its [`Ledger`], and what each Account is told (docs/accounts.md, ADR 21).
+//! Reconciles the DatabaseAccounts of a Database with its [`Ledger`] of users, and computes their
+//! bindings and status (docs/accounts.md, ADR 21).
 //!
-//! Invariants: bindings and conditions are made only from a ledger that is stored; a user is dropped only for an Account that
-//! is being deleted, and one whose Account has vanished is locked; an Account that is refused holds up no other.
+//! Invariants:
+//! - Bindings and conditions are derived only from a ledger that has been persisted.
+//! - A user is dropped only while its DatabaseAccount is being deleted. If the resource has
+//!   disappeared, the user is locked instead.
+//! - A rejected account does not block other accounts.
 
 mod lifecycle;
 mod secret_refs;
@@ -29,56 +33,57 @@ use crate::records::ledger::{Entry, Ledger};
 use crate::security::credentials;
 pub use secret_refs::slim_lent;
 
-/// What decisions about the accounts of one Database may use.
+/// The inputs for reconciling the accounts of one Database.
 pub struct Facts<'a> {
-    /// The time.
+    /// The current time.
     pub now: Timestamp,
-    /// The Database, if there is one.
+    /// The observed state of the Database, if it exists.
     pub snapshot: Option<&'a Snapshot>,
-    /// What its members follow, if anything.
+    /// The desired state of the Database, if known.
     pub wanted: Option<&'a Wanted>,
-    /// All Accounts that name it.
+    /// All DatabaseAccounts that reference the Database.
     pub accounts: &'a [Shared<DatabaseAccount>],
-    /// Secrets with its label; those of Accounts as [`veil`] leaves them.
+    /// Secrets with the Database's label. Account bindings are reduced by [`hash_secret_values`].
     pub secrets: &'a [Shared<Secret>],
-    /// Secrets of any namespace that are lent to these Accounts, as [`slim_lent`] leaves them.
+    /// Secrets in any namespace that are labeled for these accounts, reduced by
+    /// [`trim_referenced_secret`].
     pub lent: &'a [Shared<Secret>],
-    /// Makes a password.
+    /// Generates a random password.
     pub password: &'a dyn Fn() -> String,
 }
 
-/// What is to be done.
+/// The writes that one reconcile of the accounts must perform.
 #[derive(Debug, Default)]
 pub struct Step {
     /// Writes of Secrets.
     pub writes: Vec<Write>,
     /// Merge patches of Secrets in other namespaces.
     pub copies: Vec<Object>,
-    /// Accounts with the finalizers that they are to have.
+    /// Accounts whose finalizers must be updated.
     pub finalizers: Vec<DatabaseAccount>,
-    /// Accounts with the status that they are to have.
+    /// Accounts whose status must be updated.
     pub statuses: Vec<DatabaseAccount>,
-    /// Names of the Accounts whose ledger entry this step changes.
+    /// Names of the DatabaseAccounts whose ledger entry this step changes.
     pub changed_entries: Vec<String>,
-    /// When something is to be done although nothing happens.
+    /// When to reconcile again if no event arrives.
     pub due: Option<Timestamp>,
 }
 
-/// Decides.
+/// Plans one reconcile of a Database's accounts.
 pub fn step(facts: &Facts<'_>) -> Step {
     let snapshot = facts
         .snapshot
         .filter(|it| it.database.metadata.deletion_timestamp.is_none());
     let secret = snapshot.and_then(|it| it.objects.secret.as_deref());
     if let Some(why) = objects::unreadable(secret).or_else(|| credentials::outdated(snapshot?)) {
-        return tell_all(facts, &refuse(why.reason, why.message));
+        return refuse_all(facts, &refuse(why.reason, why.message));
     }
     let stored = Ledger::of(secret);
     let (mut step, mut ledger) = (Step::default(), stored.clone());
     ledger.0.retain(|username, entry| {
         named(facts.accounts, &entry.account).is_some_and(|it| it.username() == *username)
     });
-    // Without a ledger, a name is of who has had it.
+    // Bound accounts go first, so that they keep their usernames if the ledger was lost.
     let mut accounts: Vec<_> = facts.accounts.iter().collect();
     accounts.sort_by_key(|it| it.status.as_ref().is_none_or(|it| it.binding.is_none()));
     for account in accounts {
@@ -89,14 +94,15 @@ pub fn step(facts: &Facts<'_>) -> Step {
                 .filter(|it| it.account == account.name_any())
                 .cloned()
         };
-        let is_held = account
+        let has_finalizer = account
             .finalizers()
             .iter()
             .any(|it| it == labels::DROP_USER);
         let is_deleted = account.metadata.deletion_timestamp.is_some();
-        if is_deleted && own(&stored).is_none() || !is_deleted && !is_held {
-            step.finalizers
-                .extend((is_held == is_deleted).then(|| with_finalizer(account, !is_deleted)));
+        if is_deleted && own(&stored).is_none() || !is_deleted && !has_finalizer {
+            step.finalizers.extend(
+                (has_finalizer == is_deleted).then(|| with_finalizer(account, !is_deleted)),
+            );
             continue;
         }
         let entry = own(&stored);
@@ -107,20 +113,26 @@ pub fn step(facts: &Facts<'_>) -> Step {
         let write = binding
             .clone()
             .and_then(|it| match named(facts.secrets, &it.name) {
-                Some(live) => keep(facts, live, it).map(Write::Apply),
+                Some(live) => binding_patch(facts, live, it).map(Write::Apply),
                 None => Some(Write::Create(it)),
             });
         let is_bound = binding.is_some() && write.is_none();
         step.writes.extend(write);
         let outcome = lifecycle::advance(facts, (account, is_bound), &mut ledger, &mut step.due);
-        // No overlap waits for copies: another namespace would decide how long an old password holds.
+        // The overlap does not wait for copies. Otherwise another namespace could extend the life
+        // of an old password.
         let copied =
             binding.and_then(|it| secret_refs::copy(facts, account, &it, &mut step.copies));
         let outcome = outcome.and_then(|it| copied.map_or(Ok(it), Err));
-        // The news of the ledger's write brings the next look.
+        // If the entry changed, the ledger write triggers another reconcile, which sets the status.
         if own(&ledger) == entry {
-            step.statuses
-                .extend(told(facts, account, entry.as_ref(), outcome, is_bound));
+            step.statuses.extend(updated_account(
+                facts,
+                account,
+                entry.as_ref(),
+                outcome,
+                is_bound,
+            ));
         } else {
             step.changed_entries.push(account.name_any());
         }
@@ -135,9 +147,9 @@ pub fn step(facts: &Facts<'_>) -> Step {
     step
 }
 
-/// Nothing is done but to say why.
-fn tell_all(facts: &Facts<'_>, why: &Refusal) -> Step {
-    let told = |it: &Shared<DatabaseAccount>| {
+/// Reports the refusal on every account and changes nothing else.
+fn refuse_all(facts: &Facts<'_>, why: &Refusal) -> Step {
+    let updated_account = |it: &Shared<DatabaseAccount>| {
         with_status(
             facts,
             it,
@@ -146,19 +158,19 @@ fn tell_all(facts: &Facts<'_>, why: &Refusal) -> Step {
         )
     };
     Step {
-        statuses: facts.accounts.iter().filter_map(told).collect(),
+        statuses: facts.accounts.iter().filter_map(updated_account).collect(),
         ..Step::default()
     }
 }
 
-fn with_finalizer(account: &DatabaseAccount, has_it: bool) -> DatabaseAccount {
+fn with_finalizer(account: &DatabaseAccount, is_present: bool) -> DatabaseAccount {
     let mut account = account.clone();
     account
         .finalizers_mut()
         .retain(|it| it != labels::DROP_USER);
     account
         .finalizers_mut()
-        .extend(has_it.then(|| labels::DROP_USER.to_owned()));
+        .extend(is_present.then(|| labels::DROP_USER.to_owned()));
     account
 }
 
@@ -166,52 +178,53 @@ fn secret_name(account: &DatabaseAccount) -> String {
     account.name_any() + names::ACCOUNT_ENDING
 }
 
-/// An Account's binding, once a password is confirmed.
+/// Builds an account's binding Secret. Returns `None` until a password is confirmed.
 fn binding(facts: &Facts<'_>, account: &DatabaseAccount, entry: &Entry) -> Option<Object> {
-    let (snapshot, wanted, password) = (facts.snapshot?, facts.wanted?, entry.current.as_ref()?);
+    let (snapshot, desired, password) = (facts.snapshot?, facts.wanted?, entry.current.as_ref()?);
     let granted = entry
         .grants
         .iter()
         .find(|it| it.kind == "database")
         .map(|it| &it.name);
     let login = Login {
-        username: Some(match wanted.manifest.accounts.as_ref()?.overlap {
+        username: Some(match desired.manifest.accounts.as_ref()?.overlap {
             Overlap::Native => account.username(),
             Overlap::TwinUser => format!("{}_{}", account.username(), password.slot),
         }),
         password: Some(password.value.clone()),
         database: granted
-            .or(wanted.manifest.binding.database.as_ref())
+            .or(desired.manifest.binding.database.as_ref())
             .cloned(),
     };
     let groups = &snapshot.database.status.as_ref()?.groups;
-    let (inside, outside) = exposure::addresses(snapshot, wanted, groups)?;
+    let (inside, outside) = exposure::addresses(snapshot, desired, groups)?;
     let (own, secret) = (
         (secret_name(account), login),
         snapshot.objects.secret.as_ref()?,
     );
-    let mut binding = build::binding_of(wanted, own, (&inside, outside.as_ref()), secret)?;
+    let mut binding = build::binding_of(desired, own, (&inside, outside.as_ref()), secret)?;
     binding.body["metadata"]["ownerReferences"] = json!([account.owner_ref(&())?]);
     Some(binding)
 }
 
 /// The patch that a binding needs, if any.
-fn keep(facts: &Facts<'_>, live: &Secret, binding: Object) -> Option<Object> {
+fn binding_patch(facts: &Facts<'_>, live: &Secret, binding: Object) -> Option<Object> {
     let live = serde_json::to_value(live).ok()?;
     let binding = build::without_leftovers(binding, facts.wanted?, &live);
-    let mut veiled = binding.body.clone();
-    let entries = veiled["data"].as_object_mut()?.values_mut();
+    let mut hashed = binding.body.clone();
+    let entries = hashed["data"].as_object_mut()?.values_mut();
     entries
         .filter(|it| !it.is_null())
         .for_each(|it| *it = json!(digest(it)));
-    (!build::covers(&live, &veiled)).then(|| binding.at(&live))
+    (!build::covers(&live, &hashed)).then(|| binding.at(&live))
 }
 
 fn digest(value: &Value) -> ByteString {
     ByteString(gates::hash(value).into_bytes())
 }
 
-/// Leaves of an Account's binding what tells whether it is right: anybody can make many large Secrets with such a name.
+/// Replaces the values of a binding Secret with hashes, which suffice to detect changes. This
+/// bounds the cache, because any user can create many large Secrets with a matching name.
 pub fn veil(secret: &mut Secret) {
     let entries = secret.data.take().into_iter().flatten().take(48);
     secret.data = Some(
@@ -221,8 +234,8 @@ pub fn veil(secret: &mut Secret) {
     );
 }
 
-/// The Account with another status, if it needs one.
-fn told(
+/// Returns the account with its new status, or `None` if the status is unchanged.
+fn updated_account(
     facts: &Facts<'_>,
     account: &DatabaseAccount,
     entry: Option<&Entry>,
@@ -233,7 +246,9 @@ fn told(
     let unbound = || {
         refuse(
             Reason::BindingPending,
-            format!("Secret {name} is being written. If this lasts, another Secret has its name"),
+            format!(
+                "Secret {name} is being written. If this persists, check for an unrelated Secret with that name"
+            ),
         )
     };
     let outcome = outcome.and_then(|it| is_bound.then_some(it).ok_or_else(unbound));

@@ -1,6 +1,8 @@
-//! Secrets that their owners lend to an Account: one with its password, and those in other namespaces that take its binding.
+//! User-owned Secrets that a DatabaseAccount references: its password Secret, and the Secrets in
+//! other namespaces that receive a copy of its binding.
 //!
-//! Invariant: only a Secret whose labels name the Account is read or written, so that no Account gets at what its author may not.
+//! Invariant: a Secret is read or written only if its labels name the account. An account therefore
+//! gives its author no access to other Secrets.
 
 use backlot_api::DatabaseAccount;
 use backlot_api::Reason;
@@ -10,17 +12,17 @@ use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt as _;
 use serde_json::json;
 
-use super::{Facts, keep, secret_name, veil};
+use super::{Facts, binding_patch, secret_name, veil};
 use crate::model::reason::{Refusal, refuse};
 use crate::model::snapshot::{entry, label};
 use crate::planning::build::Object;
 
 /// Limits the memory that one Secret can occupy in the cache.
 const MAX_KEYS: usize = 16;
-const SHORTEST: usize = 16;
-const LONGEST: usize = 128;
+const MIN_PASSWORD_LENGTH: usize = 16;
+const MAX_PASSWORD_LENGTH: usize = 128;
 
-/// Leaves of such a Secret what is read.
+/// Strips a referenced Secret down to the fields that this module reads, for caching.
 pub fn slim_lent(secret: &mut Secret) {
     let metadata = &mut secret.metadata;
     (
@@ -39,7 +41,9 @@ pub fn slim_lent(secret: &mut Secret) {
     // Any key may be referenced. Keep those that can hold a password and a trailing newline.
     *data = std::mem::take(data)
         .into_iter()
-        .filter(|(_, value)| (SHORTEST..=LONGEST + 1).contains(&value.0.len()))
+        .filter(|(_, value)| {
+            (MIN_PASSWORD_LENGTH..=MAX_PASSWORD_LENGTH + 1).contains(&value.0.len())
+        })
         .take(MAX_KEYS)
         .collect();
 }
@@ -50,7 +54,7 @@ fn find<'a>(
     namespace: &str,
     name: &str,
 ) -> Option<&'a Secret> {
-    let home = account
+    let account_namespace = account
         .metadata
         .namespace
         .as_deref()
@@ -59,12 +63,13 @@ fn find<'a>(
         it.namespace().unwrap_or_default() == namespace
             && it.name_any() == name
             && label(*it, ACCOUNT) == account.metadata.name.as_deref()
-            && label(*it, ACCOUNT_NAMESPACE) == home
+            && label(*it, ACCOUNT_NAMESPACE) == account_namespace
             && label(*it, MANAGED_BY) != Some(MANAGED_BY_VALUE)
     })
 }
 
-/// The password that a person has chosen, if any. Its characters need an escape in no URI and no engine's files.
+/// Returns the password from `spec.passwordSecretRef`, if set. Only characters that need no
+/// escaping in URIs or engine configuration files are allowed.
 pub(super) fn password(
     facts: &Facts<'_>,
     account: &DatabaseAccount,
@@ -86,49 +91,51 @@ pub(super) fn password(
     );
     let secret = secret.ok_or_else(|| {
         refused(format!(
-            "there is no Secret {name} with the label {ACCOUNT}={}. Make it, or label it",
+            "there is no Secret {name} with the label {ACCOUNT}={}. Create the Secret or add \
+             the label",
             account.name_any()
         ))
     })?;
-    let given = entry(secret, key).unwrap_or_default();
-    let given = given.strip_suffix(b"\n").unwrap_or(given);
-    let is_fit = (SHORTEST..=LONGEST).contains(&given.len())
-        && given[0].is_ascii_alphanumeric()
-        && given
+    let value = entry(secret, key).unwrap_or_default();
+    let value = value.strip_suffix(b"\n").unwrap_or(value);
+    let is_valid = (MIN_PASSWORD_LENGTH..=MAX_PASSWORD_LENGTH).contains(&value.len())
+        && value[0].is_ascii_alphanumeric()
+        && value
             .iter()
             .all(|it| it.is_ascii_alphanumeric() || b"-_.".contains(it));
-    is_fit.then(|| Some(String::from_utf8_lossy(given).into_owned())).ok_or_else(|| {
-        refused(format!("the key {key} of Secret {name} must have {SHORTEST} to {LONGEST} letters and digits, after the first also - _ . Use a Secret with at most {MAX_KEYS} keys"))
+    is_valid.then(|| Some(String::from_utf8_lossy(value).into_owned())).ok_or_else(|| {
+        refused(format!("the key {key} of Secret {name} must have {MIN_PASSWORD_LENGTH} to {MAX_PASSWORD_LENGTH} letters, digits, `-`, `_` or `.`, and start with a letter or digit. Use a Secret with at most {MAX_KEYS} keys"))
     })
 }
 
-/// Plans the copies of a binding; answers what the first that is not as it should be waits for.
+/// Plans the copies of a binding. Returns the reason why the first outdated copy is pending.
 pub(super) fn copy(
     facts: &Facts<'_>,
     account: &DatabaseAccount,
     binding: &Object,
     copies: &mut Vec<Object>,
 ) -> Option<Refusal> {
-    let (name, home) = (
+    let (name, account_namespace) = (
         secret_name(account),
         account.namespace().unwrap_or_default(),
     );
-    let mut awaited = None;
+    let mut first_pending = None;
     for namespace in account
         .spec
         .binding_namespaces
         .iter()
-        .filter(|it| **it != home)
+        .filter(|it| **it != account_namespace)
     {
         let why = match find(facts, account, namespace, &name) {
             None => format!(
-                "namespace {namespace} has not asked for it. Make an empty Secret {name} there, with the labels {ACCOUNT}={} and {ACCOUNT_NAMESPACE}={home}",
+                "namespace {namespace} has not requested the binding. Create an empty Secret \
+                 {name} there, with the labels {ACCOUNT}={} and {ACCOUNT_NAMESPACE}={account_namespace}",
                 account.name_any()
             ),
             Some(live) => {
                 let body =
                     json!({"metadata": {"namespace": namespace}, "data": binding.body["data"]});
-                let Some(patch) = keep(
+                let Some(patch) = binding_patch(
                     facts,
                     live,
                     Object {
@@ -140,14 +147,15 @@ pub(super) fn copy(
                 };
                 copies.push(patch);
                 format!(
-                    "Secret {name} in {namespace} is being written. If this lasts, it is immutable or too large"
+                    "Secret {name} in {namespace} is being written. If this persists, check \
+                     whether the Secret is immutable or too large"
                 )
             }
         };
-        awaited.get_or_insert(refuse(
+        first_pending.get_or_insert(refuse(
             Reason::BindingPending,
             format!("spec.bindingNamespaces: {why}"),
         ));
     }
-    awaited
+    first_pending
 }

@@ -1,4 +1,5 @@
-//! Archivers: one mover for each namespace and store, which stores the logs of all its Databases.
+//! Plans archivers. An archiver is a long-running mover that archives the logs of all Databases
+//! that share a namespace and a store.
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
@@ -17,26 +18,30 @@ pub use crate::lifecycle::stopping::final_archive::is_served;
 use crate::model::snapshot::{OperatorFacts, belongs_to};
 use crate::model::{names, pods};
 
-/// The archivers of one namespace, for those of its Databases that are served.
+/// Returns the archivers that these Databases of one namespace need.
 pub fn wanted(
     databases: &[Shared<Database>],
     offers: Offers<'_>,
     operator: &OperatorFacts,
 ) -> Vec<Mover> {
-    let of_store = |name: String| {
+    let archiver_for = |name: String| {
         let store = offers.store(&name).ok()?;
         let uses =
             |it: &&Shared<Database>| wants_archive(it).is_some_and(|it| it.store_name == name);
         let cluster = |database: &Shared<Database>| {
             let groups = database.status.iter().flat_map(|status| &status.groups);
             let members = groups.flat_map(|group| &group.members);
-            let there =
+            let active =
                 members.filter(|it| matches!(it.state, MemberState::Joined | MemberState::Leaving));
-            mover::cluster(database, there.map(|it| &it.name), &operator.cluster_domain)
+            mover::cluster(
+                database,
+                active.map(|it| &it.name),
+                &operator.cluster_domain,
+            )
         };
         let clusters: Vec<_> = databases.iter().filter(uses).map(cluster).collect();
         let mut hasher = DefaultHasher::new();
-        let made_of = (
+        let inputs = (
             &clusters,
             store.spec.location(),
             &store.spec.secret_ref.name,
@@ -44,8 +49,8 @@ pub fn wanted(
             &store.spec.quota,
             &operator.agent_image,
         );
-        (serde_json::to_string(&made_of).ok()?, store.uid()).hash(&mut hasher);
-        // It gets its certificates at its start.
+        (serde_json::to_string(&inputs).ok()?, store.uid()).hash(&mut hasher);
+        // An archiver receives its certificates at startup, so a key rotation must replace it.
         let served = databases.iter().filter(uses);
         for rotation in served.filter_map(|it| it.status.as_ref()?.rotation.as_ref()) {
             rotation.keys.hash(&mut hasher);
@@ -62,14 +67,14 @@ pub fn wanted(
         .stores
         .iter()
         .map(ResourceExt::name_any)
-        .filter_map(of_store)
+        .filter_map(archiver_for)
         .collect()
 }
 
-/// Keeps a running archiver while members of a stopping cluster are in their grace period. Its replacement might
-/// start too late for their last segments.
+/// Keeps a running archiver while members of a stopping cluster are in their grace period. Its
+/// replacement might start too late for their last segments.
 pub fn defer_replacement(
-    wanted: &mut [Mover],
+    desired: &mut [Mover],
     archivers: &[Shared<Pod>],
     members: &[Shared<Pod>],
     now: Timestamp,
@@ -80,7 +85,7 @@ pub fn defer_replacement(
             .as_ref()
             .is_some_and(|end| now < end.0)
     };
-    for archiver in wanted {
+    for archiver in desired {
         let Work::Task(task) = &archiver.work else {
             continue;
         };
@@ -96,10 +101,11 @@ pub fn defer_replacement(
     }
 }
 
-/// Keeps a running archiver while Kubernetes deletes a namespace, or a Database with `--cascade=foreground`. The
-/// Services and Secrets are deleted with the pods, so a new archiver could not reach the members.
+/// Keeps a running archiver while Kubernetes deletes a namespace, or a Database with
+/// `--cascade=foreground`. The Services and Secrets are deleted with the pods, so a new archiver
+/// could not reach the members.
 pub fn keep_during_cascade(
-    wanted: &mut [Mover],
+    desired: &mut [Mover],
     archivers: &[Shared<Pod>],
     databases: &[Shared<Database>],
     namespaces: &[Shared<Namespace>],
@@ -124,7 +130,7 @@ pub fn keep_during_cascade(
                 .filter_map(ResourceExt::namespace),
         )
         .collect();
-    for archiver in wanted
+    for archiver in desired
         .iter_mut()
         .filter(|it| affected.contains(&it.namespace))
     {
@@ -141,25 +147,26 @@ fn keep_running(archiver: &mut Mover, pods: &[Shared<Pod>]) {
     }
 }
 
-/// What brings the pods of archivers to those that are wanted. No act depends on another.
-pub fn acts(wanted: Vec<Mover>, pods: &[Shared<Pod>]) -> Vec<Act> {
-    let does =
+/// Returns the actions that reconcile the archiver pods with `desired`. The actions are independent
+/// of each other.
+pub fn acts(desired: Vec<Mover>, pods: &[Shared<Pod>]) -> Vec<Act> {
+    let runs_job =
         |pod: &Pod, it: &Mover| mover::job_of(pod) == Some(&it.job) && !pods::has_mover_ended(pod);
     let stray = pods
         .iter()
-        .filter(|pod| !wanted.iter().any(|it| does(pod, it)));
-    let mut acts: Vec<_> = stray
+        .filter(|pod| !desired.iter().any(|it| runs_job(pod, it)));
+    let mut actions: Vec<_> = stray
         .map(|pod| Act::Stop(Box::new((**pod).clone())))
         .collect();
-    let lacks = |it: &Mover| {
+    let needs_start = |it: &Mover| {
         let pod = pods.iter().find(|pod| pod.name_any() == it.name);
-        pod.is_none_or(|pod| does(pod, it) && mover::is_pending(pod))
+        pod.is_none_or(|pod| runs_job(pod, it) && mover::is_pending(pod))
     };
-    acts.extend(
-        wanted
+    actions.extend(
+        desired
             .into_iter()
-            .filter(lacks)
+            .filter(needs_start)
             .map(|it| Act::Start(Box::new(it))),
     );
-    acts
+    actions
 }

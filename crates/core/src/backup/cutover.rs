@@ -1,8 +1,11 @@
-//! The switch at the end of an in-place restore: the old cluster is set aside, and the Database takes over the cluster
-//! of its [staging Database](crate::records::staging). The old pods stop; then the Secret, the claims and the status are transferred.
+//! The switch at the end of an in-place restore. The Database takes over the cluster of its
+//! [staging Database](crate::records::staging), which supersedes the old cluster. The old pods
+//! stop; then the Secret, the claims and the status are transferred.
 //!
-//! Invariants: no old claim is touched; the old keys are copied before they are replaced; credentials stay. Until the
-//! Secret is transferred, the switch is abandoned if the staged cluster is no longer intact.
+//! Invariants:
+//! - The old claims and the database credentials are not modified.
+//! - The old agent keys are copied before they are replaced.
+//! - Until the Secret is transferred, the switch is abandoned if the staged cluster is not intact.
 
 use backlot_api::Reason;
 use backlot_api::protection::InPlace;
@@ -34,7 +37,8 @@ pub(crate) fn can_switch_to(staged: &Counterpart) -> bool {
         && claims.all(|it| it.metadata.deletion_timestamp.is_none())
 }
 
-/// Whether the target of a staging Database is taking over its cluster. Its deletion must then wait.
+/// Whether the target of a staging Database is taking over its cluster. Its deletion must then
+/// wait.
 pub(crate) fn is_being_taken_over(snapshot: &Snapshot) -> bool {
     let target = snapshot
         .objects
@@ -52,8 +56,8 @@ pub(crate) fn unstoppable_pod(snapshot: &Snapshot, cluster_uid: &str) -> Option<
     let all = snapshot.objects.pods.iter();
     all.filter(|pod| belongs_to(*pod, cluster_uid)).find_map(|pod| {
         let name = pod.name_any();
-        let is_silent = snapshot.agents.get(&name).is_none_or(|it| it.known().is_none());
-        let unreachable = (is_silent && pods::has_stale_status(pod)).then(|| {
+        let has_no_status = snapshot.agents.get(&name).is_none_or(|it| it.known().is_none());
+        let unreachable = (has_no_status && pods::has_stale_status(pod)).then(|| {
             let message = format!(
                 "the node of pod {name} is unreachable. If it is lost, make sure that it stays off, and delete its Node object"
             );
@@ -117,7 +121,7 @@ pub(crate) fn plan(snapshot: &Snapshot, restore: &InPlace) -> Plan {
     plan
 }
 
-/// Stops the old pods, then replaces the agents' keys and the founding record in the Secret.
+/// Stops the old pods, then replaces the agents' keys and the bootstrap record in the Secret.
 fn transfer_secret(
     snapshot: &Snapshot,
     restore: &InPlace,
@@ -136,16 +140,16 @@ fn transfer_secret(
         );
         return stuck(Reason::SecretMissing, message);
     }
-    if let Some((wanted, since)) = validate::routed(snapshot).zip(restore.start_time.as_ref())
-        && final_archive::applies(&snapshot.database, &wanted.manifest)
+    if let Some((desired, since)) = validate::routed(snapshot).zip(restore.start_time.as_ref())
+        && final_archive::applies(&snapshot.database, &desired.manifest)
         && final_archive::is_pending(snapshot, since.0, plan)
     {
         return working(Reason::Restoring, final_archive::WAITING);
     }
     let why = "the Database is restored in place";
-    if let Some(left) = deletion::stop_pods(snapshot, &restore.replaces, why, plan) {
+    if let Some(remaining) = deletion::stop_pods(snapshot, &restore.replaces, why, plan) {
         return unstoppable_pod(snapshot, &restore.replaces)
-            .unwrap_or_else(|| working(Reason::Restoring, left));
+            .unwrap_or_else(|| working(Reason::Restoring, remaining));
     }
     plan.writes.push(Write::Succession(Succession {
         name,
@@ -154,7 +158,7 @@ fn transfer_secret(
         old: restore.replaces.clone(),
         new: restore.cluster_uid.clone(),
     }));
-    working(Reason::Restoring, "the old keys are being set aside")
+    working(Reason::Restoring, "saving a copy of the old keys")
 }
 
 /// Applies the end of a switch to the status.

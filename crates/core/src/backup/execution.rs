@@ -1,5 +1,6 @@
-//! Backups that are not over, the oldest first. Invariant: one is Complete only by a mover's word that it
-//! has read it back.
+//! Runs unfinished DatabaseBackups one at a time, oldest first.
+//!
+//! Invariant: a backup is `Complete` only after the mover reports that it has read the data back.
 
 use backlot_api::Reason;
 use backlot_api::backup::BackupResult;
@@ -13,7 +14,10 @@ use kube::ResourceExt as _;
 use serde_json::json;
 
 use super::mover::{self, Run, Work};
-use super::{Act, Facts, SOON, Step, Subject, is_open, leads, made, say, since, verification};
+use super::{
+    Act, Facts, REQUEUE_BUSY, Step, Subject, creation_time, is_leader, is_unfinished,
+    set_condition, since, verification,
+};
 use crate::lifecycle::stopping;
 use crate::model::conditions::Conditions as _;
 use crate::model::reason::{Refusal, refuse};
@@ -22,19 +26,20 @@ use crate::model::{names, pods};
 use crate::records::staging;
 
 /// Seconds that a backup waits for members, or for its mover to run.
-const PATIENCE: i64 = 3600;
+const START_TIMEOUT_SECONDS: i64 = 3600;
 /// Seconds after which a running backup no longer keeps other namespaces from their first slot.
 const SLOT_SECONDS: i64 = 3600;
 
-/// Fails the open backups of a Database that is not there. One that is applied with them may come a moment later.
+/// Fails the unfinished backups of a missing Database after 30 seconds. The delay allows for a
+/// Database that is applied together with its backups.
 pub(super) fn give_up(facts: &Facts<'_>, step: &mut Step) {
-    for backup in facts.backups.iter().filter(|backup| is_open(backup)) {
+    for backup in facts.backups.iter().filter(|backup| is_unfinished(backup)) {
         let message = format!(
-            "spec.database: there is no Database {}",
+            "spec.databaseName: Database {} does not exist",
             backup.spec.database_name
         );
-        if since(made(backup), facts.now) < 30 {
-            step.again = Some(SOON);
+        if since(creation_time(backup), facts.now) < 30 {
+            step.again = Some(REQUEUE_BUSY);
         } else {
             let status = backup.status.clone().unwrap_or_default();
             record(
@@ -54,33 +59,34 @@ pub(super) enum State {
     Failed(Refusal),
 }
 
-/// Moves the oldest open backup on.
+/// Advances the running backup, or else the oldest unfinished backup.
 pub(super) fn advance(facts: &Facts<'_>, subject: Subject<'_>, step: &mut Step) {
-    let open = facts.backups.iter().filter(|backup| is_open(backup));
-    let waits = |backup: &DatabaseBackup| mover::run(facts, &job(backup)).is_none();
+    let open = facts.backups.iter().filter(|backup| is_unfinished(backup));
+    let has_no_mover = |backup: &DatabaseBackup| mover::run(facts, &job(backup)).is_none();
     let Some(backup) = open
         .clone()
-        .min_by_key(|it| (waits(it), made(it), it.name_any()))
+        .min_by_key(|it| (has_no_mover(it), creation_time(it), it.name_any()))
     else {
         return;
     };
-    step.again = Some(SOON);
+    step.again = Some(REQUEUE_BUSY);
     for later in open.filter(|it| it.conditions().is_empty() && it.name_any() != backup.name_any())
     {
         let state = State::Open(
             Reason::Waiting,
-            format!("DatabaseBackup {} comes first", backup.name_any()),
+            format!("waiting for DatabaseBackup {} to finish", backup.name_any()),
         );
         record(facts, later, DatabaseBackupStatus::default(), &state, step);
     }
     let mut status = backup.status.clone().unwrap_or_default();
-    let usual = subject.settings.map(|settings| &settings.store_name);
-    status.store_name = status
-        .store_name
-        .or(backup.spec.store_name.as_ref().or(usual).cloned());
+    let default_store = subject.settings.map(|settings| &settings.store_name);
+    status.store_name =
+        status
+            .store_name
+            .or(backup.spec.store_name.as_ref().or(default_store).cloned());
     status
         .cluster_uid
-        .get_or_insert(subject.wanted.cluster_uid.clone());
+        .get_or_insert(subject.desired.cluster_uid.clone());
     let run = mover::run(facts, &job(backup));
     step.job = run.as_ref().map(|_| job(backup));
     let state = match run {
@@ -92,7 +98,7 @@ pub(super) fn advance(facts: &Facts<'_>, subject: Subject<'_>, step: &mut Step) 
             },
             _,
         )) => {
-            forget(facts, &status, kept.as_deref(), step);
+            delete_expired_resources(facts, &status, kept.as_deref(), step);
             let message = summary(&taken, warning);
             status.namespace_uid = Some(facts.offers.uid.to_owned());
             status.result = Some(*taken);
@@ -104,13 +110,16 @@ pub(super) fn advance(facts: &Facts<'_>, subject: Subject<'_>, step: &mut Step) 
         Some(Run::Ended(
             Outcome::Restored(_) | Outcome::Done | Outcome::Verified | Outcome::Damaged(_),
             _,
-        )) => State::Failed(refuse(Reason::BackupFailed, "the mover did other work")),
+        )) => State::Failed(refuse(
+            Reason::BackupFailed,
+            "the mover reported the outcome of a different task",
+        )),
         Some(Run::Running) => State::Open(
             Reason::Running,
-            "the mover is at work; it tries an unreachable store for some minutes".to_owned(),
+            "the mover is running; it retries an unreachable store for several minutes".to_owned(),
         ),
         Some(Run::Waiting(_)) | None => {
-            begin(facts, subject, backup, &status, step).unwrap_or_else(State::Failed)
+            start_mover(facts, subject, backup, &status, step).unwrap_or_else(State::Failed)
         }
     };
     record(facts, backup, status, &state, step);
@@ -120,16 +129,16 @@ fn job(backup: &DatabaseBackup) -> String {
     format!("backup-{}", backup.uid().unwrap_or_default())
 }
 
-/// How the Database's type is backed up, or why it is not.
+/// Returns the image's backup method. Fails if the image does not support backups.
 pub(super) fn method(subject: Subject<'_>) -> Result<&Method, Refusal> {
-    let backup = subject.wanted.manifest.backup.as_ref();
+    let backup = subject.desired.manifest.backup.as_ref();
     backup
         .and_then(|backup| backup.methods.first())
         .ok_or_else(|| {
-            let class = &subject.wanted.class;
+            let class = &subject.desired.class;
             refuse(
                 Reason::BackupUnsupported,
-                format!("the image of class {class} makes no backups"),
+                format!("the image of class {class} does not support backups"),
             )
         })
 }
@@ -141,31 +150,35 @@ pub(super) fn is_running(subject: Subject<'_>) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Whether Database and store are those for which a backup was begun, and the former runs.
-fn is_still_meant(
+/// Checks that the Database is running, and that its cluster and store have not changed since the
+/// backup started.
+fn check_target(
     subject: Subject<'_>,
     backup: &DatabaseBackup,
     status: &DatabaseBackupStatus,
 ) -> Result<(), Refusal> {
-    if status.cluster_uid.as_ref() != Some(&subject.wanted.cluster_uid) {
+    if status.cluster_uid.as_ref() != Some(&subject.desired.cluster_uid) {
         return Err(refuse(
             Reason::DatabaseNotFound,
-            "the Database was deleted and made anew",
+            "the Database was deleted and re-created",
         ));
     }
     is_running(subject)?;
-    let usual = subject.settings.map(|settings| &settings.store_name);
-    if backup.spec.store_name.is_none() && usual.is_some() && usual != status.store_name.as_ref() {
+    let default_store = subject.settings.map(|settings| &settings.store_name);
+    if backup.spec.store_name.is_none()
+        && default_store.is_some()
+        && default_store != status.store_name.as_ref()
+    {
         return Err(refuse(
             Reason::BackupFailed,
-            "the Database has got another store meanwhile",
+            "the Database's BackupStore changed after the backup started",
         ));
     }
     Ok(())
 }
 
-/// Starts the mover, or says what it waits for.
-fn begin(
+/// Starts the mover, or returns what the backup is waiting for.
+fn start_mover(
     facts: &Facts<'_>,
     subject: Subject<'_>,
     backup: &DatabaseBackup,
@@ -173,7 +186,7 @@ fn begin(
     step: &mut Step,
 ) -> Result<State, Refusal> {
     let method = method(subject)?;
-    is_still_meant(subject, backup, status)?;
+    check_target(subject, backup, status)?;
     let unnamed = || {
         refuse(
             Reason::StoreNotFound,
@@ -188,9 +201,9 @@ fn begin(
     let why = if members.is_empty() {
         "no member is ready".to_owned()
     } else if run.is_none() && is_busy(facts, store) {
-        // Its turn comes: that is no failure, however long it takes.
+        // The start timeout does not apply while the backup waits for a slot.
         let why = format!(
-            "BackupStore {} takes {} at once",
+            "waiting for a slot: BackupStore {} allows {} concurrent backups",
             store.name_any(),
             store.spec.max_concurrent_backups
         );
@@ -200,8 +213,11 @@ fn begin(
         .as_ref()
         .is_none_or(|known| known.store_name != status.store_name)
     {
-        // Where it goes is written down before anything goes there.
-        return Ok(State::Open(Reason::Starting, "the mover starts".to_owned()));
+        // The store is recorded in the status before any data is written to it.
+        return Ok(State::Open(
+            Reason::Starting,
+            "the mover is starting".to_owned(),
+        ));
     } else {
         let names = members.iter().map(|member| &member.member);
         let cluster = mover::cluster(
@@ -211,7 +227,7 @@ fn begin(
         );
         let task = Task::Backup(
             cluster,
-            Box::new(order(facts, subject, backup, method, store)),
+            Box::new(backup_request(facts, subject, backup, method, store)),
         );
         mover::want(
             facts,
@@ -223,25 +239,35 @@ fn begin(
         match (run, facts.trouble) {
             (Some(Run::Waiting(Some(why))), _) => why,
             (_, Some(why)) => why.to_owned(),
-            _ => return Ok(State::Open(Reason::Starting, "the mover starts".to_owned())),
+            _ => {
+                return Ok(State::Open(
+                    Reason::Starting,
+                    "the mover is starting".to_owned(),
+                ));
+            }
         }
     };
-    if since(made(backup), facts.now) > PATIENCE {
-        step.acts.retain(|act| !matches!(act, Act::Start(_)));
+    if since(creation_time(backup), facts.now) > START_TIMEOUT_SECONDS {
+        step.acts.retain(|action| !matches!(action, Act::Start(_)));
         return Err(refuse(
             Reason::BackupFailed,
-            format!("not begun within an hour: {why}"),
+            format!("the backup did not start within an hour: {why}"),
         ));
     }
     Ok(State::Open(Reason::Waiting, why))
 }
 
-/// Members that can give a backup, the best first.
+/// Returns the members that can provide a backup, in order of preference.
 fn sources<'a>(subject: Subject<'a>, method: &Method) -> Vec<&'a MemberStatus> {
     let mut members: Vec<_> = subject.ready_members().collect();
-    members.retain(|member| method.from == Source::Follower || leads(member));
-    // Only from one with a spool does the log go on.
-    members.sort_by_key(|member| (subject.archives() && member.log.is_none(), leads(member)));
+    members.retain(|member| method.from == Source::Follower || is_leader(member));
+    // The archived log can continue only a backup from a member that has a spool.
+    members.sort_by_key(|member| {
+        (
+            subject.archives() && member.log.is_none(),
+            is_leader(member),
+        )
+    });
     members
 }
 
@@ -265,22 +291,22 @@ fn is_busy(facts: &Facts<'_>, store: &BackupStore) -> bool {
     writing.filter(|pod| is_recent(pod)).count() >= slots
 }
 
-fn order(
+fn backup_request(
     facts: &Facts<'_>,
     subject: Subject<'_>,
     backup: &DatabaseBackup,
     method: &Method,
     store: &BackupStore,
 ) -> Order {
-    let (database, manifest) = (subject.database(), &subject.wanted.manifest);
-    // Nothing goes while a backup is being tried, or while the last one that was may be junk.
-    let is_doubted = |settings: &BackupSettings| {
+    let (database, manifest) = (subject.database(), &subject.desired.manifest);
+    // Retention is suspended during a verification, and after a failed verification.
+    let is_unverified = |settings: &BackupSettings| {
         let last = verification::last(facts, subject);
         settings.policy.verify.is_some()
             && (facts.trial.is_some() || last.is_some_and(|it| it.status == "False"))
     };
     let settings = subject.settings.filter(|it| {
-        it.store_name == store.name_any() && !is_doubted(it) && !staging::is_announced(database)
+        it.store_name == store.name_any() && !is_unverified(it) && !staging::is_announced(database)
     });
     let groups = database.status.as_ref().map(|status| &status.groups);
     Order {
@@ -308,12 +334,17 @@ fn order(
     }
 }
 
-/// Deletes the objects of backups that the store has no more.
-fn forget(facts: &Facts<'_>, of: &DatabaseBackupStatus, kept: Option<&[String]>, step: &mut Step) {
+/// Deletes the DatabaseBackups whose data is no longer in the store.
+fn delete_expired_resources(
+    facts: &Facts<'_>,
+    current: &DatabaseBackupStatus,
+    kept: Option<&[String]>,
+    step: &mut Step,
+) {
     let is_gone = |backup: &&Shared<DatabaseBackup>| {
         backup.status.as_ref().is_some_and(|status| {
             let named = status.result.as_ref().zip(kept);
-            (&status.store_name, &status.cluster_uid) == (&of.store_name, &of.cluster_uid)
+            (&status.store_name, &status.cluster_uid) == (&current.store_name, &current.cluster_uid)
                 && named.is_some_and(|(taken, kept)| !kept.contains(&taken.snapshot))
         })
     };
@@ -331,7 +362,7 @@ fn summary(taken: &BackupResult, warning: Option<String>) -> String {
     let seconds = since(taken.start_time.0, taken.completion_time.0);
     let warning = warning.map(|why| format!("; warning: {why}"));
     format!(
-        "{all} in {seconds} s, {new} more in the store{}",
+        "{all} in {seconds} s, {new} added to the store{}",
         warning.unwrap_or_default()
     )
 }
@@ -343,20 +374,20 @@ pub(super) fn record(
     state: &State,
     step: &mut Step,
 ) {
-    let mut tell = |said| {
-        say(
+    let mut set = |condition| {
+        set_condition(
             &mut status.conditions,
-            said,
+            condition,
             backup.metadata.generation,
             facts.now,
         );
     };
     match state {
-        State::Open(reason, message) => tell(("Complete", false, *reason, message)),
-        State::Complete(message) => tell(("Complete", true, Reason::Stored, message)),
+        State::Open(reason, message) => set(("Complete", false, *reason, message)),
+        State::Complete(message) => set(("Complete", true, Reason::Stored, message)),
         State::Failed(Refusal { reason, message }) => {
-            tell(("Complete", false, *reason, message));
-            tell(("Failed", true, *reason, message));
+            set(("Complete", false, *reason, message));
+            set(("Failed", true, *reason, message));
         }
     }
     if backup.status.as_ref() != Some(&status) {
@@ -364,12 +395,12 @@ pub(super) fn record(
         let at = step
             .acts
             .iter()
-            .position(|act| matches!(act, Act::Start(_)));
+            .position(|action| matches!(action, Act::Start(_)));
         let recorded = Act::Record(Box::new(DatabaseBackup {
             status,
             ..backup.clone()
         }));
-        // What stands in a mover's way is told although its start fails.
+        // Write the status first, so that it explains the problem even if the mover cannot start.
         step.acts.insert(at.unwrap_or(step.acts.len()), recorded);
     }
 }

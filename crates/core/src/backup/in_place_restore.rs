@@ -1,8 +1,10 @@
-//! Operations that restore a Database in place: create a [staging Database](crate::records::staging), wait until its data is
-//! verified, then order the switch that [`crate::backup::cutover`] performs.
+//! In-place restores. A DatabaseOperation creates a [staging Database](crate::records::staging),
+//! waits until its data is verified, then requests the switch that [`crate::backup::cutover`]
+//! performs.
 //!
-//! Invariants: no member stops before the restored cluster is complete and verified; an Operation switches once, and
-//! only on the cluster that it names.
+//! Invariants:
+//! - No member stops before the restored cluster is complete and verified.
+//! - An operation switches once, and only on the cluster that it names.
 
 use backlot_api::Reason;
 use backlot_api::database::{ChangePolicy, DeletionPolicy};
@@ -13,7 +15,8 @@ use backlot_api::{Database, DatabaseOperation, DatabaseSpec};
 use kube::{Resource as _, ResourceExt as _};
 
 use super::{
-    Act, Facts, SOON, Step, Subject, execution, is_open, mover, preflight, since, volume_snapshots,
+    Act, Facts, REQUEUE_BUSY, Step, Subject, execution, is_unfinished, mover, preflight, since,
+    volume_snapshots,
 };
 use crate::backup::cutover;
 use crate::lifecycle::{stopping, validate};
@@ -32,21 +35,21 @@ const START_TIMEOUT: i64 = 300;
 /// Seconds for which the staging Database may be degraded.
 const DEGRADED_TIMEOUT: i64 = 1800;
 
-/// Advances the Operations. Returns whether backups must wait.
+/// Advances the operations. Returns whether backups must wait.
 pub(super) fn advance(facts: &Facts<'_>, subject: Option<Subject<'_>>, step: &mut Step) -> bool {
     let database = facts.snapshot.map(|snapshot| &snapshot.database);
     let is_switching = database.and_then(origin::pending_switch).is_some();
     let subject = subject.filter(|_| !is_switching);
     let mut open: Vec<_> = facts.operations.iter().filter(|it| !it.is_over()).collect();
-    // The newest first: it may be the correction of another one.
+    // Newest first, because a newer operation may correct an older one.
     open.sort_by_key(|it| std::cmp::Reverse((it.creation_timestamp(), it.name_any())));
     let mut active: Option<&DatabaseOperation> = None;
     for operation in open {
         let Some(restore) = &operation.spec.restore else {
             continue;
         };
-        let course = match (settled(facts, operation), subject, active) {
-            (Some(course), ..) => course,
+        let state = match (settled(facts, operation), subject, active) {
+            (Some(state), ..) => state,
             (None, None, _) if has_started(operation) => continue,
             (None, None, _) => Waits(
                 Reason::NotObserved,
@@ -57,12 +60,13 @@ pub(super) fn advance(facts: &Facts<'_>, subject: Option<Subject<'_>>, step: &mu
             ),
             (None, Some(_), Some(newer)) => Refused(
                 Reason::Superseded,
-                format!("databaseoperation/{} replaces it", newer.name_any()),
+                format!("superseded by databaseoperation/{}", newer.name_any()),
             ),
             (None, Some(subject), None) => {
-                let course = stage(facts, subject, operation, restore, step);
-                active = course.is_ok().then_some(operation);
-                course.unwrap_or_else(|it| {
+                let state = stage(facts, subject, operation, restore, step);
+                active = state.is_ok().then_some(operation);
+                state.unwrap_or_else(|it| {
+                    // Restore errors name the Database field, so rewrite it to the operation field.
                     let message = it.message.replace("spec.restoreFrom", "spec.restore.from");
                     Refused(
                         it.reason,
@@ -75,30 +79,34 @@ pub(super) fn advance(facts: &Facts<'_>, subject: Option<Subject<'_>>, step: &mu
         let status = updated.status.get_or_insert_default();
         // Restores are never queued.
         status.start_time = operation.creation_timestamp();
-        operation_status::update_status(status, course, operation, &facts.now.into());
+        operation_status::update_status(status, state, operation, &facts.now.into());
         if updated.status != operation.status {
             step.acts.push(Act::Answer(Box::new(updated)));
         }
-        step.again = Some(SOON);
+        step.again = Some(REQUEUE_BUSY);
     }
     if let Some(subject) = subject {
         clean_up(subject, active, step);
     }
     // Only one write of the status can succeed. A running backup continues meanwhile.
-    let writes_status = step.acts.iter().any(|act| matches!(act, Act::Tell(_)));
+    let writes_status = step
+        .acts
+        .iter()
+        .any(|action| matches!(action, Act::Tell(_)));
     if writes_status {
         step.job = facts.mover.and_then(mover::job_of).map(str::to_owned);
     }
     is_switching || writes_status
 }
 
-/// Whether the Operation's staging Database has been observed.
+/// Whether the operation's staging Database has been observed.
 fn has_started(operation: &DatabaseOperation) -> bool {
     let complete = operation.find_condition("Complete");
     complete.is_some_and(|it| it.reason == Reason::Restoring)
 }
 
-/// The state of an Operation that needs no staging Database, because it has switched or cannot continue.
+/// The state of an operation that needs no staging Database, because it has switched or cannot
+/// continue.
 fn settled(facts: &Facts<'_>, operation: &DatabaseOperation) -> Option<Course> {
     let database = facts.snapshot.map(|snapshot| &snapshot.database);
     let switch = database.and_then(origin::in_place);
@@ -161,11 +169,11 @@ fn write_status(subject: Subject<'_>, step: &mut Step, change: impl FnOnce(&mut 
     step.acts.push(Act::Tell(Box::new(database)));
 }
 
-/// Deletes a staging Database that no Operation needs, and then its name from the status.
+/// Deletes a staging Database that no operation needs, and then its name from the status.
 fn clean_up(subject: Subject<'_>, active: Option<&DatabaseOperation>, step: &mut Step) {
     let needed = active.and_then(|it| it.metadata.uid.as_deref());
     if let Some(Counterpart { database, .. }) = staging::of(subject.snapshot) {
-        step.again = Some(SOON);
+        step.again = Some(REQUEUE_BUSY);
         if staging::operation(database) != needed && database.metadata.deletion_timestamp.is_none()
         {
             step.acts
@@ -191,7 +199,7 @@ fn stage(
             && it.database.metadata.deletion_timestamp.is_none()
     });
     if let Some(staged) = own {
-        return follow(facts, subject, restore, staged, step);
+        return track_staging(facts, subject, restore, staged, step);
     }
     if has_started(operation) {
         return Err(refuse(
@@ -199,7 +207,7 @@ fn stage(
             format!("the staging Database {name} was deleted"),
         ));
     }
-    is_possible(subject, restore)?;
+    check_preconditions(subject, restore)?;
     facts.offers.source(&restore.from)?;
     if let Err(refusal) = volume_snapshots::chosen(facts, subject, &restore.from, step) {
         // Snapshots are only watched from now on.
@@ -221,8 +229,8 @@ fn stage(
     ))
 }
 
-/// Reports the progress of the staging Database, and orders the switch when it is done.
-fn follow(
+/// Reports the progress of the staging Database, and requests the switch when it is ready.
+fn track_staging(
     facts: &Facts<'_>,
     subject: Subject<'_>,
     restore: &Restore,
@@ -255,7 +263,7 @@ fn follow(
             format!("restoring into the staging Database {name}: {progress}"),
         ));
     }
-    is_possible(subject, restore)?;
+    check_preconditions(subject, restore)?;
     if !is_compatible(subject, staged) {
         let message = "the version or a password of the Database changed during the restore; create another DatabaseOperation";
         return Err(refuse(Reason::RestoreRefused, message));
@@ -288,27 +296,27 @@ fn follow(
 
 /// Whether the staged cluster has the version and the passwords that the Database has now.
 fn is_compatible(subject: Subject<'_>, staged: &Counterpart) -> bool {
-    let wanted = subject.wanted;
+    let desired = subject.desired;
     let secrets = subject
         .snapshot
         .objects
         .secret
         .as_ref()
         .zip(staged.secret.as_ref());
-    let mut keys = wanted
+    let mut keys = desired
         .manifest
         .secrets
         .iter()
         .map(|it| password_key(&it.name));
-    staged.database.spec.version.as_ref() == Some(&wanted.class_version)
+    staged.database.spec.version.as_ref() == Some(&desired.class_version)
         && secrets.is_some_and(|(old, new)| keys.all(|key| entry(old, &key) == entry(new, &key)))
 }
 
 /// A running backup may be the last one of the data that is replaced.
 fn is_backing_up(facts: &Facts<'_>) -> bool {
-    let is_open = facts.backups.iter().any(|backup| is_open(backup));
+    let is_unfinished = facts.backups.iter().any(|backup| is_unfinished(backup));
     let job = facts.mover.and_then(mover::job_of);
-    is_open && job.is_some_and(|job| job.starts_with("backup-"))
+    is_unfinished && job.is_some_and(|job| job.starts_with("backup-"))
 }
 
 /// A Database with the target's spec that has no backups and no access from outside.
@@ -317,9 +325,9 @@ fn staging_database(
     operation: &DatabaseOperation,
     restore: &Restore,
 ) -> Database {
-    let (target, wanted) = (subject.database(), subject.wanted);
+    let (target, desired) = (subject.database(), subject.desired);
     let mut spec = DatabaseSpec {
-        version: Some(wanted.class_version.clone()),
+        version: Some(desired.class_version.clone()),
         exposure: None,
         changes: ChangePolicy::default(),
         stopped: false,
@@ -328,15 +336,15 @@ fn staging_database(
         restore_from: Some(restore.from.clone()),
         ..target.spec.clone()
     };
-    if wanted.growth.is_some() {
-        let data = spec.component_or_insert(wanted.manifest.bound_component());
+    if desired.growth.is_some() {
+        let data = spec.component_or_insert(desired.manifest.bound_component());
         data.storage.size = Some(show_bytes(preflight::volume_bytes(subject)).as_str().into());
     }
     let mut database = Database::new(&staging::name(target), spec);
-    database.metadata.namespace = Some(wanted.namespace.clone());
+    database.metadata.namespace = Some(desired.namespace.clone());
     database
         .labels_mut()
-        .insert(labels::VERIFIES.to_owned(), wanted.name.clone());
+        .insert(labels::VERIFIES.to_owned(), desired.name.clone());
     database.annotations_mut().insert(
         labels::RESTORE_OPERATION.to_owned(),
         operation.uid().unwrap_or_default(),
@@ -347,35 +355,36 @@ fn staging_database(
     database
 }
 
-fn is_possible(subject: Subject<'_>, restore: &Restore) -> Result<(), Refusal> {
+fn check_preconditions(subject: Subject<'_>, restore: &Restore) -> Result<(), Refusal> {
     let Restore {
         from,
         cluster_uid: replaces,
         ..
     } = restore;
-    let (snapshot, wanted) = (subject.snapshot, subject.wanted);
+    let (snapshot, desired) = (subject.snapshot, subject.desired);
     execution::method(subject)?;
-    preflight::check_topology(wanted).map_err(|why| refuse(Reason::RestoreRefused, why))?;
+    preflight::check_topology(desired).map_err(|why| refuse(Reason::RestoreRefused, why))?;
     // New members are created from the current spec and class.
     let validation = validate::validate(snapshot);
     let origin = snapshot.database.spec.restore_from.as_ref();
-    let backup = wanted.manifest.backup.as_ref();
+    let backup = desired.manifest.backup.as_ref();
     let needs_client_restart = backup.is_some_and(|it| it.restore_needs_client_restart);
-    let why = if *replaces != wanted.cluster_uid {
+    let why = if *replaces != desired.cluster_uid {
         "spec.restore.clusterUid is not the Database's status.clusterUid; another restore may have come first"
     } else if staging::target(&snapshot.database).is_some() {
         "spec.databaseName is the staging Database of another restore; name its target"
     } else if LinkRecord::within(snapshot).is_some_and(|it| !it.is_over()) {
         "the Database is linked; end the link first, or restore into a new Database"
     } else if validation.held.is_some() {
-        "a plan of the Database waits, which new members would follow; approve it or take it back"
+        "the Database has a pending plan, which new members would apply; approve the plan or \
+         revert the edit"
     } else if !matches!(snapshot.image, ImageFacts::Usable(_)) || !validation.refusals.is_empty() {
         "the Database's spec is refused, or its class no longer offers its version"
     } else if origin.is_some_and(|it| it.mask_name.is_some()) {
-        "the Database is a masked copy, and stays one; restore into a new Database"
+        "the Database is a masked copy and must stay masked; restore into a new Database"
     } else if from.mask_statements.is_some() || from.mask_name.is_some() {
-        "spec.restore.from: masks are for copies; restore into a new Database"
-    } else if wanted.paused || snapshot.objects.secret.is_none() {
+        "spec.restore.from: an in-place restore cannot apply a mask; restore into a new Database"
+    } else if desired.paused || snapshot.objects.secret.is_none() {
         "the Database is paused, or its Secret is missing"
     } else if needs_client_restart && restore.acknowledge_client_restart != Some(true) {
         "running clients of this engine can stop working after an in-place restore; create a DatabaseOperation with \

@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
 
-use super::{Facts, Subject, conditions_of, find, is_open, made, taken};
+use super::{Facts, Subject, conditions_of, creation_time, find, is_unfinished, taken};
 use crate::model::snapshot::label;
 
 /// Seconds by which the clocks of the operator and an archiver may differ.
@@ -23,7 +23,7 @@ pub(super) fn archive_report(subject: Subject<'_>) -> Option<&ArchiveReport> {
         .flatten()
         .filter(|it| it.archive.is_some() && subject.archives());
     reporting
-        .max_by_key(|it| super::leads(it))?
+        .max_by_key(|it| super::is_leader(it))?
         .archive
         .as_ref()
 }
@@ -64,7 +64,8 @@ pub(super) fn archive_problem(facts: &Facts<'_>, subject: Subject<'_>) -> Option
     damage.or_else(|| missing_backup(facts, subject, report))
 }
 
-/// Reports the newest DatabaseBackup with a log if the archiver did not find it after it was complete.
+/// Reports the newest DatabaseBackup with a log if the archiver did not find it after it was
+/// complete.
 fn missing_backup(
     facts: &Facts<'_>,
     subject: Subject<'_>,
@@ -85,7 +86,8 @@ fn missing_backup(
     })
 }
 
-/// How far the store has the log, by the middle one of the members' words: one may be new, or lie.
+/// Returns the median of the archive states that members report. A single member may be new or
+/// compromised.
 pub(super) fn log(subject: Subject<'_>) -> Option<LogState> {
     let mut states: Vec<_> = subject
         .members()
@@ -102,7 +104,7 @@ pub(super) fn log(subject: Subject<'_>) -> Option<LogState> {
         .filter(|_| subject.archives())
 }
 
-/// Whether all members spool, and no backup is known from which their log goes on without a gap.
+/// Whether all members spool their log, but no known base backup connects to it without a gap.
 pub(super) fn lacks_base(facts: &Facts<'_>, subject: Subject<'_>) -> bool {
     let starts: Option<Vec<_>> = subject
         .members()
@@ -114,18 +116,20 @@ pub(super) fn lacks_base(facts: &Facts<'_>, subject: Subject<'_>) -> bool {
         return false;
     };
     let own = subject.own(facts);
-    // While the settings named another store, the log went there.
+    // While the settings named another store, the log was archived there.
     let elsewhere = facts
         .backups
         .iter()
-        .filter(|it| !own.contains(it) && !is_open(it));
+        .filter(|it| !own.contains(it) && !is_unfinished(it));
     let moved = elsewhere
         .filter(|it| label(*it, labels::SCHEDULED).is_some())
-        .map(|it| made(it))
+        .map(|it| creation_time(it))
         .max();
-    let later = own.iter().filter(|backup| moved <= Some(made(backup)));
+    let later = own
+        .iter()
+        .filter(|backup| moved <= Some(creation_time(backup)));
     !later.filter_map(|backup| taken(backup)).any(|taken| {
-        // After the last start another backup would be no better.
+        // A backup that started after every member began spooling cannot be improved on.
         taken.start_time.0.as_second()
             >= *(if taken.log_from.is_some() {
                 first

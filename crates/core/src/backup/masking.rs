@@ -1,6 +1,8 @@
-//! A mask that is an image: it runs in the place of the mover, as the only client of a copy.
+//! Runs a masking image in place of the mover, as the only client of a restored copy (ADR 19).
 //!
-//! Invariants: only images that a store's administrator has listed run; a copy is masked only by a pod that succeeded.
+//! Invariants:
+//! - Only images that the store's administrator has listed can run.
+//! - A copy counts as masked only after the masking pod has succeeded.
 
 use backlot_api::BackupStore;
 use backlot_api::Reason;
@@ -14,14 +16,14 @@ use crate::model::reason::{Refusal, refuse};
 use crate::model::{names, pods};
 use crate::planning::build;
 
-/// Seconds for which the pod of a mask that failed stays, with its log.
-const AGAIN: i64 = 300;
+/// Seconds for which a failed masking pod and its log are kept before a retry.
+const RETRY_SECONDS: i64 = 300;
 
-fn at_work() -> Refusal {
-    refuse(Reason::Masking, "the data is there, and is being masked")
+fn in_progress() -> Refusal {
+    refuse(Reason::Masking, "the data is restored and is being masked")
 }
 
-/// The mask that a restore names, with its name.
+/// Looks up `from.mask_name` in the store, and returns the name and the mask.
 pub(super) fn named<'a>(
     store: &'a BackupStore,
     from: &RestoreFrom,
@@ -37,7 +39,8 @@ pub(super) fn named<'a>(
     from.mask_name.as_ref().map(find).transpose()
 }
 
-/// Answers the mask's name when it has done its work; until then how it stands.
+/// Advances masking. Returns the mask's name on success. Until then, the error describes the
+/// progress or the failure.
 pub(super) fn advance(
     facts: &Facts<'_>,
     subject: Subject<'_>,
@@ -50,10 +53,10 @@ pub(super) fn advance(
         .store(&from.store_name)
         .map_err(|it| failed(it.message))?;
     let named = named(store, from).map_err(|it| failed(it.message))?;
-    let (name, mask) = named.ok_or_else(at_work)?;
-    // A corrected mask runs at once.
+    let (name, mask) = named.ok_or_else(in_progress)?;
+    // The generation is part of the job name, so that a corrected mask runs immediately.
     let generation = store.metadata.generation.unwrap_or_default();
-    let job = format!("mask-{}-{generation}", subject.wanted.cluster_uid);
+    let job = format!("mask-{}-{generation}", subject.desired.cluster_uid);
     let (run, operator) = (mover::run(facts, &job), &subject.snapshot.operator);
     step.job = run.as_ref().map(|_| job.clone());
     let exit_code = facts
@@ -61,30 +64,30 @@ pub(super) fn advance(
         .and_then(|pod| Some(pods::termination(pod, pods::MOVER_CONTAINER)?.exit_code));
     match run {
         Some(Run::Ended(..)) if exit_code == Some(0) => return Ok(name.clone()),
-        // What it has printed may be personal data, and is not repeated here.
+        // The pod's output may contain personal data, so it is not copied into the status.
         Some(Run::Ended(_, at)) => {
-            step.job.take_if(|_| since(at, facts.now) >= AGAIN);
-            let pod = names::mover(&subject.wanted.namespace, &subject.wanted.name);
+            step.job.take_if(|_| since(at, facts.now) >= RETRY_SECONDS);
+            let pod = names::mover(&subject.desired.namespace, &subject.desired.name);
             let hint = format!("kubectl logs -n {} {pod}", operator.namespace);
             return Err(failed(format!(
-                "the mask {name} has failed, and is tried again in five minutes: {hint}"
+                "the mask {name} has failed and will be retried in five minutes. See {hint}"
             )));
         }
-        Some(Run::Running) => return Err(at_work()),
+        Some(Run::Running) => return Err(in_progress()),
         Some(Run::Waiting(_)) | None => {}
     }
-    let (wanted, serving) = (subject.wanted, subject.serving());
+    let (desired, serving) = (subject.desired, subject.serving());
     let members: Vec<_> = serving.iter().map(|it| &*it.member).collect();
-    let inside = build::Addresses::inside(wanted, &members, &operator.cluster_domain);
+    let inside = build::Addresses::inside(desired, &members, &operator.cluster_domain);
     let binding = inside
         .filter(|_| subject.is_ready())
         .and_then(|mut inside| {
-            // The Service leads nowhere yet.
+            // The Service has no endpoints yet.
             inside.host = inside.members.first()?.clone();
             let secret = subject.snapshot.objects.secret.as_ref()?;
             build::binding_entries(
-                wanted,
-                &build::Login::of_type(wanted, secret)?,
+                desired,
+                &build::Login::of_type(desired, secret)?,
                 &inside,
                 secret,
             )
@@ -99,5 +102,5 @@ pub(super) fn advance(
         );
     }
     let started = mover::not_started(facts, &job);
-    Err(started.map_or_else(|it| failed(it.message), |()| at_work()))
+    Err(started.map_or_else(|it| failed(it.message), |()| in_progress()))
 }

@@ -1,9 +1,36 @@
-//! Backups of one Database, step by step: its restore ([`restore`], [`in_place_restore`]), backups that are due ([`schedule`]) or
-//! asked for ([`execution`]), volume snapshots ([`volume_snapshots`]), their trial ([`verification`]), and what status says of it all ([`verdict`]). Whatever
-//! touches data is done by a mover's pod, of which a Database has one at a time.
+//! Plans the backups and restores of one Database (ADR 18).
 //!
-//! Invariants: the store is the truth and DatabaseBackups are its mirror, so deleting an object deletes no data; what a
-//! mover answers is written down before its pod goes.
+//! This module does no IO. The operator's backup controller calls [`step`] with what it has
+//! observed, and performs the returned actions. Data is transferred by a *mover*: a pod in the
+//! operator's namespace that runs the `backlot-mover` crate. A Database has one mover at a time.
+//!
+//! # The path of one backup
+//!
+//! 1. `schedule` creates a DatabaseBackup when a backup is due. Users can also create one.
+//! 2. `execution` picks the oldest unfinished DatabaseBackup. It checks with [`stores`] that the
+//!    namespace may use the BackupStore, ranks the source members and waits for a free slot.
+//! 3. [`mover`] requests the mover, and [`mover_pod`] builds its pod. The operator passes the job
+//!    to the pod in a Secret.
+//! 4. The mover streams the data from a member into the store, reads it back and applies retention.
+//!    `crates/mover/src/lib.rs` describes these steps.
+//! 5. `execution` copies the outcome from the pod's termination message into the DatabaseBackup's
+//!    status, and deletes the resources of expired backups. The pod is deleted afterwards.
+//! 6. `verdict` updates the Database's `status.backup` and its `Protected` condition.
+//! 7. Later, `presence` checks that the backup still exists. If configured, `verification` restores
+//!    it into a temporary Database.
+//!
+//! # Other modules
+//!
+//! - [`archiver`], `log_status`: log archiving for point-in-time recovery.
+//! - `restore`, `masking`, `preflight`: restores into a new Database.
+//! - `in_place_restore`, `cutover`: restores into an existing Database.
+//! - `volume_snapshots`: backups that are VolumeSnapshots.
+//! - [`probes`]: health checks of a BackupStore.
+//!
+//! # Invariants
+//!
+//! - The store is the source of truth. Deleting a DatabaseBackup deletes no stored data.
+//! - A mover's outcome is recorded before its pod is deleted.
 
 pub mod archiver;
 pub mod mover;
@@ -53,100 +80,103 @@ pub use crate::records::origin::RESTORED;
 pub use pod::{listing_pod, mover_pod};
 pub use verification::trial_name;
 
-const MOST_ACTS: usize = 10;
-/// Pause while something goes on that nobody tells of.
-const SOON: Duration = Duration::from_secs(2);
-/// Pause while only time has to pass.
-const LATER: Duration = Duration::from_secs(15);
+const MAX_ACTIONS: usize = 10;
+/// Requeue interval while work is in progress that may produce no watch event.
+const REQUEUE_BUSY: Duration = Duration::from_secs(2);
+/// Requeue interval while waiting for the next scheduled time.
+const REQUEUE_IDLE: Duration = Duration::from_secs(15);
 
-/// Everything that a decision about the backups of one Database may use.
+/// The inputs for reconciling the backups of one Database.
 #[derive(Clone, Copy, Debug)]
 pub struct Facts<'a> {
-    /// The time.
+    /// The current time.
     pub now: Timestamp,
     /// The Database, if it exists.
     pub snapshot: Option<&'a Snapshot>,
-    /// What its members follow, if that is known.
+    /// The desired state of the Database, if known.
     pub wanted: Option<&'a Wanted>,
-    /// The stores, as its namespace sees them.
+    /// The BackupStores, and the access that the Database's namespace has to them.
     pub offers: Offers<'a>,
-    /// Backups that name it.
+    /// DatabaseBackups that reference the Database.
     pub backups: &'a [Shared<DatabaseBackup>],
-    /// VolumeSnapshots that Backlot made in its namespace; `None` while they are not known.
+    /// VolumeSnapshots that Backlot created in the namespace; `None` until they are listed.
     pub volume_snapshots: Option<&'a [Shared<VolumeSnapshot>]>,
-    /// Names of those that Databases or Operations there are about to restore.
+    /// Names of the VolumeSnapshots that pending restores in the namespace need.
     pub snapshots_in_use: &'a [String],
-    /// Operations that name it.
+    /// DatabaseOperations that reference the Database.
     pub operations: &'a [Shared<DatabaseOperation>],
-    /// The pod of its mover.
+    /// The Database's mover pod.
     pub mover: Option<&'a Pod>,
     /// Pods of all movers.
     pub movers: &'a [Shared<Pod>],
-    /// The Database that has the name of its trial.
+    /// The Database named by [`verification_name`], if it exists. It may have another owner.
     pub trial: Option<&'a Database>,
-    /// Why its mover could not be started when that was tried last.
+    /// The error of the last attempt to start the mover.
     pub trouble: Option<&'a str>,
 }
 
-/// A write. Each is guarded by the UID and the version of its object.
+/// A write to the Kubernetes API. Writes to existing objects are guarded by UID and resource
+/// version.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Act {
     /// Write the status of the Database.
     Tell(Box<Database>),
     /// Write the status of a DatabaseBackup.
     Record(Box<DatabaseBackup>),
-    /// Write the status of an Operation.
+    /// Write the status of a DatabaseOperation.
     Answer(Box<DatabaseOperation>),
     /// Write the status of a BackupStore.
     Judge(Box<BackupStore>),
     /// Create a VolumeSnapshot.
     Snapshot(Box<VolumeSnapshot>),
-    /// Note on one that it was cut by this time.
+    /// Record on a VolumeSnapshot that it was cut no later than this time.
     Approve(Shared<VolumeSnapshot>, Timestamp),
-    /// Delete one, and its data with it.
+    /// Delete a VolumeSnapshot and its data.
     Release(Shared<VolumeSnapshot>),
     /// Create a DatabaseBackup.
     Order(Box<DatabaseBackup>),
-    /// Delete the object of a DatabaseBackup.
+    /// Delete a DatabaseBackup resource. No stored data is deleted.
     Drop(Shared<DatabaseBackup>),
-    /// Create the Database in which a backup is tried.
+    /// Create a verification or staging Database.
     Try(Box<Database>),
-    /// Delete it.
+    /// Delete a verification or staging Database.
     Discard(Box<Database>),
-    /// Create a mover's pod and its Secret, as far as they are not there.
+    /// Create a mover's pod and Secret, unless they exist.
     Start(Box<Mover>),
     /// Delete a mover's pod.
     Stop(Box<Pod>),
 }
 
-/// What is done now.
+/// The result of one reconcile of a Database's backups.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Step {
-    /// In order; one that fails ends the step.
+    /// The writes to perform, in order. The first failure ends the step.
     pub acts: Vec<Act>,
-    /// When to look again without news.
+    /// When to reconcile again if no event arrives.
     pub again: Option<Duration>,
-    /// Whether VolumeSnapshots have to be known. Many clusters have no such kind, so they are not watched before.
+    /// Whether the controller must watch VolumeSnapshots. The watch starts on demand, because many
+    /// Kubernetes clusters do not have that kind.
     pub needs_volume_snapshots: bool,
-    /// The job that the mover's pod is for.
+    /// The job that the mover pod should run. A pod with any other job is deleted.
     job: Option<String>,
 }
 
-/// A Database whose members follow a spec.
+/// A Database with a known desired state, and its effective backup settings.
 #[derive(Clone, Copy)]
 struct Subject<'a> {
     snapshot: &'a Snapshot,
-    wanted: &'a Wanted,
+    desired: &'a Wanted,
     settings: Option<&'a BackupSettings>,
 }
 
-/// Decides the next step.
+/// Plans one reconcile of a Database's backups and restores.
 pub fn step(facts: &Facts<'_>) -> Step {
     let mut step = Step::default();
     let is_snapshot = |it: &Shared<DatabaseBackup>| it.spec.method == BackupMethod::VolumeSnapshot;
     let (snapshots, stored): (Vec<_>, Vec<_>) =
         facts.backups.iter().cloned().partition(is_snapshot);
-    let [of_snapshots, of_store] = [&snapshots, &stored].map(|backups| Facts { backups, ..*facts });
+    let [snapshot_facts, store_facts] =
+        [&snapshots, &stored].map(|backups| Facts { backups, ..*facts });
     let database = facts.snapshot.map(|snapshot| &snapshot.database);
     let database = database.filter(|it| it.metadata.deletion_timestamp.is_none());
     match (database, facts.snapshot.zip(facts.wanted)) {
@@ -154,36 +184,43 @@ pub fn step(facts: &Facts<'_>) -> Step {
             in_place_restore::advance(facts, None, &mut step);
             execution::give_up(facts, &mut step);
         }
-        (Some(_), Some((snapshot, wanted))) => {
-            look_after([&of_store, &of_snapshots], snapshot, wanted, &mut step);
+        (Some(_), Some((snapshot, desired))) => {
+            plan_database(
+                [&store_facts, &snapshot_facts],
+                snapshot,
+                desired,
+                &mut step,
+            );
         }
         (Some(_), None) => {
             in_place_restore::advance(facts, None, &mut step);
-            // What runs may go on until its Database is understood again.
+            // Leave a running mover alone until the desired state is known again.
             step.job = facts.mover.and_then(mover::job_of).map(str::to_owned);
-            step.again = Some(SOON);
+            step.again = Some(REQUEUE_BUSY);
         }
     }
     let is_idle = |pod: &&Pod| mover::job_of(pod) != step.job.as_deref();
     let idle = facts.mover.filter(is_idle).cloned();
     step.acts.extend(idle.map(|pod| Act::Stop(Box::new(pod))));
-    // Other Databases wait meanwhile; the rest comes with the next step.
-    step.acts.truncate(MOST_ACTS);
+    // Limit the writes so that other Databases are not starved. The next step plans the rest.
+    step.acts.truncate(MAX_ACTIONS);
     if !step.acts.is_empty() || step.job.is_some() {
-        step.again = Some(SOON);
+        step.again = Some(REQUEUE_BUSY);
     }
     step
 }
 
-/// Backups in a store and volume snapshots never wait for each other, so each have their own facts.
-fn look_after(
-    [facts, of_snapshots]: [&Facts<'_>; 2],
+/// Plans for a Database whose desired state is known. Store backups and volume snapshots never wait
+/// for each other, so each kind has its own facts.
+fn plan_database(
+    [facts, snapshot_facts]: [&Facts<'_>; 2],
     snapshot: &Snapshot,
-    wanted: &Wanted,
+    desired: &Wanted,
     step: &mut Step,
 ) {
     let database = &snapshot.database;
-    // A store that is away for a moment must not cost the spools, with all that it has not got yet.
+    // Keep the inherited settings while the store is missing. Otherwise members would discard their
+    // spools, including unarchived log segments.
     let spooled = wants_archive(database)
         .filter(|it| database.spec.backup.is_none() && facts.offers.store(&it.store_name).is_err());
     let inherited = spooled
@@ -191,24 +228,24 @@ fn look_after(
         .or_else(|| facts.offers.default_for(database));
     let subject = Subject {
         snapshot,
-        wanted,
+        desired,
         settings: database.spec.backup.as_ref().or(inherited.as_ref()),
     };
     if in_place_restore::advance(facts, Some(subject), step) {
-        step.again = Some(SOON);
+        step.again = Some(REQUEUE_BUSY);
         return;
     }
     let mut status = database.status.clone().unwrap_or_default();
     let is_shutting_down =
         database.spec.stopped && status.stop.as_ref().is_some_and(|it| it.log_archived);
     if (is_shutting_down || stopping::is_stopped(database)) && !subject.is_closed() {
-        // No backup is due without writes, but a requested one gets an answer.
+        // A stopped Database needs no scheduled backups, but a requested backup must get a result.
         execution::advance(facts, subject, step);
-        volume_snapshots::finish(of_snapshots, subject, step);
+        volume_snapshots::finish(snapshot_facts, subject, step);
         presence::advance(facts, subject, &mut status, step);
         verdict::tell_stopped(facts, subject, &mut status);
         if subject.settings.is_some() {
-            step.again.get_or_insert(LATER);
+            step.again.get_or_insert(REQUEUE_IDLE);
         }
         return write_status(database, status, step);
     }
@@ -218,9 +255,9 @@ fn look_after(
         schedule::advance(facts, subject, step);
         verification::advance(facts, subject, step);
         presence::advance(facts, subject, &mut status, step);
-        volume_snapshots::advance(of_snapshots, subject, step);
+        volume_snapshots::advance(snapshot_facts, subject, step);
     }
-    verdict::tell([facts, of_snapshots], subject, &mut status);
+    verdict::tell([facts, snapshot_facts], subject, &mut status);
     let backup = status.backup.get_or_insert_default();
     backup.inherited.clone_from(&inherited);
     status
@@ -228,13 +265,13 @@ fn look_after(
         .take_if(|it| *it == ProtectionStatus::default());
     write_status(database, status, step);
     if is_restoring {
-        step.again = Some(SOON);
+        step.again = Some(REQUEUE_BUSY);
     } else if subject.settings.is_some() {
-        step.again.get_or_insert(LATER);
+        step.again.get_or_insert(REQUEUE_IDLE);
     }
 }
 
-/// Writes the status before all other acts, if it has changed.
+/// Adds a status write before all other actions, if the status has changed.
 fn write_status(database: &Database, status: DatabaseStatus, step: &mut Step) {
     if database.status.as_ref() != Some(&status) {
         let updated = Database {
@@ -250,16 +287,17 @@ impl<'a> Subject<'a> {
         &self.snapshot.database
     }
 
-    /// What the members that hold the data say, as far as they have joined; `None` for one that is silent.
+    /// Returns the status of each joined data member, or `None` for a member that has not reported.
     fn members(self) -> impl Iterator<Item = Option<&'a MemberStatus>> {
         let groups = self.database().status.iter().flat_map(|it| &it.groups);
-        let bound = groups.filter(move |it| it.component == self.wanted.manifest.bound_component());
+        let bound =
+            groups.filter(move |it| it.component == self.desired.manifest.bound_component());
         let joined = bound
             .flat_map(|it| &it.members)
             .filter(|it| it.state == MemberState::Joined);
         joined.map(move |member| {
-            let said = self.snapshot.agents.get(&member.name)?.known();
-            said.filter(|said| said.member == member.name)
+            let reported = self.snapshot.agents.get(&member.name)?.known();
+            reported.filter(|reported| reported.member == member.name)
         })
     }
 
@@ -268,14 +306,15 @@ impl<'a> Subject<'a> {
         self.members().flatten().filter(is_ready)
     }
 
-    /// The same, the leader first.
+    /// Returns the ready members, leader first.
     fn serving(self) -> Vec<&'a MemberStatus> {
         let mut members: Vec<_> = self.ready_members().collect();
-        members.sort_by_key(|member| !leads(member));
+        members.sort_by_key(|member| !is_leader(member));
         members
     }
 
-    /// Whether it is Ready, or would be but for its restore, its external address, a rejected API write or a resource limit.
+    /// Whether the Database is `Ready`, disregarding a running restore, a pending external address,
+    /// a rejected API write and a resource limit.
     fn is_ready(self) -> bool {
         self.database().status.as_ref().is_some_and(|status| {
             let available = find(&status.conditions, "Available");
@@ -295,28 +334,30 @@ impl<'a> Subject<'a> {
         })
     }
 
-    /// The engine version that has written its data: during an upgrade the older one, which can take a backup back.
+    /// The engine version that wrote the data. During an upgrade this is the older version, which
+    /// can restore the backup.
     fn version(self) -> String {
         let status = self.database().status.as_ref();
         status
             .and_then(|it| it.version.clone())
-            .unwrap_or_else(|| self.wanted.manifest.version.clone())
+            .unwrap_or_else(|| self.desired.manifest.version.clone())
     }
 
     fn is_closed(self) -> bool {
-        origin::is_closed(self.database(), &self.wanted.manifest)
+        origin::is_closed(self.database(), &self.desired.manifest)
     }
 
-    /// Whether its log is archived.
+    /// Whether log archiving is enabled and supported by the image.
     fn archives(self) -> bool {
-        let backup = self.wanted.manifest.backup.as_ref();
+        let backup = self.desired.manifest.backup.as_ref();
         backup.is_some_and(|it| it.spool.is_some())
             && self.settings.is_some_and(|it| it.policy.log_archive)
     }
 
-    /// Backups of this cluster in the store of its settings, or in any without those; the oldest first.
+    /// Returns this cluster's backups in the configured store, oldest first. Without backup
+    /// settings, all stores are included.
     fn own(self, facts: &Facts<'a>) -> Vec<&'a Shared<DatabaseBackup>> {
-        // An earlier store of its name may have been another place.
+        // An earlier BackupStore with the same name may have had a different location.
         let store = self
             .settings
             .and_then(|it| facts.offers.store(&it.store_name).ok());
@@ -328,9 +369,9 @@ impl<'a> Subject<'a> {
         let is_own = |backup: &&Shared<DatabaseBackup>| {
             let status = backup.status.as_ref();
             status
-                .filter(|_| first.is_none_or(|first| first.0 <= made(backup)))
+                .filter(|_| first.is_none_or(|first| first.0 <= creation_time(backup)))
                 .is_some_and(|status| {
-                    status.cluster_uid.as_ref() == Some(&self.wanted.cluster_uid)
+                    status.cluster_uid.as_ref() == Some(&self.desired.cluster_uid)
                         && status.namespace_uid.as_ref().is_none_or(may_restore)
                         && self
                             .settings
@@ -338,29 +379,34 @@ impl<'a> Subject<'a> {
                 })
         };
         let mut own: Vec<_> = facts.backups.iter().filter(is_own).collect();
-        own.sort_by_key(|backup| made(backup));
+        own.sort_by_key(|backup| creation_time(backup));
         own
     }
 
     /// Sets a condition of the Database.
-    fn say(self, status: &mut DatabaseStatus, said: Said<'_>) {
+    fn set_condition(self, status: &mut DatabaseStatus, update: ConditionUpdate<'_>) {
         let generation = self.database().metadata.generation;
-        say(&mut status.conditions, said, generation, self.snapshot.now);
+        set_condition(
+            &mut status.conditions,
+            update,
+            generation,
+            self.snapshot.now,
+        );
     }
 }
 
-fn leads(member: &MemberStatus) -> bool {
+fn is_leader(member: &MemberStatus) -> bool {
     member.role.as_ref().is_some_and(|role| role.writable)
 }
 
-/// Whether something is still to be done for a backup.
-fn is_open(backup: &DatabaseBackup) -> bool {
+/// Whether a backup has neither completed nor failed.
+fn is_unfinished(backup: &DatabaseBackup) -> bool {
     !["Complete", "Failed"]
         .iter()
         .any(|kind| is_true(conditions_of(backup), kind))
 }
 
-fn made(backup: &DatabaseBackup) -> Timestamp {
+fn creation_time(backup: &DatabaseBackup) -> Timestamp {
     receipt::created(backup).map_or(Timestamp::UNIX_EPOCH, |time| time.0)
 }
 
@@ -383,13 +429,18 @@ fn is_true(conditions: &[Condition], kind: &str) -> bool {
     find(conditions, kind).is_some_and(|condition| condition.status == "True")
 }
 
-/// Type of a condition, whether it holds, reason, message.
-type Said<'a> = (&'static str, bool, Reason, &'a str);
+/// The type, status, reason and message of a condition.
+type ConditionUpdate<'a> = (&'static str, bool, Reason, &'a str);
 
-/// Sets a condition; its time changes only with its status.
-fn say(conditions: &mut Vec<Condition>, said: Said<'_>, generation: Option<i64>, now: Timestamp) {
-    let (kind, holds, reason, message) = said;
-    let status = if holds { "True" } else { "False" };
+/// Sets a condition. The transition time changes only if the status changes.
+fn set_condition(
+    conditions: &mut Vec<Condition>,
+    update: ConditionUpdate<'_>,
+    generation: Option<i64>,
+    now: Timestamp,
+) {
+    let (kind, value, reason, message) = update;
+    let status = if value { "True" } else { "False" };
     let same = find(conditions, kind).filter(|known| known.status == status);
     let condition = Condition {
         type_: kind.to_owned(),

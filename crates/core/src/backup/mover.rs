@@ -1,5 +1,5 @@
-//! Movers: what one is to do, and what its pod says. They run in the operator's namespace, so that no
-//! credentials of a store come into that of a Database.
+//! Requests mover pods and reads their outcomes. Movers run in the operator's namespace, so that
+//! store credentials never enter a Database's namespace.
 
 use std::collections::BTreeMap;
 
@@ -19,18 +19,18 @@ use crate::model::snapshot::label;
 use crate::model::{names, pods};
 use crate::records::staging;
 
-/// A mover that is wanted.
+/// The desired state of a mover pod.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Mover {
-    /// Name of its pod.
+    /// Name of the pod.
     pub name: String,
-    /// Name of the job; a pod that does another one is removed.
+    /// Name of the job. A pod that runs a different job is deleted.
     pub job: String,
     /// Namespace of the Databases.
     pub namespace: String,
-    /// The store.
+    /// The store that the job uses.
     pub store: Shared<BackupStore>,
-    /// The work.
+    /// What the pod runs.
     pub work: Work,
 }
 
@@ -50,16 +50,16 @@ impl Mover {
 /// What runs in a mover's pod.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Work {
-    /// The mover.
+    /// A task for the `backlot-mover` binary.
     Task(Task),
-    /// A mask of the store, with the entries of a binding.
+    /// A masking image, with the binding entries that it needs to connect.
     Mask(Mask, BTreeMap<String, ByteString>),
 }
 
-/// How far a job is.
+/// The state of a job.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Run {
-    /// Its pod does not run yet; why, if something stands in the way.
+    /// The pod is not running yet. Contains the cause if the pod is blocked.
     Waiting(Option<String>),
     Running,
     Ended(Outcome, Timestamp),
@@ -70,36 +70,39 @@ pub(super) fn job_of(pod: &Pod) -> Option<&str> {
     label(pod, labels::JOB)
 }
 
-/// How far this job is; `None` without a pod that does it.
+/// Returns the state of `job`, or `None` if the job has no pod.
 pub(super) fn run(facts: &Facts<'_>, job: &str) -> Option<Run> {
     let pod = facts.mover.filter(|pod| job_of(pod) == Some(job))?;
     Some(of_pod(pod, facts.now, facts.trouble))
 }
 
-/// How far a pod is; `trouble` is why its Secret could not be made.
-pub(super) fn of_pod(pod: &Pod, now: Timestamp, trouble: Option<&str>) -> Run {
+/// Returns the state of a pod's job. `start_error` is the error from creating its Secret.
+pub(super) fn of_pod(pod: &Pod, now: Timestamp, start_error: Option<&str>) -> Run {
     let status = pod.status.clone().unwrap_or_default();
     let ended = pods::termination(pod, pods::MOVER_CONTAINER).cloned();
     if !pods::has_mover_ended(pod) {
         return if is_pending(pod) {
-            Run::Waiting(pods::lasting_trouble(pod, now).or(trouble.map(str::to_owned)))
+            Run::Waiting(pods::lasting_trouble(pod, now).or(start_error.map(str::to_owned)))
         } else {
             Run::Running
         };
     }
     let ended = ended.unwrap_or_default();
-    let said = ended
+    let reported = ended
         .message
         .and_then(|text| serde_json::from_str(&text).ok());
-    let outcome = said.unwrap_or_else(|| {
+    let outcome = reported.unwrap_or_else(|| {
         let why = status.reason.or(ended.reason).unwrap_or_default();
-        Outcome::Failed(format!("the mover {} was ended: {why}", pod.name_any()))
+        Outcome::Failed(format!(
+            "the mover {} was terminated: {why}",
+            pod.name_any()
+        ))
     });
     let at = ended.finished_at.or(pod.creation_timestamp());
     Run::Ended(outcome, at.map_or(now, |time| time.0))
 }
 
-/// What keeps the pod of a job from running, if anything.
+/// Fails if the pod of `job` is blocked from starting.
 pub(super) fn not_started(facts: &Facts<'_>, job: &str) -> Result<(), Refusal> {
     match (run(facts, job), facts.trouble) {
         (Some(Run::Waiting(Some(why))), _) => Err(refuse(Reason::MoverNotStarting, why)),
@@ -117,7 +120,7 @@ pub(super) fn is_pending(pod: &Pod) -> bool {
     matches!(phase, None | Some("Pending"))
 }
 
-/// Has the Database's mover do a job, as soon as the pod of another one is gone.
+/// Requests a mover for `job`. The mover starts once the pod of any other job is gone.
 pub(super) fn want(
     facts: &Facts<'_>,
     subject: Subject<'_>,
@@ -136,16 +139,16 @@ pub(super) fn want(
         .is_none_or(|pod| job_of(pod) == Some(job) && is_pending(pod))
     {
         step.acts.push(Act::Start(Box::new(Mover {
-            name: names::mover(&subject.wanted.namespace, &subject.wanted.name),
+            name: names::mover(&subject.desired.namespace, &subject.desired.name),
             job: job.to_owned(),
-            namespace: subject.wanted.namespace.clone(),
+            namespace: subject.desired.namespace.clone(),
             store: work.0.clone(),
             work: work.1,
         })));
     }
 }
 
-/// A Database's cluster with these members, and its own repository.
+/// Describes a Database's cluster for a job, with the given members and the Database's repository.
 pub(super) fn cluster<'a>(
     database: &Database,
     members: impl IntoIterator<Item = &'a String>,

@@ -1,4 +1,5 @@
-//! A mover's pod. It has no rights in Kubernetes, and of its store's Secret only the credentials.
+//! Builds mover pods. A mover has no Kubernetes API access, and mounts only the required keys of
+//! the store's Secret.
 
 use backlot_api::BackupStore;
 use backlot_api::backup_store::{Mask, PASSWORD};
@@ -13,15 +14,16 @@ use super::mover::{Mover, Work};
 use crate::model::platform::{Platform, PodDraft, Workload};
 use crate::model::snapshot::OperatorFacts;
 
-/// The user of the operator's image.
+/// UID of the user in the operator's image.
 const USER: u32 = 65532;
 
 /// Prefix of the service accounts for workload identity. Administrators create them.
 const ACCOUNT: &str = "backlot-mover";
-/// Where a mask finds its binding, `db`, by the Service Binding specification.
+/// The Service Binding root of a masking pod. The binding is named `db`.
 const BINDINGS: &str = "/bindings";
 
-/// The pod. It waits for a Secret with its job, whose name is made of `number`, unique among the pods of a job.
+/// Builds a mover pod, which waits for the Secret that contains its job. `number` is part of that
+/// Secret's name and must be unique among the pods of a job.
 pub fn mover_pod(mover: &Mover, number: i64, operator: &OperatorFacts) -> Value {
     let secret = format!("{}-{number}", mover.job);
     let job = json!({"secret": {"name": secret}});
@@ -51,7 +53,8 @@ pub fn mover_pod(mover: &Mover, number: i64, operator: &OperatorFacts) -> Value 
     complete(body, &operator.platform)
 }
 
-/// A pod that prints a store's backups, of a namespace or of all. An administrator makes it, not the operator.
+/// Builds a pod that lists a store's backups for one namespace or for all. An administrator creates
+/// this pod, not the operator.
 pub fn listing_pod(
     store: &BackupStore,
     namespace: Option<String>,
@@ -85,7 +88,8 @@ fn complete(body: Value, platform: &Platform) -> Value {
     })
 }
 
-/// `namespace` is the tenant that the mover works for. It is empty for probes and listings, which contact no member.
+/// `namespace` is the tenant that the mover works for. It is empty for probes and listings, which
+/// contact no member.
 fn spec(store: &BackupStore, namespace: &str, task: &Task, job: Value, image: &str) -> Value {
     // Names of stores and namespaces have no dots, so these names are unambiguous.
     let tenant = if store.spec.per_namespace_credentials && !namespace.is_empty() {
@@ -97,14 +101,14 @@ fn spec(store: &BackupStore, namespace: &str, task: &Task, job: Value, image: &s
     let secret = format!("{}{tenant}", store.spec.secret_ref.name);
     let (store, place) = (&store.spec, store.spec.location());
     let is_archiver = matches!(task, Task::Archive(_));
-    let only_reads = !is_archiver && !matches!(task, Task::Backup(..) | Task::Probe);
+    let is_read_only = !is_archiver && !matches!(task, Task::Backup(..) | Task::Probe);
     let password = matches!(task, Task::List(_)).then_some(&PASSWORD);
     let entries = place.credentials().iter().chain(password);
     let items: Vec<_> = entries
         .map(|key| json!({"key": key, "path": key}))
         .collect();
     let mut sources = vec![job];
-    // Without items it would be the whole Secret.
+    // An empty `items` list would mount the whole Secret.
     if !items.is_empty() {
         sources.push(json!({"secret": {"name": secret, "items": items, "optional": true}}));
     }
@@ -116,7 +120,7 @@ fn spec(store: &BackupStore, namespace: &str, task: &Task, job: Value, image: &s
     let mut mounts = vec![json!({"name": "job", "mountPath": job::DIRECTORY, "readOnly": true})];
     if let Some(claim) = &store.claim_name {
         volumes.push(json!({"name": "store", "persistentVolumeClaim": {"claimName": claim}}));
-        let mut mount = json!({"name": "store", "mountPath": job::CLAIM, "readOnly": only_reads});
+        let mut mount = json!({"name": "store", "mountPath": job::CLAIM, "readOnly": is_read_only});
         // A mover that processes a tenant's data gets only that tenant's directory.
         if let Some(cluster) = task.clusters().first() {
             mount["subPath"] = json!(cluster.directory());
@@ -130,7 +134,7 @@ fn spec(store: &BackupStore, namespace: &str, task: &Task, job: Value, image: &s
         "terminationMessagePath": job::OUTCOME,
         "volumeMounts": mounts,
     });
-    let mut spec = confined(container, &volumes);
+    let mut spec = restricted_spec(container, &volumes);
     spec["serviceAccountName"] = json!(audience.map(|_| account));
     if is_archiver {
         spec["activeDeadlineSeconds"] = Value::Null;
@@ -138,7 +142,7 @@ fn spec(store: &BackupStore, namespace: &str, task: &Task, job: Value, image: &s
     spec
 }
 
-/// It has the binding, and nothing of the store.
+/// Builds the spec of a masking pod, which gets the binding but no access to the store.
 fn mask_spec(mask: &Mask, binding: &Value) -> Value {
     let container = json!({
         "image": mask.image,
@@ -153,20 +157,20 @@ fn mask_spec(mask: &Mask, binding: &Value) -> Value {
         json!({"name": "job", "projected": {"sources": [binding]}}),
         json!({"name": "tmp", "emptyDir": {"sizeLimit": "1Gi"}}),
     ];
-    confined(container, &volumes)
+    restricted_spec(container, &volumes)
 }
 
-fn confined(mut container: Value, volumes: &[Value]) -> Value {
+fn restricted_spec(mut container: Value, volumes: &[Value]) -> Value {
     container["name"] = json!(crate::model::pods::MOVER_CONTAINER);
     container["imagePullPolicy"] = json!("IfNotPresent");
-    // Threads, and packs in memory with them, are as many as cores.
+    // The CPU limit also bounds the number of threads, and so the packs held in memory.
     container["resources"] = json!({"requests": {"cpu": "50m", "memory": "128Mi"}, "limits": {"cpu": "2", "memory": "1Gi"}});
     json!({
         "hostname": "mover",
         "restartPolicy": "Never",
-        // A day is the most that a verb gets.
+        // A single verb may run for up to a day.
         "activeDeadlineSeconds": 2 * 86_400,
-        // Whatever it is at, it may be killed.
+        // A mover can safely be killed at any point.
         "terminationGracePeriodSeconds": 0,
         "containers": [container],
         "volumes": volumes,

@@ -10,29 +10,30 @@ use crate::model::reason::{Refusal, refuse};
 use crate::model::snapshot::{belongs_to, label};
 use crate::planning::desired::{Wanted, WantedComponent};
 
-fn data_component(wanted: &Wanted) -> Option<&WantedComponent> {
-    let mut components = wanted.components.iter();
-    components.find(|it| it.declared.name == wanted.manifest.bound_component())
+fn data_component(desired: &Wanted) -> Option<&WantedComponent> {
+    let mut components = desired.components.iter();
+    components.find(|it| it.declared.name == desired.manifest.bound_component())
 }
 
 /// Size of a data member's volume, including automatic growth so far.
 pub(super) fn volume_bytes(subject: Subject<'_>) -> u64 {
-    let wanted = subject.wanted;
+    let desired = subject.desired;
     let claims = subject.snapshot.objects.claims.iter().filter(|claim| {
-        belongs_to(*claim, &wanted.cluster_uid)
-            && label(*claim, labels::COMPONENT) == Some(wanted.manifest.bound_component())
+        belongs_to(*claim, &desired.cluster_uid)
+            && label(*claim, labels::COMPONENT) == Some(desired.manifest.bound_component())
     });
     let largest = claims.filter_map(|claim| volumes::requested(claim)).max();
-    let grown = largest.min(wanted.growth.map(|it| it.max));
+    let grown = largest.min(desired.growth.map(|it| it.max));
     grown
-        .max(data_component(wanted).map(|it| it.storage_bytes))
+        .max(data_component(desired).map(|it| it.storage_bytes))
         .unwrap_or(0)
 }
 
-/// Size of the largest backup that the volumes can restore. `None` where all members load the data while they run: the
-/// engine then compresses and replicates it, and the size of the backup proves nothing.
+/// Size of the largest backup that the volumes can restore. `None` where all members load the data
+/// while they run: the engine then compresses and replicates it, and the size of the backup proves
+/// nothing.
 pub(super) fn max_backup_bytes(subject: Subject<'_>) -> Option<u64> {
-    let manifest = &subject.wanted.manifest;
+    let manifest = &subject.desired.manifest;
     let backup = manifest
         .backup
         .as_ref()
@@ -42,10 +43,10 @@ pub(super) fn max_backup_bytes(subject: Subject<'_>) -> Option<u64> {
     (bytes - bytes / 10).checked_div(backup.restore_space_factor.unwrap_or(1).into())
 }
 
-/// Fails if another component than that of the data members bootstraps the cluster.
-pub(super) fn check_topology(wanted: &Wanted) -> Result<(), String> {
-    let data = wanted.manifest.bound_component();
-    match wanted.root(data) {
+/// Fails if a component other than the data component bootstraps the cluster.
+pub(super) fn check_topology(desired: &Wanted) -> Result<(), String> {
+    let data = desired.manifest.bound_component();
+    match desired.root(data) {
         root if root == data => Ok(()),
         root => Err(format!(
             "spec.components[{root}]: a backup cannot be restored into a Database with separate voters. It can be \
@@ -66,7 +67,8 @@ fn restore_bytes(facts: &Facts<'_>, subject: Subject<'_>) -> Option<(u64, u64)> 
     Some((newest.bytes, report.map_or(0, |it| it.log_bytes)))
 }
 
-/// Whether the log takes half of the space that a restore has for it, so that a new backup should shorten it.
+/// Whether the log takes half of the space that a restore has for it, so that a new backup should
+/// shorten it.
 pub(super) fn is_log_too_long(facts: &Facts<'_>, subject: Subject<'_>) -> bool {
     let sizes = restore_bytes(facts, subject).zip(max_backup_bytes(subject));
     // The lower limit prevents continuous backups of a nearly full volume.
@@ -77,7 +79,7 @@ pub(super) fn is_log_too_long(facts: &Facts<'_>, subject: Subject<'_>) -> bool {
 
 /// Fails if the newest backup cannot be restored onto the Database's own spec.
 pub(super) fn is_restorable(facts: &Facts<'_>, subject: Subject<'_>) -> Result<(), Refusal> {
-    check_topology(subject.wanted).map_err(|why| refuse(Reason::NotRestorable, why))?;
+    check_topology(subject.desired).map_err(|why| refuse(Reason::NotRestorable, why))?;
     match restore_bytes(facts, subject).zip(max_backup_bytes(subject)) {
         Some(((backup, log), max)) if backup.saturating_add(log) > max => Err(refuse(
             Reason::NotRestorable,

@@ -10,7 +10,7 @@ use backlot_api::protection::{BackupCheck, BackupCheckResult};
 use backlot_api::{BackupStore, labels};
 
 use super::mover::{self, Run, Work};
-use super::{Facts, Step, Subject, archiver, is_open, since, taken};
+use super::{Facts, Step, Subject, archiver, is_unfinished, since, taken};
 use crate::model::reason::{Refusal, refuse};
 use crate::model::snapshot::label;
 
@@ -41,7 +41,7 @@ pub(super) fn advance(
         }
         Some(check) => check.time.0.as_second() + RETRY_SECONDS,
     };
-    let is_mover_needed = step.job.is_some() || facts.backups.iter().any(|it| is_open(it));
+    let is_mover_needed = step.job.is_some() || facts.backups.iter().any(|it| is_unfinished(it));
     if facts.now.as_second() < due || is_mover_needed {
         return;
     }

@@ -1,4 +1,5 @@
-//! Whether a store works: a mover tries it after each edit, every five minutes, and every minute while it fails.
+//! Health checks of a BackupStore. A mover probes the store after each edit, every five minutes,
+//! and every minute while the store fails.
 
 use backlot_api::Reason;
 use backlot_api::job::{Outcome, Task};
@@ -8,19 +9,20 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
 
 use super::mover::{self, Mover, Run, Work};
-use super::{Act, find, say, since};
+use super::{Act, find, set_condition, since};
 use crate::model::names;
 
-/// Seconds between two tries.
-const AGAIN: i64 = 60;
+/// Seconds before a failed probe is retried.
+const RETRY_SECONDS: i64 = 60;
 /// Seconds between two probes of a working store.
-const INTERVAL: i64 = 300;
+const INTERVAL_SECONDS: i64 = 300;
 
-/// What is done for a store. `pod` has the name of its probe; `trouble` is why that could not be started.
+/// Plans one reconcile of a store. `pod` is its probe pod, and `start_error` is the error of the
+/// last attempt to start that pod.
 pub fn acts(
     store: &Shared<BackupStore>,
     pod: Option<&Pod>,
-    trouble: Option<&str>,
+    start_error: Option<&str>,
     now: Timestamp,
 ) -> Vec<Act> {
     let (generation, mut status) = (
@@ -32,16 +34,16 @@ pub fn acts(
         store.uid().unwrap_or_default(),
         generation.unwrap_or_default()
     );
-    let told = find(&status.conditions, "Ready").filter(|it| it.observed_generation == generation);
+    let ready = find(&status.conditions, "Ready").filter(|it| it.observed_generation == generation);
     let stop = || Vec::from_iter(pod.map(|pod| Act::Stop(Box::new(pod.clone()))));
     // The probe succeeded, but the deletion of its pod was rejected.
-    let is_left_over = told.is_some_and(|it| it.reason == Reason::NotFullyApplied)
+    let is_left_over = ready.is_some_and(|it| it.reason == Reason::NotFullyApplied)
         && pod.is_some_and(crate::model::pods::has_mover_ended);
     let is_recent = status
         .last_probe_time
         .as_ref()
-        .is_some_and(|it| since(it.0, now) < INTERVAL);
-    if is_recent && told.is_some_and(|it| it.status == "True")
+        .is_some_and(|it| since(it.0, now) < INTERVAL_SECONDS);
+    if is_recent && ready.is_some_and(|it| it.status == "True")
         || is_left_over
         || pod.is_some_and(|pod| mover::job_of(pod) != Some(&job))
     {
@@ -54,37 +56,38 @@ pub fn acts(
         store: store.clone(),
         work: Work::Task(Task::Probe),
     }))];
-    let unstarted = Run::Waiting(trouble.map(str::to_owned));
-    let (said, mut acts) = match pod.map_or(unstarted, |pod| mover::of_pod(pod, now, trouble)) {
-        Run::Ended(Outcome::Failed(why), at) if since(at, now) < AGAIN => {
-            ((false, Reason::StoreFailed, why), vec![])
-        }
-        Run::Ended(Outcome::Failed(why), _) => ((false, Reason::StoreFailed, why), stop()),
-        Run::Ended(..) => {
-            status.last_probe_time = Some(now.into());
-            (
+    let unstarted = Run::Waiting(start_error.map(str::to_owned));
+    let (condition, mut actions) =
+        match pod.map_or(unstarted, |pod| mover::of_pod(pod, now, start_error)) {
+            Run::Ended(Outcome::Failed(why), at) if since(at, now) < RETRY_SECONDS => {
+                ((false, Reason::StoreFailed, why), vec![])
+            }
+            Run::Ended(Outcome::Failed(why), _) => ((false, Reason::StoreFailed, why), stop()),
+            Run::Ended(..) => {
+                status.last_probe_time = Some(now.into());
                 (
-                    true,
-                    Reason::StoreAvailable,
-                    "written, read and listed".to_owned(),
-                ),
-                vec![],
-            )
-        }
-        Run::Waiting(Some(why)) => ((false, Reason::MoverNotStarting, why), start),
-        Run::Waiting(None) => return start,
-        Run::Running => return vec![],
-    };
-    say(
+                    (
+                        true,
+                        Reason::StoreAvailable,
+                        "a test object was written, read and listed".to_owned(),
+                    ),
+                    vec![],
+                )
+            }
+            Run::Waiting(Some(why)) => ((false, Reason::MoverNotStarting, why), start),
+            Run::Waiting(None) => return start,
+            Run::Running => return vec![],
+        };
+    set_condition(
         &mut status.conditions,
-        ("Ready", said.0, said.1, &said.2),
+        ("Ready", condition.0, condition.1, &condition.2),
         generation,
         now,
     );
     if store.status.as_ref() != Some(&status) {
-        let mut judged = BackupStore::clone(store);
-        judged.status = Some(status);
-        acts.insert(0, Act::Judge(Box::new(judged)));
+        let mut updated = BackupStore::clone(store);
+        updated.status = Some(status);
+        actions.insert(0, Act::Judge(Box::new(updated)));
     }
-    acts
+    actions
 }

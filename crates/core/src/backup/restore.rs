@@ -1,8 +1,11 @@
-//! A Database that begins with a backup: its founder is given the data and founds the cluster with it, or the cluster
-//! is given it once all members run. Then it is masked, and checked.
+//! Restores a backup into a new Database.
 //!
-//! Invariant: while `spec.restoreFrom` is there, no client is let in before the whole backup is loaded. A restore
-//! that cannot succeed ends with the reason `RestoreFailed`.
+//! Depending on the image, either the bootstrap member loads the data before it bootstraps the
+//! cluster, or the cluster loads the data once all members run. The data is then masked and
+//! verified.
+//!
+//! Invariant: while `spec.restoreFrom` is set, no client is admitted before the whole backup is
+//! loaded. A restore that cannot succeed ends with the reason `RestoreFailed`.
 
 use backlot_api::DatabaseStatus;
 use backlot_api::Reason;
@@ -14,7 +17,7 @@ use jiff::Timestamp;
 
 use super::mover::{self, Run, Work};
 use super::{
-    Facts, RESTORED, SOON, Step, Subject, find, is_open, masking, preflight, since,
+    Facts, REQUEUE_BUSY, RESTORED, Step, Subject, find, is_unfinished, masking, preflight, since,
     volume_snapshots,
 };
 use crate::model::conditions::Conditions as _;
@@ -23,9 +26,10 @@ use crate::model::reason::{Refusal, refuse};
 use crate::records::origin;
 use crate::records::{bootstrap_record, staging};
 
-/// Seconds before the second attempt. The pause doubles with each further one.
-const AGAIN: i64 = 30;
-/// Attempts after which a restore has failed. Their pauses give the archiver time to store a recent log.
+/// Seconds before the second attempt. The delay doubles with each further attempt.
+const RETRY_SECONDS: i64 = 30;
+/// Attempts after which a restore has failed. Their pauses give the archiver time to store a recent
+/// log.
 const MAX_ATTEMPTS: u32 = 5;
 
 /// Advances a restore. Returns whether backups have to wait for it.
@@ -37,11 +41,11 @@ pub(super) fn advance(
 ) -> bool {
     let database = subject.database();
     if let Some(switch) = origin::completed_switch(database) {
-        subject.say(status, (RESTORED, true, Reason::Restored, &switch.summary));
+        subject.set_condition(status, (RESTORED, true, Reason::Restored, &switch.summary));
         return false;
     }
-    let told = find(&status.conditions, RESTORED).cloned();
-    if told.as_ref().is_some_and(origin::is_over) || origin::has_failed(database) {
+    let condition = find(&status.conditions, RESTORED).cloned();
+    if condition.as_ref().is_some_and(origin::is_over) || origin::has_failed(database) {
         return subject.is_closed();
     }
     let Some(from) = origin::of(database) else {
@@ -49,15 +53,15 @@ pub(super) fn advance(
         return false;
     };
     let backup = status.backup.get_or_insert_default();
-    if told
+    if condition
         .as_ref()
         .is_some_and(|it| it.reason == Reason::RestoreFailed)
     {
         // The spec was edited after the failure.
         backup.restore_failures = None;
     }
-    let (takers, has_data) = takers(subject, backup.restored.is_some());
-    let job = format!("restore-{}", subject.wanted.cluster_uid);
+    let (recipients, has_data) = recipients(subject, backup.restored.is_some());
+    let job = format!("restore-{}", subject.desired.cluster_uid);
     let state = match mover::run(facts, &job) {
         Some(Run::Ended(Outcome::Restored(restored), _)) if backup.restored.is_none() => {
             (backup.restored, backup.restore_failures) = (Some(restored), None);
@@ -66,40 +70,45 @@ pub(super) fn advance(
         }
         Some(Run::Running) => {
             step.job = Some(job);
-            // A failure is shown until a try succeeds.
+            // The last failure stays in the status until an attempt succeeds.
             return true;
         }
         _ if has_data => finish(facts, subject, from, status, step),
         Some(Run::Ended(Outcome::Refused(why), _)) => Err(refuse(Reason::RestoreFailed, why)),
         Some(Run::Ended(Outcome::Failed(why), at)) => {
             let failure = count_failure(status, at, &why);
-            step.job = is_pausing(facts, status).then_some(job);
+            step.job = is_backing_off(facts, status).then_some(job);
             Err(failure)
         }
-        // The founder has not said it yet.
+        // The bootstrap member has not reported the restored data yet.
         Some(Run::Ended(..)) => {
             step.job = Some(job);
             Ok(None)
         }
         Some(Run::Waiting(_)) | None => {
-            match begin(facts, subject, (from, &job), &takers, status, step) {
-                Ok(()) if told.is_some_and(|told| told.reason == Reason::RestoreRetrying) => {
+            match start_mover(facts, subject, (from, &job), &recipients, status, step) {
+                Ok(())
+                    if condition
+                        .is_some_and(|condition| condition.reason == Reason::RestoreRetrying) =>
+                {
                     return true;
                 }
-                begun => begun.map(|()| None),
+                started => started.map(|()| None),
             }
         }
     };
     let progress = format!("a backup of {} is being restored", from.database_name);
     match &state {
-        Ok(Some(message)) => subject.say(status, (RESTORED, true, Reason::Restored, message)),
-        Ok(None) => subject.say(status, (RESTORED, false, Reason::Restoring, &progress)),
+        Ok(Some(message)) => {
+            subject.set_condition(status, (RESTORED, true, Reason::Restored, message))
+        }
+        Ok(None) => subject.set_condition(status, (RESTORED, false, Reason::Restoring, &progress)),
         Err(Refusal { reason, message }) => {
-            subject.say(status, (RESTORED, false, *reason, message));
+            subject.set_condition(status, (RESTORED, false, *reason, message));
         }
     }
-    step.again = Some(SOON);
-    // A Database that serves is backed up, also while its check waits.
+    step.again = Some(REQUEUE_BUSY);
+    // A Database that accepts clients is backed up even while its verification is pending.
     !has_data || subject.is_closed() || step.job.is_some() && state.is_ok()
 }
 
@@ -127,38 +136,43 @@ fn count_failure(status: &mut DatabaseStatus, at: Timestamp, why: &str) -> Refus
 }
 
 /// Whether the pause after the last failed attempt is still running.
-fn is_pausing(facts: &Facts<'_>, status: &DatabaseStatus) -> bool {
+fn is_backing_off(facts: &Facts<'_>, status: &DatabaseStatus) -> bool {
     let failures = status
         .backup
         .as_ref()
         .and_then(|it| it.restore_failures.as_ref());
     failures.is_some_and(|it| {
-        since(it.last_failure_time.0, facts.now) < AGAIN << (it.count.clamp(1, MAX_ATTEMPTS) - 1)
+        since(it.last_failure_time.0, facts.now)
+            < RETRY_SECONDS << (it.count.clamp(1, MAX_ATTEMPTS) - 1)
     })
 }
 
-/// Members that can receive the data now, and whether it has arrived. `is_sent`: the mover has reported success.
-fn takers(subject: Subject<'_>, is_sent: bool) -> (Vec<&MemberStatus>, bool) {
-    let manifest = &subject.wanted.manifest;
+/// Members that can receive the data now, and whether it has arrived. `is_sent`: the mover has
+/// reported success.
+fn recipients(subject: Subject<'_>, is_sent: bool) -> (Vec<&MemberStatus>, bool) {
+    let manifest = &subject.desired.manifest;
     if manifest.restores_running() {
-        // One member's report proves nothing. If the mover's was lost, the others are asked: for a loaded cluster
-        // the verb succeeds without any effect.
-        let mut takers = subject.serving();
-        takers.retain(|member| !member.restored && subject.is_ready());
+        // One member's report is not sufficient. If the mover's outcome was lost, the restore is
+        // repeated on the other members. On a loaded cluster the verb succeeds without any effect.
+        let mut recipients = subject.serving();
+        recipients.retain(|member| !member.restored && subject.is_ready());
         let is_reported = subject.members().flatten().any(|member| member.restored);
         let is_unanimous = subject.members().all(|it| it.is_some_and(|it| it.restored));
         let was_open = !bootstrap_record::was_never_open(subject.snapshot, manifest);
-        return (takers, was_open || is_reported && (is_sent || is_unanimous));
+        return (
+            recipients,
+            was_open || is_reported && (is_sent || is_unanimous),
+        );
     }
     let mut groups = subject.database().status.iter().flat_map(|it| &it.groups);
-    let group = groups.find(|it| it.component == subject.wanted.manifest.bound_component());
+    let group = groups.find(|it| it.component == subject.desired.manifest.bound_component());
     let named = group.and_then(|group| group.bootstrap_member.as_ref());
-    let founder = named.and_then(|it| subject.snapshot.agents.get(&it.member)?.known());
+    let bootstrap_member = named.and_then(|it| subject.snapshot.agents.get(&it.member)?.known());
     let can_load =
         |it: &&MemberStatus| it.view_generation.is_some() && has_current_pod(subject, &it.member);
     (
-        Vec::from_iter(founder.filter(can_load)),
-        group.is_some_and(|it| it.bootstrapped) || founder.is_some_and(|it| it.restored),
+        Vec::from_iter(bootstrap_member.filter(can_load)),
+        group.is_some_and(|it| it.bootstrapped) || bootstrap_member.is_some_and(|it| it.restored),
     )
 }
 
@@ -174,27 +188,27 @@ fn has_current_pod(subject: Subject<'_>, member: &str) -> bool {
     records.any(|it| it.name == member && Some(it.revision) == revision)
 }
 
-fn begin(
+fn start_mover(
     facts: &Facts<'_>,
     subject: Subject<'_>,
     (from, job): (&RestoreFrom, &str),
-    takers: &[&MemberStatus],
+    recipients: &[&MemberStatus],
     status: &mut DatabaseStatus,
     step: &mut Step,
 ) -> Result<(), Refusal> {
     let (store, repository) = facts.offers.source(from)?;
     masking::named(store, from)?;
-    // Once the founder's volume is made from it, the snapshot may go.
+    // Record the snapshot, which may be deleted once the bootstrap member's volume exists.
     let volume = &mut status.backup.get_or_insert_default().volume;
     if volume.is_none() {
         *volume = volume_snapshots::chosen(facts, subject, from, step)?;
     }
     let choice = choice(subject, from, volume.clone());
-    if takers.is_empty() {
+    if recipients.is_empty() {
         return Ok(());
     }
     let (names, domain) = (
-        takers.iter().map(|it| &it.member),
+        recipients.iter().map(|it| &it.member),
         &subject.snapshot.operator.cluster_domain,
     );
     let mut cluster = mover::cluster(subject.database(), names, domain);
@@ -206,7 +220,7 @@ fn begin(
 
 fn choice(subject: Subject<'_>, from: &RestoreFrom, volume: Option<Volume>) -> Choice {
     Choice {
-        engine: subject.wanted.manifest.engine.clone(),
+        engine: subject.desired.manifest.engine.clone(),
         backup: from.backup_name.clone(),
         time: from.target_time,
         mask: from.mask_statements.clone(),
@@ -217,7 +231,7 @@ fn choice(subject: Subject<'_>, from: &RestoreFrom, volume: Option<Volume>) -> C
     }
 }
 
-/// Has the data masked, then checked; answers what it is when that is done.
+/// Masks and verifies the data. Returns a description of the restore when both are done.
 fn finish(
     facts: &Facts<'_>,
     subject: Subject<'_>,
@@ -228,7 +242,7 @@ fn finish(
     // Some engines load the data only when they bootstrap.
     let degraded = subject.database().true_condition("Degraded");
     if let Some(failed) = degraded.filter(|it| it.reason == Reason::BootstrapFailed)
-        && !is_pausing(facts, status)
+        && !is_backing_off(facts, status)
     {
         return Err(count_failure(status, facts.now, &failed.message));
     }
@@ -236,14 +250,14 @@ fn finish(
         .backup
         .as_ref()
         .is_some_and(|it| it.masked_by.is_some());
-    let is_new = bootstrap_record::was_never_open(subject.snapshot, &subject.wanted.manifest);
+    let is_new = bootstrap_record::was_never_open(subject.snapshot, &subject.desired.manifest);
     if from.mask_name.is_some() && !is_masked && is_new {
         status.backup.get_or_insert_default().masked_by =
             Some(masking::advance(facts, subject, from, step)?);
         return Ok(None);
     }
     let restored = status.backup.as_ref().and_then(|it| it.restored.as_ref());
-    let what = restored.map_or(format!("a backup of {}", from.database_name), |it| {
+    let description = restored.map_or(format!("a backup of {}", from.database_name), |it| {
         let point = from
             .target_position
             .clone()
@@ -263,42 +277,48 @@ fn finish(
         .iter()
         .filter(|it| it.verb == Verb::Restore.name());
     let warnings = warnings.map(|it| format!("; warning: {}", it.message));
-    let what = [what].into_iter().chain(masked).chain(warnings).collect();
-    verify(facts, subject, from, what, status, step)
+    let description = [description]
+        .into_iter()
+        .chain(masked)
+        .chain(warnings)
+        .collect();
+    verify(facts, subject, from, description, status, step)
 }
 
-/// Has the data checked once the Database is ready; answers what it is when that is done.
+/// Verifies the data once the Database is ready. Returns a description of the restore when done.
 fn verify(
     facts: &Facts<'_>,
     subject: Subject<'_>,
     from: &RestoreFrom,
-    what: String,
+    description: String,
     status: &mut DatabaseStatus,
     step: &mut Step,
 ) -> Result<Option<String>, Refusal> {
     let is_staging = staging::target(subject.database()).is_some();
     let is_changing = status.groups.iter().any(|it| !it.changes.is_empty());
-    let job = format!("verify-{}", subject.wanted.cluster_uid);
+    let job = format!("verify-{}", subject.desired.cluster_uid);
     let run = mover::run(facts, &job);
     step.job = run.as_ref().map(|_| job.clone());
     match run {
         Some(Run::Ended(Outcome::Damaged(why), _)) => Err(refuse(Reason::VerificationFailed, why)),
         Some(Run::Ended(Outcome::Failed(why), at)) if is_staging => {
             let failure = count_failure(status, at, &why);
-            step.job.take_if(|_| !is_pausing(facts, status));
+            step.job.take_if(|_| !is_backing_off(facts, status));
             Err(failure)
         }
         Some(Run::Ended(Outcome::Failed(why) | Outcome::Refused(why), at)) => {
-            step.job.take_if(|_| since(at, facts.now) >= AGAIN);
+            step.job.take_if(|_| since(at, facts.now) >= RETRY_SECONDS);
             Err(refuse(Reason::NotVerifiedYet, why))
         }
-        Some(Run::Ended(..)) => Ok(Some(format!("{what}; checked"))),
+        Some(Run::Ended(..)) => Ok(Some(format!("{description}; checked"))),
         Some(Run::Running) => Ok(None),
         _ if !subject.is_ready() || is_staging && is_changing => Ok(None),
-        None if !subject.is_closed() && facts.backups.iter().any(|backup| is_open(backup)) => {
+        None if !subject.is_closed()
+            && facts.backups.iter().any(|backup| is_unfinished(backup)) =>
+        {
             Ok(None)
         }
-        _ if !subject.wanted.has(Verb::Verify) => Ok(Some(what)),
+        _ if !subject.desired.has(Verb::Verify) => Ok(Some(description)),
         Some(Run::Waiting(_)) | None => {
             let first = subject.serving().first().map(|member| &member.member);
             let cluster = mover::cluster(
@@ -308,7 +328,7 @@ fn verify(
             );
             let store = facts.offers.store(&from.store_name)?;
             let is_new =
-                bootstrap_record::was_never_open(subject.snapshot, &subject.wanted.manifest);
+                bootstrap_record::was_never_open(subject.snapshot, &subject.desired.manifest);
             if first.is_some() {
                 mover::want(
                     facts,

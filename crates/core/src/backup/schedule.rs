@@ -1,5 +1,7 @@
-//! When the next backup is due. The DatabaseBackups themselves are the only memory: one that was missed is made up
-//! once, and a Database without any gets one at once.
+//! Decides when the next backup is due.
+//!
+//! The existing DatabaseBackups are the only state. Missed runs cause a single catch-up backup, and
+//! a Database without a scheduled backup gets one immediately.
 
 use backlot_api::Reason;
 use backlot_api::{DatabaseBackup, DatabaseBackupSpec, Shared, labels};
@@ -8,21 +10,24 @@ use kube::ResourceExt as _;
 
 use super::execution::method;
 use super::log_status::lacks_base;
-use super::{Act, Facts, SOON, Step, Subject, conditions_of, find, is_open, made, since, taken};
+use super::{
+    Act, Facts, REQUEUE_BUSY, Step, Subject, conditions_of, creation_time, find, is_unfinished,
+    since, taken,
+};
 use crate::model::calendar;
 use crate::model::reason::{Refusal, refuse};
 use crate::model::snapshot::label;
 
-/// Seconds after a failure until the next try, times the failures in a row that are kept.
-const AGAIN: i64 = 300;
-/// Seconds that a backup may be late, beside the time that the last one took.
+/// Retry delay in seconds. It is multiplied by the number of retained consecutive failures.
+const RETRY_SECONDS: i64 = 300;
+/// Seconds that a backup may be late, in addition to the duration of the previous backup.
 pub(super) const GRACE: i64 = 3600;
-/// Failed backups of a schedule whose objects stay.
+/// Number of failed scheduled DatabaseBackups to retain.
 const FAILURES_KEPT: usize = 3;
 /// Minimum seconds between a backup and one that damage triggers. The cause may persist.
 const REPAIR_PAUSE: i64 = 120;
 
-/// The first time of a schedule after `then`, or why there is none.
+/// Returns the first scheduled time after `then`. Fails if the schedule is invalid.
 pub(super) fn next(
     subject: Subject<'_>,
     schedule: &str,
@@ -39,7 +44,9 @@ pub(super) fn next(
     })
 }
 
-/// Whether it is time for the next of `own`, the oldest first; or it `is_needed` anyway. Drops old failures.
+/// Whether a backup should be created now. Also deletes old failed DatabaseBackups.
+///
+/// `own` lists the existing backups, oldest first. `is_needed` requests a backup ahead of schedule.
 pub(super) fn is_due(
     facts: &Facts<'_>,
     subject: Subject<'_>,
@@ -50,27 +57,31 @@ pub(super) fn is_due(
 ) -> bool {
     let mut scheduled = own.to_vec();
     scheduled.retain(|backup| label(*backup, labels::SCHEDULED).is_some());
-    let is_failed = |backup: &&&Shared<DatabaseBackup>| !is_open(backup) && taken(backup).is_none();
+    let is_failed =
+        |backup: &&&Shared<DatabaseBackup>| !is_unfinished(backup) && taken(backup).is_none();
     let old = scheduled.iter().rev().filter(is_failed).skip(FAILURES_KEPT);
     step.acts
         .extend(old.map(|backup| Act::Drop((*backup).clone())));
 
     let last = scheduled.iter().rfind(|backup| taken(backup).is_some());
-    // A schedule that cannot be read is told of, and keeps nobody from the first backup.
-    let is_time = last
-        .is_none_or(|last| next(subject, schedule, made(last)).is_ok_and(|next| next <= facts.now));
+    // An invalid schedule is reported in the status, but does not prevent the first backup.
+    let is_time = last.is_none_or(|last| {
+        next(subject, schedule, creation_time(last)).is_ok_and(|next| next <= facts.now)
+    });
     let failures: Vec<_> = scheduled.iter().rev().take_while(is_failed).collect();
     let failed = failures
         .first()
         .and_then(|backup| find(conditions_of(backup), "Failed"));
-    let rests = failed.is_some_and(|failed| {
+    let is_backing_off = failed.is_some_and(|failed| {
         since(failed.last_transition_time.0, facts.now)
-            < AGAIN * i64::try_from(failures.len()).unwrap_or(1)
+            < RETRY_SECONDS * i64::try_from(failures.len()).unwrap_or(1)
     });
-    (is_time || is_needed) && !rests && !facts.backups.iter().any(|backup| is_open(backup))
+    (is_time || is_needed)
+        && !is_backing_off
+        && !facts.backups.iter().any(|backup| is_unfinished(backup))
 }
 
-/// Orders a backup if one is due.
+/// Creates a DatabaseBackup if one is due.
 pub(super) fn advance(facts: &Facts<'_>, subject: Subject<'_>, step: &mut Step) {
     let Some(settings) = subject.settings else {
         return;
@@ -91,26 +102,27 @@ pub(super) fn advance(facts: &Facts<'_>, subject: Subject<'_>, step: &mut Step) 
     if !is_possible || !is_time {
         return;
     }
-    step.again = Some(SOON);
-    // While a new database grows its members are told much, which would end a backup.
+    step.again = Some(REQUEUE_BUSY);
+    // While a new database adds members, the frequent changes would interrupt a backup.
     if subject.is_ready() || subject.own(facts).iter().any(|it| taken(it).is_some()) {
         order(facts, subject, None, step);
     }
 }
 
-/// Orders a scheduled backup, or a volume snapshot of this class: one in a minute at most.
+/// Creates a scheduled DatabaseBackup, at most once a minute. With `class`, the backup is a volume
+/// snapshot of that VolumeSnapshotClass.
 pub(super) fn order(
     facts: &Facts<'_>,
     subject: Subject<'_>,
     class: Option<&String>,
     step: &mut Step,
 ) {
-    let database = subject.wanted.name.clone();
+    let database = subject.desired.name.clone();
     let kind = class.map_or("", |_| "-snapshot");
     let name = format!("{database}{kind}-{}", facts.now.strftime("%Y%m%d-%H%M"));
     let spec = DatabaseBackupSpec::new(database, class.cloned());
     let mut backup = DatabaseBackup::new(&name, spec);
-    backup.metadata.namespace = Some(subject.wanted.namespace.clone());
+    backup.metadata.namespace = Some(subject.desired.namespace.clone());
     backup
         .labels_mut()
         .insert(labels::SCHEDULED.to_owned(), "true".to_owned());

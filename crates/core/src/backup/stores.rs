@@ -1,5 +1,7 @@
-//! Which stores a namespace may use. Invariant: no backup is read for another namespace than its own, unless
-//! the store's administrator has written that down.
+//! Decides which BackupStores a namespace may use.
+//!
+//! Invariant: a namespace can read another namespace's backups only with a restore grant from the
+//! store's administrator.
 
 use std::collections::BTreeMap;
 
@@ -12,16 +14,16 @@ use kube::core::{Selector, SelectorExt as _};
 use crate::model::reason::{Refusal, refuse};
 use crate::model::snapshot::label;
 
-/// The stores, as one namespace sees them.
+/// The BackupStores, and the identity of the namespace that requests access.
 #[derive(Clone, Copy, Debug)]
 pub struct Offers<'a> {
-    /// All of them, by name.
+    /// All BackupStores, in name order.
     pub stores: &'a [Shared<BackupStore>],
-    /// The namespace.
+    /// Name of the namespace.
     pub namespace: &'a str,
-    /// Its UID, which identifies the owner of backups.
+    /// UID of the namespace, which identifies the owner of backups.
     pub uid: &'a str,
-    /// Its labels.
+    /// Labels of the namespace.
     pub labels: &'a BTreeMap<String, String>,
 }
 
@@ -33,25 +35,27 @@ impl<'a> Offers<'a> {
         })
     }
 
-    /// The store of this name, or why the namespace cannot use it.
+    /// Returns the named store. Fails if it does not exist or does not select the namespace.
     pub(super) fn store(self, name: &str) -> Result<&'a Shared<BackupStore>, Refusal> {
         self.offered()
             .find(|store| store.name_any() == name)
             .ok_or_else(|| {
                 let others: Vec<_> = self.offered().map(ResourceExt::name_any).collect();
                 let others = match others.as_slice() {
-                    [] => "none is; an administrator makes one".to_owned(),
-                    others => format!("these are: {}", others.join(", ")),
+                    [] => "ask an administrator to create one".to_owned(),
+                    others => format!("available stores: {}", others.join(", ")),
                 };
                 let namespace = self.namespace;
                 refuse(
                     Reason::StoreNotFound,
-                    format!("no BackupStore {name} is offered to namespace {namespace}; {others}"),
+                    format!(
+                        "no BackupStore {name} is available to namespace {namespace}; {others}"
+                    ),
                 )
             })
     }
 
-    /// The store and the repository that a restore reads, or why it may not.
+    /// Returns the store and the repository that a restore reads. Fails if access is not granted.
     pub(super) fn source(
         self,
         from: &RestoreFrom,
@@ -64,15 +68,17 @@ impl<'a> Offers<'a> {
         if namespace != own && !self.may_copy(store, namespace) {
             let store = &from.store_name;
             let message = format!(
-                "spec.restoreFrom.databaseName: backups of namespace {namespace} are not for {own}. An administrator \
-                 allows it in spec.restoreGrants of BackupStore {store}"
+                "spec.restoreFrom.databaseName: namespace {own} may not restore backups of \
+                 namespace {namespace}. Ask an administrator to allow it in spec.restoreGrants \
+                 of BackupStore {store}"
             );
             return Err(refuse(Reason::RestoreNotGranted, message));
         }
         Ok((store, format!("{namespace}/{name}")))
     }
 
-    /// Whether the store lets this namespace restore all backups stored under the namespace name `from`.
+    /// Whether the store lets this namespace restore all backups stored under the namespace name
+    /// `from`.
     pub(super) fn may_copy(self, store: &BackupStore, from: &str) -> bool {
         store.spec.restore_grants.iter().any(|it| {
             it.from_namespace == from
@@ -94,13 +100,14 @@ impl<'a> Offers<'a> {
         }
         let namespace = self.namespace;
         let message = format!(
-            "VolumeSnapshotClass {class} is not offered to namespace {namespace}. An administrator lists it in \
-             spec.volumeSnapshotClassNames of a BackupStore"
+            "VolumeSnapshotClass {class} is not available to namespace {namespace}. Ask an \
+             administrator to add it to spec.volumeSnapshotClassNames of a BackupStore"
         );
         Err(refuse(Reason::SnapshotClassNotFound, message))
     }
 
-    /// What holds for a Database that says nothing itself: the default of the first store that has one.
+    /// Returns the settings that a Database without `spec.backup` inherits: the default policy of
+    /// the first available store that has one. Verification and staging Databases inherit none.
     pub fn default_for(self, database: &Database) -> Option<BackupSettings> {
         if database.spec.backup.is_some() || label(database, labels::VERIFIES).is_some() {
             return None;

@@ -1,5 +1,8 @@
-//! What status says of a Database's backups. Invariant: it is Protected only by backups that are complete, of
-//! this cluster, and in the store that it names; and nothing in it changes while all is well and nothing is due.
+//! Computes a Database's `status.backup` and its `Protected` condition.
+//!
+//! Invariants:
+//! - Only complete backups of the current cluster in the configured store count as protection.
+//! - The status does not change while backups are healthy and nothing is due.
 
 use backlot_api::Reason;
 use backlot_api::protection::BackupSettings;
@@ -13,8 +16,8 @@ use kube::ResourceExt as _;
 use super::log_status::{archive_problem, lacks_base, log, log_start, time};
 use super::verification::{self, VERIFIED};
 use super::{
-    Facts, PROTECTED, Subject, conditions_of, execution, find, made, preflight, presence, schedule,
-    since, taken, volume_snapshots,
+    Facts, PROTECTED, Subject, conditions_of, creation_time, execution, find, preflight, presence,
+    schedule, since, taken, volume_snapshots,
 };
 use crate::lifecycle::stopping::final_archive;
 use crate::model::names;
@@ -22,58 +25,60 @@ use crate::model::reason::{Refusal, refuse};
 use crate::model::snapshot::label;
 
 pub(super) fn tell(
-    [facts, of_snapshots]: [&Facts<'_>; 2],
+    [facts, snapshot_facts]: [&Facts<'_>; 2],
     subject: Subject<'_>,
     status: &mut DatabaseStatus,
 ) {
     let own = subject.own(facts);
-    let ends = || {
+    let completion_times = || {
         own.iter()
             .filter_map(|backup| Some(taken(backup)?.completion_time.clone()))
     };
-    let trials = own
+    let verifications = own
         .iter()
         .filter_map(|backup| find(conditions_of(backup), VERIFIED));
-    let verified = trials
+    let verified = verifications
         .filter(|it| it.status == "True")
         .map(|it| it.last_transition_time.clone());
     let log = log(subject);
-    let told = status.backup.get_or_insert_default();
-    told.last_backup_time = ends().max();
-    told.last_volume_snapshot_time = volume_snapshots::last(of_snapshots, subject);
-    told.earliest_restore_time = log_start(facts, subject).or(ends().min());
-    told.last_verification_time = verified.max().max(told.last_verification_time.take());
+    let backup_status = status.backup.get_or_insert_default();
+    backup_status.last_backup_time = completion_times().max();
+    backup_status.last_volume_snapshot_time = volume_snapshots::last(snapshot_facts, subject);
+    backup_status.earliest_restore_time = log_start(facts, subject).or(completion_times().min());
+    backup_status.last_verification_time = verified
+        .max()
+        .max(backup_status.last_verification_time.take());
     let has_log = own
         .iter()
         .any(|it| taken(it).is_some_and(|it| it.log_from.is_some()));
     let before_gap = archive_problem(facts, subject).and_then(|it| time(it.recoverable_to?));
-    told.latest_restore_time = match log.filter(|_| has_log) {
+    backup_status.latest_restore_time = match log.filter(|_| has_log) {
         _ if before_gap.is_some() => before_gap,
         Some(LogState::Current) => None,
-        Some(LogState::Behind(until)) => time(until).max(ends().max()),
-        Some(LogState::New) | None => ends().max(),
+        Some(LogState::Behind(until)) => time(until).max(completion_times().max()),
+        Some(LogState::New) | None => completion_times().max(),
     };
-    let verified = told.last_verification_time.clone();
+    let verified = backup_status.last_verification_time.clone();
     let Some(settings) = subject.settings else {
         return status
             .conditions
             .retain(|condition| condition.type_ != PROTECTED);
     };
     let mut parts = [
-        backups(facts, subject, settings),
-        archive(facts, subject, settings).map(str::to_owned),
+        check_backups(facts, subject, settings),
+        check_archive(facts, subject, settings).map(str::to_owned),
         presence::verdict(facts, subject).map(|()| String::new()),
-        trials_of(facts, subject, settings, verified),
-        volume_snapshots::verdict(of_snapshots, subject).map(|()| String::new()),
+        check_verification(facts, subject, settings, verified),
+        volume_snapshots::verdict(snapshot_facts, subject).map(|()| String::new()),
         preflight::is_restorable(facts, subject).map(|()| String::new()),
     ];
-    // What has an alert of its own is not hidden by a backup that failed for the same cause.
+    // A problem with its own alert takes precedence over a backup that failed for the same cause.
     let is_behind = matches!(log, Some(LogState::Behind(_)));
-    let is_grave = |it: &Refusal| {
+    let has_alert = |it: &Refusal| {
         [Reason::VerificationFailed, Reason::ArchiveDamaged].contains(&it.reason)
             || it.reason == Reason::LogArchiveLagging && is_behind
     };
-    parts.sort_by_key(|part| !part.as_ref().is_err_and(is_grave));
+    parts.sort_by_key(|part| !part.as_ref().is_err_and(has_alert));
     set_protected(subject, status, parts.into_iter().collect());
 }
 
@@ -83,9 +88,9 @@ fn set_protected(
     verdict: Result<String, Refusal>,
 ) {
     match verdict {
-        Ok(message) => subject.say(status, (PROTECTED, true, Reason::BackedUp, &message)),
+        Ok(message) => subject.set_condition(status, (PROTECTED, true, Reason::BackedUp, &message)),
         Err(Refusal { reason, message }) => {
-            subject.say(status, (PROTECTED, false, reason, &message));
+            subject.set_condition(status, (PROTECTED, false, reason, &message));
         }
     }
 }
@@ -94,10 +99,10 @@ fn set_protected(
 pub(super) fn tell_stopped(facts: &Facts<'_>, subject: Subject<'_>, status: &mut DatabaseStatus) {
     if subject.settings.is_some() && subject.own(facts).iter().all(|it| taken(it).is_none()) {
         let message = "the current data has no backup; start the Database to take one";
-        return subject.say(status, (PROTECTED, false, Reason::NoBackupYet, message));
+        return subject.set_condition(status, (PROTECTED, false, Reason::NoBackupYet, message));
     }
     if let Err(Refusal { reason, message }) = presence::verdict(facts, subject) {
-        return subject.say(status, (PROTECTED, false, reason, &message));
+        return subject.set_condition(status, (PROTECTED, false, reason, &message));
     }
     let has_recovered = presence::last_check(facts, subject)
         .zip(find(&status.conditions, PROTECTED))
@@ -119,9 +124,9 @@ pub(super) fn tell_stopped(facts: &Facts<'_>, subject: Subject<'_>, status: &mut
             .backup
             .as_ref()
             .and_then(|it| it.last_verification_time.clone());
-        let verdict = trials_of(&at_stop, subject, settings, verified)
+        let verdict = check_verification(&at_stop, subject, settings, verified)
             .and(preflight::is_restorable(&at_stop, subject))
-            .and(backups(&at_stop, subject, settings));
+            .and(check_backups(&at_stop, subject, settings));
         set_protected(subject, status, verdict);
     }
     let has_log = subject.archives() && super::wants_archive(subject.database()).is_some();
@@ -136,7 +141,7 @@ pub(super) fn tell_stopped(facts: &Facts<'_>, subject: Subject<'_>, status: &mut
             .get_or_insert(stop.request_time);
     }
     if !stop.log_archived || stop.final_archive_failed {
-        subject.say(
+        subject.set_condition(
             status,
             (
                 PROTECTED,
@@ -148,7 +153,7 @@ pub(super) fn tell_stopped(facts: &Facts<'_>, subject: Subject<'_>, status: &mut
     }
 }
 
-fn backups(
+fn check_backups(
     facts: &Facts<'_>,
     subject: Subject<'_>,
     settings: &BackupSettings,
@@ -173,7 +178,7 @@ fn backups(
     let due = schedule::next(
         subject,
         &settings.policy.schedule,
-        newest.map_or(facts.now, |it| made(it.0)),
+        newest.map_or(facts.now, |it| creation_time(it.0)),
     )?;
     let mut later = own
         .iter()
@@ -207,13 +212,13 @@ fn backups(
     {
         return Err(refuse(
             Reason::BackupOverdue,
-            format!("the backup of {due} is not complete{why}"),
+            format!("the backup due at {due} is not complete{why}"),
         ));
     }
     Ok(format!("last backup at {}", newest.completion_time.0))
 }
 
-fn archive(
+fn check_archive(
     facts: &Facts<'_>,
     subject: Subject<'_>,
     settings: &BackupSettings,
@@ -222,11 +227,11 @@ fn archive(
         return Ok("");
     }
     if crate::records::origin::is_copy(subject.database()) {
-        return Ok("; a mirror stores no log");
+        return Ok("; a mirror does not archive its log");
     }
     if !subject.archives() {
-        // A store's default is for all types.
-        let class = &subject.wanted.class;
+        // An inherited policy applies to all engines, so only an explicit setting is an error.
+        let class = &subject.desired.class;
         let message = format!(
             "spec.backup.logArchive: class {class} has no log to archive; remove the field"
         );
@@ -249,27 +254,28 @@ fn archive(
         .any(|it| taken(it).is_some_and(|it| it.log_from.is_some()));
     match log(subject) {
         Some(LogState::Current) if has_base && !lacks_base(facts, subject) => {
-            Ok("; the log is stored every minute")
+            Ok("; the log is archived every minute")
         }
         Some(LogState::Current) => Err(refuse(
             Reason::NoBackupYet,
-            "no backup was made since the log is stored",
+            "no backup has been taken since log archiving started",
         )),
         Some(LogState::Behind(until)) => {
             let until = Timestamp::from_second(until).unwrap_or_default();
             let message = format!(
-                "the log since {until} is in no store, and is discarded if the members' volumes fill up: {hint}"
+                "the log since {until} is not archived, and is discarded if the members' \
+                 volumes fill up. See {hint}"
             );
             Err(refuse(Reason::LogArchiveLagging, message))
         }
         Some(LogState::New) | None => Err(refuse(
             Reason::LogArchiveLagging,
-            format!("no member says that its log is stored: {hint}"),
+            format!("members have not reported that their log is archived. See {hint}"),
         )),
     }
 }
 
-fn trials_of(
+fn check_verification(
     facts: &Facts<'_>,
     subject: Subject<'_>,
     settings: &BackupSettings,
@@ -285,19 +291,22 @@ fn trials_of(
         ));
     }
     let own = subject.own(facts);
-    let mut ends = own
+    let mut completion_times = own
         .iter()
         .filter_map(|backup| Some(taken(backup)?.completion_time.0));
-    // A backup is tried once, so a trial is due only when there is a newer one.
-    let untried = ends.find(|end| verified.as_ref().is_none_or(|verified| *end > verified.0));
-    if untried.is_some_and(|end| since(end, facts.now) > 2 * verification::seconds(interval)) {
-        let trial = verification::trial_name(subject.database());
+    // Each backup is verified at most once, so verification is due only for a newer backup.
+    let unverified =
+        completion_times.find(|end| verified.as_ref().is_none_or(|verified| *end > verified.0));
+    if unverified.is_some_and(|end| since(end, facts.now) > 2 * verification::seconds(interval)) {
+        let name = verification::trial_name(subject.database());
         return Err(refuse(
             Reason::VerificationOverdue,
-            format!("no backup was tried for long; see Database {trial}"),
+            format!("restore verification is overdue; see Database {name}"),
         ));
     }
-    Ok(verified.map_or("; none was tried yet".to_owned(), |time| {
-        format!("; one was restored at {}", time.0)
-    }))
+    Ok(
+        verified.map_or("; no backup has been verified yet".to_owned(), |time| {
+            format!("; last verified at {}", time.0)
+        }),
+    )
 }

@@ -1,6 +1,7 @@
-//! Trials: the newest backup and its log are restored into a Database of its own, which checks its data and is thrown away.
+//! Restore verification. The newest backup and its log are restored into a temporary Database,
+//! which checks its data and is then deleted.
 //!
-//! Invariant: only a Database that names this one as its owner is ever deleted.
+//! Invariant: the temporary Database is deleted only if the source Database owns it.
 
 use backlot_api::Reason;
 use backlot_api::database::{ChangePolicy, DeletionPolicy};
@@ -12,15 +13,18 @@ use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::{Resource as _, ResourceExt as _};
 
-use super::{Act, Facts, RESTORED, SOON, Step, Subject, conditions_of, find, say, since, taken};
+use super::{
+    Act, Facts, REQUEUE_BUSY, RESTORED, Step, Subject, conditions_of, find, set_condition, since,
+    taken,
+};
 use crate::lifecycle::volumes;
 use crate::model::quantity::show_bytes;
 
-/// Condition of a DatabaseBackup.
+/// Type of the DatabaseBackup condition that records the result of a verification.
 pub(super) const VERIFIED: &str = "Verified";
 const DAY: i64 = 86_400;
 
-/// Name of the Database in which the backups of this one are tried.
+/// Returns the name of the temporary Database that verifies the backups of `database`.
 pub fn trial_name(database: &Database) -> String {
     format!(
         "verify-{:.16}-{:.8}",
@@ -36,7 +40,7 @@ pub(super) fn seconds(interval: VerificationInterval) -> i64 {
     }
 }
 
-/// What came of the newest trial whose backup is still there.
+/// Returns the result of the newest verification whose backup still exists.
 pub(super) fn last<'a>(facts: &Facts<'a>, subject: Subject<'a>) -> Option<&'a Condition> {
     let own = subject.own(facts);
     own.into_iter()
@@ -49,30 +53,34 @@ pub(super) fn advance(facts: &Facts<'_>, subject: Subject<'_>, step: &mut Step) 
         .settings
         .and_then(|it| Some((it, it.policy.verify?)));
     let own = subject.own(facts);
-    let is_untried = |backup: &DatabaseBackup| find(conditions_of(backup), VERIFIED).is_none();
-    if let Some(trial) = facts.trial {
-        let mut owners = trial.owner_references().iter();
+    let is_unverified = |backup: &DatabaseBackup| find(conditions_of(backup), VERIFIED).is_none();
+    if let Some(verification_database) = facts.trial {
+        let mut owners = verification_database.owner_references().iter();
         if !owners.any(|owner| Some(&owner.uid) == subject.database().metadata.uid.as_ref()) {
             return;
         }
-        step.again = Some(SOON);
-        let tried = trial
+        step.again = Some(REQUEUE_BUSY);
+        let snapshot_id = verification_database
             .spec
             .restore_from
             .as_ref()
             .and_then(|from| from.backup_name.as_ref());
         let backup = own
             .iter()
-            .find(|it| taken(it).is_some_and(|it| Some(&it.snapshot) == tried));
-        match backup.filter(|backup| is_untried(backup) && settings.is_some()) {
-            Some(backup) => step.acts.extend(judge(facts, backup, trial)),
-            None if trial.metadata.deletion_timestamp.is_some() => {}
-            None => step.acts.push(Act::Discard(Box::new(trial.clone()))),
+            .find(|it| taken(it).is_some_and(|it| Some(&it.snapshot) == snapshot_id));
+        match backup.filter(|backup| is_unverified(backup) && settings.is_some()) {
+            Some(backup) => step
+                .acts
+                .extend(record_result(facts, backup, verification_database)),
+            None if verification_database.metadata.deletion_timestamp.is_some() => {}
+            None => step
+                .acts
+                .push(Act::Discard(Box::new(verification_database.clone()))),
         }
         return;
     }
     let newest = own.iter().rfind(|backup| taken(backup).is_some());
-    let Some((newest, (settings, interval))) = newest.filter(|it| is_untried(it)).zip(settings)
+    let Some((newest, (settings, interval))) = newest.filter(|it| is_unverified(it)).zip(settings)
     else {
         return;
     };
@@ -100,7 +108,7 @@ pub(super) fn advance(facts: &Facts<'_>, subject: Subject<'_>, step: &mut Step) 
     let now = Timestamp::from_second(facts.now.as_second()).unwrap_or(facts.now);
     let base = taken(newest).filter(|it| has_log && it.log_from.is_some());
     let replay_until = base.map(|it| it.completion_time.0.max(now));
-    step.acts.push(Act::Try(Box::new(trial(
+    step.acts.push(Act::Try(Box::new(verification_database(
         subject,
         settings,
         newest,
@@ -108,59 +116,65 @@ pub(super) fn advance(facts: &Facts<'_>, subject: Subject<'_>, step: &mut Step) 
     ))));
 }
 
-/// What a trial has shown, once it has.
-fn judge(facts: &Facts<'_>, backup: &DatabaseBackup, trial: &Database) -> Option<Act> {
-    let of_trial = trial.status.as_ref();
-    let restored = of_trial.and_then(|status| find(&status.conditions, RESTORED));
+/// Records the result on the DatabaseBackup once the verification has finished or timed out.
+fn record_result(
+    facts: &Facts<'_>,
+    backup: &DatabaseBackup,
+    verification_database: &Database,
+) -> Option<Act> {
+    let observed = verification_database.status.as_ref();
+    let restored = observed.and_then(|status| find(&status.conditions, RESTORED));
     let is_over = |it: &&Condition| {
         it.status == "True" || has_reason(it, &[Reason::RestoreFailed, Reason::VerificationFailed])
     };
-    let summary = of_trial.and_then(|status| status.summary.as_deref());
-    let late = format!("not restored within a day: {}", summary.unwrap_or_default());
-    // That says nothing about the backup.
-    let lacks_room = of_trial
+    let summary = observed.and_then(|status| status.summary.as_deref());
+    let timeout_message = format!("not restored within a day: {}", summary.unwrap_or_default());
+    // An exceeded quota does not show that the backup is bad.
+    let is_over_quota = observed
         .and_then(|it| find(&it.conditions, "Ready"))
         .is_some_and(|it| it.reason == Reason::QuotaExceeded);
-    let said = match restored.filter(is_over) {
+    let condition = match restored.filter(is_over) {
         Some(it) => (VERIFIED, it.status == "True", Reason::of(it), &*it.message),
-        None if since(trial.creation_timestamp()?.0, facts.now) > DAY && !lacks_room => {
-            (VERIFIED, false, Reason::RestoreFailed, &*late)
+        None if since(verification_database.creation_timestamp()?.0, facts.now) > DAY
+            && !is_over_quota =>
+        {
+            (VERIFIED, false, Reason::RestoreFailed, &*timeout_message)
         }
         None => return None,
     };
     let mut backup = backup.clone();
     let generation = backup.metadata.generation;
-    say(
+    set_condition(
         &mut backup.status.as_mut()?.conditions,
-        said,
+        condition,
         generation,
         facts.now,
     );
     Some(Act::Record(Box::new(backup)))
 }
 
-/// The same Database with as few members as can hold its data.
-fn trial(
+/// Builds a copy of the Database with the fewest members that can hold its data.
+fn verification_database(
     subject: Subject<'_>,
     settings: &BackupSettings,
     backup: &DatabaseBackup,
     replay_until: Option<Timestamp>,
 ) -> Database {
-    let (database, wanted) = (subject.database(), subject.wanted);
+    let (database, desired) = (subject.database(), subject.desired);
     let accepted = database
         .status
         .as_ref()
         .and_then(|status| status.accepted_spec.as_deref());
-    let fewest = wanted
+    let fewest = desired
         .components
         .iter()
         .map(|it| it.declared.members.min)
         .max();
     let source = accepted.unwrap_or(&database.spec);
-    // Those types spread their data, which need not fit into one member.
-    let is_spread = wanted.manifest.restores_running();
+    // These engines distribute their data, which may not fit on one member.
+    let is_spread = desired.manifest.restores_running();
     let mut spec = DatabaseSpec {
-        version: Some(wanted.class_version.clone()),
+        version: Some(desired.class_version.clone()),
         members: if is_spread { source.members } else { fewest },
         durability: None,
         exposure: None,
@@ -171,22 +185,22 @@ fn trial(
         backup: None,
         restore_from: Some(RestoreFrom {
             store_name: settings.store_name.clone(),
-            database_name: wanted.name.clone(),
+            database_name: desired.name.clone(),
             backup_name: taken(backup).map(|taken| taken.snapshot.clone()),
             target_time: replay_until,
             ..RestoreFrom::default()
         }),
         ..source.clone()
     };
-    if wanted.growth.is_some() {
-        // As large as the source has grown; `maxSize` is not below that.
+    if desired.growth.is_some() {
+        // Match the size to which the source's volumes have grown, up to `maxSize`.
         let claims = subject
             .snapshot
             .objects
             .claims
             .iter()
             .filter_map(|claim| volumes::requested(claim));
-        let largest = claims.max().min(wanted.growth.map(|it| it.max));
+        let largest = claims.max().min(desired.growth.map(|it| it.max));
         spec.storage.size = largest
             .map(|bytes| show_bytes(bytes).as_str().into())
             .or(spec.storage.size);
@@ -198,11 +212,13 @@ fn trial(
         .iter_mut()
         .filter(|_| !is_spread)
         .for_each(|component| component.members = None);
-    let mut trial = Database::new(&trial_name(database), spec);
-    trial.metadata.namespace = Some(wanted.namespace.clone());
-    trial
+    let mut verification_database = Database::new(&trial_name(database), spec);
+    verification_database.metadata.namespace = Some(desired.namespace.clone());
+    verification_database
         .labels_mut()
-        .insert(labels::VERIFIES.to_owned(), wanted.name.clone());
-    trial.owner_references_mut().extend(database.owner_ref(&()));
-    trial
+        .insert(labels::VERIFIES.to_owned(), desired.name.clone());
+    verification_database
+        .owner_references_mut()
+        .extend(database.owner_ref(&()));
+    verification_database
 }

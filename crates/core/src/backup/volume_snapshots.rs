@@ -1,9 +1,11 @@
-//! Backups that are VolumeSnapshots of the leader's volume (SPEC §5.6). The VolumeSnapshots are the truth, and DatabaseBackups
-//! their mirror.
+//! Backups that are VolumeSnapshots of the leader's volume (SPEC §5.6). The VolumeSnapshots are the
+//! source of truth, and DatabaseBackups reflect them.
 //!
-//! Invariants: one counts only if its member has led until it was cut, for any other volume may be amid a copy. Only
-//! those are deleted that do not count, and scheduled ones that are older than as many good ones as are kept and that
-//! nobody is about to restore.
+//! Invariants:
+//! - A snapshot is valid only if its member was the leader until the snapshot was cut. Any other
+//!   member may have been in the middle of copying data.
+//! - A valid snapshot is deleted only if it is scheduled, exceeds the retention count and is not
+//!   needed by a pending restore.
 
 use backlot_api::Reason;
 use backlot_api::backup::BackupResult;
@@ -17,7 +19,8 @@ use kube::ResourceExt as _;
 
 use super::execution::{State, is_running, record};
 use super::{
-    Act, Facts, SOON, Step, Subject, conditions_of, find, is_open, made, schedule, since, taken,
+    Act, Facts, REQUEUE_BUSY, Step, Subject, conditions_of, creation_time, find, is_unfinished,
+    schedule, since, taken,
 };
 use crate::model::reason::{Refusal, refuse};
 use crate::model::snapshot::{belongs_to, label};
@@ -25,29 +28,30 @@ use crate::model::{names, quantity};
 use crate::network::routes;
 
 /// Seconds until a snapshot must be cut.
-const CUT: i64 = 600;
-/// Seconds until it must be ready: drivers may copy it far away.
-const READY: i64 = 86_400;
-/// Most snapshots of one Database.
-const MOST: usize = 100;
+const CUT_TIMEOUT_SECONDS: i64 = 600;
+/// Seconds until a snapshot must be ready. Drivers may upload it to remote storage.
+const READY_TIMEOUT_SECONDS: i64 = 86_400;
+/// Maximum number of VolumeSnapshots per Database.
+const MAX_SNAPSHOTS: usize = 100;
 /// Seconds by which the clocks of operator and members may differ.
-const SKEW: i64 = 5;
-const UNKNOWN: &str = "VolumeSnapshots cannot be listed; has the cluster a snapshot controller?";
+const CLOCK_SKEW_SECONDS: i64 = 5;
+const NOT_LISTED_MESSAGE: &str =
+    "VolumeSnapshots cannot be listed; check that a snapshot controller is installed";
 
 fn settings(subject: Subject<'_>) -> Option<&VolumeSnapshots> {
     subject.settings?.policy.volume_snapshots.as_ref()
 }
 
-fn is_possible(subject: Subject<'_>) -> Result<(), Refusal> {
-    let class = &subject.wanted.class;
+fn check_supported(subject: Subject<'_>) -> Result<(), Refusal> {
+    let class = &subject.desired.class;
     let refusal = || {
         refuse(
             Reason::BackupUnsupported,
-            format!("the image of class {class} restores no volume snapshots"),
+            format!("the image of class {class} does not support volume snapshots"),
         )
     };
     subject
-        .wanted
+        .desired
         .manifest
         .has_volume_snapshots()
         .then_some(())
@@ -56,12 +60,12 @@ fn is_possible(subject: Subject<'_>) -> Result<(), Refusal> {
 
 /// Backups of this cluster, the oldest first.
 fn own<'a>(facts: &Facts<'a>, subject: Subject<'_>) -> Vec<&'a Shared<DatabaseBackup>> {
-    let uid = Some(&subject.wanted.cluster_uid);
+    let uid = Some(&subject.desired.cluster_uid);
     let is_own = |it: &&Shared<DatabaseBackup>| {
         it.status.as_ref().and_then(|it| it.cluster_uid.as_ref()) == uid
     };
     let mut own: Vec<_> = facts.backups.iter().filter(is_own).collect();
-    own.sort_by_key(|backup| made(backup));
+    own.sort_by_key(|backup| creation_time(backup));
     own
 }
 
@@ -72,12 +76,13 @@ fn named<'a>(facts: &Facts<'a>, name: &str) -> Option<&'a Shared<VolumeSnapshot>
         .find(|it| it.name_any() == name)
 }
 
-/// Moves open DatabaseBackups on, and removes what is left of others.
+/// Advances unfinished DatabaseBackups. Deletes abandoned VolumeSnapshots, and DatabaseBackups
+/// whose VolumeSnapshot is gone.
 pub(super) fn finish(facts: &Facts<'_>, subject: Subject<'_>, step: &mut Step) {
     step.needs_volume_snapshots |= !facts.backups.is_empty();
     for backup in facts.backups {
-        if is_open(backup) {
-            take(facts, subject, backup, step);
+        if is_unfinished(backup) {
+            advance_backup(facts, subject, backup, step);
         } else if taken(backup).is_some()
             && facts.volume_snapshots.is_some()
             && named(facts, &backup.name_any()).is_none()
@@ -91,7 +96,7 @@ pub(super) fn finish(facts: &Facts<'_>, subject: Subject<'_>, step: &mut Step) {
 
 pub(super) fn advance(facts: &Facts<'_>, subject: Subject<'_>, step: &mut Step) {
     finish(facts, subject, step);
-    let Some(settings) = settings(subject).filter(|_| is_possible(subject).is_ok()) else {
+    let Some(settings) = settings(subject).filter(|_| check_supported(subject).is_ok()) else {
         return;
     };
     let own = own(facts, subject);
@@ -100,7 +105,7 @@ pub(super) fn advance(facts: &Facts<'_>, subject: Subject<'_>, step: &mut Step) 
         .offers
         .snapshot_class(&settings.volume_snapshot_class_name)
         .is_ok();
-    // One that a person has asked for may wait for long.
+    // A manual backup may wait for a long time, and must not block the schedule.
     let mut scheduled = facts.backups.to_vec();
     scheduled.retain(|it| label(it, labels::SCHEDULED).is_some());
     let of_schedule = Facts {
@@ -119,60 +124,66 @@ pub(super) fn advance(facts: &Facts<'_>, subject: Subject<'_>, step: &mut Step) 
         );
     }
     let is_scheduled = |it: &&Shared<VolumeSnapshot>| {
-        belongs_to(*it, &subject.wanted.cluster_uid)
+        belongs_to(*it, &subject.desired.cluster_uid)
             && label(*it, labels::SCHEDULED).is_some()
             && it.moment().is_some()
     };
     let all = facts.volume_snapshots.unwrap_or_default();
-    let mut good: Vec<_> = all.iter().filter(is_scheduled).collect();
-    good.sort_by_key(|it| std::cmp::Reverse(it.cut_by()));
-    // One at a time: those that cannot be deleted must not crowd out other acts.
-    let mut old = good.into_iter().skip(settings.retention_count as usize);
+    let mut valid: Vec<_> = all.iter().filter(is_scheduled).collect();
+    valid.sort_by_key(|it| std::cmp::Reverse(it.cut_by()));
+    // Delete one per step, so that failing deletions do not crowd out other actions.
+    let mut old = valid.into_iter().skip(settings.retention_count as usize);
     let old = old.rfind(|it| !facts.snapshots_in_use.contains(&it.name_any()));
     step.acts.extend(old.cloned().map(Act::Release));
 }
 
-/// One that will never count: its DatabaseBackup went, or failed, before it was cut.
+/// Finds a snapshot that can never become valid, because its DatabaseBackup failed or was deleted
+/// before the snapshot was cut.
 fn abandoned<'a>(facts: &Facts<'a>, subject: Subject<'_>) -> Option<&'a Shared<VolumeSnapshot>> {
     facts.volume_snapshots?.iter().find(|it| {
         let backup = facts
             .backups
             .iter()
             .find(|backup| backup.name_any() == it.name_any());
-        label(*it, labels::DATABASE) == Some(&subject.wanted.name)
-            // One that has lost all its annotations may have been a good one.
+        label(*it, labels::DATABASE) == Some(&subject.desired.name)
+            // A snapshot that has lost all its annotations may have been valid.
             && it.content().is_some()
             && it.cut_by().is_none()
             && it.metadata.deletion_timestamp.is_none()
             && it
                 .creation_timestamp()
-                .is_some_and(|made| since(made.0, facts.now) > CUT)
-            && backup.is_none_or(|backup| !is_open(backup) && taken(backup).is_none())
+                .is_some_and(|creation_time| since(creation_time.0, facts.now) > CUT_TIMEOUT_SECONDS)
+            && backup.is_none_or(|backup| !is_unfinished(backup) && taken(backup).is_none())
     })
 }
 
-fn take(facts: &Facts<'_>, subject: Subject<'_>, backup: &DatabaseBackup, step: &mut Step) {
-    step.again = Some(SOON);
+fn advance_backup(
+    facts: &Facts<'_>,
+    subject: Subject<'_>,
+    backup: &DatabaseBackup,
+    step: &mut Step,
+) {
+    step.again = Some(REQUEUE_BUSY);
     let mut status = backup.status.clone().unwrap_or_default();
     let uid = status
         .cluster_uid
-        .get_or_insert(subject.wanted.cluster_uid.clone());
-    let mut acts = vec![];
-    let state = if *uid == subject.wanted.cluster_uid {
-        is_possible(subject).and_then(|()| match named(facts, &backup.name_any()) {
-            Some(snapshot) => watch(
+        .get_or_insert(subject.desired.cluster_uid.clone());
+    let mut actions = vec![];
+    let state = if *uid == subject.desired.cluster_uid {
+        check_supported(subject).and_then(|()| match named(facts, &backup.name_any()) {
+            Some(snapshot) => track_snapshot(
                 facts,
                 subject,
                 (backup, snapshot),
                 &mut status.result,
-                &mut acts,
+                &mut actions,
             ),
-            None => begin(facts, subject, backup, &mut acts),
+            None => create_snapshot(facts, subject, backup, &mut actions),
         })
     } else {
         Err(refuse(
             Reason::DatabaseNotFound,
-            "the Database was deleted and made anew",
+            "the Database was deleted and re-created",
         ))
     };
     record(
@@ -182,29 +193,31 @@ fn take(facts: &Facts<'_>, subject: Subject<'_>, backup: &DatabaseBackup, step: 
         &state.unwrap_or_else(State::Failed),
         step,
     );
-    step.acts.extend(acts);
+    step.acts.extend(actions);
 }
 
-/// What a DatabaseBackup has said last.
-fn said(backup: &DatabaseBackup) -> String {
-    let told = find(conditions_of(backup), "Complete");
-    told.map_or("the operator was away".to_owned(), |it| it.message.clone())
+/// Returns the message of a DatabaseBackup's `Complete` condition.
+fn last_message(backup: &DatabaseBackup) -> String {
+    let complete = find(conditions_of(backup), "Complete");
+    complete.map_or("the operator was not running".to_owned(), |it| {
+        it.message.clone()
+    })
 }
 
-fn begin(
+fn create_snapshot(
     facts: &Facts<'_>,
     subject: Subject<'_>,
     backup: &DatabaseBackup,
-    acts: &mut Vec<Act>,
+    actions: &mut Vec<Act>,
 ) -> Result<State, Refusal> {
-    if since(made(backup), facts.now) > CUT {
+    if since(creation_time(backup), facts.now) > CUT_TIMEOUT_SECONDS {
         return Err(refuse(
             Reason::BackupFailed,
-            format!("given up: {}", said(backup)),
+            format!("timed out: {}", last_message(backup)),
         ));
     }
-    let (wanted, class) = (
-        subject.wanted,
+    let (desired, class) = (
+        subject.desired,
         backup
             .spec
             .volume_snapshot_class_name
@@ -215,22 +228,22 @@ fn begin(
     is_running(subject)?;
     let all = facts.volume_snapshots.unwrap_or_default().iter();
     if all
-        .filter(|it| label(*it, labels::DATABASE) == Some(&wanted.name))
+        .filter(|it| label(*it, labels::DATABASE) == Some(&desired.name))
         .count()
-        >= MOST
+        >= MAX_SNAPSHOTS
     {
         return Err(refuse(
             Reason::BackupFailed,
-            format!("the Database has {MOST} VolumeSnapshots; delete some"),
+            format!("the Database has {MAX_SNAPSHOTS} VolumeSnapshots; delete some"),
         ));
     }
     let is_ready =
         |leader: &&MemberStatus| subject.ready_members().any(|it| it.member == leader.member);
-    let why = match routes::leader(subject.snapshot, wanted).filter(is_ready) {
-        _ if facts.volume_snapshots.is_none() => UNKNOWN.to_owned(),
+    let why = match routes::leader(subject.snapshot, desired).filter(is_ready) {
+        _ if facts.volume_snapshots.is_none() => NOT_LISTED_MESSAGE.to_owned(),
         None => "no leader is ready".to_owned(),
         Some(leader) => {
-            let claims = names::claims(&wanted.manifest, &leader.member);
+            let claims = names::claims(&desired.manifest, &leader.member);
             let spec = VolumeSnapshotSpec {
                 volume_snapshot_class_name: class,
                 source: Source {
@@ -238,12 +251,12 @@ fn begin(
                 },
             };
             let mut snapshot = VolumeSnapshot::new(&backup.name_any(), spec);
-            snapshot.metadata.namespace = Some(wanted.namespace.clone());
+            snapshot.metadata.namespace = Some(desired.namespace.clone());
             let scheduled = label(backup, labels::SCHEDULED).map(|it| (labels::SCHEDULED, it));
             let all = [
                 (labels::MANAGED_BY, labels::MANAGED_BY_VALUE),
-                (labels::DATABASE, &wanted.name),
-                (labels::CLUSTER_UID, &wanted.cluster_uid),
+                (labels::DATABASE, &desired.name),
+                (labels::CLUSTER_UID, &desired.cluster_uid),
             ];
             let all = all.into_iter().chain(scheduled);
             snapshot
@@ -253,8 +266,8 @@ fn begin(
             snapshot
                 .annotations_mut()
                 .insert(labels::CONTENT.into(), content);
-            acts.push(Act::Snapshot(Box::new(snapshot)));
-            "its VolumeSnapshot is not there yet".to_owned()
+            actions.push(Act::Snapshot(Box::new(snapshot)));
+            "waiting for the VolumeSnapshot to be created".to_owned()
         }
     };
     Ok(State::Open(Reason::Waiting, why))
@@ -263,7 +276,7 @@ fn begin(
 fn content(subject: Subject<'_>, backup: &DatabaseBackup, leader: &MemberStatus) -> Content {
     Content {
         backup: backup.uid().unwrap_or_default(),
-        engine: subject.wanted.manifest.engine.clone(),
+        engine: subject.desired.manifest.engine.clone(),
         version: subject.version(),
         member: leader.member.clone(),
         term: leader.role.as_ref().and_then(|role| role.term),
@@ -272,28 +285,30 @@ fn content(subject: Subject<'_>, backup: &DatabaseBackup, leader: &MemberStatus)
     }
 }
 
-/// One that is no good is deleted; then it is begun anew, or given up.
-fn watch(
+/// Tracks an existing VolumeSnapshot. An invalid snapshot is deleted; the backup then starts again
+/// or times out.
+fn track_snapshot(
     facts: &Facts<'_>,
     subject: Subject<'_>,
     (backup, snapshot): (&DatabaseBackup, &Shared<VolumeSnapshot>),
     taken: &mut Option<BackupResult>,
-    acts: &mut Vec<Act>,
+    actions: &mut Vec<Act>,
 ) -> Result<State, Refusal> {
     let content = snapshot
         .content()
         .filter(|it| Some(&it.backup) == backup.metadata.uid.as_ref());
-    let is_taken = || {
+    let name_conflict = || {
         refuse(
             Reason::NameConflict,
-            "a VolumeSnapshot of this name is of another DatabaseBackup; choose another name",
+            "a VolumeSnapshot with this name belongs to another DatabaseBackup; choose another \
+             name",
         )
     };
-    let content = content.ok_or_else(is_taken)?;
+    let content = content.ok_or_else(name_conflict)?;
     if snapshot.metadata.deletion_timestamp.is_some() {
-        return match State::Open(Reason::Waiting, said(backup)) {
-            waits if since(made(backup), facts.now) <= CUT => Ok(waits),
-            _ => begin(facts, subject, backup, acts),
+        return match State::Open(Reason::Waiting, last_message(backup)) {
+            waits if since(creation_time(backup), facts.now) <= CUT_TIMEOUT_SECONDS => Ok(waits),
+            _ => create_snapshot(facts, subject, backup, actions),
         };
     }
     if let Some(moment) = snapshot.moment() {
@@ -315,24 +330,29 @@ fn watch(
     }
     let status = snapshot.status.clone().unwrap_or_default();
     let leader =
-        routes::leader(subject.snapshot, subject.wanted).filter(|_| snapshot.cut_by().is_none());
+        routes::leader(subject.snapshot, subject.desired).filter(|_| snapshot.cut_by().is_none());
     let is_same = leader.map(|it| {
         let term = it.role.as_ref().and_then(|role| role.term);
         (&it.member, term, &it.incarnation) == (&content.member, content.term, &content.incarnation)
     });
-    let (has_changed, patience) = (
+    let (has_changed, timeout) = (
         is_same == Some(false),
-        snapshot.cut_by().map_or(CUT, |_| READY),
+        snapshot
+            .cut_by()
+            .map_or(CUT_TIMEOUT_SECONDS, |_| READY_TIMEOUT_SECONDS),
     );
     if is_same == Some(true) && status.creation_time.is_some() {
-        acts.push(Act::Approve(snapshot.clone(), facts.now));
-    } else if has_changed || since(made(backup), facts.now) > patience {
-        acts.push(Act::Release(snapshot.clone()));
+        actions.push(Act::Approve(snapshot.clone(), facts.now));
+    } else if has_changed || since(creation_time(backup), facts.now) > timeout {
+        actions.push(Act::Release(snapshot.clone()));
     }
     Ok(match status.error {
         _ if has_changed => State::Open(Reason::Waiting, "the leader has changed".to_owned()),
         Some(error) => State::Open(Reason::Waiting, error.message),
-        None => State::Open(Reason::Running, "the storage driver is at work".to_owned()),
+        None => State::Open(
+            Reason::Running,
+            "the storage driver is taking the snapshot".to_owned(),
+        ),
     })
 }
 
@@ -344,20 +364,20 @@ fn size(snapshot: &VolumeSnapshot) -> u64 {
     size.and_then(quantity::bytes).unwrap_or_default()
 }
 
-/// The moment of the newest.
+/// Returns the time of the newest complete snapshot.
 pub(super) fn last(facts: &Facts<'_>, subject: Subject<'_>) -> Option<Time> {
     let own = own(facts, subject).into_iter();
     own.filter_map(|backup| Some(taken(backup)?.start_time.clone()))
         .max()
 }
 
-/// Why snapshots are not made as the settings want them.
+/// Fails if scheduled snapshots are misconfigured, failing or overdue.
 pub(super) fn verdict(facts: &Facts<'_>, subject: Subject<'_>) -> Result<(), Refusal> {
     let Some(settings) = settings(subject) else {
         return Ok(());
     };
-    if let Err(refusal) = is_possible(subject) {
-        // A store's default is for all types.
+    if let Err(refusal) = check_supported(subject) {
+        // An inherited policy applies to all engines, so only an explicit setting is an error.
         return subject
             .database()
             .spec
@@ -376,34 +396,34 @@ pub(super) fn verdict(facts: &Facts<'_>, subject: Subject<'_>) -> Result<(), Ref
     let due = schedule::next(
         subject,
         &settings.schedule,
-        newest.map_or(facts.now, |it| made(it)),
+        newest.map_or(facts.now, |it| creation_time(it)),
     )?;
     if let Some(failed) = scheduled
-        .rfind(|it| !is_open(it))
+        .rfind(|it| !is_unfinished(it))
         .filter(|it| taken(it).is_none())
     {
         return Err(refuse(
             Reason::BackupFailed,
-            format!("{}: {}", failed.name_any(), said(failed)),
+            format!("{}: {}", failed.name_any(), last_message(failed)),
         ));
     }
     if since(due, facts.now) > schedule::GRACE {
         return Err(refuse(
             Reason::BackupOverdue,
-            format!("the volume snapshot of {due} was not begun"),
+            format!("the volume snapshot due at {due} has not started"),
         ));
     }
     Ok(())
 }
 
-/// The snapshot that a restore names, or why it cannot be restored.
+/// Returns the snapshot that a restore names, if any. Fails if it cannot be restored.
 pub(super) fn chosen(
     facts: &Facts<'_>,
     subject: Subject<'_>,
     from: &RestoreFrom,
     step: &mut Step,
 ) -> Result<Option<Volume>, Refusal> {
-    let (Some(name), wanted) = (&from.volume_snapshot_name, subject.wanted) else {
+    let (Some(name), desired) = (&from.volume_snapshot_name, subject.desired) else {
         return Ok(None);
     };
     let refused = |why: &str| {
@@ -413,41 +433,46 @@ pub(super) fn chosen(
         )
     };
     step.needs_volume_snapshots = true;
-    is_possible(subject)?;
-    facts.volume_snapshots.ok_or_else(|| refused(UNKNOWN))?;
+    check_supported(subject)?;
+    facts
+        .volume_snapshots
+        .ok_or_else(|| refused(NOT_LISTED_MESSAGE))?;
     let source = from
         .database_name
-        .strip_prefix(&format!("{}/", wanted.namespace));
+        .strip_prefix(&format!("{}/", desired.namespace));
     let source = source.unwrap_or(&from.database_name);
     let snapshot = named(facts, name).filter(|it| label(*it, labels::DATABASE) == Some(source));
     let (snapshot, content) = snapshot
         .and_then(|it| Some((it, it.content()?)))
         .ok_or_else(|| {
             refused(&format!(
-                "this namespace has no {name} of {source}; see kubectl get databasebackups"
+                "this namespace has no snapshot {name} of {source}; see kubectl get \
+                 databasebackups"
             ))
         })?;
     let moment = snapshot
         .moment()
-        .ok_or_else(|| refused("it is not complete"))?
+        .ok_or_else(|| refused("the snapshot is not complete"))?
         .0;
     let cut_by = snapshot.cut_by().unwrap_or(moment);
-    let (least, sizes) = (size(snapshot), wanted.components.iter());
-    let why = if content.engine != wanted.manifest.engine {
+    let (min_size, sizes) = (size(snapshot), desired.components.iter());
+    let why = if content.engine != desired.manifest.engine {
         format!(
-            "it is of {}, not of {}",
-            content.engine, wanted.manifest.engine
+            "the snapshot is of {}, not of {}",
+            content.engine, desired.manifest.engine
         )
-    } else if sizes.map(|it| it.storage_bytes).min() < Some(least) {
-        let least = quantity::show_bytes(least);
-        format!("it needs a spec.storage.size of {least} or more")
+    } else if sizes.map(|it| it.storage_bytes).min() < Some(min_size) {
+        let min_size = quantity::show_bytes(min_size);
+        format!("the snapshot needs a spec.storage.size of {min_size} or more")
     } else if from.target_time.is_some() && !content.has_log {
-        "no log was archived when it was made, so no time can be had from it".to_owned()
+        "no log was archived when the snapshot was taken; remove targetTime".to_owned()
     } else if from
         .target_time
-        .is_some_and(|time| since(cut_by, time) < SKEW)
+        .is_some_and(|time| since(cut_by, time) < CLOCK_SKEW_SECONDS)
     {
-        format!("it may hold writes until {cut_by:.0}; a time must be {SKEW} seconds later or more")
+        format!(
+            "the snapshot may contain writes until {cut_by:.0}; targetTime must be at least {CLOCK_SKEW_SECONDS} seconds later"
+        )
     } else {
         return Ok(Some(Volume {
             name: name.clone(),

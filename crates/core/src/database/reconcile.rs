@@ -1,4 +1,4 @@
-//! From a snapshot to the plan of one reconcile.
+//! Computes the plan of one reconcile from a snapshot.
 
 use backlot_api::Reason;
 use backlot_api::database::{DeletionPolicy, GroupStatus, MemberRecord};
@@ -21,7 +21,8 @@ use crate::planning::{build, inheritance, ownership};
 use crate::records::origin;
 use crate::security::{credentials, tls};
 
-/// Plans one reconcile: the deletion when there is one, else towards what members are to follow.
+/// Plans one reconcile: a deletion or an in-place restore cutover if one is pending, otherwise the
+/// next steps towards the accepted spec.
 pub fn plan(snapshot: &Snapshot, validation: &Validation) -> Plan {
     if cutover::is_being_taken_over(snapshot)
         && snapshot.database.metadata.deletion_timestamp.is_some()
@@ -35,19 +36,19 @@ pub fn plan(snapshot: &Snapshot, validation: &Validation) -> Plan {
         return cutover::plan(snapshot, restore);
     }
     let mut plan = match &validation.followed {
-        Some(wanted) => follow(snapshot, wanted),
+        Some(desired) => follow(snapshot, desired),
         None => Plan {
             writes: exposure::close_what_is_forbidden(snapshot),
             ..Plan::untouched(snapshot)
         },
     };
-    if let Some(wanted) = validation.followed.as_ref().filter(|it| !it.paused) {
+    if let Some(desired) = validation.followed.as_ref().filter(|it| !it.paused) {
         plan.writes
-            .extend(inheritance::patches(snapshot, wanted, &plan.groups));
-        plan.writes.extend(ownership::patches(snapshot, wanted));
+            .extend(inheritance::patches(snapshot, desired, &plan.groups));
+        plan.writes.extend(ownership::patches(snapshot, desired));
     }
     if let Some(held) = &validation.held {
-        // Also in the place of an upgrade's last step: one plan is shown at a time.
+        // Status shows one pending plan at a time, so this also replaces an upgrade's last step.
         plan.held = Some(held.plan.clone());
         plan.activities.splice(0..0, held.why.clone());
     }
@@ -55,20 +56,20 @@ pub fn plan(snapshot: &Snapshot, validation: &Validation) -> Plan {
 }
 
 /// Plans one reconcile for a valid spec.
-pub fn follow(snapshot: &Snapshot, wanted: &Wanted) -> Plan {
+pub fn follow(snapshot: &Snapshot, desired: &Wanted) -> Plan {
     let mut plan = Plan::default();
-    let (groups, mut next) = groups(snapshot, wanted);
-    plan.activities.extend(wanted.kept.iter().cloned());
-    if wanted.paused || wanted.stopped {
-        return rest(
+    let (groups, mut next) = groups(snapshot, desired);
+    plan.activities.extend(desired.kept.iter().cloned());
+    if desired.paused || desired.stopped {
+        return plan_paused_or_stopped(
             snapshot,
-            wanted,
+            desired,
             groups.into_iter().map(|group| group.record).collect(),
             plan,
         );
     }
     stopping::start(snapshot, &mut next);
-    change::note_upgrade(&groups, &mut next, &mut plan);
+    change::record_upgrade(&groups, &mut next, &mut plan);
     for (group, next) in groups.iter().zip(&mut next) {
         plan.activities.extend(change::resize(group, next));
         for member in next
@@ -79,23 +80,23 @@ pub fn follow(snapshot: &Snapshot, wanted: &Wanted) -> Plan {
             member.revision = group.revision;
         }
     }
-    plan.events.extend(changed_durability(snapshot, wanted));
-    objects::cluster_secret(snapshot, wanted, &next, &mut plan);
-    objects::common(snapshot, wanted, &groups, &next, &mut plan);
-    volumes::keep(snapshot, wanted, &next, &mut plan);
+    plan.events.extend(changed_durability(snapshot, desired));
+    objects::cluster_secret(snapshot, desired, &next, &mut plan);
+    objects::common(snapshot, desired, &groups, &next, &mut plan);
+    volumes::keep(snapshot, desired, &next, &mut plan);
     let mut encryption = Plan::default();
     let unreadable = objects::unreadable(snapshot.objects.secret.as_deref());
     let unreadable = unreadable.or_else(|| credentials::outdated(snapshot));
-    let has_keys = unreadable.is_none() && tls::advance(snapshot, wanted, &next, &mut encryption);
+    let has_keys = unreadable.is_none() && tls::advance(snapshot, desired, &next, &mut encryption);
     plan.activities.extend(unreadable);
-    // Members that have joined start by the view on their volumes.
-    let is_founded = next.iter().any(|group| group.bootstrapped);
-    if snapshot.objects.secret.is_some() && (has_keys || is_founded) {
-        // Pods mount the Secret; they follow when it exists.
+    // Members that have joined can start from the view stored on their volumes.
+    let is_bootstrapped = next.iter().any(|group| group.bootstrapped);
+    if snapshot.objects.secret.is_some() && (has_keys || is_bootstrapped) {
+        // Pods mount the Secret, so they are created only after it exists.
         for (group, next) in groups.iter().zip(&next) {
             objects::members(group, next, &mut plan);
         }
-        objects::strays(snapshot, wanted, &next, &mut plan);
+        objects::delete_stray_pods(snapshot, desired, &next, &mut plan);
         if has_keys {
             change::advance(&groups, &mut next, &mut plan);
         }
@@ -103,55 +104,63 @@ pub fn follow(snapshot: &Snapshot, wanted: &Wanted) -> Plan {
     plan.activities
         .extend(volumes::nearly_full(snapshot, &next));
     let records: Vec<_> = groups.iter().map(|group| group.record.clone()).collect();
-    adoption::record(snapshot, wanted, &records, &mut plan);
-    let told = groups
+    adoption::record(snapshot, desired, &records, &mut plan);
+    let published = groups
         .iter()
         .zip(&next)
-        .map(|(group, next)| told(group, next));
+        .map(|(group, next)| published_group(group, next));
     plan.append(encryption);
     if has_keys {
-        plan.append(credentials::advance(snapshot, wanted, &next));
+        plan.append(credentials::advance(snapshot, desired, &next));
     }
     let stage = plan.tls.as_ref().map(|it| it.stage).unwrap_or_default();
-    plan.view = has_keys.then(|| view::view(snapshot, wanted, &told.collect::<Vec<_>>(), stage));
+    plan.view =
+        has_keys.then(|| view::view(snapshot, desired, &published.collect::<Vec<_>>(), stage));
     plan.groups = next;
-    keep_finalizer(snapshot, wanted, &mut plan);
+    ensure_finalizer(snapshot, desired, &mut plan);
     plan
 }
 
-/// Records stay as they are, and members keep the view that they hold, settings included.
-fn rest(snapshot: &Snapshot, wanted: &Wanted, records: Vec<GroupStatus>, mut plan: Plan) -> Plan {
-    let rest = if wanted.paused {
+/// Plans a reconcile of a paused or stopped Database. Member records do not change, and members
+/// keep their current view, including its settings.
+fn plan_paused_or_stopped(
+    snapshot: &Snapshot,
+    desired: &Wanted,
+    records: Vec<GroupStatus>,
+    mut plan: Plan,
+) -> Plan {
+    let activity = if desired.paused {
         plan.writes
             .extend(exposure::close_what_is_forbidden(snapshot));
         paused(
             Reason::Paused,
-            "spec.paused is set: the operator observes and keeps routes, and changes nothing else",
+            "spec.paused is set: the operator only updates status and client routing",
         )
     } else {
-        objects::cluster_secret(snapshot, wanted, &records, &mut plan);
-        volumes::keep(snapshot, wanted, &records, &mut plan);
-        // What leads outside is closed, or follows the pods, also now.
-        exposure::services(snapshot, wanted, &records, &mut plan);
-        stopping::stop(snapshot, wanted, &mut plan)
+        objects::cluster_secret(snapshot, desired, &records, &mut plan);
+        volumes::keep(snapshot, desired, &records, &mut plan);
+        // External Services are still removed or updated while the Database is stopped.
+        exposure::services(snapshot, desired, &records, &mut plan);
+        stopping::stop(snapshot, desired, &mut plan)
     };
-    plan.activities.push(rest);
+    plan.activities.push(activity);
     plan.groups = records;
     for upgrade in plan
         .groups
         .iter_mut()
         .filter_map(|group| group.upgrade.as_mut())
     {
-        upgrade.point_of_no_return_passed = change::has_passed(snapshot, upgrade);
+        upgrade.point_of_no_return_passed =
+            change::has_passed_point_of_no_return(snapshot, upgrade);
     }
-    keep_finalizer(snapshot, wanted, &mut plan);
+    ensure_finalizer(snapshot, desired, &mut plan);
     plan
 }
 
 /// The group as it is sent to agents. It includes members that this reconcile adds; every other
 /// change is sent only after it was saved in status.
-fn told(group: &Group<'_>, next: &GroupStatus) -> GroupStatus {
-    let mut told = group.record.clone();
+fn published_group(group: &Group<'_>, next: &GroupStatus) -> GroupStatus {
+    let mut published_group = group.record.clone();
     let is_new = |member: &&MemberRecord| {
         !group
             .record
@@ -159,28 +168,32 @@ fn told(group: &Group<'_>, next: &GroupStatus) -> GroupStatus {
             .iter()
             .any(|known| known.name == member.name)
     };
-    told.members
+    published_group
+        .members
         .extend(next.members.iter().filter(is_new).cloned());
-    told.members.sort_by_key(|member| member.ordinal);
-    told
+    published_group.members.sort_by_key(|member| member.ordinal);
+    published_group
 }
 
-/// Another number of members can mean another level of durability, which nobody asked for by name.
-fn changed_durability(snapshot: &Snapshot, wanted: &Wanted) -> Option<Event> {
+/// Returns an event if the durability level changes. Scaling can change the level implicitly.
+fn changed_durability(snapshot: &Snapshot, desired: &Wanted) -> Option<Event> {
     let before = validate::accepted_durability(snapshot)?;
-    let level = wanted.durability.filter(|level| *level != before)?;
+    let level = desired.durability.filter(|level| *level != before)?;
     Some(Event {
         reason: Reason::DurabilityChanged,
-        message: format!("acknowledged writes are {level:?} from now on, no longer {before:?}"),
+        message: format!(
+            "the durability of acknowledged writes changed from {before:?} to {level:?}"
+        ),
     })
 }
 
-/// Before anything else, so that a deletion that comes next leaves nothing behind.
-fn keep_finalizer(snapshot: &Snapshot, wanted: &Wanted, plan: &mut Plan) {
+/// Adds the finalizer if it is required and missing. The patch replaces all other writes of the
+/// plan, so that an immediate deletion leaves no objects behind.
+fn ensure_finalizer(snapshot: &Snapshot, desired: &Wanted, plan: &mut Plan) {
     let finalizers = snapshot.database.finalizers();
-    let is_due = wanted.deletion_policy == DeletionPolicy::Delete
-        || stopping::final_archive::applies(&snapshot.database, &wanted.manifest);
-    if is_due && !finalizers.iter().any(|known| known == labels::FINALIZER) {
+    let is_required = desired.deletion_policy == DeletionPolicy::Delete
+        || stopping::final_archive::applies(&snapshot.database, &desired.manifest);
+    if is_required && !finalizers.iter().any(|known| known == labels::FINALIZER) {
         let own = finalizers.iter().map(String::as_str);
         let all: Vec<_> = own.chain([labels::FINALIZER]).collect();
         plan.writes = vec![Write::Patch {

@@ -1,4 +1,4 @@
-//! The cluster view that members should hold, from stored records and observed addresses.
+//! Builds the cluster view for the agents from stored records and observed pod addresses.
 
 use std::collections::BTreeMap;
 
@@ -20,35 +20,35 @@ use crate::records::link_record::LinkRecord;
 use crate::records::origin;
 use crate::security::{credentials, escrow};
 
-/// The view without its number (`generation` is 0). It changes only when something changes that
-/// members must know.
+/// Builds the cluster view with `generation` 0; the caller assigns the generation. The content
+/// changes only when information that members need changes.
 pub fn view(
     snapshot: &Snapshot,
-    wanted: &Wanted,
+    desired: &Wanted,
     groups: &[GroupStatus],
     stage: Stage,
 ) -> ClusterView {
     let secret = snapshot.objects.secret.as_deref();
-    let keyring = Keyring::of(secret).filter(|_| wanted.tls.is_some());
+    let keyring = Keyring::of(secret).filter(|_| desired.tls.is_some());
     let ledger = Ledger::of(secret);
-    let members = members(snapshot, wanted, groups);
+    let members = members(snapshot, desired, groups);
     ClusterView {
         standard: backlot_standard::STANDARD.to_owned(),
         generation: 0,
         operator_epoch: snapshot.operator.epoch,
         digest: String::new(),
-        cluster_uid: wanted.cluster_uid.clone(),
-        cluster_name: wanted.cluster_name.clone(),
-        namespace: Some(wanted.namespace.clone()),
-        hang_timeout_seconds: wanted.failover.hang_timeout_seconds,
-        auto_grow_percent: wanted.growth.map(|growth| growth.threshold),
-        engine_name: wanted.engine_name.clone(),
+        cluster_uid: desired.cluster_uid.clone(),
+        cluster_name: desired.cluster_name.clone(),
+        namespace: Some(desired.namespace.clone()),
+        hang_timeout_seconds: desired.failover.hang_timeout_seconds,
+        auto_grow_percent: desired.growth.map(|growth| growth.threshold),
+        engine_name: desired.engine_name.clone(),
         tls: keyring.as_ref().map(|it| it.view(stage)),
         accounts: ledger.accounts(),
         link: LinkRecord::of(secret).map(|it| it.view),
-        sealed: (wanted.manifest.tls.is_some()
-            || wanted.manifest.link().is_some()
-            || wanted.manifest.accounts.is_some())
+        sealed: (desired.manifest.tls.is_some()
+            || desired.manifest.link().is_some()
+            || desired.manifest.accounts.is_some())
         .then(|| seal(snapshot, &members, keyring.as_ref(), &ledger))
         .flatten(),
         recovery_key: secret.and_then(escrow::key),
@@ -57,17 +57,17 @@ pub fn view(
         members,
         groups: groups
             .iter()
-            .map(|group| group_view(wanted, group))
+            .map(|group| group_view(desired, group))
             .collect(),
-        components: components(wanted),
-        durability: wanted.durability,
-        restoring: wanted.manifest.restores_running()
+        components: components(desired),
+        durability: desired.durability,
+        restoring: desired.manifest.restores_running()
             && origin::unfinished(&snapshot.database).is_some(),
-        log_archive: archives(snapshot, wanted),
+        log_archive: archives(snapshot, desired),
     }
 }
 
-/// Keys and passwords for the members that have keys of their own by now.
+/// Encrypts keys and passwords for every member that already has a key in the cluster Secret.
 fn seal(
     snapshot: &Snapshot,
     members: &[Member],
@@ -83,22 +83,23 @@ fn seal(
     let present = members
         .iter()
         .filter(|it| !matches!(it.state, MemberState::Left | MemberState::Dead));
-    // The view on a volume opens with whichever key the kubelet has brought by the next start.
+    // Seal for both keys of a rotation: the stored view must be readable with whichever key the
+    // kubelet has mounted at the next start.
     let readers = present.flat_map(|it| ["", OTHER].map(|prefix| format!("{prefix}{}", it.id)));
     let readers = readers.filter_map(|it| entry(secret, &format!("{it}.key")).map(|key| (it, key)));
     Sealed::new(&files, entry(secret, "ca.key")?, readers)
 }
 
-fn members(snapshot: &Snapshot, wanted: &Wanted, groups: &[GroupStatus]) -> Vec<Member> {
+fn members(snapshot: &Snapshot, desired: &Wanted, groups: &[GroupStatus]) -> Vec<Member> {
     let members = groups.iter().flat_map(|group| {
         group.members.iter().map(|record| {
             let pod = snapshot
                 .objects
                 .pod(&record.name)
-                .filter(|pod| belongs_to(*pod, &wanted.cluster_uid));
+                .filter(|pod| belongs_to(*pod, &desired.cluster_uid));
             let address = pod.and_then(|pod| pod.status.as_ref()?.pod_ip.clone());
-            // A new volume is known by its agent's report before it is recorded; nobody needs to know
-            // of it before its member is admitted.
+            // Until a new volume is recorded, its identity comes from the agent's report. Other
+            // members do not need that identity before the member is admitted.
             let is_admitted = record.state != MemberState::New;
             let mut founder = group.bootstrap_member.iter();
             let founder = founder.find(|founder| founder.member == record.name);
@@ -113,22 +114,22 @@ fn members(snapshot: &Snapshot, wanted: &Wanted, groups: &[GroupStatus]) -> Vec<
                 .and_then(|status| status.incarnation.clone());
             Member {
                 id: record.name.clone(),
-                numeric_id: wanted.manifest.ids(&group.component).min + record.ordinal,
+                numeric_id: desired.manifest.ids(&group.component).min + record.ordinal,
                 name: names::dns(
                     &record.name,
-                    &wanted.cluster_name,
-                    &wanted.namespace,
+                    &desired.cluster_name,
+                    &desired.namespace,
                     &snapshot.operator.cluster_domain,
                 ),
                 address: address.unwrap_or_default(),
-                advertised: exposure::advertised(snapshot, wanted, group, &record.name),
+                advertised: exposure::advertised(snapshot, desired, group, &record.name),
                 component: group.component.clone(),
                 shard: group.shard,
                 ordinal: record.ordinal,
                 zone: zone.cloned().unwrap_or_default(),
                 state: record.state,
                 vote: record.state == MemberState::Joined
-                    && wanted.root(&group.component) == group.component,
+                    && desired.root(&group.component) == group.component,
                 incarnation: (record.incarnation.clone())
                     .or(reported.filter(|_| is_admitted))
                     .unwrap_or_default(),
@@ -139,14 +140,14 @@ fn members(snapshot: &Snapshot, wanted: &Wanted, groups: &[GroupStatus]) -> Vec<
     members.collect()
 }
 
-fn archives(snapshot: &Snapshot, wanted: &Wanted) -> bool {
-    let backup = wanted.manifest.backup.as_ref();
+fn archives(snapshot: &Snapshot, desired: &Wanted) -> bool {
+    let backup = desired.manifest.backup.as_ref();
     let owner = crate::records::staging::archiving_target(snapshot).unwrap_or(&snapshot.database);
     backup::wants_archive(owner).is_some() && backup.is_some_and(|it| it.spool.is_some())
 }
 
-fn group_view(wanted: &Wanted, group: &GroupStatus) -> GroupView {
-    let target = wanted
+fn group_view(desired: &Wanted, group: &GroupStatus) -> GroupView {
+    let target = desired
         .components
         .iter()
         .find(|component| component.declared.name == group.component);
@@ -169,7 +170,7 @@ fn group_view(wanted: &Wanted, group: &GroupStatus) -> GroupView {
         leader: group.leader.clone(),
         lease_milliseconds: group
             .lease_milliseconds
-            .map(|_| wanted.failover.lease_milliseconds()),
+            .map(|_| desired.failover.lease_milliseconds()),
         epoch: group.epoch,
         plan: Plan {
             current: u32::try_from(with(&[MemberState::Joined]).len()).unwrap_or(u32::MAX),
@@ -180,12 +181,12 @@ fn group_view(wanted: &Wanted, group: &GroupStatus) -> GroupView {
     }
 }
 
-fn components(wanted: &Wanted) -> BTreeMap<String, ComponentView> {
-    wanted
+fn components(desired: &Wanted) -> BTreeMap<String, ComponentView> {
+    desired
         .components
         .iter()
         .map(|component| {
-            let volumes = wanted
+            let volumes = desired
                 .manifest
                 .volumes
                 .iter()

@@ -1,4 +1,4 @@
-//! Rows of tables, the same for kubectl, the command line and the page.
+//! Table rows shared by kubectl, the CLI and the web UI.
 
 use std::collections::BTreeMap;
 
@@ -12,15 +12,15 @@ use kube::ResourceExt as _;
 
 use crate::model::quantity::about;
 
-/// Heads of [`database`].
+/// Column headers for [`database`].
 pub const DATABASE: [&str; 9] = [
     "Class", "Version", "Members", "Zones", "Health", "Backup", "Verified", "Since", "Status",
 ];
-/// Heads of [`site`].
+/// Column headers for [`site`].
 pub const SITE: [&str; 5] = ["Source", "State", "Since", "Databases", "Message"];
-/// Heads of [`usage`].
+/// Column headers for [`usage`].
 pub const USAGE: [&str; 3] = ["Member-hours", "Memory-GiB-hours", "Storage-GiB-hours"];
-/// Heads of [`footprints`].
+/// Column headers for [`footprints`].
 pub const FOOTPRINT: [&str; 6] = [
     "Namespace",
     "Site",
@@ -29,10 +29,10 @@ pub const FOOTPRINT: [&str; 6] = [
     "Memory",
     "Storage",
 ];
-/// Heads of [`targets`].
-pub const TARGET: [&str; 3] = ["Phase", "Wave", "Why"];
+/// Column headers for [`targets`].
+pub const TARGET: [&str; 3] = ["Phase", "Wave", "Message"];
 
-/// What follows the name of a Database.
+/// Returns the cells of a Database's row, excluding its name.
 pub fn database(database: &FleetDatabase, now: Timestamp) -> [String; 9] {
     let state = database.state();
     [
@@ -48,7 +48,7 @@ pub fn database(database: &FleetDatabase, now: Timestamp) -> [String; 9] {
     ]
 }
 
-/// What follows the name of a site.
+/// Returns the cells of a site's row, excluding its name.
 pub fn site(site: &FleetSite, now: Timestamp) -> [String; 5] {
     let status = site.status.clone().unwrap_or_default();
     [
@@ -67,22 +67,24 @@ pub fn site(site: &FleetSite, now: Timestamp) -> [String; 5] {
     ]
 }
 
-/// What whoever lists Databases must be told of a site.
+/// Returns the warning to show with a list of Databases if the site is unreachable.
 pub fn warning(site: &FleetSite) -> Option<String> {
     let name = site.name_any();
     let status = site.status.as_ref().filter(|it| !it.connected)?;
     let since = status.last_transition_time.as_ref()?.0;
     Some(match status.databases {
         Some(_) => {
-            format!("site {name} is away since {since:.0}: its databases are shown as they were")
+            format!(
+                "site {name} is unreachable (since {since:.0}): showing the last known state of its databases"
+            )
         }
         None => format!(
-            "site {name} is away, at least since {since:.0}: its databases are not known, and missing here"
+            "site {name} is unreachable (since at least {since:.0}): its databases are unknown and not listed"
         ),
     })
 }
 
-/// The amounts of a month.
+/// Returns the cells for one month of usage.
 pub fn usage(usage: &FleetUsage) -> [String; 3] {
     let used = usage.status.unwrap_or_default();
     [
@@ -93,12 +95,12 @@ pub fn usage(usage: &FleetUsage) -> [String; 3] {
     .map(|it| format!("{it:.1}"))
 }
 
-/// What each namespace reserves at each site now.
+/// Returns one row per namespace and site with the resources that are currently reserved.
 pub fn footprints<'a>(databases: impl IntoIterator<Item = &'a FleetDatabase>) -> Vec<[String; 6]> {
-    let mut teams = BTreeMap::<_, Vec<_>>::new();
+    let mut by_namespace = BTreeMap::<_, Vec<_>>::new();
     for database in databases {
         let address = database.address();
-        teams
+        by_namespace
             .entry((address.namespace, address.site))
             .or_default()
             .push(database.state().footprint);
@@ -114,10 +116,11 @@ pub fn footprints<'a>(databases: impl IntoIterator<Item = &'a FleetDatabase>) ->
             about(sum.storage_bytes),
         ]
     };
-    teams.into_iter().map(row).collect()
+    by_namespace.into_iter().map(row).collect()
 }
 
-/// The Databases of a DatabaseRollout, each with what follows its address; first those that a person should look at.
+/// Returns the targets of a DatabaseRollout with their cells, excluding the address. Targets that
+/// need attention come first.
 pub fn targets(rollout: &DatabaseRollout) -> Vec<(&Target, [String; 3])> {
     let is_skipped = |target: &Target| rollout.spec.skips(&target.address);
     let mut all: Vec<_> = rollout.status.iter().flat_map(|it| &it.targets).collect();
@@ -126,12 +129,13 @@ pub fn targets(rollout: &DatabaseRollout) -> Vec<(&Target, [String; 3])> {
         let phase = format!("{:?}", target.phase);
         if is_skipped(target) {
             let keeps_change = target.before.is_some() && target.phase == Phase::Pending;
-            let why = if keeps_change {
-                "it keeps the change until it is taken out of spec.skip".to_owned()
+            let message = if keeps_change {
+                "the change is not rolled back until the database is removed from spec.skip"
+                    .to_owned()
             } else {
-                format!("by spec.skip; it was {phase}")
+                format!("listed in spec.skip; the last phase was {phase}")
             };
-            return ["Skipped".to_owned(), or_dash(target.wave), why];
+            return ["Skipped".to_owned(), or_dash(target.wave), message];
         }
         [
             phase,
@@ -142,7 +146,7 @@ pub fn targets(rollout: &DatabaseRollout) -> Vec<(&Target, [String; 3])> {
     all.into_iter().map(|it| (it, row(it))).collect()
 }
 
-/// How long ago something was, as kubectl tells it: `40s`, `5h`; a dash for never.
+/// Formats an age in the style of kubectl (`40s`, `5h`), or as a dash if `then` is `None`.
 pub fn age(then: Option<&Time>, now: Timestamp) -> String {
     or_dash(
         then.map(|then| match now.duration_since(then.0).as_secs().max(0) {
@@ -163,7 +167,7 @@ pub fn member_ratio(ready: Option<u32>, desired: Option<u32>) -> String {
     )
 }
 
-/// A cell that may have nothing to say.
+/// Formats an optional value, using a dash for `None`.
 pub fn or_dash(value: Option<impl ToString>) -> String {
     value.map_or("-".to_owned(), |it| it.to_string())
 }

@@ -1,7 +1,8 @@
-//! The pure decisions about Databases of many sites, for the hub and the command line.
+//! Pure logic for Databases across sites, used by the hub and the CLI (ADR 25).
 //!
-//! [`summary`] makes a Database an entry of the view, [`query`] picks entries, [`columns`] shows them, [`usage`] adds up
-//! what they reserve, and [`rollout`] changes them in waves.
+//! [`summary`] converts a Database to an entry of the fleet view, [`query`] filters entries and
+//! [`columns`] formats them. [`usage`] accumulates reserved resources, and [`rollout`] updates
+//! Databases in waves.
 
 pub mod columns;
 pub mod query;

@@ -1,6 +1,7 @@
-//! Questions to the fleet, the same on the command line and on the page.
+//! Fleet filters shared by the CLI and the web UI.
 //!
-//! Invariant: they look for trouble, so a Database of which the answer is not known is among those found.
+//! Invariant: the filters are used to find problems, so a Database matches if the filtered property
+//! is unknown.
 
 use std::str::FromStr;
 
@@ -8,34 +9,35 @@ use backlot_api::fleet::{FleetDatabase, Health};
 use backlot_standard::changes::numbers;
 use jiff::{SignedDuration, Timestamp};
 
-/// A backup counts as verified for so long: the longest interval of trials, and a day for the next to end.
-const VERIFIED_FOR: SignedDuration = SignedDuration::from_hours(8 * 24);
+/// How long a backup verification stays valid: the longest verification interval, plus one day for
+/// the next verification to finish.
+const MAX_VERIFICATION_AGE: SignedDuration = SignedDuration::from_hours(8 * 24);
 
-/// What is asked of a Database.
+/// A predicate on a Database.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Filter {
-    /// It is at this site.
+    /// The Database is at this site.
     Site(String),
-    /// It is in this namespace.
+    /// The Database is in this namespace.
     Namespace(String),
-    /// Its name contains this.
+    /// The Database's name contains this substring.
     Name(String),
-    /// It has this class.
+    /// The Database uses this class.
     Class(String),
-    /// It runs an earlier version of its engine.
+    /// The Database runs an engine version lower than this one.
     Below(Version),
-    /// No backup of it was restored and found sound in the last eight days.
+    /// No backup of the Database has passed verification in the last eight days.
     Unverified,
-    /// Its members are not in two zones.
+    /// The Database's members are in fewer than two zones.
     OneZone,
-    /// It does not run what its class recommends.
+    /// The Database does not run the version that its class recommends.
     Behind,
-    /// It is neither ready nor stopped.
+    /// The Database is neither ready nor stopped.
     NotReady,
 }
 
 impl Filter {
-    /// Whether it holds.
+    /// Whether the Database matches the filter.
     pub fn matches(&self, database: &FleetDatabase, now: Timestamp) -> bool {
         let spec = &database.spec;
         let state = database.state();
@@ -44,10 +46,10 @@ impl Filter {
             Self::Namespace(name) => database.metadata.namespace.as_ref() == Some(name),
             Self::Name(part) => spec.database_name.contains(part),
             Self::Class(class) => spec.class_name == *class,
-            Self::Below(limit) => Version::of(database).is_none_or(|runs| runs < *limit),
+            Self::Below(limit) => Version::of(database).is_none_or(|running| running < *limit),
             Self::Unverified => {
                 let verified = state.last_verification_time.as_ref();
-                verified.is_none_or(|it| now.duration_since(it.0) > VERIFIED_FOR)
+                verified.is_none_or(|it| now.duration_since(it.0) > MAX_VERIFICATION_AGE)
             }
             Self::OneZone => state.zones.len() < 2,
             Self::Behind => database
@@ -58,12 +60,12 @@ impl Filter {
     }
 }
 
-/// An engine's version, ordered by its numbers: 4.9 comes before 4.10, and 4.1 is 4.1.0.
+/// An engine version, ordered numerically: 4.9 is lower than 4.10, and 4.1 equals 4.1.0.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Version(Vec<u64>);
 
 impl Version {
-    /// The one that a Database runs.
+    /// Returns the version that the Database runs, if known.
     pub fn of(database: &FleetDatabase) -> Option<Self> {
         database.state().version.as_ref()?.parse().ok()
     }
@@ -73,8 +75,8 @@ impl FromStr for Version {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let mut numbers =
-            numbers(text).ok_or_else(|| format!("`{text}` is no version; use e.g. 4.1.2"))?;
+        let mut numbers = numbers(text)
+            .ok_or_else(|| format!("`{text}` is not a valid version; use e.g. 4.1.2"))?;
         while numbers.pop_if(|last| *last == 0).is_some() {}
         Ok(Self(numbers))
     }

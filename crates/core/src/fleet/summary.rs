@@ -1,7 +1,8 @@
-//! A Database as the view of the fleet shows it.
+//! Converts a Database to an entry of the fleet view.
 //!
-//! Invariant: an entry is small and free of control characters, whatever a tenant or a site writes; and it is Ready only
-//! by a status of the present spec, from a site that answers.
+//! Invariants: an entry is small and free of control characters, regardless of what a tenant or a
+//! site writes. An entry is Ready only if the status describes the current spec and the site is
+//! reachable.
 
 use std::collections::BTreeSet;
 
@@ -17,22 +18,22 @@ use serde_json::json;
 use crate::lifecycle::stopping;
 use crate::model::gates;
 
-/// Most labels and settings of an entry.
-const MOST_KEYS: usize = 64;
-/// Most conditions and zones.
-const MOST_ITEMS: usize = 16;
+/// Maximum number of labels, and of settings, in an entry.
+const MAX_KEYS: usize = 64;
+/// Maximum number of conditions, and of zones, in an entry.
+const MAX_ITEMS: usize = 16;
 
-/// The entry of a Database.
+/// Builds the entry for a Database.
 pub fn of(site: &str, database: &Database) -> FleetDatabase {
     let none = DatabaseStatus::default();
     let spec = &database.spec;
     let status = database.status.as_ref().unwrap_or(&none);
     let mut entry = from_metadata(site, &database.metadata);
-    entry.spec.class_name = word(&spec.class_name);
-    entry.spec.class_version = class_version(database).map(word);
-    let settings = spec.config.iter().take(MOST_KEYS);
+    entry.spec.class_name = short_text(&spec.class_name);
+    entry.spec.class_version = class_version(database).map(short_text);
+    let settings = spec.config.iter().take(MAX_KEYS);
     entry.spec.config = settings
-        .map(|(key, value)| (word(key), brief(value)))
+        .map(|(key, value)| (short_text(key), abbreviate(value)))
         .collect();
     entry.spec.maintenance_window =
         spec.changes
@@ -40,7 +41,7 @@ pub fn of(site: &str, database: &Database) -> FleetDatabase {
             .as_ref()
             .map(|it| MaintenanceWindow {
                 schedule: line(&it.schedule),
-                duration: word(&it.duration),
+                duration: short_text(&it.duration),
                 time_zone: it.time_zone.as_deref().map(line),
             });
     let members = status.groups.iter().flat_map(|group| &group.members);
@@ -52,20 +53,20 @@ pub fn of(site: &str, database: &Database) -> FleetDatabase {
             ..Footprint::default()
         };
     }
-    let is_judged = status.observed_generation == database.metadata.generation;
-    let summary = status.summary.as_deref().filter(|_| is_judged);
+    let is_observed = status.observed_generation == database.metadata.generation;
+    let summary = status.summary.as_deref().filter(|_| is_observed);
     let backup = status.backup.as_ref();
     entry.status = Some(FleetDatabaseStatus {
-        health: if is_judged {
+        health: if is_observed {
             health(database, status)
         } else {
             Health::Unknown
         },
-        summary: line(summary.unwrap_or("its operator has not looked at the present spec yet")),
-        version: status.version.as_deref().map(word),
+        summary: line(summary.unwrap_or("the operator has not observed the current spec yet")),
+        version: status.version.as_deref().map(short_text),
         ready_members: status.ready_members,
         desired_members: status.desired_members,
-        zones: zones.into_iter().take(MOST_ITEMS).map(word).collect(),
+        zones: zones.into_iter().take(MAX_ITEMS).map(short_text).collect(),
         footprint,
         last_backup_time: backup.and_then(|it| it.last_backup_time.clone()),
         last_verification_time: backup.and_then(|it| it.last_verification_time.clone()),
@@ -76,24 +77,25 @@ pub fn of(site: &str, database: &Database) -> FleetDatabase {
         unapplied_settings: status
             .unapplied_settings
             .iter()
-            .take(MOST_KEYS)
-            .map(|key| word(key))
+            .take(MAX_KEYS)
+            .map(|key| short_text(key))
             .collect(),
         last_update_time: None,
         truncated: false,
         conditions: status
             .conditions
             .iter()
-            .take(MOST_ITEMS)
+            .take(MAX_ITEMS)
             .map(shortened)
             .collect(),
     });
     entry
 }
 
-/// The entry of one of which only the metadata can be read.
+/// Builds the entry for a Database of which only the metadata can be parsed.
 pub fn unreadable(site: &str, metadata: &ObjectMeta) -> FleetDatabase {
-    let summary = "the hub cannot read it; is the site's Backlot newer?".to_owned();
+    let summary = "the hub cannot parse this Database; check whether the site runs a newer Backlot"
+        .to_owned();
     FleetDatabase {
         status: Some(FleetDatabaseStatus {
             summary,
@@ -105,9 +107,9 @@ pub fn unreadable(site: &str, metadata: &ObjectMeta) -> FleetDatabase {
 }
 
 fn from_metadata(site: &str, metadata: &ObjectMeta) -> FleetDatabase {
-    let database = word(metadata.name.as_deref().unwrap_or_default());
-    let own = metadata.labels.iter().flatten().take(MOST_KEYS);
-    let own = own.map(|(key, value)| (line(key), word(value)));
+    let database = short_text(metadata.name.as_deref().unwrap_or_default());
+    let own = metadata.labels.iter().flatten().take(MAX_KEYS);
+    let own = own.map(|(key, value)| (line(key), short_text(value)));
     let mark = metadata
         .annotations
         .as_ref()
@@ -115,8 +117,8 @@ fn from_metadata(site: &str, metadata: &ObjectMeta) -> FleetDatabase {
     FleetDatabase {
         metadata: ObjectMeta {
             name: Some(format!("{database}.{site}")),
-            namespace: metadata.namespace.as_deref().map(word),
-            uid: metadata.uid.as_deref().map(word),
+            namespace: metadata.namespace.as_deref().map(short_text),
+            uid: metadata.uid.as_deref().map(short_text),
             generation: metadata.generation,
             creation_timestamp: metadata.creation_timestamp.clone(),
             labels: Some(
@@ -135,7 +137,7 @@ fn from_metadata(site: &str, metadata: &ObjectMeta) -> FleetDatabase {
     }
 }
 
-/// An entry without what its tenant can make large.
+/// Truncates an entry by removing the fields that a tenant can make large.
 pub fn outline(mut entry: FleetDatabase) -> FleetDatabase {
     entry
         .metadata
@@ -143,10 +145,9 @@ pub fn outline(mut entry: FleetDatabase) -> FleetDatabase {
         .iter_mut()
         .for_each(|all| all.retain(|key, _| key == labels::SITE));
     entry.spec.config.clear();
-    let why =
-        "its labels and settings, or the Databases of its namespace, are more than the hub keeps";
+    let message = "the labels and settings of this Database, or the Databases in its namespace, exceed the hub's size limit";
     entry.status = Some(FleetDatabaseStatus {
-        summary: why.to_owned(),
+        summary: message.to_owned(),
         footprint: entry.state().footprint,
         truncated: true,
         ..FleetDatabaseStatus::default()
@@ -154,17 +155,20 @@ pub fn outline(mut entry: FleetDatabase) -> FleetDatabase {
     entry
 }
 
-/// The entry from the moment at which its site stopped answering.
+/// Returns a copy of the entry that is marked as unreachable since the given time.
 pub fn away(entry: &FleetDatabase, since: Timestamp) -> FleetDatabase {
     let mut entry = entry.clone();
     let status = entry.status.get_or_insert_default();
     status.summary = format!(
-        "the site is away since {since:.0}; it was {}",
+        "the site is unreachable (since {since:.0}); the last known health was {}",
         status.health
     );
     status.health = Health::Unreachable;
     for condition in &mut status.conditions {
-        condition.message = format!("it was {}: {}", condition.status, condition.message);
+        condition.message = format!(
+            "the last known status was {}: {}",
+            condition.status, condition.message
+        );
         (condition.status, condition.reason) =
             ("Unknown".to_owned(), Reason::SiteUnreachable.to_string());
         condition.last_transition_time = Time(since);
@@ -172,28 +176,29 @@ pub fn away(entry: &FleetDatabase, since: Timestamp) -> FleetDatabase {
     entry
 }
 
-/// The version of its class that a Database is to run: without one in its spec it stays where it is.
+/// Returns the Database's desired class version: `spec.version` if set, otherwise the current one.
 pub fn class_version(database: &Database) -> Option<&str> {
     let chosen = || database.status.as_ref()?.class_version.as_deref();
     database.spec.version.as_deref().or_else(chosen)
 }
 
-/// Somebody else's text as one line of at most 300 bytes.
+/// Converts untrusted text to a single line, truncated after 300 bytes.
 pub fn line(text: &str) -> String {
     clip(text, 300)
 }
 
-/// The value of a setting as an entry has it.
-pub(super) fn brief(value: &Scalar) -> String {
+/// Formats a setting's value for an entry. Long values and values with control characters are
+/// hashed.
+pub(super) fn abbreviate(value: &Scalar) -> String {
     let text = value.to_string();
-    if word(&text) == text {
+    if short_text(&text) == text {
         text
     } else {
         format!("sha256:{}", gates::hash(&json!(text)))
     }
 }
 
-fn word(text: &str) -> String {
+fn short_text(text: &str) -> String {
     clip(text, 64)
 }
 
@@ -208,9 +213,9 @@ fn clip(text: &str, bytes: usize) -> String {
 
 fn shortened(condition: &Condition) -> Condition {
     Condition {
-        type_: word(&condition.type_),
-        status: word(&condition.status),
-        reason: word(&condition.reason),
+        type_: short_text(&condition.type_),
+        status: short_text(&condition.status),
+        reason: short_text(&condition.reason),
         message: line(&condition.message),
         last_transition_time: condition.last_transition_time.clone(),
         observed_generation: condition.observed_generation,

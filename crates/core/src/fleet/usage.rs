@@ -1,7 +1,7 @@
-//! What a namespace has reserved at a site, month by month.
+//! Monthly totals of the resources that a namespace reserves at a site.
 //!
-//! Invariant: a meter changes only when the footprint does. So nothing is written at rest, and the time in which hub or
-//! site were away counts with the footprint that was known last.
+//! Invariant: a meter changes only when the footprint changes, so a steady state causes no writes.
+//! Periods in which the hub or the site was down are counted with the last known footprint.
 
 use std::collections::BTreeMap;
 
@@ -11,38 +11,38 @@ use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 
-/// How long a month is kept: it can be compared with that of the year before.
-const KEPT: SignedDuration = SignedDuration::from_hours(400 * 24);
+/// Retention of monthly totals. It is long enough for a year-over-year comparison.
+const RETENTION: SignedDuration = SignedDuration::from_hours(400 * 24);
 
-/// A footprint over time.
+/// Accumulates a footprint over time.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Meter {
     footprint: Footprint,
     since: Timestamp,
-    /// By month, until `since`: members, MiB of memory and MiB of volumes, each times seconds.
+    /// Monthly totals up to `since`: member-seconds, memory MiB-seconds and storage MiB-seconds.
     months: BTreeMap<String, [u64; 3]>,
 }
 
 impl Meter {
-    /// Counts with this footprint from now on.
+    /// Sets the footprint that is counted from `now` on.
     pub fn set(&mut self, footprint: Footprint, now: Timestamp) {
         if footprint != self.footprint {
-            // A clock that was set back counts nothing twice.
+            // Do not count a period twice if the clock moves backwards.
             *self = Self {
                 footprint,
                 since: now.max(self.since),
-                months: self.until(now),
+                months: self.totals_until(now),
             };
         }
     }
 
-    /// Whether it counts nothing, and has nothing left to tell.
+    /// Whether the footprint is zero and no retained month has any usage.
     pub fn is_blank(&self, now: Timestamp) -> bool {
-        self.footprint == Footprint::default() && self.until(now).is_empty()
+        self.footprint == Footprint::default() && self.totals_until(now).is_empty()
     }
 
-    /// The usage by month (`2026-11`, in UTC), to a tenth.
-    #[expect(clippy::cast_precision_loss, reason = "it is rounded anyway")]
+    /// Returns the usage by UTC month (for example `2026-11`), rounded to one decimal place.
+    #[expect(clippy::cast_precision_loss, reason = "the result is rounded")]
     pub fn read(&self, now: Timestamp) -> BTreeMap<String, Usage> {
         let hours = |seconds: u64| (seconds as f64 / 360.0).round() / 10.0;
         let usage = |[members, memory, storage]: [u64; 3]| Usage {
@@ -50,13 +50,13 @@ impl Meter {
             memory_gib_hours: hours(memory >> 10),
             storage_gib_hours: hours(storage >> 10),
         };
-        self.until(now)
+        self.totals_until(now)
             .into_iter()
             .map(|(month, sums)| (month, usage(sums)))
             .collect()
     }
 
-    fn until(&self, now: Timestamp) -> BTreeMap<String, [u64; 3]> {
+    fn totals_until(&self, now: Timestamp) -> BTreeMap<String, [u64; 3]> {
         let Footprint {
             members,
             memory_bytes,
@@ -81,23 +81,23 @@ impl Meter {
                 *sum = sum.saturating_add(rate.saturating_mul(seconds));
             }
         }
-        months.split_off(&month(now - KEPT))
+        months.split_off(&month(now - RETENTION))
     }
 }
 
-/// The month of a moment, as usage names it.
-pub fn month(moment: Timestamp) -> String {
-    moment.strftime("%Y-%m").to_string()
+/// Formats the UTC month of a timestamp as `YYYY-MM`.
+pub fn month(time: Timestamp) -> String {
+    time.strftime("%Y-%m").to_string()
 }
 
-/// The month before that.
+/// Formats the UTC month before that of `now` as `YYYY-MM`.
 pub fn last_month(now: Timestamp) -> String {
     let days = now.to_zoned(TimeZone::UTC).day();
     month(now - SignedDuration::from_hours(24 * i64::from(days)))
 }
 
-fn next_month(moment: Timestamp) -> Option<Timestamp> {
-    let first = moment
+fn next_month(time: Timestamp) -> Option<Timestamp> {
+    let first = time
         .to_zoned(TimeZone::UTC)
         .date()
         .last_of_month()

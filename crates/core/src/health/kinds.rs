@@ -36,7 +36,7 @@ const RESTORE_FAILURES: [Reason; 5] = [
     Reason::RestoreRefused,
     Reason::VerificationFailed,
 ];
-/// Reasons for which a link, or one half of it, needs an intervention.
+/// Reasons for which a DatabaseLink or LocalDatabaseLink needs an intervention.
 const LINK_FAILURES: [Reason; 14] = [
     Reason::AlreadyLinked,
     Reason::Diverged,

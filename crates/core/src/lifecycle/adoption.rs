@@ -1,8 +1,9 @@
-//! Which cluster a Database is, and what an earlier Database of its name left behind.
+//! Determines the cluster identity of a Database and adopts what a deleted Database of the same
+//! name left behind.
 //!
-//! What must never be forgotten is kept twice: in the Database's status, and on the cluster's Secret,
-//! which outlives the Database together with retained volumes. What only one place still knows is put
-//! together again by the rules here; doubt about identity stops everything.
+//! Essential state is stored twice: in the Database's status, and in the bootstrap record on the
+//! cluster Secret, which outlives the Database together with retained volumes. This module
+//! reconstructs the state if only one copy remains. An ambiguous identity blocks all changes.
 
 use std::collections::BTreeMap;
 
@@ -28,16 +29,20 @@ use crate::planning::revision;
 use crate::records::bootstrap_record::{self, FoundedGroup, FoundingRecord};
 use crate::records::{origin, staging};
 
-/// Which cluster a Database is.
+/// The cluster identity of a Database.
 #[derive(Clone)]
 pub(crate) struct Identity {
     pub(crate) cluster_uid: String,
-    /// The founding record, when status does not know the cluster.
+    /// The bootstrap record, if the status has no cluster UID.
     pub(crate) adopted: Option<FoundingRecord>,
 }
 
-/// Decides which cluster a Database is: its own, or the one whose volumes and Secret a deleted
+/// Determines the cluster of a Database: its own, or the cluster whose volumes and Secret a deleted
 /// Database of the same name and class left behind.
+///
+/// # Errors
+/// Fails if the Secret or a claim belongs to another cluster or class, if the bootstrap record is
+/// unreadable, or if the retained data comes from an interrupted restore.
 pub(crate) fn identity(snapshot: &Snapshot) -> Result<Identity, Refusal> {
     let database = &snapshot.database;
     let name = database.name_any();
@@ -51,7 +56,7 @@ pub(crate) fn identity(snapshot: &Snapshot) -> Result<Identity, Refusal> {
                 Reason::SecretIdentityMismatch,
                 format!(
                     "Secret {secret_name} does not belong to this cluster ({uid}). Restore the \
-                     right one from a backup"
+                     correct Secret from a backup"
                 ),
             ));
         }
@@ -74,14 +79,14 @@ pub(crate) fn identity(snapshot: &Snapshot) -> Result<Identity, Refusal> {
             ),
         ));
     }
-    // Also a Database whose own status was lost finds its founding again.
+    // This also recovers the bootstrap record of a Database whose own status was lost.
     let adopted = if stored.is_none() {
         bootstrap_record::read(snapshot)?
     } else {
         None
     };
     if stored.is_none() {
-        is_whole(snapshot, &cluster_uid, adopted.as_ref())?;
+        check_restore_completed(snapshot, &cluster_uid, adopted.as_ref())?;
     }
     Ok(Identity {
         cluster_uid,
@@ -89,8 +94,9 @@ pub(crate) fn identity(snapshot: &Snapshot) -> Result<Identity, Refusal> {
     })
 }
 
-/// Refuses to take back what a restore left half done: only the Database that is gone knew the rest.
-fn is_whole(
+/// Refuses to adopt the data of an unfinished restore. Only the deleted Database specified the
+/// remaining steps.
+fn check_restore_completed(
     snapshot: &Snapshot,
     cluster_uid: &str,
     record: Option<&FoundingRecord>,
@@ -103,12 +109,13 @@ fn is_whole(
         labels::CLUSTER_UID,
     );
     let message = format!(
-        "Secret {name} is of a copy that is not whole, or was never masked. Delete it and the claims labelled {label}={cluster_uid}, then restore again"
+        "Secret {name} belongs to a restore that is incomplete or was never masked. Delete it \
+         and the claims labelled {label}={cluster_uid}, then restore again"
     );
     Err(refuse(Reason::RestoreInterrupted, message))
 }
 
-/// The cluster of the Secret that an earlier Database of this name left.
+/// Returns the cluster UID on the Secret that an earlier Database of this name left behind.
 fn retained_cluster(snapshot: &Snapshot) -> Result<String, Refusal> {
     let name = snapshot.database.name_any();
     let secret_name = names::cluster_secret(&name);
@@ -116,14 +123,14 @@ fn retained_cluster(snapshot: &Snapshot) -> Result<String, Refusal> {
         return Ok(snapshot.database.uid().unwrap_or_default());
     };
     let class = label(secret, labels::CLASS).unwrap_or("unknown");
-    let wanted = &snapshot.database.spec.class_name;
-    if class != wanted {
+    let desired = &snapshot.database.spec.class_name;
+    if class != desired {
         return Err(refuse(
             Reason::RetainedClassMismatch,
             format!(
-                "volumes and Secret {secret_name} of an earlier Database {name} of class {class} \
-                 are still here, not {wanted}. Choose another name, or delete the Secret and the \
-                 claims {name}-*"
+                "volumes and Secret {secret_name} of an earlier Database {name} of class \
+                 {class} still exist and cannot be used with class {desired}. Choose another \
+                 name, or delete the Secret and the claims {name}-*"
             ),
         ));
     }
@@ -132,21 +139,21 @@ fn retained_cluster(snapshot: &Snapshot) -> Result<String, Refusal> {
         refuse(
             Reason::SecretIdentityMismatch,
             format!(
-                "Secret {secret_name} has no label {}, so whose keys it holds is unknown. Restore \
-                 the right one from a backup, or delete it",
+                "Secret {secret_name} has no label {}, so its cluster is unknown. Restore the \
+                 correct Secret from a backup, or delete it",
                 labels::CLUSTER_UID
             ),
         )
     })
 }
 
-/// Whether a claim holds a member's data: of this cluster, and of nobody who left.
-fn is_of_member(claim: &PersistentVolumeClaim, cluster_uid: &str) -> bool {
+/// Whether a claim belongs to this cluster and to a member that has not left.
+fn is_member_claim(claim: &PersistentVolumeClaim, cluster_uid: &str) -> bool {
     belongs_to(claim, cluster_uid) && annotation(claim, labels::LEFT).is_none()
 }
 
-/// Whether anything is left of what a founding record speaks of: a founded group without volumes
-/// would never start.
+/// Refuses adoption if a group in the bootstrap record has no volumes left. A bootstrapped group
+/// without volumes would never start.
 pub(crate) fn check_adopted(
     snapshot: &Snapshot,
     manifest: &Manifest,
@@ -154,16 +161,16 @@ pub(crate) fn check_adopted(
 ) -> Vec<Refusal> {
     let database = snapshot.database.name_any();
     let secret = names::cluster_secret(&database);
-    // What only joined may be gone: its members join anew.
-    let joins_anew =
+    // An optional component that only joined needs no volumes: its members can join again.
+    let can_rejoin =
         |group: &FoundedGroup, known: &Component| group.founder.is_none() && known.members.min == 0;
     let is_stateful = |group: &&FoundedGroup| {
         let component = manifest.component(&group.component);
-        component.is_some_and(|known| !known.stateless && !joins_anew(group, known))
+        component.is_some_and(|known| !known.stateless && !can_rejoin(group, known))
     };
     let has_volume = |group: &FoundedGroup| {
         let claims = snapshot.objects.claims.iter();
-        let mut own = claims.filter(|claim| is_of_member(claim, &identity.cluster_uid));
+        let mut own = claims.filter(|claim| is_member_claim(claim, &identity.cluster_uid));
         own.any(|claim| label(claim, labels::COMPONENT) == Some(&group.component))
     };
     let groups = identity.adopted.iter().flat_map(|adopted| &adopted.groups);
@@ -175,31 +182,30 @@ pub(crate) fn check_adopted(
             refuse(
                 Reason::RetainedVolumesMissing,
                 format!(
-                    "Secret {secret} tells of a founded cluster, but none of its volumes is here. \
-                     Restore the claims {database}-*, or delete the Secret to begin with an empty \
-                     database"
+                    "Secret {secret} records a bootstrapped cluster, but none of its volumes \
+                     exists. Restore the claims {database}-*, or delete the Secret to start \
+                     with an empty database"
                 ),
             )
         })
         .collect()
 }
 
-/// Whether a member's volume was there before its Database, so that it may hold an earlier one's
-/// data.
+/// Whether a member's claim is older than the Database, and so may hold an earlier Database's data.
 pub(crate) fn has_older_volume(snapshot: &Snapshot, manifest: &Manifest, member: &str) -> bool {
-    let made = |meta: &ObjectMeta| meta.creation_timestamp.as_ref().map(|time| time.0);
-    let database = made(&snapshot.database.metadata);
+    let created_at = |meta: &ObjectMeta| meta.creation_timestamp.as_ref().map(|time| time.0);
+    let database = created_at(&snapshot.database.metadata);
     names::claims(manifest, member)
         .into_values()
         .filter_map(|claim| snapshot.objects.claim(&claim))
-        .any(|claim| made(&claim.metadata) < database)
+        .any(|claim| created_at(&claim.metadata) < database)
 }
 
-/// A group's record as status holds it or, on the first reconcile, put together from the founding
-/// record and the volumes that are there.
+/// Returns a group's record from the status. On the first reconcile, reconstructs it from the
+/// bootstrap record and the existing volumes.
 pub(crate) fn stored_group(
     snapshot: &Snapshot,
-    wanted: &Wanted,
+    desired: &Wanted,
     component: &WantedComponent,
     shard: u32,
 ) -> GroupStatus {
@@ -213,10 +219,10 @@ pub(crate) fn stored_group(
     if let Some(group) = stored.next() {
         return group.clone();
     }
-    let adopted = wanted.adopted.iter().flat_map(|adopted| &adopted.groups);
+    let adopted = desired.adopted.iter().flat_map(|adopted| &adopted.groups);
     let mut recorded = adopted.filter(|group| group.component == *name && group.shard == shard);
     let recorded = recorded.next().cloned().unwrap_or_default();
-    let members = members_left(snapshot, wanted, component, shard, &recorded);
+    let members = retained_members(snapshot, desired, component, shard, &recorded);
     let joined = members
         .iter()
         .filter(|member| member.state == MemberState::Joined);
@@ -233,34 +239,39 @@ pub(crate) fn stored_group(
         upgrade: recorded.upgrade,
         ..GroupStatus::default()
     };
-    let image = wanted.adopted.as_ref().and_then(|it| it.image.as_ref());
+    let image = desired.adopted.as_ref().and_then(|it| it.image.as_ref());
     let image = image.and_then(|image| snapshot.images.get(image));
-    revision::begin(wanted, component, image, &mut group);
+    revision::begin(desired, component, image, &mut group);
     group
 }
 
-/// Members that an earlier Database, or a lost status, left: those with a volume, and those that the
-/// engine counts on.
-fn members_left(
+/// Reconstructs the members of an earlier Database or a lost status: members that have a volume,
+/// and members that are still part of the engine's membership.
+fn retained_members(
     snapshot: &Snapshot,
-    wanted: &Wanted,
+    desired: &Wanted,
     component: &WantedComponent,
     shard: u32,
     recorded: &FoundedGroup,
 ) -> Vec<MemberRecord> {
     let name = &component.declared.name;
-    let mut members: Vec<MemberRecord> = volumes(snapshot, wanted, name, shard)
+    let mut members: Vec<MemberRecord> = ordinals_with_volume(snapshot, desired, name, shard)
         .map(|ordinal| {
-            // Others with a volume may have joined or not: they join once more, which changes
-            // nothing for a member.
+            // An unrecorded member with a volume may or may not have joined. It joins again, which
+            // is idempotent.
             let known = recorded
                 .members
                 .iter()
                 .find(|member| member.ordinal == ordinal);
             known.cloned().unwrap_or_else(|| {
-                let name =
-                    names::member(&wanted.cluster_name, &wanted.manifest, name, shard, ordinal);
-                // The record may be from before the founder was done.
+                let name = names::member(
+                    &desired.cluster_name,
+                    &desired.manifest,
+                    name,
+                    shard,
+                    ordinal,
+                );
+                // The record may have been written before the bootstrap completed.
                 let founder = recorded.founder.iter().find(|it| it.member == name);
                 MemberRecord {
                     incarnation: founder.map(|it| it.incarnation.clone()),
@@ -272,25 +283,25 @@ fn members_left(
             })
         })
         .collect();
-    // The engine counts on members whose volume is gone, too: an empty one under the same number
-    // would vote without knowing what it confirmed.
-    let is_here = |member: &MemberRecord| members.iter().any(|m| m.ordinal == member.ordinal);
+    // Keep members whose volume is gone, because the engine still counts them. An empty member with
+    // the same ordinal would vote without the writes that it had acknowledged.
+    let has_claim = |member: &MemberRecord| members.iter().any(|m| m.ordinal == member.ordinal);
     let has_left = |member: &MemberRecord| {
-        let claims = names::claims(&wanted.manifest, &member.name).into_values();
+        let claims = names::claims(&desired.manifest, &member.name).into_values();
         let mut claims = claims.filter_map(|claim| snapshot.objects.claim(&claim));
         claims.any(|claim| annotation(claim, labels::LEFT).is_some())
     };
-    // Those of a component that only joined may join anew.
-    let joins_anew = recorded.founder.is_none() && component.declared.members.min == 0;
+    // Members of an optional component that only joined can join again.
+    let can_rejoin = recorded.founder.is_none() && component.declared.members.min == 0;
     let lost: Vec<_> = recorded
         .members
         .iter()
-        .filter(|member| !joins_anew && !is_here(member) && !has_left(member))
+        .filter(|member| !can_rejoin && !has_claim(member) && !has_left(member))
         .cloned()
         .collect();
     members.extend(lost);
     members.sort_by_key(|member| member.ordinal);
-    // When only the status was lost, pods run on, as what they were made from is on record too.
+    // If only the status was lost, pods keep running, because their revisions are recorded too.
     let is_known = |number: &u32| recorded.revisions.iter().any(|it| it.number == *number);
     for member in &mut members {
         let pod = snapshot.objects.pod(&member.name);
@@ -302,20 +313,20 @@ fn members_left(
 }
 
 /// Ordinals of a group's members that have a first volume.
-fn volumes<'a>(
+fn ordinals_with_volume<'a>(
     snapshot: &'a Snapshot,
-    wanted: &'a Wanted,
+    desired: &'a Wanted,
     component: &'a str,
     shard: u32,
 ) -> impl Iterator<Item = u32> + 'a {
-    let first = wanted
+    let first = desired
         .manifest
         .volumes
         .first()
         .map(|volume| volume.name.as_str());
     let claims = snapshot.objects.claims.iter();
     let own = claims.filter(move |claim| {
-        is_of_member(claim, &wanted.cluster_uid)
+        is_member_claim(claim, &desired.cluster_uid)
             && label(*claim, labels::COMPONENT) == Some(component)
             && label(*claim, labels::VOLUME) == first
             && label(*claim, labels::SHARD) == Some(shard.to_string().as_str())
@@ -323,9 +334,10 @@ fn volumes<'a>(
     own.filter_map(|claim| label(claim, labels::ORDINAL)?.parse().ok())
 }
 
-/// The Operations that were executed, from the status or, if that was lost, from the founding record.
-pub(crate) fn requests(snapshot: &Snapshot, wanted: &Wanted) -> Vec<ProcessedRequest> {
-    let adopted = wanted.adopted.as_ref().map(|it| &it.requests);
+/// Returns the executed `DatabaseOperation` requests from the status or, if that was lost, from the
+/// bootstrap record.
+pub(crate) fn requests(snapshot: &Snapshot, desired: &Wanted) -> Vec<ProcessedRequest> {
+    let adopted = desired.adopted.as_ref().map(|it| &it.requests);
     let stored = snapshot
         .database
         .status
@@ -334,10 +346,11 @@ pub(crate) fn requests(snapshot: &Snapshot, wanted: &Wanted) -> Vec<ProcessedReq
     adopted.or(stored).cloned().unwrap_or_default()
 }
 
-/// Keeps the founding record up to date. Founding waits for it.
+/// Updates the bootstrap record on the cluster Secret. A bootstrap waits until it is recorded
+/// there.
 pub(crate) fn record(
     snapshot: &Snapshot,
-    wanted: &Wanted,
+    desired: &Wanted,
     groups: &[GroupStatus],
     plan: &mut Plan,
 ) {
@@ -349,7 +362,7 @@ pub(crate) fn record(
         .iter()
         .filter(|group| group.bootstrapped || group.bootstrap_member.is_some());
     let founded: Vec<_> = begun
-        .map(|group| recorded_group(before.as_ref(), group, wanted))
+        .map(|group| recorded_group(before.as_ref(), group, desired))
         .collect();
     if founded.is_empty() {
         return;
@@ -357,15 +370,16 @@ pub(crate) fn record(
     let immutable = before.as_ref().map(|record| record.immutable.clone());
     let record = FoundingRecord {
         groups: founded,
-        immutable: immutable.unwrap_or_else(|| immutable_settings(wanted)),
-        image: image_of_all(groups).or_else(|| before.as_ref()?.image.clone()),
-        class_version: Some(wanted.class_version.clone()),
-        unfinished: bootstrap_record::was_never_open(snapshot, &wanted.manifest),
-        requests: requests(snapshot, wanted),
+        immutable: immutable.unwrap_or_else(|| immutable_settings(desired)),
+        image: common_image(groups).or_else(|| before.as_ref()?.image.clone()),
+        class_version: Some(desired.class_version.clone()),
+        unfinished: bootstrap_record::was_never_open(snapshot, &desired.manifest),
+        requests: requests(snapshot, desired),
     };
-    let will_do = |before: &FoundingRecord| is_coming(groups) && before.is_as_good_as(&record);
+    let is_sufficient =
+        |before: &FoundingRecord| has_pending_members(groups) && before.is_as_good_as(&record);
     if before.as_ref() != Some(&record)
-        && !before.as_ref().is_some_and(will_do)
+        && !before.as_ref().is_some_and(is_sufficient)
         && let Ok(text) = serde_json::to_string(&record)
     {
         plan.writes.push(Write::Patch {
@@ -375,8 +389,8 @@ pub(crate) fn record(
     }
 }
 
-/// Whether there will be more members soon.
-fn is_coming(groups: &[GroupStatus]) -> bool {
+/// Whether any member is new or joining.
+fn has_pending_members(groups: &[GroupStatus]) -> bool {
     let mut members = groups.iter().flat_map(|group| &group.members);
     members.any(|member| matches!(member.state, MemberState::New | MemberState::Joining))
 }
@@ -384,19 +398,19 @@ fn is_coming(groups: &[GroupStatus]) -> bool {
 fn recorded_group(
     before: Option<&FoundingRecord>,
     group: &GroupStatus,
-    wanted: &Wanted,
+    desired: &Wanted,
 ) -> FoundedGroup {
     let mut known = before.into_iter().flat_map(|record| &record.groups);
     let known =
         known.find(|known| known.component == group.component && known.shard == group.shard);
-    // Who started beside the founder may have all that it has.
-    let founds_together = wanted.manifest.membership.founding == Founding::Together;
+    // A member that started together with the bootstrap member may hold all of its data.
+    let bootstraps_together = desired.manifest.membership.founding == Founding::Together;
     let counts = |member: &&MemberRecord| match member.state {
         MemberState::Joined | MemberState::Leaving => true,
-        MemberState::Joining => founds_together && member.incarnation.is_some(),
+        MemberState::Joining => bootstraps_together && member.incarnation.is_some(),
         MemberState::New | MemberState::Left | MemberState::Dead => false,
     };
-    // Who leaves goes on leaving: the engine may have let it go already.
+    // A leaving member is recorded as leaving, because the engine may already have removed it.
     let members: Vec<_> = group.members.iter().filter(counts).cloned().collect();
     let is_run = |revision: &&Revision| members.iter().any(|it| it.revision == revision.number);
     FoundedGroup {
@@ -404,7 +418,7 @@ fn recorded_group(
         shard: group.shard,
         founder: group.bootstrap_member.clone(),
         founded: group.bootstrapped,
-        // A hint for the time when there is none.
+        // Keep the last known leader as a hint while the group has no leader.
         leader: group.leader.clone().or_else(|| known?.leader.clone()),
         epoch: group.epoch,
         lease_milliseconds: group.lease_milliseconds,
@@ -414,8 +428,8 @@ fn recorded_group(
     }
 }
 
-/// The image that every member runs, when it is one.
-fn image_of_all(groups: &[GroupStatus]) -> Option<String> {
+/// Returns the members' image if all members run the same one.
+fn common_image(groups: &[GroupStatus]) -> Option<String> {
     let mut images = groups.iter().flat_map(|group| {
         let revisions = &group.revisions;
         group.members.iter().filter_map(|member| {
@@ -429,12 +443,12 @@ fn image_of_all(groups: &[GroupStatus]) -> Option<String> {
     images.all(|image| image == first).then(|| first.clone())
 }
 
-fn immutable_settings(wanted: &Wanted) -> BTreeMap<String, BTreeMap<String, String>> {
-    let settings = wanted.manifest.config.iter();
+fn immutable_settings(desired: &Wanted) -> BTreeMap<String, BTreeMap<String, String>> {
+    let settings = desired.manifest.config.iter();
     let immutable: Vec<_> = settings
         .filter(|(_, setting)| setting.apply == Apply::Immutable)
         .collect();
-    // Also what nobody wrote: a newer image may have another default.
+    // Record defaults too, because a newer image may have different defaults.
     let of = |config: &BTreeMap<String, String>| -> BTreeMap<_, _> {
         let settings = immutable.iter().filter_map(|(key, setting)| {
             let given = config.get(*key).map(String::as_str);
@@ -442,7 +456,7 @@ fn immutable_settings(wanted: &Wanted) -> BTreeMap<String, BTreeMap<String, Stri
         });
         settings.collect()
     };
-    let components = wanted.components.iter();
+    let components = desired.components.iter();
     components
         .map(|component| (component.declared.name.clone(), of(&component.config)))
         .collect()

@@ -1,9 +1,8 @@
-//! Deletion of a Database with `deletionPolicy: Delete`: pods, then volumes, then the Secret, then
+//! Deletes a Database. With `deletionPolicy: Delete` the order is pods, volumes, the Secret, then
 //! the finalizer.
 //!
-//! A Database with `Retain` has a finalizer only to archive its last log segments.
-//! Garbage collection removes what it owns, and volumes
-//! and Secret have no owner.
+//! A Database with `Retain` has a finalizer only to archive its last log segments. Garbage
+//! collection removes the objects that it owns; the volumes and the Secret have no owner.
 
 use backlot_api::Reason;
 use backlot_api::database::DeletionPolicy;
@@ -40,19 +39,19 @@ pub(crate) fn plan(snapshot: &Snapshot) -> Plan {
     let policy = database.spec.deletion_policy;
     volumes::set_reclaim_policies(snapshot, &cluster_uid, |_| policy, &mut plan);
     if !plan.writes.is_empty() {
-        // Nothing looks after the volumes any more once the finalizer is gone.
-        let message = "sets the volumes' reclaim policy first".to_owned();
+        // Reclaim policies are no longer reconciled once the finalizer is removed.
+        let message = "updating the reclaim policy of the volumes".to_owned();
         plan.activities.push(working(Reason::Deleting, message));
         return plan;
     }
-    if let Some(left) = archive_log(snapshot, &cluster_uid, &mut plan) {
-        plan.activities.push(working(Reason::Deleting, left));
+    if let Some(remaining) = archive_log(snapshot, &cluster_uid, &mut plan) {
+        plan.activities.push(working(Reason::Deleting, remaining));
         return plan;
     }
     if database.spec.deletion_policy == DeletionPolicy::Delete
-        && let Some(left) = delete_everything(snapshot, &cluster_uid, &mut plan)
+        && let Some(remaining) = delete_everything(snapshot, &cluster_uid, &mut plan)
     {
-        plan.activities.push(working(Reason::Deleting, left));
+        plan.activities.push(working(Reason::Deleting, remaining));
         return plan;
     }
     let rest: Vec<_> = database
@@ -67,7 +66,8 @@ pub(crate) fn plan(snapshot: &Snapshot) -> Plan {
     plan
 }
 
-/// Stops the pods while the Database, and therefore its archiver, still exists. Returns what it is waiting for.
+/// Stops the pods while the Database, and therefore its archiver, still exists. Returns what it is
+/// waiting for.
 fn archive_log(snapshot: &Snapshot, cluster_uid: &str, plan: &mut Plan) -> Option<String> {
     let database = &snapshot.database;
     let requested_at = database.metadata.deletion_timestamp.as_ref()?.0;
@@ -100,11 +100,11 @@ fn archive_log(snapshot: &Snapshot, cluster_uid: &str, plan: &mut Plan) -> Optio
     stop_pods(snapshot, cluster_uid, "the Database is deleted", plan)
 }
 
-/// Deletes pods, then claims, then the Secret; answers what must go before the next is touched.
+/// Deletes the pods, then the claims, then the Secret. Returns a message while any of them remains.
 fn delete_everything(snapshot: &Snapshot, cluster_uid: &str, plan: &mut Plan) -> Option<String> {
     let objects = &snapshot.objects;
-    if let Some(left) = stop_pods(snapshot, cluster_uid, "the Database is deleted", plan) {
-        return Some(left);
+    if let Some(remaining) = stop_pods(snapshot, cluster_uid, "the Database is deleted", plan) {
+        return Some(remaining);
     }
     let claims = objects
         .claims
@@ -113,8 +113,8 @@ fn delete_everything(snapshot: &Snapshot, cluster_uid: &str, plan: &mut Plan) ->
     let why = "the Database is deleted and its deletionPolicy is Delete";
     let claims = delete(Kind::Claim, claims, why, plan);
     if claims > 0 {
-        let claims = counted(claims, "volume goes", "volumes go");
-        return Some(format!("{claims} as soon as no pod uses them"));
+        let claims = counted(claims, "volume", "volumes");
+        return Some(format!("deleting {claims} once no longer in use"));
     }
     let secret = objects
         .secret
@@ -122,10 +122,10 @@ fn delete_everything(snapshot: &Snapshot, cluster_uid: &str, plan: &mut Plan) ->
         .filter(|secret| belongs_to(*secret, cluster_uid));
     let why = "the Database and its volumes are gone";
     let secrets = delete(Kind::Secret, secret, why, plan);
-    (secrets > 0).then(|| "the Secret with its keys is deleted".to_owned())
+    (secrets > 0).then(|| "deleting the cluster Secret".to_owned())
 }
 
-/// Deletes all pods of a cluster; answers what is waited for while there are any.
+/// Deletes all pods of a cluster. Returns a progress message while any pod remains.
 pub(crate) fn stop_pods(
     snapshot: &Snapshot,
     cluster_uid: &str,
@@ -137,14 +137,15 @@ pub(crate) fn stop_pods(
     let overdue = pods
         .clone()
         .find_map(|pod| pods::overdue(pod, snapshot.now));
-    let left = delete(Kind::Pod, pods, why, plan);
-    let stop = || format!("{} first", counted(left, "pod stops", "pods stop"));
+    let remaining = delete(Kind::Pod, pods, why, plan);
+    let stop = || format!("waiting for {} to stop", counted(remaining, "pod", "pods"));
     overdue
         .map(|it| it.message)
-        .or_else(|| (left > 0).then(stop))
+        .or_else(|| (remaining > 0).then(stop))
 }
 
-/// Deletes what is not on its way out yet; answers how many objects are still there.
+/// Deletes the objects that are not yet terminating. Returns the number of objects that still
+/// exist.
 fn delete<'a, K: kube::Resource + 'a>(
     kind: Kind,
     objects: impl Iterator<Item = &'a K>,

@@ -1,4 +1,4 @@
-//! The groups of a Database, from its records and what is wanted.
+//! Builds the groups of a Database from its records and its desired state.
 
 use backlot_api::database::GroupStatus;
 
@@ -8,35 +8,35 @@ use crate::planning::cluster::Group;
 use crate::planning::desired::{Wanted, WantedComponent};
 use crate::planning::revision;
 
-/// Every group that has members or is to have some, with its next record.
+/// Returns every group that has or should have members, and the next record of each.
 pub(crate) fn groups<'a>(
     snapshot: &'a Snapshot,
-    wanted: &'a Wanted,
+    desired: &'a Wanted,
 ) -> (Vec<Group<'a>>, Vec<GroupStatus>) {
-    let components = wanted.components.iter();
+    let components = desired.components.iter();
     let all: Vec<_> = components
         .map(|component| {
             (
                 component,
-                adoption::stored_group(snapshot, wanted, component, 0),
+                adoption::stored_group(snapshot, desired, component, 0),
             )
         })
         .collect();
-    let is_there = |(component, record): &&(&WantedComponent, GroupStatus)| {
+    let is_active = |(component, record): &&(&WantedComponent, GroupStatus)| {
         component.members > 0 || !record.members.is_empty()
     };
     let mut next = vec![];
-    let groups = all.iter().filter(is_there).map(|(component, record)| {
-        let engine_cluster = wanted.manifest.top(&record.component);
+    let groups = all.iter().filter(is_active).map(|(component, record)| {
+        let engine_cluster = desired.manifest.top(&record.component);
         let is_peer = |other: &&GroupStatus| {
             other.component != record.component
-                && wanted.manifest.top(&other.component) == engine_cluster
+                && desired.manifest.top(&other.component) == engine_cluster
         };
         let mut changed = record.clone();
-        let volume_bytes = volumes::size_for_new_pods(snapshot, wanted, record);
+        let volume_bytes = volumes::size_for_new_pods(snapshot, desired, record);
         let revision = revision::want(
             &snapshot.objects,
-            wanted,
+            desired,
             component,
             volume_bytes,
             &mut changed,
@@ -46,7 +46,7 @@ pub(crate) fn groups<'a>(
         next.push(changed);
         Group {
             snapshot,
-            wanted,
+            wanted: desired,
             component,
             record: record.clone(),
             revision,

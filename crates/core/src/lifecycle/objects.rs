@@ -1,5 +1,6 @@
-//! Objects that must exist, compared with those that do: the cluster's Secret, Services, budgets, the
-//! binding, and each member's claims and pod. What they look like is `build`'s business.
+//! Reconciles the Kubernetes objects of a Database: the cluster Secret, Services, disruption
+//! budgets, the binding Secret, and each member's claims and pod. The `build` module defines their
+//! contents.
 
 use std::collections::BTreeMap;
 
@@ -30,34 +31,35 @@ use crate::records::link_record::LinkRecord;
 use crate::records::{origin, staging};
 use crate::security::credentials::{self, Record};
 
-/// The cluster's Secret: made once, completed for new members, put back as it was when somebody
-/// deletes it, never made anew over live data.
+/// Reconciles the cluster Secret: creates it once, adds keys for new members, and restores it after
+/// a deletion. The Secret is never regenerated while data exists.
 pub(crate) fn cluster_secret(
     snapshot: &Snapshot,
-    wanted: &Wanted,
+    desired: &Wanted,
     next: &[GroupStatus],
     plan: &mut Plan,
 ) {
     let objects = &snapshot.objects;
-    let is_founded = next
+    let is_bootstrapped = next
         .iter()
         .any(|group| group.bootstrapped || group.bootstrap_member.is_some());
-    if objects.secret.is_none() && is_founded {
-        let name = names::cluster_secret(&wanted.name);
+    if objects.secret.is_none() && is_bootstrapped {
+        let name = names::cluster_secret(&desired.name);
         let remembered = objects.deleted_secret.as_ref();
-        if let Some(secret) = remembered.filter(|known| belongs_to(*known, &wanted.cluster_uid)) {
+        if let Some(secret) = remembered.filter(|known| belongs_to(*known, &desired.cluster_uid)) {
             plan.writes
                 .extend(build::restored_secret(secret).map(Write::Create));
             plan.events.push(Event {
                 reason: Reason::SecretRestored,
-                message: format!("Secret {name} was deleted and is put back"),
+                message: format!("Secret {name} was deleted and has been restored"),
             });
         } else {
             plan.activities.push(stuck(
                 Reason::SecretMissing,
                 format!(
-                    "Secret {name} is gone. Members keep running; keys and passwords of live data \
-                     are never made anew. Restore it with kubectl backlot adopt, or from a backup"
+                    "Secret {name} is missing. Members keep running, but keys and passwords for \
+                     existing data are never regenerated. Restore it with kubectl backlot \
+                     adopt, or from a backup"
                 ),
             ));
         }
@@ -65,26 +67,29 @@ pub(crate) fn cluster_secret(
     }
     let members = next.iter().flat_map(|group| &group.members);
     let names: Vec<_> = members.clone().map(|member| member.name.clone()).collect();
-    let Some(mut order) = build::secret_order(objects.secret.as_deref(), wanted, names) else {
+    let Some(mut order) = build::secret_order(objects.secret.as_deref(), desired, names) else {
         return;
     };
     order.inherited = inherited_credentials(snapshot);
-    let may_have_data = is_founded
+    let may_have_data = is_bootstrapped
         || members
             .clone()
-            .any(|m| has_older_volume(snapshot, &wanted.manifest, &m.name));
-    // One that an image has which runs is lost; another one was never there: a newer image brings it.
+            .any(|m| has_older_volume(snapshot, &desired.manifest, &m.name));
+    // A missing password was lost if the running images declare it. Otherwise a newer image
+    // introduces it, and it can be generated.
     let (new, lost): (BTreeMap<_, _>, BTreeMap<_, _>) = std::mem::take(&mut order.passwords)
         .into_iter()
-        .partition(|(name, _)| order.is_new || !may_have_data || is_brought(snapshot, next, name));
+        .partition(|(name, _)| {
+            order.is_new || !may_have_data || is_new_credential(snapshot, next, name)
+        });
     order.passwords = new;
     if !lost.is_empty() {
         let names: Vec<_> = lost.into_keys().collect();
         plan.activities.push(stuck(
             Reason::CredentialMissing,
             format!(
-                "Secret {} lacks {}. Credentials of live data are never made anew. Restore the \
-                 Secret from a backup",
+                "Secret {} lacks {}. Credentials for existing data are never regenerated. \
+                 Restore the Secret from a backup",
                 order.name,
                 names.join(", ")
             ),
@@ -95,7 +100,8 @@ pub(crate) fn cluster_secret(
     }
 }
 
-/// The credentials that a staging Database shares with its target. Accounts and links stay with the target.
+/// The credentials that a staging Database shares with its target. Accounts and links stay with the
+/// target.
 fn inherited_credentials(snapshot: &Snapshot) -> BTreeMap<String, Vec<u8>> {
     let all = staging::target_secret(snapshot).map(staging::credentials);
     let mut entries = all.unwrap_or_default();
@@ -103,8 +109,9 @@ fn inherited_credentials(snapshot: &Snapshot) -> BTreeMap<String, Vec<u8>> {
     entries
 }
 
-/// Says so if the cluster's Secret has a keyring or a ledger that cannot be read. It is not taken for none: that would replace
-/// the only copy of keys and passwords, and lock every account.
+/// Reports an unreadable keyring, ledger, link record or rotation record in the cluster Secret.
+/// Treating the entry as absent would overwrite the only copy of keys and passwords and lock out
+/// every account.
 pub(crate) fn unreadable(secret: Option<&Secret>) -> Option<Activity> {
     fn is_bad<T: DeserializeOwned>(secret: &Secret, key: &str) -> bool {
         entry(secret, key).is_some_and(|text| serde_json::from_slice::<T>(text).is_err())
@@ -115,19 +122,20 @@ pub(crate) fn unreadable(secret: Option<&Secret>) -> Option<Activity> {
     let key = key.or(is_bad::<LinkRecord>(secret, LinkRecord::ENTRY).then_some(LinkRecord::ENTRY));
     let key = key.or(is_bad::<Record>(secret, Record::ENTRY).then_some(Record::ENTRY))?;
     let then = if key == LinkRecord::ENTRY {
-        "give up the link"
+        "abandon the link"
     } else {
-        "have it made anew"
+        "regenerate it"
     };
     let name = secret.name_any();
     let message = format!(
-        "{key} of Secret {name} cannot be read, so members are told nothing. Restore it, or remove it to {then}"
+        "{key} of Secret {name} cannot be read, so members receive no updates. Restore the \
+         entry, or remove it to {then}"
     );
     Some(stuck(Reason::SecretUnreadable, message))
 }
 
 /// Whether a member's pod still runs an image that has no such credential.
-fn is_brought(snapshot: &Snapshot, next: &[GroupStatus], credential: &str) -> bool {
+fn is_new_credential(snapshot: &Snapshot, next: &[GroupStatus], credential: &str) -> bool {
     let mut pods = snapshot.objects.pods.iter();
     pods.any(|pod| {
         let mut groups = next.iter().filter(|group| {
@@ -146,31 +154,31 @@ fn is_brought(snapshot: &Snapshot, next: &[GroupStatus], credential: &str) -> bo
     })
 }
 
-/// Services, budgets, the network policy and the binding.
+/// Reconciles the Services, disruption budgets, network policy and binding Secret.
 pub(crate) fn common(
     snapshot: &Snapshot,
-    wanted: &Wanted,
+    desired: &Wanted,
     groups: &[Group<'_>],
     next: &[GroupStatus],
     plan: &mut Plan,
 ) {
     let objects = &snapshot.objects;
-    let is_open = !origin::is_closed(&snapshot.database, &wanted.manifest);
-    exposure::services(snapshot, wanted, next, plan);
-    let mut wants = vec![build::network_policy(wanted, &snapshot.operator)];
+    let is_open = !origin::is_closed(&snapshot.database, &desired.manifest);
+    exposure::services(snapshot, desired, next, plan);
+    let mut desired_objects = vec![build::network_policy(desired, &snapshot.operator)];
     for (group, next) in groups.iter().zip(next) {
-        wants.push(build::budget(
-            wanted,
+        desired_objects.push(build::budget(
+            desired,
             group.component,
-            least_available(group, next),
+            min_available(group, next),
         ));
     }
-    let addresses = exposure::addresses(snapshot, wanted, next)
+    let addresses = exposure::addresses(snapshot, desired, next)
         .filter(|_| is_open && credentials::outdated(snapshot).is_none());
     if let (Some(secret), Some((inside, outside))) = (&objects.secret, addresses) {
-        wants.extend(build::binding(wanted, &inside, outside.as_ref(), secret));
+        desired_objects.extend(build::binding(desired, &inside, outside.as_ref(), secret));
     }
-    for object in wants {
+    for object in desired_objects {
         let live: Option<Value> = match object.kind {
             Kind::Budget => live(&objects.budgets, &object.name),
             Kind::Policy => live(&objects.policies, &object.name),
@@ -185,7 +193,7 @@ pub(crate) fn common(
             continue;
         };
         let object = match object.kind {
-            Kind::Secret => build::without_leftovers(object, wanted, &live),
+            Kind::Secret => build::without_leftovers(object, desired, &live),
             _ => object,
         };
         if !build::covers(&live, &object.body) {
@@ -198,41 +206,41 @@ fn live<K: kube::Resource + Serialize>(objects: &[Shared<K>], name: &str) -> Opt
     serde_json::to_value(named(objects, name)?).ok()
 }
 
-/// How many members an eviction must leave: all but one. Members that no node takes, such as those of
-/// a drained node with its local volumes, hold up the drain of others only as long as a majority needs
-/// these.
-fn least_available(group: &Group<'_>, next: &GroupStatus) -> usize {
+/// Returns `minAvailable` for the disruption budget: all members but one. Unschedulable members,
+/// such as those with local volumes on a drained node, block further evictions only if the majority
+/// is at risk.
+fn min_available(group: &Group<'_>, next: &GroupStatus) -> usize {
     let members = next
         .members
         .iter()
         .filter(|member| member.state != MemberState::Left);
     let all = members.clone().count();
-    let homeless = members
+    let unschedulable = members
         .filter(|member| {
             let pod = group.snapshot.objects.pod(&member.name);
             pod.is_some_and(|pod| pods::unschedulable(pod).is_some())
         })
         .count();
     let majority = all / 2 + 1;
-    all.saturating_sub(1 + homeless)
+    all.saturating_sub(1 + unschedulable)
         .max(majority.min(all.saturating_sub(1)))
 }
 
-/// Claims and pods of a group's members. A member that is stuck holds up nobody else.
+/// Reconciles the claims and pods of a group's members. A blocked member does not block the others.
 pub(crate) fn members(group: &Group<'_>, next: &GroupStatus, plan: &mut Plan) {
     for member in next
         .members
         .iter()
         .filter(|member| member.state != MemberState::Left)
     {
-        // An empty volume never takes the place of a lost one.
+        // Never replace a lost volume with an empty one.
         if group.lost_claim(member).is_none() && claims(group, next, member, plan) {
             pod(group, next, member, plan);
         }
     }
 }
 
-/// Claims of a member; `false` when its pod must not be made with what is there.
+/// Reconciles a member's claims. Returns `false` if its pod must not be created yet.
 fn claims(group: &Group<'_>, next: &GroupStatus, member: &MemberRecord, plan: &mut Plan) -> bool {
     if group.component.declared.stateless {
         return true;
@@ -248,13 +256,14 @@ fn claims(group: &Group<'_>, next: &GroupStatus, member: &MemberRecord, plan: &m
             };
             let mut claim = build::claim(group.wanted, &component, member, shard, &volume, &name);
             let database = &group.snapshot.database;
-            let is_to_found = !next.bootstrapped
+            let will_bootstrap = !next.bootstrapped
                 && next.bootstrap_member.is_none()
                 && next.members.first() == Some(member);
-            if is_to_found && origin::volume_snapshot(database).is_some() {
-                let told = database.status.as_ref().and_then(|it| it.backup.as_ref());
-                // Not before it was found fit: a claim cannot be changed.
-                let Some(source) = told.and_then(|it| it.volume.as_ref()) else {
+            if will_bootstrap && origin::volume_snapshot(database).is_some() {
+                let backup_status = database.status.as_ref().and_then(|it| it.backup.as_ref());
+                // Wait until the snapshot has been validated, because a claim's data source is
+                // immutable.
+                let Some(source) = backup_status.and_then(|it| it.volume.as_ref()) else {
                     plan.activities
                         .extend(origin::awaited(database, &member.name));
                     return false;
@@ -262,7 +271,7 @@ fn claims(group: &Group<'_>, next: &GroupStatus, member: &MemberRecord, plan: &m
                 claim.body["spec"]["dataSource"] = json!({"apiGroup": "snapshot.storage.k8s.io", "kind": "VolumeSnapshot", "name": source.name});
             }
             plan.writes.push(Write::Create(claim));
-            // Seen first, then mounted: a claim of this name may exist that is not ours.
+            // Mount the claim only after observing it: an unrelated claim with this name may exist.
             may_run = false;
             continue;
         };
@@ -271,8 +280,8 @@ fn claims(group: &Group<'_>, next: &GroupStatus, member: &MemberRecord, plan: &m
             plan.activities.push(stuck(
                 Reason::NameConflict,
                 format!(
-                    "claim {name} exists and is not of this cluster. Delete it, or rename the \
-                     Database"
+                    "claim {name} exists and does not belong to this cluster. Delete it, or \
+                     rename the Database"
                 ),
             ));
         } else if claim.metadata.deletion_timestamp.is_some() {
@@ -280,8 +289,8 @@ fn claims(group: &Group<'_>, next: &GroupStatus, member: &MemberRecord, plan: &m
             plan.activities.push(stuck(
                 Reason::VolumeTerminating,
                 format!(
-                    "claim {name} of {} was deleted by somebody and goes as soon as its pod does. \
-                     Save its data while the member runs",
+                    "claim {name} of {} was deleted and will be removed as soon as its pod is. \
+                     Save its data while the member is running",
                     member.name
                 ),
             ));
@@ -298,8 +307,8 @@ fn pod(group: &Group<'_>, next: &GroupStatus, member: &MemberRecord, plan: &mut 
         create_pod(group, next, member, plan);
         return;
     };
-    // A deleted claim goes with its pod.
-    let may_go = !group.is_volume_deleted(name);
+    // Deleting the pod would complete the deletion of a terminating claim.
+    let may_delete_pod = !group.is_volume_deleted(name);
     if pod.metadata.deletion_timestamp.is_some() {
         let overdue = pods::overdue(pod, group.snapshot.now);
         plan.activities.push(overdue.unwrap_or_else(|| {
@@ -309,24 +318,28 @@ fn pod(group: &Group<'_>, next: &GroupStatus, member: &MemberRecord, plan: &mut 
         plan.activities.push(stuck(
             Reason::NameConflict,
             format!(
-                "pod {name} exists and is not of this cluster. Delete it, or rename the Database"
+                "pod {name} exists and does not belong to this cluster. Delete it, or rename \
+                 the Database"
             ),
         ));
-    } else if pods::has_ended(pod) && may_go {
+    } else if pods::has_ended(pod) && may_delete_pod {
         plan.writes.push(Write::Delete {
             target: Target::of(Kind::Pod, pod),
-            why: "the pod has ended; its volume stays",
+            why: "the pod has terminated; its volume is kept",
         });
-    } else if pods::revision(pod) != member.revision && !group.may_be_needed(member) && may_go {
-        // Those that others count on have their turn (`change::restarting`).
+    } else if pods::revision(pod) != member.revision
+        && !group.may_be_needed(member)
+        && may_delete_pod
+    {
+        // Members that others may depend on are updated in order by `change::restarting`.
         replace_pod(pod, plan);
-    } else if member_defaults::needs_new_pod(group, member, pod) && may_go {
+    } else if member_defaults::needs_new_pod(group, member, pod) && may_delete_pod {
         plan.writes.push(Write::Delete {
             target: Target::of(Kind::Pod, pod),
             why: "the pod never started and the installation has changed",
         });
     } else if group.has_lost_node(name) == Some(true) {
-        // `change::replacing` tells of it.
+        // `change::replacing` reports the lost node.
     } else if let Some(why) = pods::lasting_trouble(pod, group.snapshot.now) {
         let claim = volumes::why_unbound(group, name, &why).unwrap_or_default();
         let message = format!("pod {name}: {why}{claim}");
@@ -336,22 +349,22 @@ fn pod(group: &Group<'_>, next: &GroupStatus, member: &MemberRecord, plan: &mut 
         plan.activities.push(stuck(
             Reason::PodRelabelled,
             format!(
-                "pod {name} has lost its label, so no Service and no budget knows it. Put it back: \
-                 kubectl label pod {name} --overwrite {key}={component}"
+                "pod {name} has lost its label, so no Service or PodDisruptionBudget selects \
+                 it. Restore the label: kubectl label pod {name} --overwrite {key}={component}"
             ),
         ));
     }
 }
 
-/// Deletes the pod of a member that takes up another revision.
+/// Deletes a member's pod so that it is recreated with a new revision.
 pub(crate) fn replace_pod(pod: &Pod, plan: &mut Plan) {
     plan.writes.push(Write::Delete {
         target: Target::of(Kind::Pod, pod),
-        why: "the member takes up another revision; its volume stays",
+        why: "the member is being updated to another revision; its volume is kept",
     });
 }
 
-/// Whether the volume of a member was made from a snapshot, by the word of its claim.
+/// Whether a member's volume was created from a snapshot, according to its claim.
 pub(crate) fn is_from_snapshot(group: &Group<'_>, member: &str) -> bool {
     let claims = names::claims(&group.wanted.manifest, member);
     let mut claims = claims
@@ -360,7 +373,7 @@ pub(crate) fn is_from_snapshot(group: &Group<'_>, member: &str) -> bool {
     claims.any(|claim| origin::is_from_snapshot(&group.snapshot.database, claim))
 }
 
-/// The pod of a member with this revision.
+/// Builds a member's pod for the given revision.
 pub(crate) fn member_pod(
     group: &Group<'_>,
     member: &MemberRecord,
@@ -396,7 +409,7 @@ fn create_pod(group: &Group<'_>, next: &GroupStatus, member: &MemberRecord, plan
         plan.activities.push(working(
             Reason::ImageNotInspected,
             format!(
-                "{}: image {} is looked at again first",
+                "{}: waiting for image {} to be inspected again",
                 member.name, revision.image
             ),
         ));
@@ -408,7 +421,7 @@ fn create_pod(group: &Group<'_>, next: &GroupStatus, member: &MemberRecord, plan
     };
     let pod = member_pod(group, member, revision, image, use_default_nodes);
     plan.writes.push(Write::Create(pod));
-    // Volumes that are taken back have no pods at first, and an update removes the pod itself.
+    // A missing pod is expected after an adoption and during an update, so emit no event then.
     let is_update = next
         .changes
         .iter()
@@ -418,12 +431,13 @@ fn create_pod(group: &Group<'_>, next: &GroupStatus, member: &MemberRecord, plan
     if member.state == MemberState::Joined && has_status && !is_update {
         plan.events.push(Event {
             reason: Reason::PodReplaced,
-            message: format!("pod {} was gone and is made again", member.name),
+            message: format!("pod {} was missing and is being recreated", member.name),
         });
     }
 }
 
-/// Removes what is left of a member whose leave is proven; `true` when nothing is left to remove.
+/// Deletes the pod and deletes or retains the claims of a member that has left. Returns `true` once
+/// the cleanup is complete.
 pub(crate) fn remove_member(group: &Group<'_>, member: &MemberRecord, plan: &mut Plan) -> bool {
     let objects = &group.snapshot.objects;
     let cluster_uid = &group.wanted.cluster_uid;
@@ -436,7 +450,8 @@ pub(crate) fn remove_member(group: &Group<'_>, member: &MemberRecord, plan: &mut
         .filter(|claim| belongs_to(*claim, cluster_uid))
         .filter(|claim| annotation(*claim, labels::LEFT).is_none())
         .collect();
-    // Nobody has seen that the others have all that a sick member had.
+    // Retain the claims after a rebuild: it is unverified that the other members have all their
+    // data.
     let policy = match group.change(ChangeKind::Rebuild, &member.name) {
         Some(_) => DeletionPolicy::Retain,
         None => group.wanted.deletion_policy,
@@ -447,8 +462,8 @@ pub(crate) fn remove_member(group: &Group<'_>, member: &MemberRecord, plan: &mut
     {
         let target = Target::of(Kind::Claim, *claim);
         match policy {
-            // Marked before anything goes: a Database that takes the volumes back must not take this
-            // one for a member's.
+            // Annotate the claim before deleting anything, so that a Database that adopts the
+            // volumes does not mistake it for a current member's claim.
             DeletionPolicy::Retain => plan.writes.push(Write::Patch {
                 target,
                 patch: json!({"metadata": {"annotations": {labels::LEFT: "true"}}}),
@@ -471,15 +486,21 @@ pub(crate) fn remove_member(group: &Group<'_>, member: &MemberRecord, plan: &mut
     pod.is_none() && claims.is_empty()
 }
 
-/// Pods of this cluster that no record explains, such as those that a deposed leader made.
-pub(crate) fn strays(snapshot: &Snapshot, wanted: &Wanted, next: &[GroupStatus], plan: &mut Plan) {
+/// Deletes pods of this cluster that have no member record, such as pods that an operator replica
+/// created after losing its leadership.
+pub(crate) fn delete_stray_pods(
+    snapshot: &Snapshot,
+    desired: &Wanted,
+    next: &[GroupStatus],
+    plan: &mut Plan,
+) {
     let is_known = |name: &str| {
         let mut members = next.iter().flat_map(|group| &group.members);
         members.any(|member| member.name == name)
     };
     let pods = snapshot.objects.pods.iter();
     let ours = pods.filter(|pod| {
-        belongs_to(*pod, &wanted.cluster_uid) || staging::is_set_aside(snapshot, *pod)
+        belongs_to(*pod, &desired.cluster_uid) || staging::is_set_aside(snapshot, *pod)
     });
     for pod in ours.filter(|pod| pod.metadata.deletion_timestamp.is_none()) {
         if !is_known(&pod.name_any()) {

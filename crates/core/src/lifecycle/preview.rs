@@ -1,5 +1,5 @@
-//! What an edit will do, told before anything is done. It asks the functions of `change` that the operator follows, and
-//! decides there whether the edit waits for an approval.
+//! Predicts the effects of a spec edit (ADR 20). The preview uses the same functions of `change` as
+//! the reconcile, and validation uses it to decide whether the edit needs approval.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,45 +20,45 @@ use crate::planning::cluster::Group;
 use crate::planning::desired::{Growth, Wanted, WantedComponent};
 use crate::planning::revision;
 
-/// What is going to happen.
+/// The predicted effects of a spec edit.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Preview {
-    /// How the spec differs from the one that members follow, in words.
+    /// Human-readable differences from the last accepted spec.
     pub changes: Vec<String>,
-    /// What members go through, in order; also what earlier edits have left to do.
+    /// The steps in execution order, including steps that remain from earlier edits.
     pub steps: Vec<Step>,
-    /// Whether all members stop now, or start.
+    /// `Some(true)` if the edit stops the Database, `Some(false)` if it starts the Database.
     pub stops: Option<bool>,
-    /// When it cannot be taken back any more, and why.
+    /// When and why the change becomes irreversible.
     pub point_of_no_return: Option<String>,
     /// What the steps will lose or interrupt, according to the image.
     pub warnings: Vec<String>,
-    /// The hash that must be approved before it begins.
+    /// The plan hash that must be approved before the change starts.
     pub approval: Option<String>,
     /// When the maintenance window opens, if a step has to wait for it.
     pub window_opens: Option<Timestamp>,
-    /// What stays as it is although the spec says otherwise.
+    /// Messages about parts of the spec that will not be applied.
     pub kept: Vec<String>,
-    /// Whether it waits for an approval under any policy.
+    /// Whether the edit needs approval regardless of the approval policy.
     #[serde(skip)]
-    pub(crate) is_grave: bool,
-    /// Why its moves cannot be made.
+    pub(crate) always_needs_approval: bool,
+    /// The reason why the required member moves are impossible.
     #[serde(skip)]
     pub(crate) impossible: Option<String>,
 }
 
-/// What happens to one member.
+/// One step of a preview, affecting one member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Step {
-    /// What.
+    /// The kind of step.
     pub action: Action,
-    /// To whom.
+    /// The name of the affected member.
     pub member: String,
-    /// What for.
+    /// The changes that require this step.
     pub why: Vec<String>,
-    /// What writers notice.
+    /// The effect on client writes.
     pub write_gap: WriteGap,
 }
 
@@ -66,39 +66,40 @@ pub struct Step {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Action {
-    /// It hands over what it has, and leaves.
+    /// The member hands over its data and leaves.
     Remove,
-    /// It joins, and gets data from the others.
+    /// The member joins and receives data from the other members.
     Add,
-    /// A successor joins, then it leaves.
+    /// A replacement joins, then the member leaves.
     Move,
-    /// That, or a restart if the wanted nodes can have its volumes.
+    /// The member restarts if the selected nodes can access its volumes, and moves otherwise.
     MoveOrRestart,
-    /// It gets more while it runs; if its node has no room, it restarts.
+    /// The member gets more CPU or memory in place. It restarts if its node lacks capacity.
     Resize,
-    /// Its engine stops and starts, once for all that is new.
+    /// The member's engine restarts to apply all pending changes together.
     Restart,
 }
 
-/// What writers notice of a step.
+/// The effect of a step on client writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub enum WriteGap {
-    /// Nothing, but that connections to the member end.
+    /// Writes continue, although connections to the member may close.
     None,
-    /// Writes wait until another member leads.
+    /// Writes pause until another member has become the leader.
     Handover,
-    /// Writes fail until the member is back: nobody can stand in.
+    /// Writes fail until the member has restarted, because no other member can take over.
     Restart,
 }
 
-/// What happens when `wanted` takes the place of `before`, which is absent for a new Database.
-pub(crate) fn preview(snapshot: &Snapshot, before: Option<&Wanted>, wanted: &Wanted) -> Preview {
+/// Predicts the effects of changing from `before` to `desired`. `before` is `None` for a new
+/// Database.
+pub(crate) fn preview(snapshot: &Snapshot, before: Option<&Wanted>, desired: &Wanted) -> Preview {
     let mut preview = Preview {
         changes: before
-            .map(|before| changes(before, wanted))
+            .map(|before| changes(before, desired))
             .unwrap_or_default(),
-        kept: wanted.kept.iter().map(|it| it.message.clone()).collect(),
+        kept: desired.kept.iter().map(|it| it.message.clone()).collect(),
         ..Preview::default()
     };
     let accepted = snapshot
@@ -107,21 +108,21 @@ pub(crate) fn preview(snapshot: &Snapshot, before: Option<&Wanted>, wanted: &Wan
         .as_ref()
         .and_then(|it| it.accepted_spec.as_ref());
     preview.stops = accepted
-        .filter(|it| it.stopped != wanted.stopped)
-        .map(|_| wanted.stopped);
-    let to = &wanted.manifest.version;
+        .filter(|it| it.stopped != desired.stopped)
+        .map(|_| desired.stopped);
+    let to = &desired.manifest.version;
     let from = before
         .map(|it| &it.manifest.version)
         .filter(|from| line(from) != line(to));
-    if let Some(range) = from.and_then(|from| wanted.manifest.upgrade.from(from)) {
+    if let Some(range) = from.and_then(|from| desired.manifest.upgrade.from(from)) {
         preview.point_of_no_return = point_of_no_return(range, to);
-        // The last step has an approval of its own.
-        preview.is_grave = matches!(
+        // An `upgrade-step` is approved separately.
+        preview.always_needs_approval = matches!(
             range.point_of_no_return,
             PointOfNoReturn::FirstMember | PointOfNoReturn::LastMember
         );
     }
-    let (groups, next) = groups(snapshot, wanted);
+    let (groups, next) = groups(snapshot, desired);
     let mut restarts = vec![];
     for (group, next) in groups.iter().zip(next) {
         let staying = membership(group, next, &mut preview);
@@ -140,7 +141,7 @@ pub(crate) fn preview(snapshot: &Snapshot, before: Option<&Wanted>, wanted: &Wan
             Action::Move | Action::MoveOrRestart | Action::Restart
         )
     };
-    preview.window_opens = gates::closed_until(&wanted.policy, snapshot.now)
+    preview.window_opens = gates::closed_until(&desired.policy, snapshot.now)
         .filter(|_| preview.steps.iter().any(waits));
     preview.warnings = triggered_risks(snapshot, &preview);
     preview
@@ -172,28 +173,29 @@ fn triggered_risks(snapshot: &Snapshot, preview: &Preview) -> Vec<String> {
     messages.into_iter().collect()
 }
 
-/// Adds who goes, comes and moves; answers the others.
+/// Adds the steps that remove, add and move members. Returns the members that these steps do not
+/// affect.
 fn membership(
     group: &Group<'_>,
     mut next: GroupStatus,
     preview: &mut Preview,
 ) -> Vec<MemberRecord> {
-    let wants = group.component.members as usize;
+    let desired_members = group.component.members as usize;
     let mut members = change::in_leaving_order(group, &next);
-    for member in members.drain(..members.len().saturating_sub(wants)) {
+    for member in members.drain(..members.len().saturating_sub(desired_members)) {
         preview
             .steps
             .push(step(group, Action::Remove, &member, vec![]));
     }
     let known = next.members.len();
-    change::grow(group, &mut next, wants - members.len());
+    change::grow(group, &mut next, desired_members - members.len());
     let new = next.members[known..].iter();
     preview
         .steps
         .extend(new.map(|member| step(group, Action::Add, member, vec![])));
 
     let mut all: Vec<_> = members.iter().collect();
-    change::in_turn(group, &mut all, &BTreeMap::new());
+    change::sort_for_restart(group, &mut all, &BTreeMap::new());
     let mut staying = vec![];
     for member in all {
         let Some(why) =
@@ -202,11 +204,12 @@ fn membership(
             staying.push(member.clone());
             continue;
         };
-        preview.is_grave |= matches!(why, Misplacement::Size(_)) && group.component.shrinks_volumes;
+        preview.always_needs_approval |=
+            matches!(why, Misplacement::Size(_)) && group.component.shrinks_volumes;
         let action = if matches!(why, Misplacement::Unsure(_)) {
-            let stuck = change::why_not_all_move(group).map(|why| {
+            let stuck = change::group_move_blocker(group).map(|why| {
                 format!(
-                    "{} cannot move, and would hold the edit up: {why}",
+                    "{} cannot move and would block the edit: {why}",
                     member.name
                 )
             });
@@ -216,7 +219,7 @@ fn membership(
             preview.impossible = preview
                 .impossible
                 .take()
-                .or_else(|| change::why_not_all_move(group));
+                .or_else(|| change::group_move_blocker(group));
             Action::Move
         };
         let why = [vec![why.to_string()], change::differences_of(group, member)].concat();
@@ -225,9 +228,9 @@ fn membership(
     staying
 }
 
-/// Who of `members` is resized or restarts.
+/// Returns the resize and restart steps for `members`.
 fn disruptions(group: &Group<'_>, before: Option<&Wanted>, members: &[MemberRecord]) -> Vec<Step> {
-    let (wanted, config) = (group.wanted, &group.component.config);
+    let (desired, config) = (group.wanted, &group.component.config);
     let followed = before.and_then(|it| component(it, &group.record.component));
     let pending = |member: &MemberRecord| -> BTreeMap<&String, Option<&String>> {
         let running = group
@@ -239,14 +242,14 @@ fn disruptions(group: &Group<'_>, before: Option<&Wanted>, members: &[MemberReco
             .unwrap_or(config);
         change::restarts_for(group, applied)
     };
-    let durability = before.is_some_and(|it| it.durability != wanted.durability)
-        && !wanted.has(Verb::Reconfigure)
-        && !wanted.members_elect();
+    let durability = before.is_some_and(|it| it.durability != desired.durability)
+        && !desired.has(Verb::Reconfigure)
+        && !desired.members_elect();
     let listeners = before
         .map(|it| restarts_for_listeners(group, it))
         .unwrap_or_default();
     let mut all: Vec<_> = members.iter().collect();
-    change::in_turn(group, &mut all, &members.iter().flat_map(pending).collect());
+    change::sort_for_restart(group, &mut all, &members.iter().flat_map(pending).collect());
     let mut steps = vec![];
     for member in all {
         let mut keys: Vec<_> = pending(member).into_keys().cloned().collect();
@@ -271,11 +274,11 @@ fn disruptions(group: &Group<'_>, before: Option<&Wanted>, members: &[MemberReco
     steps
 }
 
-/// What of TLS and exposure the engine takes only at a start.
+/// Returns the TLS and exposure changes that require an engine restart.
 fn restarts_for_listeners(group: &Group<'_>, before: &Wanted) -> Vec<String> {
-    let (wanted, manifest) = (group.wanted, &group.wanted.manifest);
+    let (desired, manifest) = (group.wanted, &group.wanted.manifest);
     let from = before.tls.as_ref().map(|it| it.stage).unwrap_or_default();
-    let restarts = manifest.tls.as_ref().zip(wanted.tls.as_ref());
+    let restarts = manifest.tls.as_ref().zip(desired.tls.as_ref());
     let tls = match restarts.map_or(0, |(offer, to)| {
         offer.restarts_between(from, crate::security::tls::goal(to.mode))
     }) {
@@ -283,14 +286,14 @@ fn restarts_for_listeners(group: &Group<'_>, before: &Wanted) -> Vec<String> {
         1 => Some("tls".to_owned()),
         times => Some(format!("tls ({times} times)")),
     };
-    // These two have the engine's own port.
+    // `PodAddress` and `LoadBalancer` both use the engine's own port.
     let port = |it: &Wanted| match it.exposure.as_ref()?.kind {
         ExposureType::PodAddress => Some(ExposureType::LoadBalancer),
         kind => Some(kind),
     };
     let advertises = manifest.advertised_port().is_some()
         && group.record.component == manifest.bound_component();
-    let moves = advertises && wanted.exposure.is_some() && port(before) != port(wanted);
+    let moves = advertises && desired.exposure.is_some() && port(before) != port(desired);
     tls.into_iter()
         .chain(moves.then(|| "exposure".to_owned()))
         .collect()
@@ -318,12 +321,15 @@ fn step(group: &Group<'_>, action: Action, member: &MemberRecord, why: Vec<Strin
     }
 }
 
-fn component<'a>(wanted: &'a Wanted, name: &str) -> Option<&'a WantedComponent> {
-    wanted.components.iter().find(|it| it.declared.name == name)
+fn component<'a>(desired: &'a Wanted, name: &str) -> Option<&'a WantedComponent> {
+    desired
+        .components
+        .iter()
+        .find(|it| it.declared.name == name)
 }
 
-/// Every difference that members notice, in words.
-fn changes(before: &Wanted, wanted: &Wanted) -> Vec<String> {
+/// Describes every difference between the specs that affects members.
+fn changes(before: &Wanted, desired: &Wanted) -> Vec<String> {
     let mut all = vec![];
     let mut note = |text: String| {
         if !all.contains(&text) {
@@ -338,8 +344,13 @@ fn changes(before: &Wanted, wanted: &Wanted) -> Vec<String> {
             .map_or("default", |it| if it.is_empty() { "\"\"" } else { it })
             .to_owned()
     };
-    let several = wanted.components.iter().filter(|it| it.members > 0).count() > 1;
-    for to in &wanted.components {
+    let several = desired
+        .components
+        .iter()
+        .filter(|it| it.members > 0)
+        .count()
+        > 1;
+    for to in &desired.components {
         let Some(from) =
             component(before, &to.declared.name).filter(|from| from.members + to.members > 0)
         else {
@@ -351,7 +362,7 @@ fn changes(before: &Wanted, wanted: &Wanted) -> Vec<String> {
             "members".to_owned()
         };
         let mut found =
-            revision::differences(&revision::of(before, from), &revision::of(wanted, to));
+            revision::differences(&revision::of(before, from), &revision::of(desired, to));
         found.extend(differ(
             &members,
             from.members.to_string(),
@@ -370,7 +381,7 @@ fn changes(before: &Wanted, wanted: &Wanted) -> Vec<String> {
         {
             let change = differ(key, text(from.config.get(key)), text(to.config.get(key)));
             found.extend(change.map(|it| {
-                if is_live(wanted, key) {
+                if is_live(desired, key) {
                     it + " (live)"
                 } else {
                     it
@@ -381,41 +392,41 @@ fn changes(before: &Wanted, wanted: &Wanted) -> Vec<String> {
     }
     let class = |it: &Wanted| text(it.storage_class.as_ref());
     let others = [
-        differ("StorageClass", class(before), class(wanted)),
-        differ("durability", level(before), level(wanted)),
-        differ("TLS", tls(before), tls(wanted)),
-        differ("rotation", rotation(before), rotation(wanted)),
-        differ("exposure", exposure(before), exposure(wanted)),
-        differ("growth", growth(before), growth(wanted)),
+        differ("StorageClass", class(before), class(desired)),
+        differ("durability", level(before), level(desired)),
+        differ("TLS", tls(before), tls(desired)),
+        differ("rotation", rotation(before), rotation(desired)),
+        differ("exposure", exposure(before), exposure(desired)),
+        differ("growth", growth(before), growth(desired)),
     ];
     others.into_iter().flatten().for_each(note);
     all
 }
 
-fn level(wanted: &Wanted) -> String {
-    let level = wanted.durability.map(|level| format!("{level:?}"));
+fn level(desired: &Wanted) -> String {
+    let level = desired.durability.map(|level| format!("{level:?}"));
     level.unwrap_or_default()
 }
 
-fn rotation(wanted: &Wanted) -> String {
-    let request = wanted.rotation.request_id.as_deref();
+fn rotation(desired: &Wanted) -> String {
+    let request = desired.rotation.request_id.as_deref();
     request.unwrap_or("none").to_owned()
 }
 
-fn tls(wanted: &Wanted) -> String {
-    let Some(tls) = &wanted.tls else {
+fn tls(desired: &Wanted) -> String {
+    let Some(tls) = &desired.tls else {
         return format!("{:?}", TlsMode::Disabled);
     };
     let request = tls
         .rotation
         .request_id
         .iter()
-        .flat_map(|it| [", authority ", it]);
+        .flat_map(|it| [", CA rotation ", it]);
     format!("{:?}{}", tls.mode, request.collect::<String>())
 }
 
-fn exposure(wanted: &Wanted) -> String {
-    wanted.exposure.as_ref().map_or("none".to_owned(), |it| {
+fn exposure(desired: &Wanted) -> String {
+    desired.exposure.as_ref().map_or("none".to_owned(), |it| {
         let members = if it.per_member { " per member" } else { "" };
         let ranges: String = it
             .source_ranges
@@ -426,7 +437,7 @@ fn exposure(wanted: &Wanted) -> String {
     })
 }
 
-fn growth(wanted: &Wanted) -> String {
+fn growth(desired: &Wanted) -> String {
     let show = |it: Growth| {
         format!(
             "{} at {} % up to {}",
@@ -435,5 +446,5 @@ fn growth(wanted: &Wanted) -> String {
             show_bytes(it.max)
         )
     };
-    wanted.growth.map_or("none".to_owned(), show)
+    desired.growth.map_or("none".to_owned(), show)
 }

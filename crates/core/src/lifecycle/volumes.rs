@@ -1,4 +1,4 @@
-//! Members' volumes: how they grow, and what becomes of them when nobody claims them any more.
+//! Expands members' volumes and manages their reclaim policy.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -26,10 +26,11 @@ use crate::planning::desired::Wanted;
 use crate::planning::plan::{Plan, Target, Write};
 use crate::security::escrow;
 
-/// Time that storage driver and kubelet have to enlarge a volume in use. Kubelets look once a minute.
-const PATIENCE: SignedDuration = SignedDuration::from_mins(5);
+/// Time for the storage driver and the kubelet to expand a mounted volume. The kubelet syncs once a
+/// minute.
+const EXPANSION_TIMEOUT: SignedDuration = SignedDuration::from_mins(5);
 /// Condition of a claim whose volume has grown and whose file system has not.
-const FILE_SYSTEM_WAITS: &str = "FileSystemResizePending";
+const FILE_SYSTEM_RESIZE_PENDING: &str = "FileSystemResizePending";
 
 fn bytes(quantity: Option<&Quantity>) -> Option<u64> {
     quantity::bytes(&quantity?.0.as_str().into())
@@ -40,45 +41,49 @@ pub(crate) fn requested(claim: &PersistentVolumeClaim) -> Option<u64> {
     bytes(resources.requests.as_ref()?.get("storage"))
 }
 
-/// What a claim's volume has; `None` before it is bound.
+/// Returns the capacity of a claim in bytes, or `None` if it is not bound.
 pub(crate) fn capacity(claim: &PersistentVolumeClaim) -> Option<u64> {
     let capacity = claim.status.as_ref()?.capacity.as_ref()?;
     bytes(capacity.get("storage"))
 }
 
-/// What a member's agent says of a volume that fills up: percent in use, and the size of its file system in bytes.
+/// Returns the agent's report for a nearly full volume: usage in percent and file system size in
+/// bytes.
 fn fullness(snapshot: &Snapshot, member: &str, volume: &str) -> Option<(u8, u64)> {
     let status = snapshot.agents.get(member)?.known()?;
     let size = status.full_at_bytes.get(volume).copied();
     Some((*status.nearly_full.get(volume)?, size.unwrap_or(0)))
 }
 
-/// The size that this volume is to have in every member of a group. Claims are the only memory of what has grown by itself.
+/// Returns the desired size of this volume for all members of a group, in bytes. Automatic growth
+/// is recorded only in the claims.
 pub(crate) fn size(group: &Group<'_>, volume: &str) -> u64 {
-    let least = group.component.storage_bytes;
+    let minimum = group.component.storage_bytes;
     let Some(growth) = group.wanted.growth else {
-        return least;
+        return minimum;
     };
     let needs = |member: &MemberRecord| {
         let claims = names::claims(&group.wanted.manifest, &member.name);
         let claim = group.snapshot.objects.claim(claims.get(volume)?)?;
-        let (asked, has) = (requested(claim)?, capacity(claim).unwrap_or(0));
-        // A report of before the last step must not cause another one.
-        let answered = annotation(claim, labels::FULL_AT).and_then(|size| size.parse::<u64>().ok());
-        let is_full = |(percent, size)| percent >= growth.threshold && answered < Some(size);
-        let grows =
-            has >= asked && fullness(group.snapshot, &member.name, volume).is_some_and(is_full);
+        let (requested_bytes, capacity_bytes) = (requested(claim)?, capacity(claim).unwrap_or(0));
+        // A report from before the last expansion must not trigger another one.
+        let handled_size =
+            annotation(claim, labels::FULL_AT).and_then(|size| size.parse::<u64>().ok());
+        let is_full = |(percent, size)| percent >= growth.threshold && handled_size < Some(size);
+        let grows = capacity_bytes >= requested_bytes
+            && fullness(group.snapshot, &member.name, volume).is_some_and(is_full);
         Some(if grows {
-            has.saturating_add(growth.step)
+            capacity_bytes.saturating_add(growth.step)
         } else {
-            asked
+            requested_bytes
         })
     };
-    let most = group.record.members.iter().filter_map(needs).max();
-    most.unwrap_or(0).min(growth.max).max(least)
+    let largest = group.record.members.iter().filter_map(needs).max();
+    largest.unwrap_or(0).min(growth.max).max(minimum)
 }
 
-/// The size of this volume of a member that is being replaced, unless smaller ones were approved: it may have been enlarged.
+/// Returns the requested size, in bytes, of this volume on the member being moved, which may have
+/// been expanded. Returns 0 if no member is moving or if shrinking was approved.
 pub(crate) fn replaced_size(group: &Group<'_>, volume: &str) -> u64 {
     let size = |change: &Change| {
         let claims = names::claims(&group.wanted.manifest, &change.member);
@@ -90,7 +95,7 @@ pub(crate) fn replaced_size(group: &Group<'_>, volume: &str) -> u64 {
         .unwrap_or(0)
 }
 
-/// Asks for more storage, and says how far the storage driver is with it.
+/// Requests the expansion of a claim and reports the storage driver's progress.
 pub(crate) fn grow(
     group: &Group<'_>,
     member: &MemberRecord,
@@ -98,18 +103,18 @@ pub(crate) fn grow(
     claim: &PersistentVolumeClaim,
     plan: &mut Plan,
 ) {
-    let wanted = size(group, volume);
+    let desired = size(group, volume);
     let Some(requested) = requested(claim) else {
         return;
     };
-    let (name, has) = (claim.name_any(), capacity(claim));
+    let (name, capacity_bytes) = (claim.name_any(), capacity(claim));
     let refusal = claim.status.as_ref().and_then(refusal);
-    let lacks = |size: u64| has.is_some_and(|has| has < size);
-    // What the driver cannot give is asked for no longer than it is wanted.
-    let is_too_much = refusal.is_some() && requested > wanted;
-    if requested < wanted || (is_too_much && lacks(wanted)) {
+    let lacks = |size: u64| capacity_bytes.is_some_and(|capacity_bytes| capacity_bytes < size);
+    // Lower a request that the driver rejected once the desired size is smaller.
+    let is_too_much = refusal.is_some() && requested > desired;
+    if requested < desired || (is_too_much && lacks(desired)) {
         let mut patch =
-            json!({"spec": {"resources": {"requests": {"storage": show_bytes(wanted)}}}});
+            json!({"spec": {"resources": {"requests": {"storage": show_bytes(desired)}}}});
         if let Some((_, size)) =
             group
                 .wanted
@@ -120,15 +125,15 @@ pub(crate) fn grow(
         }
         let target = Target::of(Kind::Claim, claim);
         plan.writes.push(Write::Patch { target, patch });
-        let message = format!("{name} is to grow to {}", show_bytes(wanted));
+        let message = format!("requesting expansion of {name} to {}", show_bytes(desired));
         plan.activities
             .push(working(Reason::VolumeExpanding, message));
     } else if lacks(requested) && !is_too_much {
-        let message = format!("{name} grows to {}", show_bytes(requested));
-        let obstacle = refusal.or_else(|| why_late(group, member, claim));
+        let message = format!("expanding {name} to {}", show_bytes(requested));
+        let obstacle = refusal.or_else(|| timeout_message(group, member, claim));
         plan.activities.push(match obstacle {
             Some(why) => stuck(Reason::VolumeResizeFailed, format!("{message}, but {why}")),
-            None if waits_for_a_pod(group.snapshot, &member.name, claim) => {
+            None if needs_remount(group.snapshot, &member.name, claim) => {
                 working(Reason::VolumeExpanding, format!("{message} with a new pod"))
             }
             None => working(Reason::VolumeExpanding, message),
@@ -143,43 +148,44 @@ fn conditions(
     conditions.filter(|condition| condition.status == "True")
 }
 
-/// The storage driver's words, when it cannot enlarge the volume.
+/// Returns the storage driver's error if it cannot expand the volume.
 fn refusal(status: &PersistentVolumeClaimStatus) -> Option<String> {
     let is_error = |kind: &str| matches!(kind, "ControllerResizeError" | "NodeResizeError");
-    let told = conditions(status).find(|condition| is_error(&condition.type_));
-    let words = told.and_then(|condition| condition.message.clone());
+    let reported = conditions(status).find(|condition| is_error(&condition.type_));
+    let driver_message = reported.and_then(|condition| condition.message.clone());
     let resizes = status.allocated_resource_statuses.as_ref();
     let state = resizes.and_then(|resizes| resizes.get("storage"));
-    // The newer and the older name of the same state.
+    // Kubernetes renamed this state from `Failed` to `Infeasible`.
     let has_failed = |state: &&String| state.ends_with("Infeasible") || state.ends_with("Failed");
-    let words = words.or_else(|| state.filter(has_failed).cloned())?;
+    let driver_message = driver_message.or_else(|| state.filter(has_failed).cloned())?;
     Some(format!(
-        "the storage driver says: {words}. Use a size that it can give"
+        "the storage driver reports: {driver_message}. Use a size that it can provide"
     ))
 }
 
-/// Why a volume that nobody refuses to enlarge should have grown by now.
-fn why_late(
+/// Returns a message if an expansion has timed out without an error from the driver.
+fn timeout_message(
     group: &Group<'_>,
     member: &MemberRecord,
     claim: &PersistentVolumeClaim,
 ) -> Option<String> {
     let (snapshot, name) = (group.snapshot, claim.name_any());
-    let see = format!("kubectl describe pvc {name}");
-    if is_late(snapshot, claim, "Resizing", None) {
+    let command = format!("kubectl describe pvc {name}");
+    if is_timed_out(snapshot, claim, "Resizing", None) {
         return Some(format!(
-            "the storage driver has not done it for minutes. See {see}"
+            "the storage driver has not finished after several minutes. See {command}"
         ));
     }
     let revision = group.revision_of(member)?;
     let is_remounted = requested(claim).is_some_and(|size| revision.volume_bytes >= size);
-    let waits = waits_for_a_pod(snapshot, &member.name, claim);
+    let waits = needs_remount(snapshot, &member.name, claim);
     (is_remounted && waits)
-        .then(|| format!("its file system stays small in a new pod too. See {see}"))
+        .then(|| format!("its file system was not expanded even in a new pod. See {command}"))
 }
 
-/// Whether a condition of the claim has held for too long, counted from a moment at the earliest.
-fn is_late(
+/// Whether a claim condition has been true for longer than the timeout, counting from `earliest` if
+/// that is later than its transition.
+fn is_timed_out(
     snapshot: &Snapshot,
     claim: &PersistentVolumeClaim,
     kind: &str,
@@ -190,32 +196,33 @@ fn is_late(
     let since = condition.and_then(|condition| Some(condition.last_transition_time.as_ref()?.0));
     since.is_some_and(|since| {
         let since = earliest.map_or(since, |earliest| since.max(earliest));
-        snapshot.now.duration_since(since) > PATIENCE
+        snapshot.now.duration_since(since) > EXPANSION_TIMEOUT
     })
 }
 
-/// Whether a running member's file system grows only when its volume is mounted anew.
-fn waits_for_a_pod(snapshot: &Snapshot, member: &str, claim: &PersistentVolumeClaim) -> bool {
+/// Whether a running member's volume must be remounted to expand its file system.
+fn needs_remount(snapshot: &Snapshot, member: &str, claim: &PersistentVolumeClaim) -> bool {
     let pod = snapshot.objects.pod(member);
     let Some(pod) = pod.filter(|pod| pods::has_started(pod)) else {
         return false;
     };
-    let made = pod.creation_timestamp().map(|time| time.0);
-    is_late(snapshot, claim, FILE_SYSTEM_WAITS, made)
+    let created_at = pod.creation_timestamp().map(|time| time.0);
+    is_timed_out(snapshot, claim, FILE_SYSTEM_RESIZE_PENDING, created_at)
 }
 
-/// The size that volumes of a group's members get only by new pods; 0 = none.
-pub(crate) fn size_for_new_pods(snapshot: &Snapshot, wanted: &Wanted, group: &GroupStatus) -> u64 {
+/// Returns the largest requested size, in bytes, whose expansion requires a new pod, or 0 if none
+/// does.
+pub(crate) fn size_for_new_pods(snapshot: &Snapshot, desired: &Wanted, group: &GroupStatus) -> u64 {
     let sizes = group.members.iter().flat_map(|member| {
-        let claims = names::claims(&wanted.manifest, &member.name).into_values();
+        let claims = names::claims(&desired.manifest, &member.name).into_values();
         let claims = claims.filter_map(|claim| snapshot.objects.claim(&claim));
-        let waiting = claims.filter(|claim| waits_for_a_pod(snapshot, &member.name, claim));
+        let waiting = claims.filter(|claim| needs_remount(snapshot, &member.name, claim));
         waiting.filter_map(requested).collect::<Vec<_>>()
     });
     sizes.max().unwrap_or(0)
 }
 
-/// Volumes that fill up. People hear of it early, and again when there is little time left.
+/// Reports nearly full volumes: as a notice from 80% usage, and as a fault from 90%.
 pub(crate) fn nearly_full(snapshot: &Snapshot, groups: &[GroupStatus]) -> Vec<Activity> {
     let members = groups.iter().flat_map(|group| &group.members);
     let reports = members.filter_map(|member| snapshot.agents.get(&member.name)?.known());
@@ -231,9 +238,10 @@ pub(crate) fn nearly_full(snapshot: &Snapshot, groups: &[GroupStatus]) -> Vec<Ac
     } else {
         "size"
     };
-    let told = volumes.into_iter().map(|(percent, volume, member)| {
+    let reported = volumes.into_iter().map(|(percent, volume, member)| {
         let message = format!(
-            "volume {volume} of {member} is {percent} % full: raise spec.storage.{field}, or delete data that nobody needs"
+            "volume {volume} of {member} is {percent} % full: raise spec.storage.{field}, or \
+             delete unneeded data"
         );
         if percent >= 90 {
             stuck(Reason::VolumeNearlyFull, message)
@@ -241,10 +249,10 @@ pub(crate) fn nearly_full(snapshot: &Snapshot, groups: &[GroupStatus]) -> Vec<Ac
             paused(Reason::VolumeNearlyFull, message)
         }
     });
-    told.collect()
+    reported.collect()
 }
 
-/// What the scheduler does not say of a pod that waits for its volume: the claim and its class.
+/// Returns a suffix for the scheduler's message that names the unbound claim and its StorageClass.
 pub(crate) fn why_unbound(group: &Group<'_>, member: &str, scheduler: &str) -> Option<String> {
     if !scheduler.contains("PersistentVolumeClaim") {
         return None;
@@ -257,36 +265,36 @@ pub(crate) fn why_unbound(group: &Group<'_>, member: &str, scheduler: &str) -> O
     })?;
     Some(match &spec.storage_class_name {
         Some(class) => format!(
-            ". Claim {name} has no volume yet: does StorageClass `{class}` exist, and can it give one? \
-             See kubectl describe pvc {name}"
+            ". Claim {name} has no volume yet. Check that StorageClass `{class}` exists and can \
+             provision one. See kubectl describe pvc {name}"
         ),
         None => format!(
-            ". Claim {name} names no StorageClass, and the cluster has no default one. Make one the \
-             default"
+            ". Claim {name} names no StorageClass, and the cluster has no default. Set a \
+             default StorageClass"
         ),
     })
 }
 
-/// Volumes outlive their claims, or go with them, as `deletionPolicy` says now; those of members that
-/// left too. One whose claim somebody deletes under a member that is needed always stays.
-pub(crate) fn keep(snapshot: &Snapshot, wanted: &Wanted, groups: &[GroupStatus], plan: &mut Plan) {
+/// Applies the current `deletionPolicy` to all volumes, including those of former members. A volume
+/// is always retained if its claim is deleted while its member still needs it.
+pub(crate) fn keep(snapshot: &Snapshot, desired: &Wanted, groups: &[GroupStatus], plan: &mut Plan) {
     let members = groups.iter().flat_map(|group| &group.members);
     let needed: BTreeSet<String> = members
         .filter(|member| member.state != MemberState::Left)
-        .flat_map(|member| names::claims(&wanted.manifest, &member.name).into_values())
+        .flat_map(|member| names::claims(&desired.manifest, &member.name).into_values())
         .collect();
     let policy = |claim: &PersistentVolumeClaim| {
         let is_deleted = claim.metadata.deletion_timestamp.is_some();
         if is_deleted && needed.contains(&claim.name_any()) {
             DeletionPolicy::Retain
         } else {
-            wanted.deletion_policy
+            desired.deletion_policy
         }
     };
-    set_reclaim_policies(snapshot, &wanted.cluster_uid, policy, plan);
+    set_reclaim_policies(snapshot, &desired.cluster_uid, policy, plan);
 }
 
-/// Has each volume of a cluster outlive its claim, or go with it.
+/// Sets the reclaim policy of each volume of a cluster according to `policy`.
 pub(crate) fn set_reclaim_policies(
     snapshot: &Snapshot,
     cluster_uid: &str,
@@ -304,7 +312,7 @@ pub(crate) fn set_reclaim_policies(
             .as_ref()
             .and_then(|spec| spec.volume_name.as_ref());
         let volume = name.and_then(|name| objects.volumes.get(name));
-        // Who makes a claim writes any volume's name into it; whose a volume is, it says itself.
+        // A claim can name any volume, so only the volume's `claimRef` proves ownership.
         let volume = volume.filter(|volume| {
             let spec = volume.spec.as_ref();
             let bound_to = spec.and_then(|spec| spec.claim_ref.as_ref()?.uid.clone());
@@ -316,8 +324,8 @@ pub(crate) fn set_reclaim_policies(
             Some(policy) => policy == "Retain",
             None => is_retained(volume),
         };
-        // By the labels of its claim people find a volume that nobody claims any more, and claim it
-        // again (docs/runbook.md).
+        // Copy the claim's labels so that users can find and rebind a released volume
+        // (docs/runbook.md).
         let is_labelled = belongs_to(volume, cluster_uid)
             && label(volume, labels::DATABASE) == label(claim, labels::DATABASE);
         if is_retained && !is_labelled {
@@ -341,9 +349,10 @@ fn is_retained(volume: &PersistentVolume) -> bool {
     spec.and_then(|spec| spec.persistent_volume_reclaim_policy.as_deref()) == Some("Retain")
 }
 
-/// What brings a volume's reclaim policy to what `deletionPolicy` says; null when nothing is to be done.
+/// Returns the patch that aligns a volume's reclaim policy with `deletionPolicy`, or null if none
+/// is needed.
 fn reclaim(volume: &PersistentVolume, policy: DeletionPolicy) -> Value {
-    // Only what was set to Retain here is set back: an administrator's own Retain stays.
+    // Revert `Retain` only if the operator set it, never if an administrator did.
     let is_ours = annotation(volume, labels::RETAINED).is_some();
     let (reclaim, mark) = match (policy, is_retained(volume)) {
         (DeletionPolicy::Retain, false) => ("Retain", json!("true")),

@@ -1,7 +1,11 @@
-//! Links between Databases (docs/links.md, ADR 26). The `hub` decides who writes, and tells both halves; a `site` turns its half
-//! into the `link_record` in the cluster's Secret, from which view and `door` are made.
+//! Replication links between Databases (docs/links.md, ADR 26).
 //!
-//! Invariant: a Database that was fenced takes writes again only by a decision of a later epoch, or when a person deletes its half.
+//! The [`hub`] chooses the writer and sends its decision to both sites as LocalDatabaseLinks. Each
+//! [`site`] converts its LocalDatabaseLink to a link record in the cluster Secret. The cluster view
+//! and the replication endpoint are derived from that record.
+//!
+//! Invariant: a fenced Database accepts writes again only after a decision with a later epoch, or
+//! after a user deletes its LocalDatabaseLink and confirms the promotion.
 
 pub mod hub;
 pub mod site;

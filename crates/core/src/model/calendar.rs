@@ -18,7 +18,7 @@ pub(crate) fn next(
         format!("unknown timeZone `{name}`; use an IANA name such as Europe/Berlin")
     })?;
     if !schedule.starts_with('@') && schedule.split_whitespace().count() != 5 {
-        return Err("five fields are needed".to_owned());
+        return Err("a cron schedule must have five fields".to_owned());
     }
     let cron = schedule
         .parse::<Cron>()
@@ -26,20 +26,21 @@ pub(crate) fn next(
     let then = chrono::DateTime::from_timestamp(then.as_second(), 0).unwrap_or_default();
     let next = cron
         .find_next_occurrence(&then.with_timezone(&zone), false)
-        .map_err(|_| "that time never comes")?;
+        .map_err(|_| "the schedule never matches a date")?;
     Timestamp::from_second(next.timestamp()).map_err(|error| error.to_string())
 }
 
-/// A duration such as `90s`, `4h` or `30d`, within limits that are written the same way; or why it is none.
-pub(crate) fn duration(text: &str, least: &str, most: &str) -> Result<SignedDuration, String> {
+/// Parses a duration such as `90s`, `4h` or `30d`. Fails if the duration is invalid or outside
+/// `min..=max`, which use the same syntax.
+pub(crate) fn duration(text: &str, min: &str, max: &str) -> Result<SignedDuration, String> {
     let read = |text: &str| {
         let span = text.parse::<Span>().ok()?;
         span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()
     };
     read(text)
-        .filter(|it| (read(least)..=read(most)).contains(&Some(*it)))
+        .filter(|it| (read(min)..=read(max)).contains(&Some(*it)))
         .ok_or_else(|| {
-            format!("`{text}` is no time from {least} to {most}; use e.g. 30m, 4h or 7d")
+            format!("`{text}` is not a duration from {min} to {max}; use e.g. 30m, 4h or 7d")
         })
 }
 

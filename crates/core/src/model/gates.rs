@@ -1,4 +1,5 @@
-//! What a change waits for by `spec.changes`: an approval, a backup, the maintenance window.
+//! The preconditions that `spec.changes` sets for a change: an approval, a recent backup and the
+//! maintenance window (ADR 20).
 
 use std::fmt::Write as _;
 
@@ -14,7 +15,7 @@ use crate::model::calendar;
 use crate::model::reason::{Activity, Refusal, paused, refuse};
 use crate::model::snapshot::{Snapshot, annotation};
 
-/// The name of a plan that consists of this.
+/// Returns the first 12 hex digits of the SHA-256 of `content`, for example to identify a plan.
 pub(crate) fn hash(content: &Value) -> String {
     let digest = Sha256::digest(content.to_string());
     digest.iter().take(6).fold(String::new(), |mut text, byte| {
@@ -23,7 +24,7 @@ pub(crate) fn hash(content: &Value) -> String {
     })
 }
 
-/// Why a plan that needs an approval is not carried out yet.
+/// Returns what blocks a plan that requires approval: the approval itself or a recent backup.
 pub(crate) fn why_held(
     snapshot: &Snapshot,
     policy: &ChangePolicy,
@@ -34,27 +35,27 @@ pub(crate) fn why_held(
         database.name_any(),
         database.namespace().unwrap_or_default(),
     );
-    let (hash, what) = (&plan.hash, plan.changes.join(", "));
+    let (hash, change) = (&plan.hash, plan.changes.join(", "));
     if annotation(database, labels::APPROVED) != Some(hash) {
         let point = plan.point_of_no_return.iter();
         let point: String = point
             .flat_map(|it| [" Point of no return: ", it, "."])
             .collect();
         let message = format!(
-            "kubectl backlot approve {name} {hash} -n {namespace} lets this begin: {what}.{point}"
+            "run kubectl backlot approve {name} {hash} -n {namespace} to apply: {change}.{point}"
         );
         return Some(paused(Reason::WaitingForApproval, message));
     }
     plan.point_of_no_return
         .as_ref()
-        .and_then(|_| lacks_backup(snapshot, policy, &what))
+        .and_then(|_| lacks_backup(snapshot, policy, &change))
 }
 
-/// Why `what` must not pass its point of no return now.
+/// Blocks `change` before its point of no return unless the last backup satisfies `backupMaxAge`.
 pub(crate) fn lacks_backup(
     snapshot: &Snapshot,
     policy: &ChangePolicy,
-    what: &str,
+    change: &str,
 ) -> Option<Activity> {
     let (database, age) = (&snapshot.database, policy.backup_max_age.as_ref()?);
     let (name, namespace) = (
@@ -69,26 +70,26 @@ pub(crate) fn lacks_backup(
         .zip(duration(age).ok())
         .is_some_and(|(last, age)| snapshot.now.duration_since(last.0) <= age);
     let message = format!(
-        "{what} waits for a backup not older than {age}: kubectl backlot backup {name} -n {namespace}"
+        "{change} requires a backup not older than {age}. Run kubectl backlot backup {name} -n {namespace}"
     );
     (!is_fresh).then(|| paused(Reason::WaitingForBackup, message))
 }
 
-/// When the window opens next; `None` while it is open.
+/// Returns when the maintenance window opens next; `None` if it is open or not configured.
 pub(crate) fn closed_until(policy: &ChangePolicy, now: Timestamp) -> Option<Timestamp> {
-    // One that cannot be read was never accepted.
+    // Parse errors can be ignored because validation never accepts an invalid window.
     opens(policy.maintenance_window.as_ref()?, now)
         .ok()
         .filter(|opens| *opens > now)
 }
 
-/// The begin of the present window, or else of the next.
+/// Returns the start of the current maintenance window, or of the next window if none is open.
 pub(crate) fn opens(window: &MaintenanceWindow, now: Timestamp) -> Result<Timestamp, String> {
-    let long =
-        duration(&window.duration).map_err(|why| format!("maintenanceWindow.duration: {why}"))?;
+    let length = duration(&window.duration)
+        .map_err(|error| format!("maintenanceWindow.duration: {error}"))?;
     let schedule = &window.schedule;
-    calendar::next(schedule, window.time_zone.as_deref(), now - long).map_err(|why| {
-        format!("maintenanceWindow.schedule: `{schedule}`: {why}. For example, Sundays at 02:00 is \"0 2 * * SUN\"")
+    calendar::next(schedule, window.time_zone.as_deref(), now - length).map_err(|error| {
+        format!("maintenanceWindow.schedule: `{schedule}`: {error}. For example, Sundays at 02:00 is \"0 2 * * SUN\"")
     })
 }
 
@@ -96,7 +97,7 @@ fn duration(text: &str) -> Result<SignedDuration, String> {
     calendar::duration(text, "1m", "366d")
 }
 
-/// What is wrong with a policy.
+/// Validates `spec.changes`.
 pub(crate) fn check(policy: &ChangePolicy, now: Timestamp) -> Vec<Refusal> {
     let window = policy
         .maintenance_window
@@ -108,7 +109,7 @@ pub(crate) fn check(policy: &ChangePolicy, now: Timestamp) -> Vec<Refusal> {
         .and_then(|it| duration(it).err());
     let all = window
         .into_iter()
-        .chain(age.map(|why| format!("backupMaxAge: {why}")));
-    all.map(|why| refuse(Reason::InvalidChangePolicy, format!("spec.changes.{why}")))
+        .chain(age.map(|error| format!("backupMaxAge: {error}")));
+    all.map(|error| refuse(Reason::InvalidChangePolicy, format!("spec.changes.{error}")))
         .collect()
 }

@@ -1,11 +1,11 @@
-//! Names of everything that is made for a Database. They carry identity, so they never change.
+//! Names of the objects that are created for a Database. Names are part of the identity of a
+//! cluster and must never change.
 
 use std::collections::BTreeMap;
 
 use backlot_standard::manifest::{Component, Leadership, Manifest, Volume};
 
-/// Longest name of a Database; members' names and the host names made from it must fit 63
-/// characters.
+/// Maximum length of a Database name. Derived member and host names must fit in 63 characters.
 pub const LONGEST_DATABASE_NAME: usize = 32;
 
 /// Name of a member: `<db>[-<component>][-<shard>]-<ordinal>`. The component appears unless it is
@@ -18,8 +18,8 @@ pub fn member(
     ordinal: u32,
 ) -> String {
     let mut name = database.to_owned();
-    // The part that nearly every type has is not named, so that members keep their names when a
-    // type gets more parts.
+    // Omit the default component, so that members keep their names when a database type gains
+    // components.
     if component != Component::default().name {
         name = format!("{name}-{component}");
     }
@@ -32,8 +32,8 @@ pub fn member(
     format!("{name}-{ordinal}")
 }
 
-/// Name of the claim for a member's volume: the member's name for the first volume, with the
-/// volume's name for others.
+/// Name of the claim for a member's volume: `<member>` for the first volume, otherwise
+/// `<member>-<volume>`.
 pub fn claim(member: &str, volume: &str, is_first: bool) -> String {
     if is_first {
         member.to_owned()
@@ -51,7 +51,7 @@ pub fn claims(manifest: &Manifest, member: &str) -> BTreeMap<String, String> {
     volumes.map(named).collect()
 }
 
-/// Whether a claim's name can be that of a member's volume, whatever the type of the Database.
+/// Whether `claim` is a possible name for a member's volume claim, for any database type.
 pub fn is_claim(claim: &str, database: &str, component: &str, volume: &str) -> bool {
     let rest = claim.strip_prefix(database);
     let rest = rest.and_then(|rest| rest.strip_prefix('-')).unwrap_or("");
@@ -66,7 +66,7 @@ pub fn members_service(database: &str) -> String {
     format!("{database}-members")
 }
 
-/// Service that takes writes (types with a leader) or any request.
+/// Main client Service. It routes to the leader if the database type has one.
 pub fn service(database: &str) -> String {
     database.to_owned()
 }
@@ -76,12 +76,12 @@ pub fn read_only_service(database: &str) -> String {
     format!("{database}-ro")
 }
 
-/// Service that leads clients outside to one member. No Database has such a name.
+/// Service that exposes one member to external clients. No Database can have this name.
 pub fn member_service(member: &str) -> String {
     format!("{member}-external")
 }
 
-/// Service through which the peer of a link comes. No Database or member has such a name.
+/// Service that the peer of a link connects to. No Database or member can have this name.
 pub fn door(database: &str) -> String {
     format!("{database}-link-cluster")
 }
@@ -91,7 +91,7 @@ pub fn cluster_secret(database: &str) -> String {
     format!("{database}-cluster")
 }
 
-/// The cluster's Secret as it was before the restore in place that made the cluster `successor`.
+/// Copy of the cluster Secret from before the in-place restore that created cluster `successor`.
 pub fn secret_aside(database: &str, successor: &str) -> String {
     format!("{database}-before-{successor}")
 }
@@ -110,22 +110,23 @@ pub fn budget(database: &str, component: &str) -> String {
     }
 }
 
-/// Pod of a Database's mover, in the operator's namespace. Neither of its parts has a dot.
+/// Mover pod of a Database, in the operator's namespace. The name is unambiguous because
+/// `namespace` and `database` contain no dots.
 pub fn mover(namespace: &str, database: &str) -> String {
     format!("mover.{namespace}.{database}")
 }
 
-/// Namespace and name of the Database whose mover a pod is.
+/// Parses the name of a mover pod into the namespace and name of its Database.
 pub fn moved(pod: &str) -> Option<(&str, &str)> {
     pod.strip_prefix("mover.")?.split_once('.')
 }
 
-/// Pod that brings the logs of a namespace's Databases into a store, in the operator's namespace.
+/// Pod that archives the logs of a namespace's Databases to a store, in the operator's namespace.
 pub fn archiver(namespace: &str, store: &str) -> String {
     format!("archiver.{namespace}.{store}")
 }
 
-/// Pod that tries a store, in the operator's namespace.
+/// Pod that checks access to a store, in the operator's namespace.
 pub fn probe(store: &str) -> String {
     format!("probe.{store}")
 }
@@ -143,19 +144,20 @@ pub fn service_dns(service: &str, namespace: &str, cluster_domain: &str) -> Stri
     format!("{service}.{namespace}.svc.{cluster_domain}")
 }
 
-/// DNS name of a Database outside Kubernetes. Nobody chooses it, so nobody can take that of another.
+/// External DNS name of a Database. The name is derived, so that a tenant cannot claim another
+/// tenant's name (ADR 22).
 pub fn external(database: &str, namespace: &str, domain: &str) -> String {
     format!("{database}.{namespace}.{domain}")
 }
 
-/// DNS names in the certificate of a Database's engines. The first stands for every member.
+/// DNS names in the server certificate of a Database. The first is a wildcard for all members.
 pub fn certified(database: &str, namespace: &str, cluster_domain: &str) -> Vec<String> {
     let mut names = vec![dns("*", database, namespace, cluster_domain)];
     names.push(format!("*.{}.{namespace}.svc", members_service(database)));
     for name in [service(database), read_only_service(database)] {
-        let whole = service_dns(&name, namespace, cluster_domain);
+        let fqdn = service_dns(&name, namespace, cluster_domain);
         names.extend([
-            whole,
+            fqdn,
             format!("{name}.{namespace}.svc"),
             format!("{name}.{namespace}"),
             name,
@@ -164,7 +166,7 @@ pub fn certified(database: &str, namespace: &str, cluster_domain: &str) -> Vec<S
     names
 }
 
-/// Ending of the name of an Account's binding Secret.
+/// Name suffix of a DatabaseAccount's binding Secret.
 pub const ACCOUNT_ENDING: &str = "-account";
 
 /// Name of the cluster for its engine: the Database's name and the first eight characters of the
@@ -180,7 +182,7 @@ pub fn engine_name(database: &str, cluster_uid: &str) -> String {
     )
 }
 
-/// Whether a text can be the name of a namespace, a Database or a site: a label of RFC 1123.
+/// Whether `text` is an RFC 1123 label, as required for namespace, Database and site names.
 pub fn is_dns_label(text: &str) -> bool {
     let is_plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
     (1..=63).contains(&text.len()) && text.chars().all(is_plain) && text.trim_matches('-') == text
@@ -191,7 +193,7 @@ mod tests {
     use super::is_claim;
 
     #[test]
-    fn a_claim_is_known_by_its_name() {
+    fn member_claims_are_recognized_by_name() {
         for (claim, component, volume, expected) in [
             ("orders-0", "data", "data", true),
             ("orders-12-wal", "data", "wal", true),

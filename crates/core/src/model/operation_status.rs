@@ -1,9 +1,9 @@
-//! How an Operation stands, and the conditions that say it.
+//! The progress of a DatabaseOperation and the conditions that report it.
 
 use backlot_api::{DatabaseOperation, DatabaseOperationStatus, Reason};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 
-/// How an act stands.
+/// The progress of a DatabaseOperation, with the message for its conditions.
 pub(crate) enum Course {
     Complete(String),
     Waits(Reason, String),
@@ -15,23 +15,23 @@ use Course::{Complete, Refused, Waits};
 /// Sets the conditions, and the completion time if the operation has ended.
 pub(crate) fn update_status(
     status: &mut DatabaseOperationStatus,
-    course: Course,
+    progress: Course,
     operation: &DatabaseOperation,
     now: &Time,
 ) {
-    if !matches!(course, Waits(..)) {
+    if !matches!(progress, Waits(..)) {
         status.completion_time.get_or_insert_with(|| now.clone());
     }
-    status.conditions = conditions(course, &status.conditions, operation, now);
+    status.conditions = conditions(progress, &status.conditions, operation, now);
 }
 
 fn conditions(
-    course: Course,
+    progress: Course,
     before: &[Condition],
     operation: &DatabaseOperation,
     now: &Time,
 ) -> Vec<Condition> {
-    let (complete, failed, reason, message) = match course {
+    let (complete, failed, reason, message) = match progress {
         Complete(message) => ("True", None, Reason::Complete, message),
         Waits(reason, message) => ("False", None, reason, message),
         Refused(reason, message) => ("False", Some("True"), reason, message),

@@ -1,4 +1,4 @@
-//! What a pod says of itself: what it was made from, whether it ever ran, and what stands in its way.
+//! Queries about a pod: its revision, whether it has started, and what prevents it from running.
 
 use backlot_api::Reason;
 use backlot_api::labels;
@@ -9,22 +9,24 @@ use kube::ResourceExt;
 use crate::model::reason::{Activity, stuck};
 use crate::model::snapshot::label;
 
-/// Name of the main container of member and inspection pods. Webhooks can add others in any position.
+/// Name of the main container of member and inspection pods. Webhooks can add others in any
+/// position.
 pub const ENGINE_CONTAINER: &str = "engine";
 /// Name of the main container of mover and masking pods.
 pub const MOVER_CONTAINER: &str = "mover";
 /// Number of the first revision of a group, also that of pods without a label.
 const FIRST_REVISION: u32 = 1;
-/// The revision that a pod names while it is resized: none that is ever wanted.
+/// Revision label of a pod during an in-place resize. It never equals a desired revision.
 pub const BETWEEN_REVISIONS: u32 = 0;
-/// Seconds in which a new pod finds its volumes and a node.
-const PLACED_SECONDS: i64 = 10;
-/// Seconds in which a scheduler assigns a node or reports why it cannot, including volume provisioning.
-const SCHEDULED_SECONDS: i64 = 120;
-/// Seconds after its grace period in which a pod is still on its way out.
-const LATE_SECONDS: i64 = 60;
+/// Seconds that a new pod has for volume binding and scheduling before problems are reported.
+const PLACEMENT_GRACE_SECONDS: i64 = 10;
+/// Seconds in which a scheduler assigns a node or reports why it cannot, including volume
+/// provisioning.
+const SCHEDULING_TIMEOUT_SECONDS: i64 = 120;
+/// Seconds after the grace period before a terminating pod is reported as stuck.
+const TERMINATION_MARGIN_SECONDS: i64 = 60;
 
-/// Number of the revision that a pod was made from.
+/// Number of the revision that a pod was created from.
 pub fn revision(pod: &Pod) -> u32 {
     let number = label(pod, labels::REVISION).and_then(|number| number.parse().ok());
     number.unwrap_or(FIRST_REVISION)
@@ -72,13 +74,14 @@ pub(crate) fn has_started(pod: &Pod) -> bool {
     };
     let engine = containers.iter().find(|it| it.name == ENGINE_CONTAINER);
     engine.is_some_and(|container| {
-        let is_over =
+        let has_run =
             |state: &ContainerState| state.running.is_some() || state.terminated.is_some();
-        container.restart_count > 0 || container.state.as_ref().is_some_and(is_over)
+        container.restart_count > 0 || container.state.as_ref().is_some_and(has_run)
     })
 }
 
-/// Whether a pod's containers have ended for good, as after an eviction. It keeps the address that it had.
+/// Whether a pod is in a terminal phase, as after an eviction. Such a pod still reports its former
+/// IP address.
 pub(crate) fn has_ended(pod: &Pod) -> bool {
     let phase = pod
         .status
@@ -87,19 +90,18 @@ pub(crate) fn has_ended(pod: &Pod) -> bool {
     matches!(phase, Some("Failed" | "Succeeded"))
 }
 
-/// What to do about a pod that should have ended by now. Its `deletionTimestamp` is the end of its
-/// grace period.
+/// Reports a pod that is stuck terminating. `deletionTimestamp` is the end of the grace period.
 pub(crate) fn overdue(pod: &Pod, now: Timestamp) -> Option<Activity> {
     let due = pod.metadata.deletion_timestamp.as_ref()?.0.as_second();
     let spec = pod.spec.as_ref();
     let node = spec.and_then(|spec| spec.node_name.as_deref());
     let node = node.map_or("its node".to_owned(), |node| format!("node {node}"));
-    (now.as_second() > due + LATE_SECONDS).then(|| {
+    (now.as_second() > due + TERMINATION_MARGIN_SECONDS).then(|| {
         stuck(
             Reason::PodTerminating,
             format!(
-                "pod {} should have ended by now: {node} does not answer, or cannot stop it. If that \
-                 machine is lost for good, make sure that it is off and stays off; then delete its Node \
+                "pod {} is stuck terminating: {node} is unreachable or cannot stop it. If that \
+                 machine is permanently lost, make sure that it stays powered off; then delete its Node \
                  object, or taint it node.kubernetes.io/out-of-service",
                 pod.name_any()
             ),
@@ -107,7 +109,8 @@ pub(crate) fn overdue(pod: &Pod, now: Timestamp) -> Option<Activity> {
     })
 }
 
-/// Whether a pod is unready although its kubelet last reported ready containers, as on an unreachable node.
+/// Whether a pod is unready although its kubelet last reported ready containers, as on an
+/// unreachable node.
 pub(crate) fn has_stale_status(pod: &Pod) -> bool {
     let mut conditions = pod
         .status
@@ -119,7 +122,7 @@ pub(crate) fn has_stale_status(pod: &Pod) -> bool {
         && conditions.any(|it| it.type_ == "ContainersReady" && it.status == "True")
 }
 
-/// What the scheduler or kubelet says stands in the way of a pod.
+/// Returns the problem that prevents a pod from running, as the scheduler or kubelet reports it.
 pub fn trouble(pod: &Pod) -> Option<String> {
     if let Some(message) = unschedulable(pod) {
         return Some(message);
@@ -155,12 +158,14 @@ fn pull_secret_hint(pod: &Pod) -> Option<String> {
     })
 }
 
-/// What stands in the way of a pod that is not new: volumes and nodes take some seconds to be found.
+/// Returns the problem that prevents a pod from running. New pods are exempt because volume binding
+/// and scheduling take a few seconds.
 pub(crate) fn lasting_trouble(pod: &Pod, now: Timestamp) -> Option<String> {
-    let made = pod.metadata.creation_timestamp.as_ref();
-    // The operator's clock may be late.
-    let is_new = made
-        .is_some_and(|made| (0..PLACED_SECONDS).contains(&(now.as_second() - made.0.as_second())));
+    let created = pod.metadata.creation_timestamp.as_ref();
+    // The age is negative if the operator's clock is behind.
+    let is_new = created.is_some_and(|created| {
+        (0..PLACEMENT_GRACE_SECONDS).contains(&(now.as_second() - created.0.as_second()))
+    });
     let reported = trouble(pod).filter(|_| !is_new);
     reported.or_else(|| ignored_by_scheduler(pod, now))
 }
@@ -169,7 +174,7 @@ pub(crate) fn lasting_trouble(pod: &Pod, now: Timestamp) -> Option<String> {
 fn ignored_by_scheduler(pod: &Pod, now: Timestamp) -> Option<String> {
     let age = now.as_second() - pod.creation_timestamp()?.0.as_second();
     let scheduler = pod.spec.as_ref()?.scheduler_name.as_ref()?;
-    (!has_node(pod) && !has_started(pod) && age >= SCHEDULED_SECONDS).then(|| {
+    (!has_node(pod) && !has_started(pod) && age >= SCHEDULING_TIMEOUT_SECONDS).then(|| {
         format!(
             "scheduler {scheduler} has not assigned a node. Check that the scheduler runs, that the \
              pod has no scheduling gates, and that its claims are bound"
@@ -177,14 +182,14 @@ fn ignored_by_scheduler(pod: &Pod, now: Timestamp) -> Option<String> {
     })
 }
 
-/// Whether a node has taken the pod: something of it may run.
+/// Whether the pod is assigned to a node, so that its containers may be running.
 pub(crate) fn has_node(pod: &Pod) -> bool {
     pod.spec
         .as_ref()
         .is_some_and(|spec| spec.node_name.is_some())
 }
 
-/// Why no node takes the pod, in the scheduler's words.
+/// Returns the scheduler's message if the pod is unschedulable.
 pub(crate) fn unschedulable(pod: &Pod) -> Option<String> {
     let mut conditions = pod.status.as_ref()?.conditions.iter().flatten();
     let condition = conditions.find(|condition| {
@@ -195,7 +200,7 @@ pub(crate) fn unschedulable(pod: &Pod) -> Option<String> {
     Some(condition.message.clone().unwrap_or_default())
 }
 
-/// Whether the kubelet says that it is ready.
+/// Whether the pod's `Ready` condition is `True`.
 pub(crate) fn is_ready(pod: &Pod) -> bool {
     let mut conditions = pod
         .status
@@ -204,7 +209,8 @@ pub(crate) fn is_ready(pod: &Pod) -> bool {
     conditions.any(|condition| condition.type_ == "Ready" && condition.status == "True")
 }
 
-/// Its address, while it runs: one that is gone or has ended may have left it to a stranger.
+/// The primary IP address of a pod. Returns `None` for a deleted or terminated pod, whose address
+/// may have been reassigned.
 pub(crate) fn address(pod: &Pod) -> Option<&str> {
     let runs = pod.metadata.deletion_timestamp.is_none() && !has_ended(pod);
     pod.status.as_ref()?.pod_ip.as_deref().filter(|_| runs)

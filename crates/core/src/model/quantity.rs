@@ -1,4 +1,4 @@
-//! Kubernetes quantities (`500m`, `2Gi`, `1e3`) as whole numbers.
+//! Conversions between Kubernetes quantities (`500m`, `2Gi`, `1e3`) and integers.
 
 use backlot_api::Scalar;
 
@@ -13,7 +13,7 @@ pub fn millis(quantity: &Scalar) -> Option<u64> {
     u64::try_from(billionths(&quantity.to_string())?.div_ceil(1_000_000)).ok()
 }
 
-/// A measured size for people: `1.5Gi`.
+/// Formats a size approximately, rounding down: `1.5Gi`.
 pub fn about(bytes: u64) -> String {
     match bytes {
         0..0x10_0000 => format!("{}Ki", bytes >> 10),
@@ -22,7 +22,7 @@ pub fn about(bytes: u64) -> String {
     }
 }
 
-/// Bytes for people: `512Mi`, `20Gi`.
+/// Formats a size exactly, in the largest binary unit that divides it: `512Mi`, `20Gi`.
 pub fn show_bytes(bytes: u64) -> String {
     let units = [
         (60, "Ei"),
@@ -41,7 +41,7 @@ pub fn show_bytes(bytes: u64) -> String {
     )
 }
 
-/// The grammar of k8s.io/apimachinery `resource.Quantity`, without a sign.
+/// Parses an unsigned `resource.Quantity` (k8s.io/apimachinery) into billionths of its unit.
 fn billionths(text: &str) -> Option<u128> {
     const ONE: u128 = 1_000_000_000;
     let end = text
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_are_shown_in_the_largest_unit_that_is_whole() {
+    fn bytes_are_formatted_in_the_largest_exact_unit() {
         for (bytes, text) in [
             (0, "0"),
             (1 << 30, "1Gi"),

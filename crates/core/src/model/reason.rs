@@ -1,53 +1,53 @@
-//! Why something is as it is. The same reason is the condition's reason, the event's reason and the
-//! metric's label; the message says what, why, and what to do.
+//! Reasons and messages that explain the state of a resource. Conditions, events and metric labels
+//! share the same reasons. A message names the object, the problem and the next step.
 
 use backlot_api::Reason;
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 
-/// Something that is going on or stands in the way.
+/// Work in progress, or a problem that blocks it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Activity {
-    /// Whether it is work or an obstacle.
+    /// Whether the activity is progressing, blocked or paused.
     pub kind: ActivityKind,
-    /// CamelCase, stable.
+    /// Stable CamelCase reason.
     pub reason: Reason,
-    /// What, why, what next.
+    /// Human-readable state, cause and next step.
     pub message: String,
 }
 
-/// Work, obstacle or rest.
+/// Whether an [`Activity`] is progressing, blocked or paused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ActivityKind {
-    /// Goes on by itself.
+    /// Progresses without intervention.
     Working,
-    /// Waits for something that may need a person.
+    /// Blocked, and may require manual intervention.
     Stuck,
-    /// Nothing is done, on purpose; the database is fine as it is.
+    /// Intentionally paused. This does not indicate a problem with the database.
     Paused,
 }
 
-/// Why a spec is refused. Nothing that runs is touched while there is one; reverting the field
-/// recovers.
+/// A validation failure. A refused spec does not affect running members, and reverting the field
+/// clears the refusal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal {
-    /// CamelCase, stable: condition reason, event reason and metric label.
+    /// Stable CamelCase reason for conditions, events and metric labels.
     pub reason: Reason,
-    /// Field, value, why, and what to do.
+    /// Names the field, its value, the problem and the next step.
     pub message: String,
 }
 
-/// Work that goes on by itself.
+/// Creates an activity that progresses without intervention.
 pub fn working(reason: Reason, message: impl Into<String>) -> Activity {
     activity(ActivityKind::Working, reason, message)
 }
 
-/// What a new Database is at until its first member can found it.
+/// The activity of a new Database until its first member can bootstrap the cluster.
 pub(crate) fn creating() -> Activity {
-    working(Reason::Creating, "keys, volumes and members are made")
+    working(Reason::Creating, "creating keys, volumes and members")
 }
 
-/// An obstacle that may need a person.
+/// Creates a blocked activity that may require manual intervention.
 pub fn stuck(reason: Reason, message: impl Into<String>) -> Activity {
     activity(ActivityKind::Stuck, reason, message)
 }
@@ -56,9 +56,9 @@ pub(crate) fn paused(reason: Reason, message: impl Into<String>) -> Activity {
     activity(ActivityKind::Paused, reason, message)
 }
 
-/// A number with its noun, and what goes with it: `1 member waits`, `2 members wait`.
-pub(crate) fn counted(number: usize, one: &str, many: &str) -> String {
-    format!("{number} {}", if number == 1 { one } else { many })
+/// Formats a count with a singular or plural phrase: `1 member waits`, `2 members wait`.
+pub(crate) fn counted(number: usize, singular: &str, plural: &str) -> String {
+    format!("{number} {}", if number == 1 { singular } else { plural })
 }
 
 fn activity(kind: ActivityKind, reason: Reason, message: impl Into<String>) -> Activity {
@@ -76,8 +76,8 @@ pub(crate) fn refuse(reason: Reason, message: impl Into<String>) -> Refusal {
     }
 }
 
-/// Whether something keeps an accepted spec from being in force: then the Database is not ready,
-/// however well its members are.
+/// Whether an activity means that the accepted spec is not applied yet. The Database is then not
+/// ready, even if all members are healthy.
 pub(crate) fn is_unapplied(activity: &Activity) -> bool {
     let reasons = [
         Reason::CertificateRequested,
@@ -99,7 +99,7 @@ pub(crate) fn is_unapplied(activity: &Activity) -> bool {
     reasons.contains(&activity.reason)
 }
 
-/// Reasons of `Degraded` with which an edit does not go on by itself, once they have stood for a while.
+/// `Degraded` reasons that, if they persist, mean that a spec change requires manual intervention.
 pub const NEEDS_A_PERSON: [Reason; 6] = [
     Reason::MoveRefused,
     Reason::SettingsNotApplied,
@@ -109,15 +109,15 @@ pub const NEEDS_A_PERSON: [Reason; 6] = [
     Reason::VolumeResizeFailed,
 ];
 
-/// Longest message of a condition that is kept; the API server refuses more than 32 KiB, people
-/// read less.
-const LONGEST_MESSAGE: usize = 1024;
+/// Length in bytes at which condition messages are truncated for readability. The API server's
+/// limit is 32 KiB.
+const MAX_MESSAGE_BYTES: usize = 1024;
 
 pub(crate) fn truncate(message: &str) -> String {
-    // People see it in a column.
+    // Messages appear in table columns, so they must be a single line.
     let mut message = message.replace(['\n', '\r'], " ");
-    if message.len() > LONGEST_MESSAGE {
-        let end = (0..=LONGEST_MESSAGE)
+    if message.len() > MAX_MESSAGE_BYTES {
+        let end = (0..=MAX_MESSAGE_BYTES)
             .rev()
             .find(|end| message.is_char_boundary(*end))
             .unwrap_or(0);
@@ -136,7 +136,7 @@ pub(crate) fn ready(
 ) -> Vec<Condition> {
     let (status, reason, message) = match outcome {
         Ok(message) => ("True", Reason::Ready, message),
-        Err(why) => ("False", why.reason, why.message),
+        Err(refusal) => ("False", refusal.reason, refusal.message),
     };
     let same = before
         .iter()

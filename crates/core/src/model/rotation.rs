@@ -1,23 +1,23 @@
-//! When a credential is replaced: the same words for an authority and a password.
+//! Rotation schedules, shared by CAs and passwords.
 
 use backlot_api::database::Rotation;
 use jiff::{SignedDuration, Timestamp};
 
 use crate::model::calendar;
 
-/// A [`Rotation`], checked.
+/// A validated [`Rotation`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Schedule {
-    /// After how long.
+    /// Interval between automatic rotations.
     pub every: Option<SignedDuration>,
-    /// The last request of a person.
+    /// ID of the latest manual rotation request.
     pub request_id: Option<String>,
-    /// How long old and new hold side by side.
+    /// How long both the old and the new credential are valid.
     pub overlap: SignedDuration,
 }
 
 impl Schedule {
-    /// Reads it, or says which of its fields is wrong.
+    /// Parses and validates `rotation`. The error names the invalid field.
     pub(crate) fn read(rotation: &Rotation) -> Result<Self, String> {
         let every = rotation
             .interval
@@ -25,13 +25,13 @@ impl Schedule {
             .map(|it| calendar::duration(it, "1m", "1825d"));
         let every = every
             .transpose()
-            .map_err(|why| format!("rotation.interval: {why}"))?;
-        let typed = rotation.overlap.as_deref().unwrap_or("24h");
-        let overlap = calendar::duration(typed, "0s", "366d")
-            .map_err(|why| format!("rotation.overlap: {why}"))?;
+            .map_err(|error| format!("rotation.interval: {error}"))?;
+        let overlap_text = rotation.overlap.as_deref().unwrap_or("24h");
+        let overlap = calendar::duration(overlap_text, "0s", "366d")
+            .map_err(|error| format!("rotation.overlap: {error}"))?;
         if every.is_some_and(|every| every <= overlap) {
             return Err(format!(
-                "rotation.interval: must be longer than rotation.overlap, which is {typed}"
+                "rotation.interval: must be longer than rotation.overlap, which is {overlap_text}"
             ));
         }
         let request_id = rotation.request_id.clone();
@@ -42,13 +42,15 @@ impl Schedule {
         })
     }
 
-    /// Whether a person asks for another credential than the one made for this request. To take the field away asks for nothing.
-    pub(crate) fn is_asked(&self, served: Option<&String>) -> bool {
-        self.request_id.is_some() && self.request_id.as_ref() != served
+    /// Whether the spec requests a rotation other than the last processed request. Removing
+    /// `requestId` does not request a rotation.
+    pub(crate) fn is_asked(&self, processed: Option<&String>) -> bool {
+        self.request_id.is_some() && self.request_id.as_ref() != processed
     }
 }
 
-/// A moment so much later; the end of time if there is none, as in a record that somebody has edited.
+/// Returns `since + time`, or [`Timestamp::MAX`] on overflow, which a manually edited record can
+/// cause.
 pub(crate) fn after(since: Timestamp, time: SignedDuration) -> Timestamp {
     since.checked_add(time).unwrap_or(Timestamp::MAX)
 }

@@ -1,5 +1,5 @@
-//! What was observed of one Database at one moment. Made by the operator's `read` stage or by a
-//! test.
+//! The observed state of one Database at one point in time. The operator's `read` stage or a test
+//! builds the snapshot.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,14 +21,15 @@ use serde::Deserialize;
 
 use crate::model::platform::Platform;
 
-/// An observation: a failed or missing one is never read as zero, empty or done.
+/// The result of an observation. A failed or missing observation must never be treated as zero,
+/// empty or complete.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Observed<T> {
-    /// Read now, or pushed over a connection that is open now.
+    /// The value was just read, or was received over a connection that is still open.
     Known(T),
-    /// Read, and not there.
+    /// The read succeeded and the object does not exist.
     Absent,
-    /// Could not be read; why, for people.
+    /// The read failed, with a human-readable cause.
     Unknown(String),
 }
 
@@ -45,37 +46,37 @@ impl<T> Observed<T> {
 /// Everything that a decision about one Database may use.
 #[derive(Clone, Debug)]
 pub struct Snapshot {
-    /// When it was observed.
+    /// Time of the observation.
     pub now: Timestamp,
     /// The Database.
     pub database: Database,
-    /// Its class.
+    /// The Database's class, if it exists.
     pub class: Option<Shared<DatabaseClass>>,
-    /// What is known of the image that its spec names.
+    /// The image that the spec selects.
     pub image: ImageFacts,
-    /// Images by pinned reference, as far as they are known: those that its members run, and the one
-    /// that its spec names.
+    /// The known images by pinned reference: those that members run and the one that the spec
+    /// selects.
     pub images: BTreeMap<String, UsableImage>,
-    /// Objects in its namespace that carry its name or identity.
+    /// Objects in the Database's namespace that carry its name or cluster UID.
     pub objects: Objects,
-    /// Reports of its members' agents, by member.
+    /// The status that each agent reports, by member name.
     pub agents: BTreeMap<String, Observed<MemberStatus>>,
-    /// Answers to the questions of an earlier round of this pass.
+    /// Results of the queries from earlier planning rounds of this reconcile.
     pub answers: Answers,
-    /// The operator's own facts.
+    /// The operator's configuration and leadership epoch.
     pub operator: OperatorFacts,
 }
 
-/// What is known of the image that a Database names.
+/// The result of resolving the image that a Database selects.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ImageFacts {
     /// Inspected and usable.
     Usable(Box<UsableImage>),
-    /// Not usable, or not yet: a stable reason and a message.
+    /// The image is unusable or has not been inspected yet.
     Refused {
-        /// CamelCase.
+        /// Stable CamelCase reason.
         reason: Reason,
-        /// What, why and what to do.
+        /// Human-readable problem and next step.
         message: String,
     },
 }
@@ -87,29 +88,30 @@ pub struct UsableImage {
     pub class_version: String,
     /// Reference with digest.
     pub pinned: String,
-    /// Its manifest.
+    /// The image's manifest.
     pub manifest: Shared<Manifest>,
-    /// Its verbs.
+    /// The verbs that the image implements.
     pub verbs: BTreeSet<Verb>,
     /// Names of image pull Secrets.
     pub pull_secrets: Vec<String>,
 }
 
-/// Objects of one Database, as the API server has them. Looked up by name in the Database's
-/// namespace; whose they are is decided by their labels.
+/// The Kubernetes objects of one Database. They are looked up by name in the Database's namespace,
+/// and their labels determine ownership.
 #[derive(Clone, Debug, Default)]
 pub struct Objects {
     /// The cluster's Secret.
     pub secret: Option<Shared<Secret>>,
-    /// The cluster's Secret as it was before somebody deleted it, when this operator saw it.
+    /// The last state of a deleted cluster Secret, if this operator process observed it.
     pub deleted_secret: Option<Shared<Secret>>,
     /// The binding Secret.
     pub binding: Option<Shared<Secret>>,
-    /// The binding Secrets of its Accounts.
+    /// The binding Secrets of the Database's DatabaseAccounts.
     pub account_bindings: Vec<Shared<Secret>>,
     /// Services.
     pub services: Vec<Shared<Service>>,
-    /// Routes of a Gateway to them. They are looked for only when a Service says that it has one; `None` until they are known.
+    /// Gateway routes to the Services. They are read only if a Service has the Gateway annotation;
+    /// `None` until they are known.
     pub tls_routes: Option<Vec<Shared<TlsRoute>>>,
     /// EndpointSlices that the operator writes.
     pub slices: Vec<Shared<EndpointSlice>>,
@@ -121,11 +123,11 @@ pub struct Objects {
     pub pods: Vec<Shared<Pod>>,
     /// Members' claims.
     pub claims: Vec<Shared<PersistentVolumeClaim>>,
-    /// Volumes bound to them, by name of the volume.
+    /// The volumes that are bound to the claims, by volume name.
     pub volumes: BTreeMap<String, Shared<PersistentVolume>>,
-    /// The quotas of its namespace.
+    /// The quotas of the Database's namespace.
     pub quotas: Vec<Shared<DatabaseQuota>>,
-    /// What the other Databases there take of them.
+    /// Quota usage of the other Databases in the namespace.
     pub taken_by_others: Footprint,
     /// During an in-place restore: its staging Database or, for a staging Database, the target.
     pub counterpart: Option<Counterpart>,
@@ -136,9 +138,9 @@ pub struct Objects {
 pub struct Counterpart {
     /// The Database.
     pub database: Shared<Database>,
-    /// Its cluster's Secret.
+    /// The cluster Secret of that Database.
     pub secret: Option<Shared<Secret>>,
-    /// Its claims.
+    /// The volume claims of that Database.
     pub claims: Vec<Shared<PersistentVolumeClaim>>,
 }
 
@@ -160,10 +162,10 @@ pub(crate) fn named<'a, K: kube::Resource>(objects: &'a [Shared<K>], name: &str)
     objects.find(|object| object.meta().name.as_deref() == Some(name))
 }
 
-/// Facts of the operator that its decisions need.
+/// The operator's configuration and state, as input to decisions.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct OperatorFacts {
-    /// Epoch of its leadership.
+    /// Leadership epoch of the operator.
     pub epoch: u64,
     /// Namespace in which the operator runs.
     pub namespace: String,
@@ -171,7 +173,7 @@ pub struct OperatorFacts {
     pub agent_image: String,
     /// DNS domain of the Kubernetes cluster, e.g. `cluster.local`.
     pub cluster_domain: String,
-    /// Whether members may run on the nodes of Kubernetes itself.
+    /// Whether members may run on control plane nodes.
     pub control_plane: bool,
     /// How Databases may be reached from outside.
     pub exposure: ExposurePolicy,
@@ -181,19 +183,19 @@ pub struct OperatorFacts {
     pub monitor: Option<String>,
 }
 
-/// What an installation lets Databases have of `spec.exposure`: the chart's value `exposure`.
+/// The chart value `exposure`, which restricts `spec.exposure` for all Databases.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ExposurePolicy {
-    /// Below which all names lie; without one nothing is exposed.
+    /// Parent DNS domain of all external names. If it is empty, exposure is disabled.
     pub domain: String,
-    /// The types that may be asked for.
+    /// The allowed exposure types.
     pub types: Vec<ExposureType>,
-    /// What the annotations begin with that external-dns reads.
+    /// Prefix of the annotations that external-dns reads.
     pub annotation_prefix: String,
-    /// More annotations of every load balancer's Service.
+    /// Additional annotations for every `LoadBalancer` Service.
     pub annotations: BTreeMap<String, String>,
-    /// Who takes a `TLSRoute`.
+    /// The Gateway listener that `TLSRoute`s attach to.
     pub gateway: Gateway,
 }
 
@@ -201,61 +203,61 @@ pub struct ExposurePolicy {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default)]
 pub struct Gateway {
-    /// Namespace of its Gateway.
+    /// Namespace of the Gateway.
     pub namespace: String,
-    /// Name of that; empty when there is none.
+    /// Name of the Gateway; empty if none is configured.
     pub name: String,
-    /// Its port, which clients connect to.
+    /// Listener port that clients connect to.
     pub port: u16,
 }
 
 impl ExposurePolicy {
-    /// Whether a Database may be exposed so.
+    /// Whether Databases may use this exposure type.
     pub fn allows(&self, kind: ExposureType) -> bool {
-        let has_way = kind != ExposureType::TLSRoute || !self.gateway.name.is_empty();
-        !self.domain.is_empty() && self.types.contains(&kind) && has_way
+        let has_required_gateway = kind != ExposureType::TLSRoute || !self.gateway.name.is_empty();
+        !self.domain.is_empty() && self.types.contains(&kind) && has_required_gateway
     }
 }
 
-/// Something to ask before a decision can be made. Reads only; asked in the same pass.
+/// A read-only query whose result a decision requires. It runs within the same reconcile.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Question {
     /// The engine's own member list.
     Membership {
-        /// The member to ask.
+        /// The member to query.
         member: String,
     },
     /// Whether a member may be disrupted.
     CanDisrupt {
-        /// The member to ask.
+        /// The member to query.
         member: String,
         /// The member to be disrupted.
         subject: String,
     },
-    /// Whether Kubernetes would take a member's next pod, while the present one still runs.
+    /// Whether the API server would admit a member's next pod, checked while the current pod runs.
     Pod {
         /// The member.
         member: String,
         /// The pod's object, as JSON.
         body: String,
-        /// How the member would get it.
+        /// How the update would be applied.
         update: PodUpdate,
     },
-    /// Whether the API server has a claim that no watch shows.
+    /// Whether a claim that is missing from the watch cache exists on the API server.
     Claim {
-        /// Its name.
+        /// Name of the claim.
         name: String,
     },
-    /// Whether any node that may have a volume is left.
+    /// Whether any node that can mount a volume still exists.
     Home {
         /// Name of the volume.
         volume: String,
     },
-    /// Whether a node that a selector chooses can have a volume.
+    /// Whether any node that matches a selector can mount a volume.
     Reach {
         /// Name of the volume.
         volume: String,
-        /// Labels, as the API server takes them.
+        /// Node label selector, in the syntax of a list request.
         selector: String,
     },
     /// The zone of a node.
@@ -274,22 +276,23 @@ pub enum PodUpdate {
     Replace,
 }
 
-/// Answers to questions.
+/// The results of [`Question`]s.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Answers {
-    /// By question; `Unknown` when the member did not answer or refused.
+    /// Member lists by queried member; `Unknown` if the member did not respond or rejected the
+    /// query.
     pub memberships: BTreeMap<String, Observed<MembershipOutput>>,
-    /// By subject: what may go, or why not.
+    /// By subject member: whether the member may be disrupted, and why not.
     pub disruptions: BTreeMap<String, Observed<CanDisruptOutput>>,
     /// By member: `Unknown` with the reason when its next pod is refused.
     pub pods: BTreeMap<String, Observed<()>>,
     /// By name: `Absent` when there is no such claim.
     pub claims: BTreeMap<String, Observed<()>>,
-    /// By volume: `Absent` when it lies on a node that is gone for good.
+    /// By volume: `Absent` if the volume's node is permanently lost.
     pub homes: BTreeMap<String, Observed<()>>,
-    /// By volume: `Absent` when no node that is wanted can have it.
+    /// By volume: `Absent` if no selected node can mount the volume.
     pub reaches: BTreeMap<String, Observed<()>>,
-    /// By node: its zone, empty where nodes have none.
+    /// Zones by node name; empty for a node without a zone.
     pub zones: BTreeMap<String, Observed<String>>,
 }
 

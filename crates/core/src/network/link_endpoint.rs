@@ -1,4 +1,5 @@
-//! Where the peer finds a cluster. Only agents listen there, and only to the link's key.
+//! The endpoint that the peer of a link connects to (ADR 26). Only agents listen on it, and they
+//! accept only connections that authenticate with the link's key.
 
 use std::num::NonZeroU16;
 
@@ -11,11 +12,11 @@ use crate::model::snapshot::{ExposurePolicy, Snapshot, named};
 use crate::model::{names, pods};
 use crate::planning::desired::{Wanted, WantedExposure};
 
-/// Most addresses that a peer is told.
+/// Maximum number of addresses that are published to a peer.
 pub(crate) const ADDRESSES: usize = 9;
 
-fn exposure_type(door: &LinkEndpoint) -> Option<ExposureType> {
-    match door.kind {
+fn exposure_type(endpoint: &LinkEndpoint) -> Option<ExposureType> {
+    match endpoint.kind {
         LinkEndpointType::LoadBalancer => Some(ExposureType::LoadBalancer),
         LinkEndpointType::NodePort => Some(ExposureType::NodePort),
         LinkEndpointType::PodAddress | LinkEndpointType::ClusterIP => None,
@@ -27,59 +28,59 @@ fn port_of(address: &str) -> Option<&str> {
     (!port.ends_with(']')).then_some(port)
 }
 
-/// Why a grant's door is not opened.
-pub(crate) fn why_not(door: &LinkEndpoint, policy: &ExposurePolicy) -> Option<String> {
-    let (kind, ranges) = (door.kind, &door.source_ranges);
-    if exposure_type(door).is_some_and(|it| !policy.allows(it)) {
+/// Validates the endpoint of a link grant and returns the first problem.
+pub(crate) fn why_not(endpoint: &LinkEndpoint, policy: &ExposurePolicy) -> Option<String> {
+    let (kind, ranges) = (endpoint.kind, &endpoint.source_ranges);
+    if exposure_type(endpoint).is_some_and(|it| !policy.allows(it)) {
         return Some(format!(
-            "spec.endpoint.type: ask for {kind:?} in the chart's exposure.types, with an exposure.domain"
+            "spec.endpoint.type: {kind:?} is not allowed. Ask an administrator to add it to the chart's exposure.types and to set exposure.domain"
         ));
     }
     let has_bad_port =
         |it: &&String| port_of(it).is_some_and(|it| it.parse::<NonZeroU16>().is_err());
-    if let Some(bad) = door.addresses.iter().find(has_bad_port) {
+    if let Some(bad) = endpoint.addresses.iter().find(has_bad_port) {
         return Some(format!(
             "spec.endpoint.addresses: the port of `{bad}` must be 1 to 65535"
         ));
     }
-    let why = match ranges.iter().find(|it| it.parse::<IpNet>().is_err()) {
-        Some(bad) => format!("`{bad}` is no network like 10.0.0.0/8"),
+    let problem = match ranges.iter().find(|it| it.parse::<IpNet>().is_err()) {
+        Some(bad) => format!("`{bad}` is not a CIDR range such as 10.0.0.0/8"),
         None if (kind == LinkEndpointType::LoadBalancer) == ranges.is_empty() => {
-            "a LoadBalancer needs them, and no other type takes them".to_owned()
+            "required for type LoadBalancer and not allowed for other types".to_owned()
         }
         None => return None,
     };
-    Some(format!("spec.endpoint.sourceRanges: {why}"))
+    Some(format!("spec.endpoint.sourceRanges: {problem}"))
 }
 
-/// How the door's Service is exposed, if it is.
+/// The exposure of the endpoint's Service; `None` for endpoint types that require none.
 pub(crate) fn exposure(
-    door: &LinkEndpoint,
-    wanted: &Wanted,
+    endpoint: &LinkEndpoint,
+    desired: &Wanted,
     policy: &ExposurePolicy,
 ) -> Option<WantedExposure> {
     Some(WantedExposure {
-        kind: exposure_type(door)?,
+        kind: exposure_type(endpoint)?,
         host: format!(
             "{}.{}.{}",
-            names::door(&wanted.name),
-            wanted.namespace,
+            names::door(&desired.name),
+            desired.namespace,
             policy.domain
         ),
         per_member: false,
-        source_ranges: door.source_ranges.clone(),
+        source_ranges: endpoint.source_ranges.clone(),
     })
 }
 
-/// Each as `host:port`; none before Kubernetes has chosen them.
+/// The endpoint's addresses as `host:port`; `None` until Kubernetes has allocated them.
 pub(crate) fn addresses(
-    door: &LinkEndpoint,
+    endpoint: &LinkEndpoint,
     snapshot: &Snapshot,
-    wanted: &Wanted,
+    desired: &Wanted,
 ) -> Option<Vec<String>> {
-    let (name, operator) = (names::door(&wanted.name), &snapshot.operator);
+    let (name, operator) = (names::door(&desired.name), &snapshot.operator);
     let service = named(&snapshot.objects.services, &name)?;
-    let port = match door.kind {
+    let port = match endpoint.kind {
         LinkEndpointType::NodePort => service.spec.as_ref()?.ports.as_ref()?.first()?.node_port?,
         _ => DOOR_PORT.into(),
     };
@@ -90,8 +91,8 @@ pub(crate) fn addresses(
             host.to_owned()
         }
     };
-    let hosts: Vec<String> = match door.kind {
-        _ if !door.addresses.is_empty() => door.addresses.clone(),
+    let hosts: Vec<String> = match endpoint.kind {
+        _ if !endpoint.addresses.is_empty() => endpoint.addresses.clone(),
         LinkEndpointType::LoadBalancer => {
             let ingress = service
                 .status
@@ -106,7 +107,7 @@ pub(crate) fn addresses(
                 .map(bracketed)
                 .collect()
         }
-        LinkEndpointType::NodePort => vec![exposure(door, wanted, &operator.exposure)?.host],
+        LinkEndpointType::NodePort => vec![exposure(endpoint, desired, &operator.exposure)?.host],
         LinkEndpointType::PodAddress => snapshot
             .objects
             .pods
@@ -116,7 +117,7 @@ pub(crate) fn addresses(
             .collect(),
         LinkEndpointType::ClusterIP => vec![format!(
             "{name}.{}.svc.{}",
-            wanted.namespace, operator.cluster_domain
+            desired.namespace, operator.cluster_domain
         )],
     };
     let with_port = |host: String| {

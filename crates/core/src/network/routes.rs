@@ -1,5 +1,5 @@
-//! Routes to a leader: endpoint slices written by every operator replica, guarded by lineage and
-//! epoch, only ever upwards.
+//! The EndpointSlices that route clients to the leader and the followers. Every operator replica
+//! writes them. Each slice records a lineage and an epoch, and no write may decrease that pair.
 
 use backlot_api::database::GroupStatus;
 use backlot_api::labels::{LEADER_SERVICE_IP, READ_SERVICE_IP, ROUTE_EPOCH};
@@ -17,18 +17,19 @@ use crate::planning::desired::Wanted;
 use crate::planning::plan::{Target, Write};
 use crate::records::origin;
 
-/// Writes that bring the slices to what members report. Absence of a report changes nothing: a leader
-/// that is not heard of keeps its route until another one of a newer epoch reports, or until it says
-/// itself that it does not lead. But an address whose pod is gone may be a stranger's by now, and goes
-/// at once.
-pub fn routes(snapshot: &Snapshot, wanted: &Wanted) -> Vec<Write> {
-    if !build::has_leader(wanted) {
+/// Returns the writes that align the EndpointSlices with the roles that members report.
+///
+/// An unreachable leader keeps its route until a leader with a newer epoch reports, or until the
+/// member itself reports that it is no longer the leader. The address of a deleted pod is removed
+/// immediately, because it may have been reassigned.
+pub fn routes(snapshot: &Snapshot, desired: &Wanted) -> Vec<Write> {
+    if !build::has_leader(desired) {
         return vec![];
     }
     let live = |name: &str| named(&snapshot.objects.slices, name);
-    let writable = names::service(&wanted.name);
-    let read_only = names::read_only_service(&wanted.name);
-    let (to_leader, route) = match leader(snapshot, wanted) {
+    let writable = names::service(&desired.name);
+    let read_only = names::read_only_service(&desired.name);
+    let (to_leader, route) = match leader(snapshot, desired) {
         Some(status) => {
             let own = endpoint(snapshot, &status.member, status);
             (
@@ -38,49 +39,51 @@ pub fn routes(snapshot: &Snapshot, wanted: &Wanted) -> Vec<Write> {
         }
         None => (
             remaining(snapshot, live(&writable)),
-            present_route(live(&writable)),
+            current_route(live(&writable)),
         ),
     };
-    let strange = strange_slices(snapshot, [&writable, &read_only]);
+    let deletions = delete_foreign_slices(snapshot, [&writable, &read_only]);
     let followers = followers(snapshot, live(&read_only));
     let is_deleted = snapshot.database.metadata.deletion_timestamp.is_some();
     let mut routes = [(writable, to_leader), (read_only, followers)];
-    if origin::is_closed(&snapshot.database, &wanted.manifest) {
+    if origin::is_closed(&snapshot.database, &desired.manifest) {
         routes = routes.map(|(service, _)| (service, vec![]));
     }
     let writes = routes
         .iter()
-        // A Database on its way out keeps its routes true, and gets no new ones.
+        // A Database that is being deleted has its slices updated, but not created.
         .filter(|(service, _)| !is_deleted || live(service).is_some())
         .flat_map(|(service, endpoints)| {
-            write(snapshot, wanted, service, &route, endpoints, live(service))
+            write(snapshot, desired, service, &route, endpoints, live(service))
         });
-    writes.chain(strange).collect()
+    writes.chain(deletions).collect()
 }
 
-/// Whether [`routes`] withdraws a member that still has its address, and has no new leader to publish.
+/// Whether [`routes`] withdraws a member that still has its address, and has no new leader to
+/// publish.
 ///
-/// That is the first sign of a leader change. kube-proxy applies at most one change per `minSyncPeriod`
-/// (1 s by default), so publishing it at once would delay the route to the next leader.
-pub fn can_wait_for_leader(snapshot: &Snapshot, wanted: &Wanted) -> bool {
+/// That is the first sign of a leader change. kube-proxy applies at most one change per
+/// `minSyncPeriod` (1 s by default), so publishing it at once would delay the route to the next
+/// leader.
+pub fn can_wait_for_leader(snapshot: &Snapshot, desired: &Wanted) -> bool {
     let [writable, read_only] = [names::service, names::read_only_service]
-        .map(|name| named(&snapshot.objects.slices, &name(&wanted.name)));
+        .map(|name| named(&snapshot.objects.slices, &name(&desired.name)));
     let has_stale_address = [writable, read_only]
         .into_iter()
         .flatten()
-        .any(|slice| present(snapshot, Some(slice)).len() < slice.endpoints.len());
+        .any(|slice| valid_endpoints(snapshot, Some(slice)).len() < slice.endpoints.len());
     let contains =
         |endpoints: &[Endpoint], member: &str| endpoints.iter().any(|it| it.member == member);
-    let has_new_leader = leader(snapshot, wanted)
-        .is_some_and(|leader| !contains(&present(snapshot, writable), &leader.member));
+    let has_new_leader = leader(snapshot, desired)
+        .is_some_and(|leader| !contains(&valid_endpoints(snapshot, writable), &leader.member));
     if has_stale_address
         || has_new_leader
-        || origin::is_closed(&snapshot.database, &wanted.manifest)
+        || origin::is_closed(&snapshot.database, &desired.manifest)
     {
         return false;
     }
     let withdraws = |live, next: Vec<Endpoint>| {
-        present(snapshot, live)
+        valid_endpoints(snapshot, live)
             .iter()
             .any(|it| !contains(&next, &it.member))
     };
@@ -88,45 +91,46 @@ pub fn can_wait_for_leader(snapshot: &Snapshot, wanted: &Wanted) -> bool {
         || withdraws(read_only, followers(snapshot, read_only))
 }
 
-/// Slices that Kubernetes made for these Services while somebody had given them a selector. Nobody else
-/// removes them, and they lead to members that take no writes, or are gone.
-fn strange_slices(snapshot: &Snapshot, services: [&str; 2]) -> Vec<Write> {
+/// Deletes slices that Kubernetes created while these Services had a manually added selector. No
+/// other controller removes them, and they route to read-only or deleted members.
+fn delete_foreign_slices(snapshot: &Snapshot, services: [&str; 2]) -> Vec<Write> {
     let slices = snapshot.objects.slices.iter().filter(|slice| {
         let service = label(*slice, "kubernetes.io/service-name");
-        let maker = label(*slice, "endpointslice.kubernetes.io/managed-by");
+        let manager = label(*slice, "endpointslice.kubernetes.io/managed-by");
         service.is_some_and(|service| services.contains(&service))
-            && maker == Some("endpointslice-controller.k8s.io")
+            && manager == Some("endpointslice-controller.k8s.io")
     });
     let delete = slices.map(|slice| Write::Delete {
         target: Target::of(Kind::Slice, slice),
-        why: "it was made for a selector that the Service must not have",
+        why: "the EndpointSlice was created for a selector that the Service must not have",
     });
     delete.collect()
 }
 
-fn present_route(live: Option<&EndpointSlice>) -> String {
+fn current_route(live: Option<&EndpointSlice>) -> String {
     let route = live.and_then(|slice| annotation(slice, ROUTE_EPOCH));
     route.unwrap_or("0.0").to_owned()
 }
 
 /// Lineage and term of a route.
-fn numbers(route: &str) -> (u64, u64) {
+fn parse_route(route: &str) -> (u64, u64) {
     let (lineage, term) = route.split_once('.').unwrap_or_default();
     (lineage.parse().unwrap_or(0), term.parse().unwrap_or(0))
 }
 
-/// Lineage and term of the route to a leader of this term. After volumes went back in time, terms are
-/// lower than the one that the route holds, and a new lineage begins. Not so while anybody that the
-/// route led to is there, or may know of a newer term.
+/// Returns `<lineage>.<term>` for the route to a leader with this term.
+///
+/// After volumes are rolled back, terms are lower than the route's term, so a new lineage starts.
+/// No lineage starts while a routed pod still exists or any member may know a newer term.
 fn next_route(snapshot: &Snapshot, live: Option<&EndpointSlice>, term: u64) -> String {
-    let (lineage, newest) = numbers(&present_route(live));
+    let (lineage, newest) = parse_route(&current_route(live));
     let agents = || snapshot.agents.values();
     let mut terms = agents().filter_map(|agent| agent.known()?.role.as_ref()?.term);
-    let went_back = term < newest
+    let is_rolled_back = term < newest
         && terms.all(|known| known < newest)
         && agents().all(|agent| !matches!(agent, Observed::Unknown(_)))
-        && present(snapshot, live).is_empty();
-    format!("{}.{term}", lineage + u64::from(went_back))
+        && valid_endpoints(snapshot, live).is_empty();
+    format!("{}.{term}", lineage + u64::from(is_rolled_back))
 }
 
 fn endpoint(snapshot: &Snapshot, name: &str, status: &MemberStatus) -> Option<Endpoint> {
@@ -138,7 +142,7 @@ fn endpoint(snapshot: &Snapshot, name: &str, status: &MemberStatus) -> Option<En
 }
 
 /// Endpoints of a slice whose pods still have their addresses.
-fn present(snapshot: &Snapshot, live: Option<&EndpointSlice>) -> Vec<Endpoint> {
+fn valid_endpoints(snapshot: &Snapshot, live: Option<&EndpointSlice>) -> Vec<Endpoint> {
     let endpoints = live.into_iter().flat_map(|slice| &slice.endpoints);
     let known = endpoints.filter_map(|endpoint| {
         Some(Endpoint {
@@ -151,9 +155,9 @@ fn present(snapshot: &Snapshot, live: Option<&EndpointSlice>) -> Vec<Endpoint> {
         .collect()
 }
 
-/// What stays of the write route while nobody says that it leads.
+/// The endpoints that stay in the write route while no member reports that it is the leader.
 fn remaining(snapshot: &Snapshot, live: Option<&EndpointSlice>) -> Vec<Endpoint> {
-    let mut endpoints = present(snapshot, live);
+    let mut endpoints = valid_endpoints(snapshot, live);
     endpoints.retain(|endpoint| {
         let status = snapshot
             .agents
@@ -165,8 +169,8 @@ fn remaining(snapshot: &Snapshot, live: Option<&EndpointSlice>) -> Vec<Endpoint>
     endpoints
 }
 
-/// Members to read from: followers that are ready; where none is, those that at least run, because
-/// data of a moment ago is better than none while there is no leader.
+/// The endpoints of the read-only Service: ready followers or, if none is ready, running followers.
+/// Slightly stale reads are preferable to failed reads while there is no leader.
 fn followers(snapshot: &Snapshot, live: Option<&EndpointSlice>) -> Vec<Endpoint> {
     let statuses = snapshot
         .agents
@@ -188,26 +192,28 @@ fn followers(snapshot: &Snapshot, live: Option<&EndpointSlice>) -> Vec<Endpoint>
     } else {
         ready
     };
-    followers.extend(silent_followers(snapshot, live));
+    followers.extend(unreachable_followers(snapshot, live));
     followers.sort();
     followers
 }
 
-/// The member that takes writes by its own report; of several the one with the newest term. Its word
-/// alone moves no route: it is the leader that was named, or others know its term too.
-pub(crate) fn leader<'a>(snapshot: &'a Snapshot, wanted: &Wanted) -> Option<&'a MemberStatus> {
-    let live = named(&snapshot.objects.slices, &names::service(&wanted.name));
-    let (_, routed) = numbers(&present_route(live));
-    let is_led_to = |member: &str| {
-        let mut endpoints = present(snapshot, live).into_iter();
+/// The member that reports itself as the writable leader with the newest term.
+///
+/// A member's own report is not enough to move a route. The operator must have designated the
+/// member as leader, or another member must know its term.
+pub(crate) fn leader<'a>(snapshot: &'a Snapshot, desired: &Wanted) -> Option<&'a MemberStatus> {
+    let live = named(&snapshot.objects.slices, &names::service(&desired.name));
+    let (_, routed) = parse_route(&current_route(live));
+    let is_routed = |member: &str| {
+        let mut endpoints = valid_endpoints(snapshot, live).into_iter();
         endpoints.any(|endpoint| endpoint.member == member)
     };
     let elects = groups(snapshot).any(|group| group.lease_milliseconds.is_some());
-    let is_named = wanted.manifest.elections == Elections::Agent && !elects;
+    let is_designated = desired.manifest.elections == Elections::Agent && !elects;
     let leads = |status: &&MemberStatus| {
         let role = status.role.as_ref();
         role.is_some_and(|role| role.role == Role::Leader && role.writable)
-            && if is_named {
+            && if is_designated {
                 groups(snapshot)
                     .any(|group| group.leader.as_deref() == Some(status.member.as_str()))
             } else {
@@ -222,7 +228,7 @@ pub(crate) fn leader<'a>(snapshot: &'a Snapshot, wanted: &Wanted) -> Option<&'a 
     reports
         .filter(|_| !origin::is_loading(&snapshot.database))
         .filter(leads)
-        .max_by_key(|status| (term(snapshot, status), is_led_to(&status.member)))
+        .max_by_key(|status| (term(snapshot, status), is_routed(&status.member)))
 }
 
 fn groups(snapshot: &Snapshot) -> impl Iterator<Item = &GroupStatus> {
@@ -230,8 +236,8 @@ fn groups(snapshot: &Snapshot) -> impl Iterator<Item = &GroupStatus> {
     status.flat_map(|status| &status.groups)
 }
 
-/// Whether another member of the same group has heard of a leader's term. Where none says any, there is
-/// nobody to ask.
+/// Whether another member of the same group knows a leader's term. Also true if no other member
+/// reports any term.
 fn is_known_to_others(snapshot: &Snapshot, leader: &str, term: u64) -> bool {
     let mut all = groups(snapshot);
     let own = all.find(|group| group.members.iter().any(|member| member.name == leader));
@@ -254,13 +260,14 @@ fn has_address(snapshot: &Snapshot, member: &str, address: &str) -> bool {
     pod.is_some_and(|pod| pods::addresses(pod).any(|it| it == address))
 }
 
-/// Followers that are not heard of just now keep their place in the route while the kubelet says that
-/// they are ready.
-fn silent_followers(snapshot: &Snapshot, live: Option<&EndpointSlice>) -> Vec<Endpoint> {
+/// Routed followers whose agents are unreachable. They stay in the route while their pods are
+/// ready.
+fn unreachable_followers(snapshot: &Snapshot, live: Option<&EndpointSlice>) -> Vec<Endpoint> {
     let is_ready = |name: &str| snapshot.objects.pod(name).is_some_and(pods::is_ready);
-    let is_silent = |name: &str| matches!(snapshot.agents.get(name), Some(Observed::Unknown(_)));
-    let mut endpoints = present(snapshot, live);
-    endpoints.retain(|it| is_silent(&it.member) && is_ready(&it.member));
+    let is_unreachable =
+        |name: &str| matches!(snapshot.agents.get(name), Some(Observed::Unknown(_)));
+    let mut endpoints = valid_endpoints(snapshot, live);
+    endpoints.retain(|it| is_unreachable(&it.member) && is_ready(&it.member));
     endpoints
 }
 
@@ -279,7 +286,7 @@ fn term(snapshot: &Snapshot, status: &MemberStatus) -> u64 {
         .unwrap_or(0)
 }
 
-/// The leader of a mirror is one, too.
+/// Whether a member is a running follower. The read-only leader of a mirror counts as a follower.
 fn is_running_follower(status: &MemberStatus) -> bool {
     let is_mirror = status
         .link
@@ -318,8 +325,9 @@ fn cluster_ip<'a>(snapshot: &'a Snapshot, service: &str) -> Option<&'a str> {
     spec.cluster_ip.as_deref().filter(|it| *it != "None")
 }
 
-/// The address family of a slice: that of its Service if possible, because kube-proxy uses no other.
-/// An empty slice retains its family. Returns `None` if there is neither a slice nor an endpoint.
+/// The address family of a slice: that of its Service if possible, because kube-proxy uses no
+/// other. An empty slice retains its family. Returns `None` if there is neither a slice nor an
+/// endpoint.
 fn slice_family<'a>(
     snapshot: &Snapshot,
     service: &str,
@@ -341,7 +349,7 @@ fn slice_family<'a>(
 
 fn write(
     snapshot: &Snapshot,
-    wanted: &Wanted,
+    desired: &Wanted,
     service: &str,
     route: &str,
     endpoints: &[Endpoint],
@@ -352,12 +360,12 @@ fn write(
         return vec![];
     };
     let endpoints = in_family(snapshot, endpoints, family);
-    let mut object = build::slice(wanted, service, route, family, &endpoints);
+    let mut object = build::slice(desired, service, route, family, &endpoints);
     // Engines with their own elections keep serving clients on a former leader.
-    if wanted.manifest.elections == Elections::Agent
+    if desired.manifest.elections == Elections::Agent
         && let Some(address) = cluster_ip(snapshot, service)
     {
-        let key = if service == names::service(&wanted.name) {
+        let key = if service == names::service(&desired.name) {
             LEADER_SERVICE_IP
         } else {
             READ_SERVICE_IP
@@ -370,7 +378,7 @@ fn write(
     let value = serde_json::json!(live);
     let is_current =
         build::covers(&value, &object.body) || (endpoints.is_empty() && live.endpoints.is_empty());
-    if is_current || numbers(route) < numbers(&present_route(Some(live))) {
+    if is_current || parse_route(route) < parse_route(&current_route(Some(live))) {
         return vec![];
     }
     if live.address_type == family {

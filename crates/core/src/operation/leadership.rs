@@ -1,6 +1,7 @@
-//! Switchover, and going on after a majority is lost.
+//! Switchover and quorum recovery.
 //!
-//! Invariant: who led is written to the Operation before anybody is asked to hand over.
+//! Invariant: the previous leader is recorded in the operation's status before the switchover is
+//! requested.
 
 use std::cmp::Reverse;
 
@@ -19,30 +20,34 @@ use crate::model::operation_status::Course::{self, Complete, Refused, Waits};
 use crate::planning::cluster::Group;
 use crate::planning::plan::Plan;
 
-/// How long a forced recovery waits for a running majority to elect a leader, in addition to one lease.
+/// How long a forced recovery waits for a running majority to elect a leader, in addition to one
+/// lease.
 const ELECTION_SECONDS: u64 = 60;
 
 pub(super) fn switch_over(group: &Group<'_>, switchover: &Switchover, step: &mut Step) -> Course {
     let Some(leader) = group.acting_leader() else {
-        return Waits(Reason::NoWritableLeader, "nobody leads now".to_owned());
+        return Waits(
+            Reason::NoWritableLeader,
+            "the Database has no leader".to_owned(),
+        );
     };
     if group.record.lease_milliseconds.is_none() {
-        let why = "this Database's leader cannot be chosen: its engine decides, or it was made without elections";
+        let why = "this Database's leader cannot be chosen: its engine elects the leader, or it was created without elections";
         return Refused(Reason::Unsupported, why.to_owned());
     }
     if let (Some(from), Some(to)) = (&step.status.previous_leader, &step.status.target_leader) {
-        // Who was to lead may have died meanwhile; without a wish another one is as good.
+        // The target may have failed meanwhile. Unless the spec names one, any new leader will do.
         let is_done = leader == *to || (switchover.to.is_none() && leader != *from);
         if is_done {
-            return Complete(format!("{leader} leads, after {from}"));
+            return Complete(format!("{leader} is the leader, replacing {from}"));
         }
         if leader != *from || step.status.epoch != Some(group.record.epoch) {
             let why = format!(
-                "{leader} was elected instead of {to}, which lacked data or did not answer"
+                "{leader} was elected instead of {to}, which lacked data or did not respond"
             );
             return Refused(Reason::DifferentLeaderElected, why);
         }
-        let message = format!("{leader} hands over to {to}");
+        let message = format!("switching over from {leader} to {to}");
         step.requests.push(Request {
             id: None,
             member: leader,
@@ -54,36 +59,38 @@ pub(super) fn switch_over(group: &Group<'_>, switchover: &Switchover, step: &mut
         return Waits(Reason::SwitchingOver, message);
     }
     if switchover.to.as_ref() == Some(&leader) {
-        return Complete(format!("{leader} led already"));
+        return Complete(format!("{leader} is already the leader"));
     }
     if group.is_changing() {
         return Waits(
             Reason::MembersChanging,
-            "members change; they go first".to_owned(),
+            "waiting for member changes to finish".to_owned(),
         );
     }
     match successor(group, &leader, switchover.to.as_deref()) {
         Ok(to) => {
-            let message = format!("{leader} is to hand over to {to}");
+            let message = format!("preparing to switch over from {leader} to {to}");
             (step.status.previous_leader, step.status.target_leader) = (Some(leader), Some(to));
             step.status.epoch = Some(group.record.epoch);
             Waits(Reason::SwitchingOver, message)
         }
-        Err(course) => course,
+        Err(progress) => progress,
     }
 }
 
-/// Who is to lead: whom somebody wants, else the follower with the most data.
-fn successor(group: &Group<'_>, leader: &str, wanted: Option<&str>) -> Result<String, Course> {
+/// Chooses the next leader: the requested member, or else the healthy follower with the most data.
+fn successor(group: &Group<'_>, leader: &str, desired: Option<&str>) -> Result<String, Course> {
     let members = group.record.members.iter();
     let mut candidates: Vec<&MemberRecord> = members
         .filter(|member| member.name != leader && member.state == MemberState::Joined)
-        .filter(|member| wanted.is_none_or(|wanted| member.name == wanted))
+        .filter(|member| desired.is_none_or(|desired| member.name == desired))
         .collect();
     if candidates.is_empty() {
-        let message = match wanted {
-            Some(wanted) => format!("spec.switchover.to: {wanted} is no member that could lead"),
-            None => format!("{leader} is the only member; nobody else could lead"),
+        let message = match desired {
+            Some(desired) => format!(
+                "spec.switchover.to: {desired} is not a joined member. Choose one from status.groups"
+            ),
+            None => format!("{leader} is the only member; a switchover needs a follower"),
         };
         return Err(Refused(Reason::MemberNotFound, message));
     }
@@ -96,10 +103,10 @@ fn successor(group: &Group<'_>, leader: &str, wanted: Option<&str>) -> Result<St
         .into_iter()
         .max_by_key(|member| (offset(member), Reverse(member.ordinal)));
     best.map(|member| member.name.clone()).ok_or_else(|| {
-        let who = wanted.unwrap_or("a follower");
+        let names = desired.unwrap_or("a follower");
         Waits(
             Reason::MembersNotReady,
-            format!("{who} must be healthy first"),
+            format!("{names} must be healthy first"),
         )
     })
 }
@@ -110,7 +117,8 @@ pub(super) fn recover_quorum(
     step: &mut Step,
 ) -> Course {
     if group.record.lease_milliseconds.is_none() {
-        let why = "this Database's engine keeps its own quorum, or it was made without elections";
+        let why =
+            "this Database's engine manages its own quorum, or it was created without elections";
         return Refused(Reason::Unsupported, why.to_owned());
     }
     if let Some(member) = &recovery.member {
@@ -120,37 +128,37 @@ pub(super) fn recover_quorum(
         return match (group.acting_leader(), step.status.surviving_members.first()) {
             (None, _) => Waits(
                 Reason::Electing,
-                "a majority is left, which elects a leader by itself".to_owned(),
+                "a majority is running and will elect a leader without recovery".to_owned(),
             ),
-            (Some(leader), Some(_)) => {
-                Complete(format!("{leader} leads; lost members are replaced now"))
-            }
+            (Some(leader), Some(_)) => Complete(format!(
+                "{leader} is the leader; lost members are being replaced"
+            )),
             (Some(leader), None) => Refused(
                 Reason::RecoveryNotNeeded,
-                format!("{leader} leads: no majority is lost"),
+                format!("{leader} is the leader; quorum is not lost"),
             ),
         };
     }
-    let left = match who_is_left(group, step) {
-        Ok(left) => left,
-        Err(course) => return course,
+    let survivors = match surviving_members(group, step) {
+        Ok(survivors) => survivors,
+        Err(progress) => return progress,
     };
-    let who = left.join(", ");
+    let names = survivors.join(", ");
     if !step.status.surviving_members.is_empty() {
-        let ask = |member: &&str| Request {
+        let request = |member: &&str| Request {
             id: None,
             member: (*member).to_owned(),
             verb: Verb::Recover,
             subject: None,
             reason: CallReason::Restart,
-            params: Map::from_iter([("voters".to_owned(), json!(left))]),
+            params: Map::from_iter([("voters".to_owned(), json!(survivors))]),
         };
-        step.requests = left.iter().map(ask).collect();
+        step.requests = survivors.iter().map(request).collect();
     }
-    step.status.surviving_members = left.iter().map(|it| (*it).to_owned()).collect();
+    step.status.surviving_members = survivors.iter().map(|it| (*it).to_owned()).collect();
     Waits(
         Reason::Recovering,
-        format!("{who} will elect a leader without the others"),
+        format!("{names} will elect a leader without the others"),
     )
 }
 
@@ -206,7 +214,7 @@ fn force_leader(
     } else {
         match term_to_replace(group, recovery, step) {
             Ok(term) => step.status.epoch = Some(term),
-            Err(course) => return course,
+            Err(progress) => return progress,
         }
         step.status.target_leader = Some(member.to_owned());
     }
@@ -216,7 +224,8 @@ fn force_leader(
     )
 }
 
-/// The newest term, if this is the outage that the Operation names and a regular election has had its chance.
+/// The newest term, if this is the outage that the operation names and a regular election has had
+/// its chance.
 fn term_to_replace(
     group: &Group<'_>,
     recovery: &RecoverQuorum,
@@ -230,7 +239,7 @@ fn term_to_replace(
     let limit = ELECTION_SECONDS + group.record.lease_milliseconds.unwrap_or_default() / 1000;
     let since = step.status.election_start_time.as_ref();
     let waited = since.map(|since| now.duration_since(since.0).as_secs().unsigned_abs());
-    // Failed promotions raise the term during the wait. A successful one ends the Operation.
+    // Failed promotions raise the term during the wait. A successful one ends the operation.
     let is_same_wait = waited.is_some_and(|seconds| seconds < 2 * limit);
     if recovery.epoch != Some(term) && !is_same_wait {
         let why = format!(
@@ -265,59 +274,62 @@ fn has_majority(group: &Group<'_>) -> bool {
     voters.iter().filter(|voter| can_vote(group, voter)).count() * 2 > voters.len()
 }
 
-/// Members that have data and can vote; `Err` until every other one is known to be lost.
-fn who_is_left<'a>(group: &'a Group<'_>, step: &mut Step) -> Result<Vec<&'a str>, Course> {
+/// Returns the members that have data and can vote. Fails until all members that are not running
+/// are proven lost.
+fn surviving_members<'a>(group: &'a Group<'_>, step: &mut Step) -> Result<Vec<&'a str>, Course> {
     let voters = voters(group);
     let mut plan = Plan::default();
-    let (mut left, mut silent) = (vec![], None);
+    let (mut survivors, mut unaccounted) = (vec![], None);
     for member in &group.record.members {
         let name = member.name.as_str();
         if member.state != MemberState::Joined && !voters.contains(&name) {
-            // It never had all data, and never voted.
+            // This member never had all the data, and never voted.
             continue;
         }
         match prove_loss(group, member, &mut plan) {
             Ok(true) => {}
-            Ok(false) if can_vote(group, name) => left.push(name),
+            Ok(false) if can_vote(group, name) => survivors.push(name),
             // Its votes are lost or its history is replaced, so it cannot lead.
             Ok(false) if group.is_running(name) => {}
-            Ok(false) | Err(_) => silent = silent.or(Some(name)),
+            Ok(false) | Err(_) => unaccounted = unaccounted.or(Some(name)),
         }
     }
     step.questions = plan.questions;
-    let Some(silent) = silent else {
-        let nobody = || {
+    let Some(unaccounted) = unaccounted else {
+        let no_survivors = || {
             Waits(
                 Reason::NoMemberHasData,
                 "no reachable member can vote. See spec.recoverQuorum.member".to_owned(),
             )
         };
-        return if left.is_empty() {
-            Err(nobody())
+        return if survivors.is_empty() {
+            Err(no_survivors())
         } else {
-            Ok(left)
+            Ok(survivors)
         };
     };
-    let why = if group.status(silent).is_some() {
+    let why = if group.status(unaccounted).is_some() {
         format!(
-            "{silent} is there, and its engine does not run: see the Database's conditions. Repair it; or, to \
-             give up what only it has, delete its claim and its pod. To continue from the data of one member, \
-             create a DatabaseOperation with spec.recoverQuorum.member"
+            "{unaccounted} is reachable, but its engine is not running: see the Database's \
+             conditions. Repair the member, or delete its claim and its pod, which loses any \
+             data that only this member has. To continue from the data of one member, create a \
+             DatabaseOperation with spec.recoverQuorum.member"
         )
     } else {
         format!(
-            "{silent} is silent: it may run on and take writes, or have some that nobody else has. Bring it \
-             back. Only if its machine is off for good: delete its Node object, and wait some minutes"
+            "{unaccounted} is unreachable: it may still accept writes, or hold writes that no other \
+             member has. Bring it back. Only if its machine is permanently off, delete its Node \
+             object and wait a few minutes"
         )
     };
     Err(Waits(Reason::LossNotProven, why))
 }
 
-/// Who voted in the newest election that anybody heard of.
+/// Returns the voters of the newest election that any member reports.
 fn voters<'a>(group: &'a Group<'_>) -> Vec<&'a str> {
     let members = group.record.members.iter();
-    let heard = members.filter_map(|member| group.status(&member.name)?.election.as_ref());
-    let newest = heard.max_by_key(|election| election.term);
+    let elections = members.filter_map(|member| group.status(&member.name)?.election.as_ref());
+    let newest = elections.max_by_key(|election| election.term);
     let voters = newest.into_iter().flat_map(|election| &election.voters);
     voters.map(String::as_str).collect()
 }

@@ -1,6 +1,7 @@
-//! Tasks that an image offers (SPEC §5.5), on one member after the other.
+//! Runs an image's maintenance task (SPEC §5.5) on one member at a time.
 //!
-//! Invariant: whose turn it is stands in the Operation before that member is asked; its agent does one id once.
+//! Invariant: the current member is recorded in the operation's status before it is called. The
+//! agent runs each request ID only once.
 
 use backlot_api::Reason;
 use backlot_standard::changes::{Task, TaskPlace};
@@ -14,7 +15,8 @@ use crate::lifecycle::change::{how_far, why_not_done};
 use crate::model::operation_status::Course::{self, Complete, Refused, Waits};
 use crate::planning::cluster::Group;
 
-/// `group` is that of the binding's component, `uid` the Operation's.
+/// Advances the task `name`. `group` belongs to the binding's component, and `uid` is the UID of
+/// the DatabaseOperation.
 pub(super) fn maintain(group: &Group<'_>, name: &str, uid: &str, step: &mut Step) -> Course {
     let offered = &group.wanted.manifest.maintenance;
     let Some(task) = offered.iter().find(|task| task.name == name) else {
@@ -25,12 +27,12 @@ pub(super) fn maintain(group: &Group<'_>, name: &str, uid: &str, step: &mut Step
         .filter(|it| it.state == MemberState::Joined)
         .map(|it| &it.name)
         .collect();
-    let is_once = task.runs_on == TaskPlace::Leader;
-    members.sort_by_key(|member| group.is_leader(member) != is_once);
+    let is_leader_only = task.runs_on == TaskPlace::Leader;
+    members.sort_by_key(|member| group.is_leader(member) != is_leader_only);
     let status = &mut step.status;
-    // After a failover the next leader is asked.
+    // After a failover, a leader-only task runs on the new leader.
     let is_deposed = |member: &String| {
-        is_once
+        is_leader_only
             && group
                 .acting_leader()
                 .is_some_and(|leader| leader != *member)
@@ -55,7 +57,7 @@ pub(super) fn maintain(group: &Group<'_>, name: &str, uid: &str, step: &mut Step
             }
             Some((_, OperationState::Running)) | None => {
                 let message = format!(
-                    "{member} is at {name}{}; {} done",
+                    "{member} is running {name}{}; {} done",
                     how_far(report),
                     status.completed_members.len()
                 );
@@ -65,30 +67,30 @@ pub(super) fn maintain(group: &Group<'_>, name: &str, uid: &str, step: &mut Step
             }
         }
     }
-    let mut open = members
+    let mut remaining = members
         .iter()
         .filter(|member| !status.completed_members.contains(member));
-    let next = open
+    let next = remaining
         .next()
-        .filter(|_| !is_once || status.completed_members.is_empty());
+        .filter(|_| !is_leader_only || status.completed_members.is_empty());
     if next.is_none() && !status.completed_members.is_empty() {
         return Complete(format!(
-            "{name} was done on {}",
+            "{name} completed on {}",
             status.completed_members.join(", ")
         ));
     }
-    if let Some(sick) = members.iter().find(|member| !group.is_healthy(member)) {
+    if let Some(unhealthy) = members.iter().find(|member| !group.is_healthy(member)) {
         return Waits(
             Reason::MembersNotReady,
-            format!("{sick} must be healthy first"),
+            format!("{unhealthy} must be healthy first"),
         );
     }
-    let is_able =
+    let can_run =
         |member: &&&String| !group.is_changing() && group.image(member).has(Verb::Maintain);
-    let Some(next) = next.filter(is_able) else {
+    let Some(next) = next.filter(can_run) else {
         return Waits(
             Reason::MembersChanging,
-            "members change; they go first".to_owned(),
+            "waiting for member changes to finish".to_owned(),
         );
     };
     status.current_member = Some((*next).clone());
@@ -104,7 +106,7 @@ fn no_such_task(name: &str, offered: &[Task]) -> Course {
     };
     Refused(
         Reason::TaskNotFound,
-        format!("spec.maintain.task: there is no {name}; this type has {names}"),
+        format!("spec.maintain.task: unknown task {name}; this image supports {names}"),
     )
 }
 

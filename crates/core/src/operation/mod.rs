@@ -1,5 +1,8 @@
-//! One-shot acts that people ask for by a [`DatabaseOperation`]. What is asked for is compared with what is there, so
-//! an act may be decided, asked for and answered any number of times. Here: the queue, deadlines, cancelling, request ids.
+//! Plans one-shot [`DatabaseOperation`]s.
+//!
+//! Each step compares the request with the observed state, so steps are idempotent. This module
+//! handles queueing, deadlines, cancellation and request IDs; its submodules implement the
+//! operations.
 
 mod leadership;
 mod maintain;
@@ -24,64 +27,67 @@ use crate::model::operation_status::update_status;
 use crate::model::snapshot::{Question, Snapshot};
 use crate::planning::desired::Wanted;
 
-/// Seconds after which a switchover that did not come about, or another act that has not begun, is given up: a later one
-/// would surprise.
-const SOON_SECONDS: i64 = 60;
-/// The same for a lost majority, where a person first has to prove the loss, and for maintenance.
-const LATE_SECONDS: i64 = 3600;
-/// Requests that a Database remembers.
-const REMEMBERED: usize = 64;
+/// Timeout for a switchover to finish, or for another operation to start. Users would not expect
+/// the operation to run later.
+const SHORT_TIMEOUT_SECONDS: i64 = 60;
+/// Timeout for maintenance to start, and for quorum recovery, where a user must first prove that
+/// members are lost.
+const LONG_TIMEOUT_SECONDS: i64 = 3600;
+/// Maximum length of a Database's `status.processedRequests`.
+const MAX_PROCESSED_REQUESTS: usize = 64;
 
-/// What comes next for an Operation, in the order of the fields.
+/// The next actions for an operation. The controller handles the fields in order.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Step {
-    /// What must be known first.
+    /// Lookups that must be completed first.
     pub questions: Vec<Question>,
-    /// The Operation's status.
+    /// The operation's status.
     pub status: DatabaseOperationStatus,
-    /// The Database's status with an order, to be written unless that has changed meanwhile.
+    /// The Database's status with the request added. It is written only if the Database is
+    /// unchanged.
     pub order: Option<DatabaseStatus>,
-    /// What to ask of members.
+    /// Verb calls to send to members.
     pub requests: Vec<Request>,
 }
 
-/// A verb that a member is asked for.
+/// A request for a member to run a verb.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Request {
-    /// Id under which the agent does it once, also if that takes long; without one it answers at once.
+    /// Idempotency key of a long-running call. Without an ID, the agent responds with the result
+    /// directly.
     pub id: Option<String>,
-    /// Who is asked.
+    /// The member that runs the verb.
     pub member: String,
-    /// The verb.
+    /// The verb to run.
     pub verb: Verb,
-    /// Whom it is about, if that is somebody else.
+    /// The member that the verb concerns, if different from `member`.
     pub subject: Option<String>,
-    /// Why.
+    /// The reason that is passed to the verb.
     pub reason: CallReason,
-    /// Its parameters.
+    /// The verb's parameters.
     pub params: Map<String, Value>,
 }
 
-/// What a decision about an Operation may use.
+/// The inputs for reconciling one DatabaseOperation.
 #[derive(Clone, Copy)]
 pub struct Facts<'a> {
-    /// Its Database, if there is one, and what that wants, if it can be told now.
+    /// The Database, if it exists, and its desired state, if known.
     pub database: Option<(&'a Snapshot, Option<&'a Wanted>)>,
-    /// Operations of its namespace.
+    /// The DatabaseOperations in the same namespace.
     pub others: &'a [&'a DatabaseOperation],
-    /// What members answered last.
+    /// The error of the last call to a member.
     pub trouble: Option<&'a str>,
-    /// The time.
+    /// The current time.
     pub now: Timestamp,
 }
 
-/// Decides what comes next for an Operation that is not over.
+/// Plans the next step of an unfinished operation.
 pub fn step(facts: Facts<'_>, operation: &DatabaseOperation) -> Step {
     let mut step = Step {
         status: operation.status.clone().unwrap_or_default(),
         ..Step::default()
     };
-    let said = step
+    let previous = step
         .status
         .conditions
         .first()
@@ -96,32 +102,32 @@ pub fn step(facts: Facts<'_>, operation: &DatabaseOperation) -> Step {
         .others
         .iter()
         .filter(|other| waits_for(operation, other))
-        .min_by_key(|other| place(other));
-    if said == Reason::Queued && ahead.is_none() {
+        .min_by_key(|other| queue_position(other));
+    if previous == Reason::Queued && ahead.is_none() {
         step.status.start_time = Some(Time(facts.now));
     } else if ahead.is_none() && step.status.start_time.is_none() {
         step.status.start_time = operation.creation_timestamp();
     }
-    let course = match (repeated(&stored, operation), ahead) {
-        (Some(course), _) => course,
+    let progress = match (repeated(&stored, operation), ahead) {
+        (Some(progress), _) => progress,
         (None, Some(ahead)) => Waits(
             Reason::Queued,
-            format!("waits for databaseoperation/{}", ahead.name_any()),
+            format!("waiting for databaseoperation/{}", ahead.name_any()),
         ),
-        // What was withdrawn looks like done.
-        (None, None) if said == Reason::Cancelling => {
-            Waits(Reason::Cancelling, "nothing more is begun".to_owned())
-        }
-        (None, None) => act(facts, operation, &mut step, &mut order),
+        // Do not dispatch again: a withdrawn request would appear to be complete.
+        (None, None) if previous == Reason::Cancelling => Waits(
+            Reason::Cancelling,
+            "no further steps are started".to_owned(),
+        ),
+        (None, None) => dispatch(facts, operation, &mut step, &mut order),
     };
-    let end = why_it_ends(facts, operation, &step.status, ahead.is_some());
-    let course = match (
-        course,
-        end.or(
-            (said == Reason::Cancelling).then(|| (Some(Reason::Cancelled), "cancelled".to_owned()))
-        ),
+    let end = abort_reason(facts, operation, &step.status, ahead.is_some());
+    let progress = match (
+        progress,
+        end.or((previous == Reason::Cancelling)
+            .then(|| (Some(Reason::Cancelled), "cancelled".to_owned()))),
     ) {
-        (Waits(waits, why), Some((reason, how))) => {
+        (Waits(wait_reason, why), Some((reason, cause))) => {
             (step.requests, step.questions, order) = (vec![], vec![], stored.clone());
             if facts
                 .database
@@ -131,68 +137,73 @@ pub fn step(facts: Facts<'_>, operation: &DatabaseOperation) -> Step {
                 restart::withdraw(&mut order);
             }
             rebuild::withdraw(&mut order, &operation.uid().unwrap_or_default());
-            let message = format!("{how}: {}", facts.trouble.unwrap_or(&why));
+            let message = format!("{cause}: {}", facts.trouble.unwrap_or(&why));
             if order == stored {
-                Refused(reason.unwrap_or(waits), message)
+                Refused(reason.unwrap_or(wait_reason), message)
             } else {
                 Waits(Reason::Cancelling, message)
             }
         }
         (Waits(reason, why), None) => Waits(reason, facts.trouble.map_or(why, str::to_owned)),
-        (course, _) => course,
+        (progress, _) => progress,
     };
     step.order = (order != stored).then_some(order);
-    update_status(&mut step.status, course, operation, &Time(facts.now));
+    update_status(&mut step.status, progress, operation, &Time(facts.now));
     step
 }
 
-fn place(operation: &DatabaseOperation) -> (Option<Time>, String) {
+fn queue_position(operation: &DatabaseOperation) -> (Option<Time>, String) {
     (operation.creation_timestamp(), operation.name_any())
 }
 
-/// Restarts and maintenance wait for all that is earlier. What may be their cure does not: rebuilds take their turns by themselves.
+/// Whether `operation` must queue behind `other`.
+///
+/// Restarts and maintenance wait for all earlier operations, and switchovers for earlier
+/// switchovers. Repairs never queue, because they may unblock the others. Rebuilds are serialized
+/// as member changes.
 fn waits_for(operation: &DatabaseOperation, other: &DatabaseOperation) -> bool {
-    let (own, its): (&DatabaseOperationSpec, _) = (&operation.spec, &other.spec);
+    let (own, other_spec): (&DatabaseOperationSpec, _) = (&operation.spec, &other.spec);
     let conflicts = own.restart.is_some()
         || own.maintain.is_some()
-        || own.switchover.is_some() && its.switchover.is_some();
-    // Who has begun is not put back by one of the same second that is seen later.
-    let said = operation.find_condition("Complete");
-    let has_turn = said.is_some_and(|it| it.reason != Reason::Queued);
+        || own.switchover.is_some() && other_spec.switchover.is_some();
+    // A started operation is not requeued behind one from the same second that is observed later.
+    let previous = operation.find_condition("Complete");
+    let is_dequeued = previous.is_some_and(|it| it.reason != Reason::Queued);
     conflicts
-        && !has_turn
-        && its.database_name == own.database_name
+        && !is_dequeued
+        && other_spec.database_name == own.database_name
         && !other.is_over()
-        && place(other) < place(operation)
+        && queue_position(other) < queue_position(operation)
 }
 
-fn is_taken(status: &DatabaseStatus, operation: &DatabaseOperation) -> bool {
+fn is_processed(status: &DatabaseStatus, operation: &DatabaseOperation) -> bool {
     status
         .processed_requests
         .iter()
         .any(|it| Some(&it.uid) == operation.metadata.uid.as_ref())
 }
 
-/// The end of an Operation whose request another one has made before.
+/// Completes an operation whose request ID another operation has already used.
 fn repeated(status: &DatabaseStatus, operation: &DatabaseOperation) -> Option<Course> {
     let id = operation
         .spec
         .request_id
         .as_ref()
-        .filter(|_| !is_taken(status, operation))?;
+        .filter(|_| !is_processed(status, operation))?;
     let is_known = status
         .processed_requests
         .iter()
         .any(|it| it.request_id.as_ref() == Some(id));
     is_known.then(|| {
         Complete(format!(
-            "requestId {id} was taken up before, so nothing is done again"
+            "requestId {id} was already processed, so the operation is not repeated"
         ))
     })
 }
 
-/// Why nothing more is begun for it: the reason, unless that is what it waits for, and how it came.
-fn why_it_ends(
+/// Returns the reason and message if the operation is cancelled or has timed out. A reason of
+/// `None` keeps the reason for which the operation was waiting.
+fn abort_reason(
     facts: Facts<'_>,
     operation: &DatabaseOperation,
     status: &DatabaseOperationStatus,
@@ -203,80 +214,84 @@ fn why_it_ends(
         return Some((Some(Reason::Cancelled), "cancelled".to_owned()));
     }
     if let Some(Time(end)) = spec.not_after {
-        return (facts.now > end)
-            .then(|| (Some(Reason::DeadlineExceeded), format!("not done by {end}")));
+        return (facts.now > end).then(|| {
+            (
+                Some(Reason::DeadlineExceeded),
+                format!("not completed by {end}"),
+            )
+        });
     }
     let has_begun = facts.database.is_some_and(|(snapshot, _)| {
-        let is_ordered = snapshot
+        let is_requested = snapshot
             .database
             .status
             .as_ref()
-            .is_some_and(|it| is_taken(it, operation));
-        restart::is_restarting(snapshot, operation) || spec.rebuild.is_some() && is_ordered
+            .is_some_and(|it| is_processed(it, operation));
+        restart::is_restarting(snapshot, operation) || spec.rebuild.is_some() && is_requested
     }) || spec.maintain.is_some()
         && (status.current_member.is_some() || !status.completed_members.is_empty());
     let limit = if spec.recover_quorum.is_some() || spec.maintain.is_some() {
-        LATE_SECONDS
+        LONG_TIMEOUT_SECONDS
     } else {
-        SOON_SECONDS
+        SHORT_TIMEOUT_SECONDS
     };
     let since = status.start_time.as_ref()?;
     let is_late = !has_begun && !is_queued && facts.now.duration_since(since.0).as_secs() > limit;
-    is_late.then(|| (None, format!("given up after {limit} seconds")))
+    is_late.then(|| (None, format!("timed out after {limit} seconds")))
 }
 
-/// The Database, if anything can be done with it now.
+/// Returns the Database if it can run operations now.
 fn active<'a>(facts: Facts<'a>, name: &str) -> Result<(&'a Snapshot, &'a Wanted), Course> {
     Err(match facts.database {
         None => Waits(
             Reason::DatabaseNotFound,
-            format!("spec.databaseName: there is no {name} in this namespace"),
+            format!("spec.databaseName: Database {name} does not exist in this namespace"),
         ),
         Some((_, None)) => Waits(
             Reason::NotObserved,
-            format!("members of {name} are not known now: see its conditions"),
+            format!("the members of Database {name} are not known yet: see its conditions"),
         ),
-        Some((_, Some(wanted))) if wanted.paused => {
+        Some((_, Some(desired))) if desired.paused => {
             Waits(Reason::Paused, format!("spec.paused of {name} is set"))
         }
-        Some((_, Some(wanted))) if wanted.stopped => {
+        Some((_, Some(desired))) if desired.stopped => {
             Waits(Reason::Stopped, format!("spec.stopped of {name} is set"))
         }
-        Some((snapshot, Some(wanted))) => return Ok((snapshot, wanted)),
+        Some((snapshot, Some(desired))) => return Ok((snapshot, desired)),
     })
 }
 
-fn act(
+fn dispatch(
     facts: Facts<'_>,
     operation: &DatabaseOperation,
     step: &mut Step,
     order: &mut DatabaseStatus,
 ) -> Course {
     let (spec, uid) = (&operation.spec, operation.uid().unwrap_or_default());
-    let (snapshot, wanted) = match active(facts, &spec.database_name) {
+    let (snapshot, desired) = match active(facts, &spec.database_name) {
         Ok(database) => database,
-        // It would take effect during the next start, before all members are up.
+        // The recovery would take effect during the next start, before all members are up.
         Err(Waits(Reason::Stopped, why)) if spec.recover_quorum.is_some() => {
             return Refused(Reason::Stopped, format!("{why}. Start it first"));
         }
-        Err(course) => return course,
+        Err(progress) => return progress,
     };
-    let (groups, _) = groups(snapshot, wanted);
-    let is_taken = is_taken(order, operation);
-    let led = groups
+    let (groups, _) = groups(snapshot, desired);
+    let is_processed = is_processed(order, operation);
+    let with_leader = groups
         .iter()
         .find(|group| group.component.declared.leader != Leadership::None);
     let bound = groups
         .iter()
-        .find(|group| group.record.component == wanted.manifest.bound_component());
-    let course = match (
+        .find(|group| group.record.component == desired.manifest.bound_component());
+    let progress = match (
         &spec.rebuild,
         spec.maintain.as_ref().zip(bound),
         &spec.switchover,
-        led,
+        with_leader,
     ) {
         _ if spec.restart.is_some() => restart::restart(snapshot, &groups, operation, order),
-        (Some(it), ..) if is_taken => rebuild::follow(
+        (Some(it), ..) if is_processed => rebuild::follow(
             &groups,
             &it.member,
             &uid,
@@ -291,23 +306,24 @@ fn act(
         }
         _ => Refused(
             Reason::Unsupported,
-            "members of this type have no leader".to_owned(),
+            "this operation needs a leader, but the Database's engine has no leader role"
+                .to_owned(),
         ),
     };
-    if !is_taken
-        && !matches!(course, Refused(..))
+    if !is_processed
+        && !matches!(progress, Refused(..))
         && (spec.request_id.is_some() || spec.rebuild.is_some())
     {
         order.processed_requests.drain(
             ..order
                 .processed_requests
                 .len()
-                .saturating_sub(REMEMBERED - 1),
+                .saturating_sub(MAX_PROCESSED_REQUESTS - 1),
         );
         order.processed_requests.push(ProcessedRequest {
             uid,
             request_id: spec.request_id.clone(),
         });
     }
-    course
+    progress
 }

@@ -1,4 +1,5 @@
-//! The rebuild of a member: an order in its group's record, which `change::moving` carries out.
+//! Rebuilds a member by adding a change to its group's record, which `lifecycle::change::moving`
+//! performs.
 
 use backlot_api::Reason;
 use backlot_api::database::{Change, ChangeKind, DatabaseStatus, MemberRecord};
@@ -8,26 +9,32 @@ use crate::lifecycle::change::why_nobody_moves;
 use crate::model::operation_status::Course::{self, Complete, Refused, Waits};
 use crate::planning::cluster::{Group, stays};
 
-/// Writes the order with this id.
+/// Records the rebuild of member `name` under the operation ID `id`.
 pub(super) fn order(
     groups: &[Group<'_>],
     name: &str,
     id: &str,
     order: &mut DatabaseStatus,
 ) -> Course {
-    let has = |members: &[MemberRecord]| members.iter().any(|it| it.name == name && stays(it));
-    let group = groups.iter().find(|group| has(&group.record.members));
-    let record = order.groups.iter_mut().find(|record| has(&record.members));
+    let has_member =
+        |members: &[MemberRecord]| members.iter().any(|it| it.name == name && stays(it));
+    let group = groups
+        .iter()
+        .find(|group| has_member(&group.record.members));
+    let record = order
+        .groups
+        .iter_mut()
+        .find(|record| has_member(&record.members));
     let Some((group, record)) = group.zip(record).filter(|(_, record)| record.bootstrapped) else {
         return Refused(
             Reason::MemberNotFound,
-            format!("spec.rebuild.member: {name} is no member of a founded cluster"),
+            format!("spec.rebuild.member: {name} is not a member of a bootstrapped cluster"),
         );
     };
     if !group.is_healthy(name) && record.members.len() == 1 {
         return Refused(
             Reason::Unsupported,
-            format!("{name} is not well, and nobody else has its data. Restore a backup"),
+            format!("{name} is unhealthy, and no other member has its data. Restore a backup"),
         );
     }
     if let Some(why) = why_nobody_moves(group).filter(|_| group.is_healthy(name)) {
@@ -42,14 +49,14 @@ pub(super) fn order(
     });
     Waits(
         Reason::Rebuilding,
-        format!("the rebuild of {name} is ordered"),
+        format!("the rebuild of {name} is requested"),
     )
 }
 
-/// How the order stands.
+/// Returns the progress of a requested rebuild.
 pub(super) fn follow(groups: &[Group<'_>], name: &str, id: &str, summary: &str) -> Course {
     let is_done = |group: &Group<'_>| {
-        let (record, is_well) = (&group.record, |it: &MemberRecord| {
+        let (record, is_healthy) = (&group.record, |it: &MemberRecord| {
             it.state == MemberState::Joined && group.is_healthy(&it.name)
         });
         let is_open = |it: &Change| {
@@ -57,7 +64,7 @@ pub(super) fn follow(groups: &[Group<'_>], name: &str, id: &str, summary: &str) 
                 || matches!(it.kind, ChangeKind::Join | ChangeKind::Rebalance)
         };
         record.members.len() >= group.component.members as usize
-            && record.members.iter().all(is_well)
+            && record.members.iter().all(is_healthy)
             && !record.changes.iter().any(is_open)
     };
     if groups.iter().all(is_done) {
@@ -71,7 +78,7 @@ pub(super) fn follow(groups: &[Group<'_>], name: &str, id: &str, summary: &str) 
     Waits(Reason::Rebuilding, summary.to_owned())
 }
 
-/// Takes the order back, unless the member is leaving already.
+/// Cancels the rebuild, unless the member is already leaving.
 pub(super) fn withdraw(order: &mut DatabaseStatus, id: &str) {
     for group in &mut order.groups {
         let is_staying = |name: &str| group.members.iter().any(|it| it.name == name && stays(it));

@@ -1,4 +1,4 @@
-//! A rolling restart by order.
+//! Rolling restarts that a DatabaseOperation requests.
 
 use backlot_api::DatabaseOperation;
 use backlot_api::Reason;
@@ -10,32 +10,37 @@ use crate::model::pods;
 use crate::model::snapshot::Snapshot;
 use crate::planning::cluster::Group;
 
-/// Whether the Database has the order of this Operation, or a later one.
+/// Whether the Database's status records this restart request or a later one.
 pub(super) fn is_restarting(snapshot: &Snapshot, operation: &DatabaseOperation) -> bool {
     let status = snapshot.database.status.as_ref();
-    let ordered = status.and_then(|status| status.restart_request_time.as_ref());
-    operation.spec.restart.is_some() && ordered >= operation.metadata.creation_timestamp.as_ref()
+    let request_time = status.and_then(|status| status.restart_request_time.as_ref());
+    operation.spec.restart.is_some()
+        && request_time >= operation.metadata.creation_timestamp.as_ref()
 }
 
-/// The order makes another revision, which members take up as any other.
+/// Requests the restart and reports its progress. The request creates a new revision, which is
+/// rolled out like any other.
 pub(super) fn restart(
     snapshot: &Snapshot,
     groups: &[Group<'_>],
     operation: &DatabaseOperation,
-    order: &mut DatabaseStatus,
+    database_status: &mut DatabaseStatus,
 ) -> Course {
-    let ordered = operation.creation_timestamp();
+    let request_time = operation.creation_timestamp();
     if !is_restarting(snapshot, operation) {
-        order.restart_request_time = ordered;
-        return Waits(Reason::Restarting, "the restart is ordered".to_owned());
+        database_status.restart_request_time = request_time;
+        return Waits(Reason::Restarting, "the restart is requested".to_owned());
     }
     let members = groups
         .iter()
         .flat_map(|group| group.record.members.iter().map(move |it| (group, it)));
     let is_new = |(group, member): &(&Group<'_>, &MemberRecord)| {
-        let runs = snapshot.objects.pod(&member.name).map(pods::revision);
-        let revision = group.revisions.iter().find(|it| Some(it.number) == runs);
-        revision.is_some_and(|it| it.restart_request_time >= ordered)
+        let pod_revision = snapshot.objects.pod(&member.name).map(pods::revision);
+        let revision = group
+            .revisions
+            .iter()
+            .find(|it| Some(it.number) == pod_revision);
+        revision.is_some_and(|it| it.restart_request_time >= request_time)
     };
     let is_back = |(group, member): (&Group<'_>, &MemberRecord)| {
         group.is_healthy(&member.name) && group.change(ChangeKind::Update, &member.name).is_none()
@@ -48,18 +53,18 @@ pub(super) fn restart(
         return Complete(format!("{new} of {all} members were restarted"));
     }
     let status = snapshot.database.status.as_ref();
-    let now = status
+    let summary = status
         .and_then(|it| it.summary.as_deref())
         .unwrap_or_default();
     Waits(
         Reason::Restarting,
-        format!("{new} of {all} members have a new pod. {now}"),
+        format!("{new} of {all} members have a new pod. {summary}"),
     )
 }
 
-/// Members that have not restarted yet count as having done so.
-pub(super) fn withdraw(order: &mut DatabaseStatus) {
-    for revision in order
+/// Cancels a restart by marking all revisions as already restarted.
+pub(super) fn withdraw(database_status: &mut DatabaseStatus) {
+    for revision in database_status
         .groups
         .iter_mut()
         .flat_map(|group| &mut group.revisions)
@@ -67,6 +72,6 @@ pub(super) fn withdraw(order: &mut DatabaseStatus) {
         revision.restart_request_time = revision
             .restart_request_time
             .take()
-            .max(order.restart_request_time.clone());
+            .max(database_status.restart_request_time.clone());
     }
 }

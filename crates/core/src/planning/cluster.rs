@@ -1,5 +1,5 @@
-//! The model of a group: what status records of its members, and what their agents and the API
-//! server say of them now. Read-only; everything that decides asks here.
+//! The read-only model of a group that all planners query. It combines the member records in status
+//! with what the agents and the API server currently report.
 
 use std::collections::BTreeSet;
 
@@ -18,28 +18,28 @@ use crate::model::{names, pods};
 use crate::planning::desired::{Wanted, WantedComponent};
 use crate::planning::plan::Operation;
 
-/// Time in seconds that a member which nobody hears has to come back after it was taken down.
-const SILENCE_SECONDS: i64 = 60;
-/// Time in seconds that an engine has to catch up after a member came, before it is degraded for
-/// another reason.
+/// Seconds that the agent of a restarted member may stay unreachable although its pod has started.
+const UNREACHABLE_TIMEOUT_SECONDS: i64 = 60;
+/// Seconds that an engine has to catch up after a member starts. After that, degraded health is no
+/// longer attributed to the change.
 const CATCH_UP_SECONDS: i64 = 60;
 
-/// A group as status records it, with everything that is known of it.
+/// A group's status record, together with its observed and desired state.
 pub(crate) struct Group<'a> {
     pub(crate) snapshot: &'a Snapshot,
     pub(crate) wanted: &'a Wanted,
     pub(crate) component: &'a WantedComponent,
-    /// The record as status holds it, or as it was found on volumes in the first reconcile.
+    /// The record from status or, in the first reconcile, the record recovered from volumes.
     pub(crate) record: GroupStatus,
-    /// Number of the revision that members are to run.
+    /// Number of the desired revision.
     pub(crate) revision: u32,
-    /// That revision, and those that members run.
+    /// The desired revision and the revisions that members run.
     pub(crate) revisions: Vec<Revision>,
     /// Groups of other components that are part of the same engine's cluster.
     pub(crate) peers: Vec<GroupStatus>,
 }
 
-/// What the image that a member runs can do; during an update members run different ones.
+/// The capabilities of a member's image. Members run different images during an update.
 #[derive(Clone, Copy)]
 pub(crate) struct Image<'a> {
     pub(crate) manifest: &'a Manifest,
@@ -56,8 +56,8 @@ impl Image<'_> {
     }
 }
 
-/// The report of a member's agent, when it is known now and not about another volume than the
-/// member's own.
+/// The current status from a member's agent; `None` if it is unknown or refers to a volume other
+/// than the recorded one.
 pub(crate) fn member_status<'a>(
     snapshot: &'a Snapshot,
     member: &MemberRecord,
@@ -70,18 +70,19 @@ pub(crate) fn member_status<'a>(
     is_own.then_some(status)
 }
 
-/// Whether the engine is up and says that it can serve its role.
+/// Whether the engine is running and reports that it can serve its role.
 pub(crate) fn is_ready(status: &MemberStatus) -> bool {
     status.engine.phase == EnginePhase::Running
         && status.health.as_ref().is_some_and(|health| health.ready)
 }
 
-/// Whether something else than its turn keeps a member's engine from coming up.
+/// Whether an error, rather than an expected wait, prevents a member's engine from starting.
 pub(crate) fn is_held_up(snapshot: &Snapshot, manifest: &Manifest, status: &MemberStatus) -> bool {
     let Some(blocked) = &status.blocked else {
         return false;
     };
-    // What follows the engine's start is repeated until the others let it through.
+    // Verbs that run after the engine starts may depend on other members and are retried, so their
+    // failures are expected until the startup timeout.
     let is_starting = || {
         let limit = i64::from(manifest.startup.max_seconds);
         let started = status.engine.started_at;
@@ -93,13 +94,13 @@ pub(crate) fn is_held_up(snapshot: &Snapshot, manifest: &Manifest, status: &Memb
     !blocked.reason.parse().is_ok_and(BlockReason::is_waiting) && !is_starting()
 }
 
-/// The record of a member that has joined and does not serve yet.
+/// The change record for a member that has joined but is not ready yet.
 pub(crate) fn comes_up(member: &str) -> Change {
     Change::new(ChangeKind::Join, member)
 }
 
-/// Whether a recorded change explains that its member does not serve: it was taken down or has just
-/// joined, and comes up in the time that the type may take for it.
+/// Whether a recorded change explains why its member is not ready: the member was restarted or has
+/// just joined, and is still within its startup timeout.
 pub(crate) fn is_coming_up(snapshot: &Snapshot, manifest: &Manifest, change: &Change) -> bool {
     let agent = snapshot
         .agents
@@ -108,7 +109,7 @@ pub(crate) fn is_coming_up(snapshot: &Snapshot, manifest: &Manifest, change: &Ch
     let pod = snapshot.objects.pod(&change.member);
     let is_up = |pod: &Pod| pod.metadata.deletion_timestamp.is_none() && pods::has_started(pod);
     let limit = if agent.is_none() && pod.is_some_and(is_up) {
-        SILENCE_SECONDS
+        UNREACHABLE_TIMEOUT_SECONDS
     } else {
         i64::from(manifest.startup.max_seconds)
     };
@@ -121,31 +122,31 @@ pub(crate) fn is_coming_up(snapshot: &Snapshot, manifest: &Manifest, change: &Ch
         && !agent.is_some_and(|status| is_held_up(snapshot, manifest, status))
 }
 
-/// Whether a member's agent says now that it leads.
+/// Whether a member's agent currently reports the leader role.
 pub(crate) fn says_it_leads(snapshot: &Snapshot, member: &str) -> bool {
     let status = snapshot.agents.get(member).and_then(Observed::known);
     let role = status.and_then(|status| status.role.as_ref());
     role.is_some_and(|role| role.role == Role::Leader)
 }
 
-/// Whether a member is not on its way out.
+/// Whether a member is new, joining or joined, as opposed to being removed.
 pub(crate) fn stays(member: &MemberRecord) -> bool {
     use MemberState::{Joined, Joining, New};
     matches!(member.state, New | Joining | Joined)
 }
 
 impl<'a> Group<'a> {
-    /// The group's part in the ids of operations.
+    /// The segment that identifies the group in operation IDs.
     pub(crate) fn id_part(&self) -> String {
         format!("{}-{}", self.record.component, self.record.shard)
     }
 
-    /// Id of the operation that founds the group.
+    /// ID of the operation that bootstraps the group.
     pub(crate) fn founding_id(&self) -> String {
         format!("found/{}/{}", self.id_part(), self.wanted.cluster_uid)
     }
 
-    /// The group in messages.
+    /// The name of the group for use in messages.
     pub(crate) fn in_words(&self) -> String {
         if self.wanted.manifest.components.len() == 1 {
             "the cluster".to_owned()
@@ -154,7 +155,7 @@ impl<'a> Group<'a> {
         }
     }
 
-    /// What all groups of one engine's cluster have in common.
+    /// The top-level component, which identifies the engine cluster that this group belongs to.
     pub(crate) fn engine_cluster(&self) -> &str {
         self.wanted.manifest.top(&self.record.component)
     }
@@ -165,7 +166,7 @@ impl<'a> Group<'a> {
         self.record.members.iter().chain(peers)
     }
 
-    /// The group that founded, when it is another component's.
+    /// The group that bootstraps the engine cluster, if it belongs to another component.
     pub(crate) fn founding_group(&self) -> Option<&GroupStatus> {
         let root = self.wanted.root(&self.record.component);
         self.peers.iter().find(|peer| peer.component == root)
@@ -175,7 +176,7 @@ impl<'a> Group<'a> {
         self.cluster_members().find(|member| member.name == name)
     }
 
-    /// What the member's agent says now, about the member's own volume.
+    /// The current status from a member's agent. See [`member_status`].
     pub(crate) fn status(&self, member: &str) -> Option<&'a MemberStatus> {
         match self.member(member) {
             Some(record) => member_status(self.snapshot, record),
@@ -192,15 +193,16 @@ impl<'a> Group<'a> {
         self.status(member).is_some_and(is_ready)
     }
 
-    /// Whether a member can be counted on while another one goes down: it is ready, nobody has deleted its pod,
-    /// and the kubelet does not say otherwise. An agent's last word is believed for some seconds after its node died.
+    /// Whether a member can be relied on while another member is disrupted: its engine is ready,
+    /// and its pod is neither terminating nor unready. The pod is checked because an agent's last
+    /// status remains visible for a few seconds after its node fails.
     pub(crate) fn is_healthy(&self, member: &str) -> bool {
         let pod = self.snapshot.objects.pod(member);
-        let is_going = pod.is_some_and(|pod| pod.metadata.deletion_timestamp.is_some());
-        self.is_ready(member) && !is_going && !self.is_refuted_by_kubelet(member)
+        let is_terminating = pod.is_some_and(|pod| pod.metadata.deletion_timestamp.is_some());
+        self.is_ready(member) && !is_terminating && !self.is_pod_unready(member)
     }
 
-    /// Whether any member says that the engine's cluster is degraded.
+    /// Whether any member reports that the engine cluster is degraded.
     fn is_degraded(&self) -> bool {
         self.cluster_members().any(|member| {
             let health = self.status(&member.name).and_then(|it| it.health.as_ref());
@@ -208,23 +210,26 @@ impl<'a> Group<'a> {
         })
     }
 
-    /// What is recorded of a member that has just joined, unless it serves already.
+    /// The change to record for a member that has just joined; `None` if the member is ready and
+    /// the cluster is not degraded.
     pub(crate) fn arrival(&self, member: &str) -> Option<Change> {
         (!self.is_ready(member) || self.is_degraded()).then(|| comes_up(member))
     }
 
-    /// Whether the engine may still be catching up with a member that a change brought: it calls its
-    /// cluster degraded, and has not had its time for it. Later that is a state of its own.
+    /// Whether the engine may still be catching up after a change: it reports a degraded cluster
+    /// within [`CATCH_UP_SECONDS`] of the change or of the member's start.
     pub(crate) fn is_catching_up(&self, change: &Change) -> bool {
         let since = change.start_time.as_ref().map(|since| since.0.as_second());
         let status = self.status(&change.member);
-        let came = since.max(status.and_then(|status| status.engine.started_at));
+        let started = since.max(status.and_then(|status| status.engine.started_at));
         let now = self.snapshot.now.as_second();
         // A member's clock may be wrong.
-        came.is_some_and(|came| (0..CATCH_UP_SECONDS).contains(&(now - came))) && self.is_degraded()
+        started.is_some_and(|started| (0..CATCH_UP_SECONDS).contains(&(now - started)))
+            && self.is_degraded()
     }
 
-    /// Whether others may count on a member's engine: it has joined and runs, or nobody knows.
+    /// Whether other members may depend on a member's engine: it has joined and is running, or its
+    /// pod has started and its state is unknown.
     pub(crate) fn may_be_needed(&self, member: &MemberRecord) -> bool {
         let pod = self.snapshot.objects.pod(&member.name);
         match self.status(&member.name) {
@@ -236,7 +241,7 @@ impl<'a> Group<'a> {
         }
     }
 
-    fn is_refuted_by_kubelet(&self, member: &str) -> bool {
+    fn is_pod_unready(&self, member: &str) -> bool {
         let pod = self.snapshot.objects.pod(member);
         let status = pod.and_then(|pod| pod.status.as_ref());
         let mut conditions = status
@@ -251,7 +256,7 @@ impl<'a> Group<'a> {
         status.incarnation.clone().or_else(none)
     }
 
-    /// A claim that the member once had and that is gone now, with its data.
+    /// Returns the name of a claim that held the member's data and no longer exists.
     pub(crate) fn lost_claim(&self, member: &MemberRecord) -> Option<String> {
         let component = self
             .wanted
@@ -266,8 +271,8 @@ impl<'a> Group<'a> {
             .find(|claim| self.snapshot.objects.claim(claim).is_none())
     }
 
-    /// Whether the data that the engine counts on is gone: the member's claim, or the volume that it
-    /// had. What is on another volume is not its own.
+    /// Whether the member's data is lost: its claim or node is gone, or its volume was replaced or
+    /// retired. Data on a different volume never counts as the member's data.
     pub(crate) fn has_lost_volume(&self, member: &MemberRecord) -> bool {
         let agent = self.snapshot.agents.get(&member.name);
         let reported = agent
@@ -277,7 +282,8 @@ impl<'a> Group<'a> {
             let recorded = member.incarnation.as_ref();
             recorded.zip(reported).is_some_and(|(own, now)| own != now)
         };
-        // The engine has let it go, by whoever's hand: it takes nothing back from this volume.
+        // The member was removed from the engine cluster, possibly by hand. The engine will not
+        // accept this volume's data again.
         let is_retired = || {
             let status = agent.and_then(Observed::known);
             status.is_some_and(|status| status.data == Some(DataState::Retired))
@@ -288,7 +294,7 @@ impl<'a> Group<'a> {
             || self.has_lost_node(&member.name) == Some(true)
     }
 
-    /// Volumes of a member that no node takes: one of them may lie on a node that is gone for good.
+    /// The volumes of a member whose pod is unschedulable. One may be on a permanently lost node.
     pub(crate) fn homeless_volumes(&self, member: &str) -> Vec<String> {
         let pod = self.snapshot.objects.pod(member);
         if pod.and_then(pods::unschedulable).is_none() {
@@ -300,7 +306,7 @@ impl<'a> Group<'a> {
         volumes.collect()
     }
 
-    /// Whether the node is gone for good that has a member's volume; `None`: nobody knows.
+    /// Whether a node that holds a volume of the member is permanently lost; `None` if unknown.
     pub(crate) fn has_lost_node(&self, member: &str) -> Option<bool> {
         let homes = &self.snapshot.answers.homes;
         let mut is_known = true;
@@ -314,7 +320,7 @@ impl<'a> Group<'a> {
         is_known.then_some(false)
     }
 
-    /// Whether a volume of the member was deleted and lives only as long as its pod does.
+    /// Whether a claim of the member is terminating and will disappear with the member's pod.
     pub(crate) fn is_volume_deleted(&self, member: &str) -> bool {
         let claims = names::claims(&self.wanted.manifest, member).into_values();
         let mut claims = claims.filter_map(|claim| self.snapshot.objects.claim(&claim));
@@ -327,21 +333,22 @@ impl<'a> Group<'a> {
         peer.unwrap_or(&self.record).component.clone()
     }
 
-    /// The member that leads: the decided one, else one that says so.
+    /// The leader recorded in status or, if there is none, a member that reports the leader role.
     pub(crate) fn leader(&self) -> Option<String> {
-        let says_so = || {
+        let self_reported = || {
             let mut members = self.cluster_members();
             members.find(|member| says_it_leads(self.snapshot, &member.name))
         };
         let decided = self.record.leader.clone();
-        decided.or_else(|| says_so().map(|member| member.name.clone()))
+        decided.or_else(|| self_reported().map(|member| member.name.clone()))
     }
 
-    /// The leader, when it says itself that it leads: one that was only just named knows nothing yet.
+    /// The leader, if it is running and reports the leader role. A newly designated leader may not
+    /// have assumed the role yet.
     pub(crate) fn acting_leader(&self) -> Option<String> {
-        let acts =
+        let is_acting =
             |leader: &String| self.is_running(leader) && says_it_leads(self.snapshot, leader);
-        self.leader().filter(acts)
+        self.leader().filter(is_acting)
     }
 
     pub(crate) fn is_leader(&self, member: &str) -> bool {
@@ -360,14 +367,14 @@ impl<'a> Group<'a> {
         members
     }
 
-    /// The image that a member runs, as far as its manifest is known; else the wanted one.
+    /// The image that a member runs, or the desired image if that image's manifest is unknown.
     pub(crate) fn image(&self, member: &str) -> Image<'a> {
         let recorded = || {
             let revision =
                 self.revision_of(self.record.members.iter().find(|m| m.name == member)?)?;
             self.snapshot.images.get(&revision.image)
         };
-        // The record is ahead of the pod until that is replaced.
+        // Prefer the pod's image, because the record is updated before the pod is replaced.
         let pod = self.snapshot.objects.pod(member);
         let own = pod.and_then(|pod| self.snapshot.images.get(pods::image(pod)?));
         own.or_else(recorded).map_or(
@@ -382,22 +389,22 @@ impl<'a> Group<'a> {
         )
     }
 
-    /// What the member's pod is made from.
+    /// The revision recorded for a member.
     pub(crate) fn revision_of(&self, member: &MemberRecord) -> Option<&Revision> {
         self.revisions
             .iter()
             .find(|known| known.number == member.revision)
     }
 
-    /// What members' pods are to be made from.
+    /// The revision that all members should run.
     pub(crate) fn wanted_revision(&self) -> Option<&Revision> {
         self.revisions
             .iter()
             .find(|known| known.number == self.revision)
     }
 
-    /// The member on which `verb` runs for `subject`, by the rule of the subject's image; `None`
-    /// when there is none now.
+    /// Selects the member that runs `verb` for `subject`, by the rule in the subject's image.
+    /// Returns `None` if no member is currently eligible.
     pub(crate) fn place(&self, verb: Verb, subject: &str) -> Option<String> {
         let first = || {
             let mut survivors = self.survivors(subject).into_iter();
@@ -411,7 +418,8 @@ impl<'a> Group<'a> {
         }
     }
 
-    /// Whether only `subject` has an image with this verb: during an update members run different ones.
+    /// Whether joined members other than `subject` exist and none of them implements `verb`. This
+    /// can happen during an update, when members run different images.
     pub(crate) fn is_alone_with(&self, verb: Verb, subject: &str) -> bool {
         let others = self
             .cluster_members()
@@ -420,13 +428,13 @@ impl<'a> Group<'a> {
         others.peek().is_some() && !others.any(|member| self.image(&member.name).has(verb))
     }
 
-    /// What is known of an operation, by the word of the member that carries it out only.
+    /// The report of operation `id`. Only the member that executes the operation is consulted.
     pub(crate) fn operation_report(&self, member: &str, id: &str) -> Option<&'a OperationReport> {
         let status = self.snapshot.agents.get(member)?.known()?;
         status.operations.iter().find(|report| report.id == id)
     }
 
-    /// An operation on `member` about `subject`.
+    /// Builds an operation that `member` executes for `subject`.
     pub(crate) fn operation(
         &self,
         member: &str,
@@ -451,7 +459,7 @@ impl<'a> Group<'a> {
         }
     }
 
-    /// The recorded changes of one kind, of this group.
+    /// The group's recorded changes of one kind.
     pub(crate) fn changes(&self, kind: ChangeKind) -> impl Iterator<Item = &Change> {
         self.record
             .changes
@@ -466,13 +474,14 @@ impl<'a> Group<'a> {
     /// Whether a change of the group's members has begun.
     pub(crate) fn is_changing(&self) -> bool {
         use MemberState::{Joining, Leaving, Left};
-        let is_at_work = |member: &MemberRecord| matches!(member.state, Joining | Leaving | Left);
+        let is_in_transition =
+            |member: &MemberRecord| matches!(member.state, Joining | Leaving | Left);
         self.record.bootstrapped
-            && (self.record.members.iter().any(is_at_work) || !self.record.changes.is_empty())
+            && (self.record.members.iter().any(is_in_transition) || !self.record.changes.is_empty())
     }
 }
 
-/// Why an engine says what it says, in its image's words; empty when it gives no reason.
+/// The image's explanation of a health result; empty if it gives none.
 pub(crate) fn reasons(health: &HealthOutput) -> String {
     if health.message.is_empty() {
         health.reasons.join(", ")
@@ -481,10 +490,10 @@ pub(crate) fn reasons(health: &HealthOutput) -> String {
     }
 }
 
-/// What an engine says of its cluster, in words.
+/// Describes the cluster health that an engine reports.
 pub(crate) fn verdict(health: &HealthOutput) -> String {
     let state = match health.cluster {
-        ClusterHealth::Ok => "the cluster is well",
+        ClusterHealth::Ok => "the cluster is healthy",
         ClusterHealth::Degraded => "the cluster is degraded",
         ClusterHealth::PartlyLost => "part of the data is not available",
         ClusterHealth::NoQuorum => "the cluster has no quorum",

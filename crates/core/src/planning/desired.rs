@@ -1,4 +1,4 @@
-//! What members are to follow: the spec of a Database, checked and with every default filled in.
+//! The desired state of a Database: its validated spec with all defaults applied.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,22 +18,22 @@ use crate::model::reason::Activity;
 pub use crate::model::rotation::Schedule;
 use crate::records::bootstrap_record::FoundingRecord;
 
-/// What is wanted, checked.
+/// The validated desired state of a Database.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Wanted {
     /// Name of the Database.
     pub name: String,
     /// The name that members are named after. It differs from `name` only for a staging Database.
     pub cluster_name: String,
-    /// Its namespace.
+    /// Namespace of the Database.
     pub namespace: String,
-    /// Its class.
+    /// Name of the DatabaseClass.
     pub class: String,
     /// UID of the Database object, owner of everything but volumes and the cluster's Secret.
     pub owner_uid: String,
     /// Identity of the cluster.
     pub cluster_uid: String,
-    /// Name for the engine.
+    /// Cluster name that is passed to the engine.
     pub engine_name: String,
     /// Version as the class names it.
     pub class_version: String,
@@ -47,103 +47,103 @@ pub struct Wanted {
     pub verbs: BTreeSet<Verb>,
     /// Components in the manifest's order.
     pub components: Vec<WantedComponent>,
-    /// What they reserve.
+    /// The resources that all components reserve.
     pub footprint: Footprint,
-    /// Durability.
+    /// Durability level.
     pub durability: Option<DurabilityLevel>,
-    /// TLS, where the image has it.
+    /// TLS settings; `None` if the image does not support TLS.
     pub tls: Option<WantedTls>,
-    /// When its own keys and passwords are replaced.
+    /// Rotation schedule for the agents' keys and the built-in passwords.
     pub rotation: Schedule,
-    /// The way in from outside, as far as the installation allows it.
+    /// External access, if it is requested and the installation allows it.
     pub exposure: Option<WantedExposure>,
-    /// Placement.
+    /// Scheduling constraints for members.
     pub placement: Placement,
     /// Labels and annotations for member pods.
     pub pod_metadata: Metadata,
-    /// Labels and annotations for its objects.
+    /// Labels and annotations for all objects of the Database.
     pub inherited_metadata: InheritedMetadata,
     /// StorageClass.
     pub storage_class: Option<String>,
-    /// How volumes grow by themselves.
+    /// Automatic volume expansion.
     pub growth: Option<Growth>,
-    /// When edits are carried out.
+    /// Preconditions for applying spec changes.
     pub policy: ChangePolicy,
     /// Timeouts of failure detection.
     pub failover: Failover,
-    /// Who may mount a volume.
+    /// Access mode of the volume claims.
     pub access_mode: AccessMode,
-    /// What becomes of volumes.
+    /// Whether volumes are retained or deleted.
     pub deletion_policy: DeletionPolicy,
     /// The user paused the Database: the operator changes nothing but routes.
     pub paused: bool,
-    /// A plan for another image waits for a person.
+    /// Whether a pending plan for a different image is waiting for user action.
     pub is_superseded: bool,
-    /// No member is to run.
+    /// Whether all members should be stopped.
     pub stopped: bool,
-    /// The last order to restart all members.
+    /// Time of the latest request to restart all members.
     pub restart_ordered: Option<Time>,
-    /// The founding record of volumes that are taken back.
+    /// The bootstrap record of retained volumes that are being adopted.
     pub adopted: Option<FoundingRecord>,
-    /// What stays as it is although the spec or the class says otherwise, and why.
+    /// Explanations of the spec or class changes that are not applied.
     pub kept: Vec<Activity>,
     /// Keys of the settings that keep their previous value.
     pub unapplied_settings: Vec<String>,
 }
 
-/// What is wanted of a component.
+/// The desired state of a component.
 #[derive(Clone, Debug, PartialEq)]
 pub struct WantedComponent {
-    /// What the manifest declares.
+    /// The component's declaration in the manifest.
     pub declared: Component,
-    /// Members of each group.
+    /// Number of members in each group.
     pub members: u32,
     /// Memory limit and request in bytes.
     pub memory_bytes: u64,
-    /// CPU limit in thousandths; 0 = none.
+    /// CPU limit in thousandths of a core; 0 = none.
     pub cpu_millis: u64,
     /// CPU request in thousandths of a core; 0 = equal to the limit.
     pub cpu_request_millis: u64,
     /// Size of each volume in bytes.
     pub storage_bytes: u64,
-    /// Whether that is less than the spec said which was accepted last.
+    /// Whether `storage_bytes` is smaller than in the last accepted spec.
     pub shrinks_volumes: bool,
-    /// Settings.
+    /// Engine settings.
     pub config: BTreeMap<String, String>,
 }
 
-/// What is wanted of TLS, checked.
+/// Validated TLS settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WantedTls {
-    /// Where it goes.
+    /// The target mode.
     pub mode: TlsMode,
-    /// What members were told last.
+    /// The stage that was last sent to members.
     pub stage: Stage,
-    /// How long a certificate holds.
+    /// Validity period of a certificate.
     pub duration: SignedDuration,
-    /// When the authority is replaced.
+    /// Rotation schedule of the CA.
     pub rotation: Schedule,
-    /// Who is to sign, unless the operator is.
+    /// The external issuer; `None` if the operator signs certificates.
     pub issuer: Option<IssuerRef>,
 }
 
 impl WantedTls {
-    /// Whether bindings have clients use it: only while every member takes it.
+    /// Whether bindings direct clients to use TLS, which requires that every member accepts TLS.
     pub(crate) fn is_bound(&self) -> bool {
         self.stage >= Stage::Preferred
     }
 }
 
-/// What is wanted of the way in from outside, checked.
+/// Validated settings for external access.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WantedExposure {
-    /// What names lead to.
+    /// How the Database is exposed.
     pub kind: ExposureType,
-    /// The Database's DNS name; those of members lie below it.
+    /// The Database's external DNS name. Member names are subdomains of it.
     pub host: String,
-    /// Whether members have names.
+    /// Whether each member has its own external DNS name.
     pub per_member: bool,
-    /// Who gets through a load balancer.
+    /// Client CIDR ranges that the load balancer allows.
     pub source_ranges: Vec<String>,
 }
 
@@ -156,20 +156,20 @@ impl WantedExposure {
     }
 }
 
-/// How volumes grow by themselves.
+/// Settings for automatic volume expansion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Growth {
-    /// Percent in use at which they do.
+    /// Usage in percent that triggers an expansion.
     pub threshold: u8,
-    /// By how many bytes.
+    /// Bytes to add per expansion.
     pub step: u64,
-    /// Up to how many.
+    /// Maximum volume size in bytes.
     pub max: u64,
 }
 
 impl Wanted {
-    /// The component that founds the engine's cluster of this one: itself, or the farthest one that
-    /// it joins, through others, and that has members (SPEC §9.11).
+    /// Returns the component that bootstraps the engine cluster of `component`: the last component
+    /// with members in its join chain, or `component` itself (SPEC §9.11).
     pub fn root<'a>(&'a self, component: &'a str) -> &'a str {
         root(&self.manifest, component, |name| {
             let mut components = self.components.iter();
@@ -177,13 +177,13 @@ impl Wanted {
         })
     }
 
-    /// Whether the members of a new group elect their leader: agents do it for the engine, and the image
-    /// can cut a member off a leader that is deposed.
+    /// Whether the members of a new group elect their leader. This requires agent-run elections and
+    /// an image that can fence a member from a deposed leader.
     pub fn members_elect(&self) -> bool {
         self.manifest.elections == Elections::Agent && self.has(Verb::Fence)
     }
 
-    /// The port that bindings name.
+    /// The port that bindings publish.
     pub(crate) fn bound_port(&self) -> Option<&Port> {
         let is_encrypted = self.tls.as_ref().is_some_and(WantedTls::is_bound);
         self.manifest
@@ -196,14 +196,14 @@ impl Wanted {
     }
 }
 
-/// The component that founds the engine's cluster of this one: itself, or the farthest one that it
-/// joins, through others, and that has members.
+/// Returns the component that bootstraps the engine cluster of `component`: the last component with
+/// members in its join chain, or `component` itself.
 pub(crate) fn root<'a>(
     manifest: &'a Manifest,
     component: &'a str,
     has_members: impl Fn(&str) -> bool,
 ) -> &'a str {
     let chain = manifest.chain(component);
-    let founders = chain.filter(|name| *name == component || has_members(name));
-    founders.last().unwrap_or(component)
+    let candidates = chain.filter(|name| *name == component || has_members(name));
+    candidates.last().unwrap_or(component)
 }

@@ -12,13 +12,13 @@ use crate::planning::build::Kind;
 use crate::planning::desired::Wanted;
 use crate::planning::plan::{Target, Write};
 
-/// Patches for the objects whose inherited metadata is outdated. They belong at the end of a plan, where a conflict with
-/// another write to the same object delays only the patch.
-pub(crate) fn patches(snapshot: &Snapshot, wanted: &Wanted, groups: &[GroupStatus]) -> Vec<Write> {
+/// Patches for the objects whose inherited metadata is outdated. They belong at the end of a plan,
+/// where a conflict with another write to the same object delays only the patch.
+pub(crate) fn patches(snapshot: &Snapshot, desired: &Wanted, groups: &[GroupStatus]) -> Vec<Write> {
     let objects = &snapshot.objects;
     let mut patches = Patches {
         snapshot,
-        wanted,
+        desired,
         writes: vec![],
     };
     patches.add_all(Kind::Claim, &objects.claims);
@@ -42,7 +42,7 @@ pub(crate) fn patches(snapshot: &Snapshot, wanted: &Wanted, groups: &[GroupStatu
 
 struct Patches<'a> {
     snapshot: &'a Snapshot,
-    wanted: &'a Wanted,
+    desired: &'a Wanted,
     writes: Vec<Write>,
 }
 
@@ -52,7 +52,7 @@ impl<'a> Patches<'a> {
         K: Resource<DynamicType = ()> + 'a,
     {
         let platform = &self.snapshot.operator.platform;
-        let metadata = platform.metadata(&K::kind(&()), &self.wanted.inherited_metadata);
+        let metadata = platform.metadata(&K::kind(&()), &self.desired.inherited_metadata);
         for object in objects {
             self.add(kind, &**object, metadata.clone());
         }
@@ -69,7 +69,7 @@ impl<'a> Patches<'a> {
         {
             let mut revisions = group.revisions.iter();
             if let Some(revision) = revisions.find(|it| it.number == pods::revision(pod)) {
-                let own = &self.wanted.inherited_metadata;
+                let own = &self.desired.inherited_metadata;
                 let metadata = operator.platform.pod_metadata(own, &revision.pod_metadata);
                 self.add(Kind::Pod, pod, metadata);
             }
@@ -78,7 +78,7 @@ impl<'a> Patches<'a> {
 
     fn add(&mut self, kind: Kind, object: &impl Resource, metadata: Metadata) {
         if let Some(patch) = metadata_patch(object.meta(), metadata)
-            && belongs_to(object, &self.wanted.cluster_uid)
+            && belongs_to(object, &self.desired.cluster_uid)
             && object.meta().deletion_timestamp.is_none()
         {
             let target = Target::of(kind, object);

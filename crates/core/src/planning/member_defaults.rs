@@ -11,7 +11,8 @@ use crate::planning::cluster::Group;
 use crate::planning::plan::Plan;
 use crate::planning::volume_locality;
 
-/// Whether a pod has never started and was created with other defaults or another operator image, which may be the cause.
+/// Whether a pod has never started and was created with other defaults or another operator image,
+/// which may be the cause.
 pub(crate) fn needs_new_pod(group: &Group<'_>, member: &MemberRecord, pod: &Pod) -> bool {
     if pods::has_started(pod) || group.may_be_needed(member) {
         return false;
@@ -26,8 +27,9 @@ pub(crate) fn needs_new_pod(group: &Group<'_>, member: &MemberRecord, pod: &Pod)
         .is_some_and(|image| !platform.is_applied_to(pod, &image.pull_secrets))
 }
 
-/// Whether the default node selector applies to a member's next pod. It does not if no selected node can mount the
-/// member's volumes, because the pod could never be scheduled. `None` while that is unknown.
+/// Whether the default node selector applies to a member's next pod. It does not if no selected
+/// node can mount the member's volumes, because the pod could never be scheduled. `None` while that
+/// is unknown.
 pub(crate) fn use_default_nodes(
     group: &Group<'_>,
     member: &MemberRecord,

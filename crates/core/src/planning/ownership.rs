@@ -1,4 +1,5 @@
-//! Metadata that a Database needs when its objects are restored without status and owner references.
+//! Metadata that a Database needs when its objects are restored without status and owner
+//! references.
 
 use backlot_api::labels;
 use kube::ResourceExt as _;
@@ -10,9 +11,10 @@ use crate::planning::desired::Wanted;
 use crate::planning::plan::{Target, Write};
 use crate::records::origin;
 
-/// Adopts the pods of the cluster that have no owner, and records on the Database that `spec.restoreFrom` is done.
-pub(crate) fn patches(snapshot: &Snapshot, wanted: &Wanted) -> Vec<Write> {
-    let (database, uid) = (&snapshot.database, &wanted.cluster_uid);
+/// Adopts the pods of the cluster that have no owner, and records on the Database that
+/// `spec.restoreFrom` is done.
+pub(crate) fn patches(snapshot: &Snapshot, desired: &Wanted) -> Vec<Write> {
+    let (database, uid) = (&snapshot.database, &desired.cluster_uid);
     let orphans = snapshot.objects.pods.iter().filter(|pod| {
         belongs_to(*pod, uid)
             && pod.owner_references().is_empty()
@@ -20,7 +22,7 @@ pub(crate) fn patches(snapshot: &Snapshot, wanted: &Wanted) -> Vec<Write> {
     });
     let adoptions = orphans.map(|pod| Write::Patch {
         target: Target::of(Kind::Pod, pod),
-        patch: json!({"metadata": {"ownerReferences": build::owner(wanted)}}),
+        patch: json!({"metadata": {"ownerReferences": build::owner(desired)}}),
     });
     let is_restored =
         database.spec.restore_from.is_some() && origin::unfinished(database).is_none();

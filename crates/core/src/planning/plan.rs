@@ -1,4 +1,4 @@
-//! The acts of one reconcile, as data: what is recorded, written, told and asked.
+//! The actions of one reconcile, as data: queries, status updates, API writes and agent requests.
 
 use backlot_api::Reason;
 use backlot_api::database::{GroupStatus, PendingPlan, RotationStatus, TlsStatus};
@@ -12,41 +12,42 @@ use crate::model::snapshot::{Question, Snapshot};
 use crate::planning::build::{self, Object, SecretOrder};
 use crate::records::keyring;
 
-/// What one reconcile does. Carried out in the order of the fields.
+/// The actions of one reconcile. They are executed in the order of the fields.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Plan {
-    /// Asked first; when there are any, the reconcile is planned again with the answers.
+    /// Queries to run first. If there are any, planning is repeated with their results.
     pub questions: Vec<Question>,
-    /// The records that status is to hold, written before anything below is done.
+    /// Group records for status. They are written before any of the actions below.
     pub groups: Vec<GroupStatus>,
-    /// What is going on, for status: the first is what people see.
+    /// Current activities for status. The first is shown to users.
     pub activities: Vec<Activity>,
-    /// What waits for a person, for status.
+    /// The plan that is waiting for user action, for status.
     pub held: Option<PendingPlan>,
-    /// How far members are with TLS, for status; absent when that was not looked at.
+    /// TLS progress for status; `None` if TLS was not evaluated.
     pub tls: Option<TlsStatus>,
-    /// How far `spec.rotation` is, for status.
+    /// Progress of `spec.rotation`, for status.
     pub rotation: Option<RotationStatus>,
-    /// When something is to be done although nothing happens.
+    /// When to reconcile again even if nothing changes.
     pub due: Option<Timestamp>,
-    /// Things that happened, told once.
+    /// Kubernetes events to emit once.
     pub events: Vec<Event>,
     /// Writes to the Kubernetes API, in order.
     pub writes: Vec<Write>,
-    /// The view that members should hold, without its number.
+    /// The cluster view to send to members, without its generation.
     pub view: Option<ClusterView>,
     /// Operations on members.
     pub operations: Vec<Operation>,
 }
 
 impl Plan {
-    /// Adds what was planned for keys or passwords. What goes on with members is told first: it is often what that waits for.
+    /// Appends a plan for keys or passwords. Member activities stay first, because a rotation is
+    /// often waiting for them.
     pub(crate) fn append(&mut self, more: Self) {
         self.tls = more.tls.or(self.tls.take());
         self.rotation = more.rotation.or(self.rotation.take());
         self.due = self.due.into_iter().chain(more.due).min();
         self.activities.extend(more.activities);
-        // Of two writes that are guarded by one version of the Secret the second would fail.
+        // A second write that is guarded by the same resourceVersion of the Secret would fail.
         let is_of_secret = |write: &Write| match write {
             Write::Patch { target, .. } => target.kind == build::Kind::Secret,
             other => matches!(other, Write::ClusterSecret(_) | Write::Keyring { .. }),
@@ -57,7 +58,7 @@ impl Plan {
         }
     }
 
-    /// Records stay as they are, and nothing else is done.
+    /// Returns a plan that preserves the group records and has no actions.
     pub(crate) fn untouched(snapshot: &Snapshot) -> Self {
         let status = snapshot.database.status.as_ref();
         Self {
@@ -72,21 +73,21 @@ impl Plan {
 /// A write to the Kubernetes API.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Write {
-    /// Make the cluster's Secret, or add to it: keys and passwords are generated where the write is
-    /// done.
+    /// Create the cluster Secret or add entries to it. The operator generates keys and passwords
+    /// when it applies the write.
     ClusterSecret(SecretOrder),
-    /// Make keys for TLS, or replace some, in the cluster's Secret as it was seen.
+    /// Generate or replace TLS keys in the observed version of the cluster Secret.
     Keyring {
         /// The Secret.
         target: Target,
-        /// What is to be done.
+        /// The keyring update.
         order: Box<keyring::Order>,
     },
-    /// Give the cluster's Secret to a new cluster.
+    /// Transfer the cluster Secret to a new cluster.
     Succession(Succession),
-    /// Create an object that is not there.
+    /// Create a missing object.
     Create(Object),
-    /// Merge patch of an object of ours that differs, guarded by its own UID and resourceVersion.
+    /// Merge patch of a managed object that differs, guarded by its UID and resourceVersion.
     Apply(Object),
     /// Merge patch of metadata or one field, guarded by UID and resourceVersion.
     Patch {
@@ -95,7 +96,7 @@ pub enum Write {
         /// The merge patch, without the guards.
         patch: Value,
     },
-    /// Other requests and limits for the engine of a pod that runs, guarded by its UID.
+    /// Resize the engine container of a running pod in place, guarded by the pod's UID.
     Resize {
         /// The pod.
         target: Target,
@@ -106,12 +107,13 @@ pub enum Write {
     Delete {
         /// The object.
         target: Target,
-        /// Why, for the log.
+        /// Reason for the deletion, for the log.
         why: &'static str,
     },
 }
 
-/// A cluster's Secret is copied; then it gets the identity and the keys of a new cluster, and keeps its credentials.
+/// Transfers the cluster Secret during an in-place restore. The Secret is copied first. It then
+/// receives the new cluster's identity and keys, and keeps its credentials.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Succession {
     /// Name of the Secret.
@@ -120,13 +122,13 @@ pub struct Succession {
     pub copy: String,
     /// Name of the staging Database's Secret, which has the new cluster's keys.
     pub staged: String,
-    /// UID of the cluster whose Secret it must be.
+    /// UID of the cluster that the Secret must currently belong to.
     pub old: String,
-    /// UID of the new one.
+    /// UID of the new cluster.
     pub new: String,
 }
 
-/// An existing object that a write is about.
+/// The existing object that a write applies to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Target {
     /// Kind.
@@ -152,20 +154,20 @@ impl Target {
     }
 }
 
-/// An operation on a member; number and epoch are filled in when it is sent.
+/// An operation on a member. The view generation and epoch are filled in when it is sent.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Operation {
-    /// The member that is asked.
+    /// The member that receives the request.
     pub member: String,
     /// The request.
     pub request: OperationRequest,
 }
 
-/// Something that happened.
+/// A Kubernetes event to emit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
-    /// CamelCase, stable.
+    /// Stable CamelCase reason.
     pub reason: Reason,
-    /// For people.
+    /// Human-readable message.
     pub message: String,
 }

@@ -1,7 +1,7 @@
-//! Revisions: what members' pods are made from, and how an edit differs from what they run.
+//! Revisions, which record the inputs of member pods, and the differences between them (ADR 11).
 //!
-//! Invariant: every difference between the wanted revision and a member's own is either carried out
-//! or told; there is no third way.
+//! Invariant: every difference between the desired revision and a member's revision is either
+//! applied or reported.
 
 use backlot_api::database::{GroupStatus, MemberRecord, Placement, Revision};
 use backlot_standard::changes::Resource;
@@ -11,11 +11,12 @@ use crate::model::quantity::show_bytes;
 use crate::model::snapshot::{Objects, UsableImage};
 use crate::planning::desired::{Wanted, WantedComponent};
 
-/// The number of the revision that members are to run; enters it into the record when it is new.
-/// Revisions that neither a record nor a pod names are dropped. `volume_bytes` is what volumes get only by new pods.
+/// Records the desired revision if it is new, and returns its number. Drops revisions that no
+/// member record or pod refers to. `volume_bytes` is a volume size that takes effect only when pods
+/// are replaced.
 pub(crate) fn want(
     objects: &Objects,
-    wanted: &Wanted,
+    desired: &Wanted,
     component: &WantedComponent,
     volume_bytes: u64,
     group: &mut GroupStatus,
@@ -23,20 +24,20 @@ pub(crate) fn want(
     let mut revisions = group.revisions.iter();
     let present = revisions.find(|known| known.number == group.revision);
     let before = present.map_or(0, |present| present.volume_bytes);
-    // A status that was lost takes no restart back.
-    let followed = group.revisions.iter().map(|it| &it.restart_request_time);
+    // Keep the latest restart request, so that losing the status does not revert it.
+    let restart_times = group.revisions.iter().map(|it| &it.restart_request_time);
     let new = Revision {
         volume_bytes: volume_bytes.max(before),
-        restart_request_time: followed
-            .chain([&wanted.restart_ordered])
+        restart_request_time: restart_times
+            .chain([&desired.restart_ordered])
             .max()
             .cloned()
             .flatten(),
-        ..of(wanted, component)
+        ..of(desired, component)
     };
-    let number = enter(new, group);
+    let number = record_revision(new, group);
     let runs = |known: &Revision| {
-        // A record is ahead of its pod while that is replaced.
+        // Check the pod too, because the record is updated before the pod is replaced.
         let names = |member: &MemberRecord| {
             member.revision == known.number
                 || objects.pod(&member.name).map(pods::revision) == Some(known.number)
@@ -50,29 +51,30 @@ pub(crate) fn want(
     number
 }
 
-/// What pods of a component are made from now.
-pub(crate) fn of(wanted: &Wanted, component: &WantedComponent) -> Revision {
+/// Builds the desired revision of a component, without a number.
+pub(crate) fn of(desired: &Wanted, component: &WantedComponent) -> Revision {
     Revision {
         number: 0,
-        image: wanted.image.clone(),
-        version: wanted.manifest.version.clone(),
+        image: desired.image.clone(),
+        version: desired.manifest.version.clone(),
         memory_bytes: component.memory_bytes,
         cpu_millis: component.cpu_millis,
         cpu_request_millis: component.cpu_request_millis,
         volume_bytes: 0,
-        restart_request_time: wanted.restart_ordered.clone(),
-        placement: wanted.placement.clone(),
-        pod_metadata: wanted.pod_metadata.clone(),
+        restart_request_time: desired.restart_ordered.clone(),
+        placement: desired.placement.clone(),
+        pod_metadata: desired.pod_metadata.clone(),
     }
 }
 
-/// Gives a revision to members that have none; answers its number. One that is as good is used again.
-fn enter(new: Revision, group: &mut GroupStatus) -> u32 {
+/// Records a revision or reuses an equivalent one, assigns it to members without a revision, and
+/// returns its number.
+fn record_revision(new: Revision, group: &mut GroupStatus) -> u32 {
     let same = group
         .revisions
         .iter()
         .filter(|known| differences(known, &new).is_empty());
-    // After a restart was cancelled several are alike.
+    // Several revisions can be equivalent after a cancelled restart. Prefer the current one.
     let same = same
         .map(|known| known.number)
         .min_by_key(|number| *number != group.revision);
@@ -88,27 +90,27 @@ fn enter(new: Revision, group: &mut GroupStatus) -> u32 {
     number
 }
 
-/// Members that are taken back begin with the image that they ran, if it is known: a newer one is taken up
-/// afterwards, by one after the other.
+/// Assigns an initial revision to adopted members. They start with their previous image, if it is
+/// known. A rolling update applies a newer image afterwards.
 pub(crate) fn begin(
-    wanted: &Wanted,
+    desired: &Wanted,
     component: &WantedComponent,
     image: Option<&UsableImage>,
     group: &mut GroupStatus,
 ) {
-    let mut first = of(wanted, component);
+    let mut first = of(desired, component);
     if let Some(image) = image {
         first.image.clone_from(&image.pinned);
         first.version.clone_from(&image.manifest.version);
     }
     if group.members.iter().any(|member| member.revision == 0) {
-        enter(first, group);
+        record_revision(first, group);
     }
 }
 
-/// What changes from one revision to another, in words; empty when a pod of either is as good.
+/// Describes the differences between two revisions; empty if their pods are equivalent.
 pub(crate) fn differences(from: &Revision, to: &Revision) -> Vec<String> {
-    // Every field is named, so that a new one is decided about here.
+    // Destructure exhaustively, so that the compiler requires a new field to be handled here.
     let Revision {
         number: _,
         image: _,
@@ -124,7 +126,7 @@ pub(crate) fn differences(from: &Revision, to: &Revision) -> Vec<String> {
     let mut changes = vec![];
     if from.image != to.image {
         changes.push(if from.version == to.version {
-            format!("another image of {}", to.version)
+            format!("new image for version {}", to.version)
         } else {
             format!("version {} → {}", from.version, to.version)
         });
@@ -148,14 +150,14 @@ pub(crate) fn differences(from: &Revision, to: &Revision) -> Vec<String> {
         changes.push(format!("volumes of {}", show_bytes(to.volume_bytes)));
     }
     if from.restart_request_time != to.restart_request_time {
-        changes.push("a restart that was ordered".to_owned());
+        changes.push("requested restart".to_owned());
     }
     changes.extend(placement_differences(&from.placement, &to.placement));
     if from.pod_metadata.labels != to.pod_metadata.labels {
-        changes.push("other labels".to_owned());
+        changes.push("changed labels".to_owned());
     }
     if from.pod_metadata.annotations != to.pod_metadata.annotations {
-        changes.push("other annotations".to_owned());
+        changes.push("changed annotations".to_owned());
     }
     changes
 }
@@ -178,31 +180,32 @@ fn placement_differences(from: &Placement, to: &Placement) -> Vec<String> {
         scheduler_name,
     } = from;
     let placement = [
-        (*node_selector != to.node_selector, "another node selector"),
-        (*tolerations != to.tolerations, "other tolerations"),
-        (*spread != to.spread, "another spread"),
+        (*node_selector != to.node_selector, "changed node selector"),
+        (*tolerations != to.tolerations, "changed tolerations"),
+        (*spread != to.spread, "changed spread"),
         (
             *priority_class_name != to.priority_class_name,
-            "another priority",
+            "changed priority class",
         ),
-        (*scheduler_name != to.scheduler_name, "another scheduler"),
+        (*scheduler_name != to.scheduler_name, "changed scheduler"),
     ];
     let differing = placement.iter().filter(|(differs, _)| *differs);
     differing.map(|(_, what)| (*what).to_owned()).collect()
 }
 
-/// Whether a running pod can go from one revision to the other: it only gets more of what its engine takes live. With less,
-/// its init container would go on holding the old request.
+/// Whether a pod can change revisions by an in-place resize: the only differences are increases of
+/// resources that the engine can apply `live`. After a decrease, the init container would still
+/// reserve the old request.
 pub(crate) fn is_resize(from: &Revision, to: &Revision, live: &[Resource]) -> bool {
-    let takes =
+    let can_resize =
         |what, from: u64, to: u64| from == to || (0 < from && from < to && live.contains(&what));
     let resized = Revision {
         memory_bytes: to.memory_bytes,
         cpu_millis: to.cpu_millis,
         ..from.clone()
     };
-    takes(Resource::Cpu, from.cpu_millis, to.cpu_millis)
-        && takes(Resource::Memory, from.memory_bytes, to.memory_bytes)
+    can_resize(Resource::Cpu, from.cpu_millis, to.cpu_millis)
+        && can_resize(Resource::Memory, from.memory_bytes, to.memory_bytes)
         && resized != *from
         && differences(&resized, to).is_empty()
 }
@@ -212,7 +215,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_changes_is_named() {
+    fn differences_describe_each_changed_field() {
         let from = Revision {
             image: "acme@sha256:1".into(),
             version: "1.2.3".into(),
@@ -225,7 +228,7 @@ mod tests {
         };
         assert!(differences(&from, &to).is_empty());
         to.image = "acme@sha256:2".into();
-        assert_eq!(differences(&from, &to), ["another image of 1.2.3"]);
+        assert_eq!(differences(&from, &to), ["new image for version 1.2.3"]);
         to.version = "1.2.4".into();
         to.memory_bytes = 1 << 30;
         to.cpu_millis = 500;
@@ -236,7 +239,7 @@ mod tests {
                 "version 1.2.3 → 1.2.4",
                 "memory 512Mi → 1Gi",
                 "cpu none → 500m",
-                "another node selector"
+                "changed node selector"
             ]
         );
     }

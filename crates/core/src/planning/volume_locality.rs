@@ -1,5 +1,7 @@
-//! Where volumes lie. One on a node's own disk is lost with that node; a node is gone for good when its
-//! object was deleted or an administrator says so. Silence proves nothing.
+//! Node affinity of volumes. A node-local volume is lost with its node.
+//!
+//! A node counts as permanently lost only if its Node object is deleted or has the out-of-service
+//! taint. An unreachable node does not count as lost.
 
 use std::collections::BTreeMap;
 
@@ -7,13 +9,13 @@ use k8s_openapi::api::core::v1::{
     Node, NodeSelectorRequirement, NodeSelectorTerm, PersistentVolume,
 };
 
-/// Taint by which an administrator says that a node does not come back (KEP-2268).
+/// Taint with which an administrator declares that a node will not return (KEP-2268).
 const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
-/// How storage drivers name the label of a single node, after their own domain. Others are labels of zones,
-/// whose nodes may all be away while their volumes are well.
-const NAMES_OF_NODES: [&str; 4] = ["hostname", "node", "nodename", "node-name"];
+/// Label names, without the domain prefix, that storage drivers use to identify a single node.
+/// Other labels denote zones, whose volumes can survive the loss of all nodes.
+const NODE_LABEL_NAMES: [&str; 4] = ["hostname", "node", "nodename", "node-name"];
 
-/// Selectors of the nodes that may have a volume, by label; `None` when it does not lie on a single node.
+/// Label selectors for the nodes that can mount a node-local volume; `None` for other volumes.
 pub fn selectors(volume: &PersistentVolume) -> Option<Vec<String>> {
     let affinity = volume.spec.as_ref()?.node_affinity.as_ref()?;
     let terms = &affinity.required.as_ref()?.node_selector_terms;
@@ -25,12 +27,13 @@ fn selector(term: &NodeSelectorTerm) -> Option<String> {
     let labels = term.match_expressions.as_deref().unwrap_or_default();
     let names_a_node = |label: &NodeSelectorRequirement| {
         let name = label.key.rsplit('/').next().unwrap_or_default();
-        label.operator == "In" && NAMES_OF_NODES.contains(&name)
+        label.operator == "In" && NODE_LABEL_NAMES.contains(&name)
     };
     labels.iter().any(names_a_node).then(|| by_labels(term))?
 }
 
-/// Selectors of the nodes that can have a volume and also have `labels`; `None` when any node can, or that cannot be told.
+/// Label selectors for the nodes that can mount a volume and match `labels`. Returns `None` if the
+/// volume has no node affinity, or if label selectors cannot express it.
 pub fn selectors_with(volume: &PersistentVolume, labels: &str) -> Option<Vec<String>> {
     let affinity = volume.spec.as_ref()?.node_affinity.as_ref()?;
     let terms = affinity.required.as_ref()?.node_selector_terms.iter();
@@ -48,7 +51,7 @@ fn by_labels(term: &NodeSelectorTerm) -> Option<String> {
     parts.map(|parts| parts.join(","))
 }
 
-/// As the API server takes it in `labelSelector`.
+/// Formats a requirement in `labelSelector` syntax.
 fn requirement(label: &NodeSelectorRequirement) -> Option<String> {
     let (key, values) = (&label.key, label.values.iter().flatten());
     let values = || values.cloned().collect::<Vec<_>>().join(",");
@@ -61,7 +64,7 @@ fn requirement(label: &NodeSelectorRequirement) -> Option<String> {
     }
 }
 
-/// Whether an administrator says that the node is gone for good.
+/// Whether an administrator has marked the node as permanently lost.
 pub fn is_out_of_service(node: &Node) -> bool {
     let spec = node.spec.as_ref();
     let mut taints = spec.iter().flat_map(|spec| spec.taints.iter().flatten());
@@ -87,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_disk_of_a_single_node_is_lost_with_it() {
+    fn only_node_local_volumes_have_node_selectors() {
         let label = |key: &str, operator: &str, values: &[&str]| json!({"key": key, "operator": operator, "values": values});
         let host = label("kubernetes.io/hostname", "In", &["a"]);
         let zone = label("topology.kubernetes.io/zone", "In", &["z1", "z2"]);

@@ -1,4 +1,4 @@
-//! The founding record: what must outlive a Database's status, kept on the cluster's Secret.
+//! The bootstrap record: state that must outlive a Database's status, stored on the cluster Secret.
 
 use std::collections::BTreeMap;
 
@@ -16,23 +16,23 @@ use crate::model::reason::{Refusal, refuse};
 use crate::model::snapshot::{Snapshot, annotation};
 use crate::records::origin;
 
-/// The founding record on the cluster's Secret (annotation `backlot.dev/bootstrapped`). It is there before
-/// anybody founds, and follows every change of the membership.
+/// The annotation `backlot.dev/bootstrapped` of the cluster Secret. It is written before any member
+/// bootstraps, and is updated on every membership change.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct FoundingRecord {
-    /// Groups that are founded, or have a founder.
+    /// Groups that are bootstrapped or have a bootstrap member.
     pub groups: Vec<FoundedGroup>,
-    /// Immutable settings that the user gave before the cluster was founded, by component.
+    /// Immutable settings that the user specified before bootstrap, by component.
     #[serde(default)]
     pub immutable: BTreeMap<String, BTreeMap<String, String>>,
     /// Image that all members ran last, pinned by digest.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image: Option<String>,
-    /// Version of the class that was chosen.
+    /// The selected version of the class.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub class_version: Option<String>,
-    /// The cluster is a copy that is not whole yet, or not masked.
+    /// Whether the cluster is a restored copy that is still incomplete or unmasked.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unfinished: bool,
     /// Operations that must not be executed twice.
@@ -40,7 +40,7 @@ pub struct FoundingRecord {
     pub requests: Vec<ProcessedRequest>,
 }
 
-/// A group that is founded, or has a founder.
+/// A group that is bootstrapped or has a bootstrap member.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct FoundedGroup {
@@ -48,51 +48,53 @@ pub struct FoundedGroup {
     pub component: String,
     /// Shard.
     pub shard: u32,
-    /// The only member that may ever found it.
+    /// The only member that may ever bootstrap the group.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub founder: Option<BootstrapMember>,
-    /// Whether it was founded.
+    /// Whether bootstrap has completed.
     #[serde(default)]
     pub founded: bool,
-    /// The last decided leader, for types whose agents elect. A hint, never obeyed by itself.
+    /// The last recorded leader, for agent-run elections. It is only a hint and never decides
+    /// leadership on its own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leader: Option<String>,
-    /// Its epoch.
+    /// The epoch of that leader.
     #[serde(default)]
     pub epoch: u64,
-    /// The leader's lease, where members elect.
+    /// Duration of the leader's lease, if members elect the leader.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease_milliseconds: Option<u64>,
-    /// Members that the engine counts on.
+    /// The members that are part of the engine cluster.
     #[serde(default)]
     pub members: Vec<MemberRecord>,
-    /// What their pods are made from.
+    /// The revisions of the members' pods.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub revisions: Vec<Revision>,
-    /// An upgrade that has not ended.
+    /// The upgrade in progress.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub upgrade: Option<UpgradeRecord>,
 }
 
 impl FoundingRecord {
-    /// Whether this record will do until the next member has joined: it names who founds, and nobody
-    /// else has data. Asked again, the founder answers that it is done.
+    /// Whether writing `next` can be deferred until a second member has joined. That is safe if
+    /// this record names the bootstrap member and no other member has data, because bootstrap is
+    /// idempotent.
     pub(crate) fn is_as_good_as(&self, next: &Self) -> bool {
-        let founders = |record: &Self| -> Vec<_> {
+        let bootstrap_members = |record: &Self| -> Vec<_> {
             let groups = record.groups.iter();
             groups.map(|group| group.founder.clone()).collect()
         };
         let members = next.groups.iter().map(|group| group.members.len());
-        let is_founded = self.groups.iter().any(|group| group.founded);
-        !is_founded
+        let is_bootstrapped = self.groups.iter().any(|group| group.founded);
+        !is_bootstrapped
             && members.sum::<usize>() <= 1
-            && founders(self) == founders(next)
+            && bootstrap_members(self) == bootstrap_members(next)
             && self.unfinished == next.unfinished
     }
 }
 
-/// The founding record, when the cluster's Secret has one. One that cannot be read is not taken for
-/// none.
+/// Reads the bootstrap record from the cluster Secret. An unreadable record is an error and is
+/// never treated as absent.
 pub(crate) fn read(snapshot: &Snapshot) -> Result<Option<FoundingRecord>, Refusal> {
     let secret = snapshot.objects.secret.as_ref();
     let text = secret.and_then(|secret| annotation(secret, labels::BOOTSTRAPPED));
@@ -108,7 +110,8 @@ pub(crate) fn read(snapshot: &Snapshot) -> Result<Option<FoundingRecord>, Refusa
     })
 }
 
-/// Whether a restore goes on, and no client was ever let in. Once one was, a lost status does not change that.
+/// Whether a restore is in progress and clients have never had access. Once they have, the result
+/// stays false even if the status is lost.
 pub(crate) fn was_never_open(snapshot: &Snapshot, manifest: &Manifest) -> bool {
     let is_unfinished = || read(snapshot).is_ok_and(|record| record.is_none_or(|it| it.unfinished));
     origin::goes_on(&snapshot.database, manifest) && is_unfinished()

@@ -1,6 +1,7 @@
-//! The keys and certificates of a cluster's engines, kept in its Secret.
+//! The TLS keys and certificates of a cluster's engines, stored in the cluster Secret (ADR 21).
 //!
-//! Invariant: an authority signs only after everybody could learn to trust it, and is trusted until nobody serves what it signed.
+//! Invariant: a CA signs only after all members and clients have had time to trust it. It stays
+//! trusted until no member serves a certificate that it signed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,99 +16,103 @@ use crate::model::gates;
 use crate::model::rotation::after;
 use crate::model::snapshot::entry;
 
-/// All of them.
+/// The CAs and the server certificate of a cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Keyring {
-    /// Who signs.
+    /// The CA that currently signs.
     pub authority: Authority,
-    /// Who is announced to sign next.
+    /// The announced CA that will sign next.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<Authority>,
-    /// Since when members and the binding were seen to trust that one.
+    /// When all members and the binding were first observed to trust `next`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trusted_since: Option<Timestamp>,
-    /// Who signed what some member may still serve.
+    /// The former CA, whose certificate some members may still serve.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub previous: Option<Authority>,
-    /// What all members serve.
+    /// The server certificate and key of all members.
     pub server: Pair,
-    /// What that was made for.
+    /// The parameters that the server certificate was issued with.
     pub issued: Terms,
-    /// When that ends, if an issuer has decided it.
+    /// Expiry of the server certificate, if an external issuer determined it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ends: Option<Timestamp>,
-    /// Whether the issuer signs by another authority by now, and so renews nothing that clients trust.
+    /// Whether the issuer has changed its CA, so that clients would not trust a renewed
+    /// certificate.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_spent: bool,
-    /// What members were told last, for a Database that has lost its status or takes the volumes back.
+    /// The stage that was last sent to members. It is used when a Database has lost its status or
+    /// adopts retained volumes.
     pub stage: Stage,
 }
 
-/// An authority.
+/// A certificate authority (CA).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Authority {
-    /// Its own certificate; the key never reaches a member. That of an issuer is not known.
+    /// The CA certificate and key. The key is never sent to members, and is unknown for an external
+    /// issuer.
     pub root: Pair,
-    /// Who signs for it, unless the operator does.
+    /// The external issuer; `None` if the operator signs certificates.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub issuer: Option<IssuerRef>,
-    /// What members know each other by when all else has expired. It is its own signer, and no client trusts it.
+    /// A self-signed certificate with which members authenticate each other, even after other
+    /// certificates have expired. Clients do not trust it.
     pub peer: Pair,
-    /// When it was made.
+    /// Creation time of the CA.
     pub since: Timestamp,
-    /// `spec.tls.rotation.requestId` then.
+    /// The value of `spec.tls.rotation.requestId` when the CA was created.
     pub request_id: Option<String>,
 }
 
 /// A certificate and its key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Pair {
-    /// In PEM.
+    /// The PEM-encoded certificate.
     pub certificate: String,
-    /// PKCS #8 in PEM.
+    /// The PEM-encoded PKCS #8 private key.
     pub key: String,
     /// SHA-256 of the certificate, in lower case hex.
     pub fingerprint: String,
 }
 
-/// What a certificate is made for.
+/// The parameters of a certificate.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Terms {
-    /// DNS names; the first stands for all members.
+    /// DNS names. The first is a wildcard for all members.
     pub names: Vec<String>,
-    /// From when.
+    /// Start of the validity period.
     pub since: Timestamp,
-    /// For how long.
+    /// Length of the validity period.
     pub duration: SignedDuration,
 }
 
-/// What is to be done with a keyring.
+/// One step of certificate renewal or CA rotation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// A new certificate with a new key; if there is no keyring, all of one.
+    /// Issue a certificate with a new key. Creates the keyring if there is none.
     Issue,
-    /// A new authority, to be trusted.
+    /// Add a new CA to the trust bundle.
     Announce,
-    /// All have it: the overlap begins.
+    /// Record that all members and the binding trust the new CA, which starts the overlap.
     Trust,
-    /// That one signs.
+    /// Start signing with the new CA.
     Switch,
-    /// The one before is trusted no more.
+    /// Remove the previous CA from the trust bundle.
     Retire,
-    /// Only the stage is another.
+    /// Record a new TLS stage without changing any key.
     Note,
 }
 
-/// A step, with what it takes but randomness.
+/// A keyring step with all of its inputs except randomness.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Order {
     /// The step.
     pub step: Step,
-    /// The keyring as it was seen.
+    /// The observed keyring.
     pub keyring: Option<Keyring>,
-    /// Terms of a certificate that is made now.
+    /// The parameters for a newly issued certificate.
     pub terms: Terms,
     /// `spec.tls.rotation.requestId`.
     pub request_id: Option<String>,
@@ -115,33 +120,43 @@ pub struct Order {
     pub stage: Stage,
     /// `spec.tls.issuerRef`.
     pub issuer: Option<IssuerRef>,
-    /// The key for which an issuer is asked, in PEM, once there is one.
+    /// The PEM-encoded key of the pending request to an external issuer, if any.
     pub requested_key: Option<String>,
 }
 
-/// What an issuer has answered.
+/// The response of an external issuer.
 #[derive(Clone, Debug)]
 pub struct Signed {
-    /// Its authority, without a key.
+    /// The issuer's CA certificate, without a key.
     pub root: Pair,
     /// The certificate, with its chain.
     pub server: Pair,
-    /// When that ends.
+    /// Expiry of the certificate.
     pub ends: Timestamp,
 }
 
-/// Who makes keys.
+/// Generates keys and certificates. Callers implement this trait because the crate has no source of
+/// randomness.
 pub trait Keymaker {
-    /// Why it could not.
+    /// A failure to generate a key or certificate.
     type Error;
-    /// A root that holds for ten years, and a certificate for members only.
+    /// Generates a root CA that is valid for ten years, and a peer certificate for members.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a key or certificate cannot be generated.
     fn authority(&self, terms: &Terms) -> Result<(Pair, Pair), Self::Error>;
-    /// A certificate that `root` signs.
+    /// Generates a server certificate signed by `root`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `root` is invalid or the certificate cannot be generated.
     fn certificate(&self, root: &Pair, terms: &Terms) -> Result<Pair, Self::Error>;
 }
 
 impl Order {
-    /// The issuer whose certificate the step needs, if any. A new one is asked only to learn its authority.
+    /// The external issuer that must sign a certificate for this step, if any. The first request to
+    /// a new issuer serves only to discover its CA.
     pub fn signer(&self) -> Option<&IssuerRef> {
         let Some(old) = &self.keyring else {
             return self.issuer.as_ref();
@@ -154,27 +169,34 @@ impl Order {
         }
     }
 
-    /// The keyring after the step; `signed` is the answer of the [`signer`](Self::signer). One by an authority that nobody
-    /// trusts yet is not served: that authority is announced.
+    /// Returns the keyring after the step. `signed` is the response of the
+    /// [`signer`](Self::signer). A certificate from a CA that is not trusted yet is not served;
+    /// that CA is announced instead.
+    ///
+    /// # Errors
+    ///
+    /// Returns the error of `generator` if a key or certificate cannot be generated.
     pub fn carry_out<K: Keymaker>(
         &self,
-        maker: &K,
+        generator: &K,
         signed: Option<&Signed>,
     ) -> Result<Keyring, K::Error> {
-        let new = || {
-            maker.authority(&self.terms).map(|(root, peer)| Authority {
-                root: signed.map_or(root, |it| it.root.clone()),
-                issuer: self.signer().cloned(),
-                peer,
-                since: self.terms.since,
-                request_id: self.request_id.clone(),
-            })
+        let new_ca = || {
+            generator
+                .authority(&self.terms)
+                .map(|(root, peer)| Authority {
+                    root: signed.map_or(root, |it| it.root.clone()),
+                    issuer: self.signer().cloned(),
+                    peer,
+                    since: self.terms.since,
+                    request_id: self.request_id.clone(),
+                })
         };
-        let by = |authority: Authority, next: Option<Authority>, previous| {
+        let issue_with = |authority: Authority, next: Option<Authority>, previous| {
             Ok(Keyring {
                 server: match signed {
                     Some(it) => it.server.clone(),
-                    None => maker.certificate(&authority.root, &self.terms)?,
+                    None => generator.certificate(&authority.root, &self.terms)?,
                 },
                 issued: self.terms.clone(),
                 ends: signed.map(|it| it.ends),
@@ -189,20 +211,20 @@ impl Order {
             })
         };
         let Some(mut ring) = self.keyring.clone() else {
-            return by(new()?, None, None);
+            return issue_with(new_ca()?, None, None);
         };
         let signs = |authority: &Authority| signed.is_none_or(|it| it.root == authority.root);
         match (self.step, ring.next.clone()) {
             (Step::Switch, Some(next)) if signs(&next) => {
-                return by(next, None, Some(ring.authority));
+                return issue_with(next, None, Some(ring.authority));
             }
             (Step::Issue, next) if signs(&ring.authority) => {
-                return by(ring.authority, next, ring.previous);
+                return issue_with(ring.authority, next, ring.previous);
             }
             (Step::Issue, Some(_)) => ring.is_spent = true,
             (Step::Announce | Step::Issue | Step::Switch, _) => {
                 ring.is_spent |= self.step == Step::Issue;
-                (ring.next, ring.trusted_since) = (Some(new()?), None);
+                (ring.next, ring.trusted_since) = (Some(new_ca()?), None);
             }
             (Step::Retire, _) => ring.previous = None,
             (Step::Note, _) => ring.stage = self.stage,
@@ -216,21 +238,21 @@ impl Keyring {
     /// Key in the cluster's Secret of [`Order::requested_key`].
     pub const REQUESTED_KEY: &str = "requested.key";
 
-    /// When the certificate ends.
+    /// Expiry of the server certificate.
     pub fn not_after(&self) -> Timestamp {
         self.ends
             .unwrap_or_else(|| after(self.issued.since, self.issued.duration))
     }
 
-    /// Who signs once all that was announced is done.
+    /// The announced CA or, if there is none, the current CA.
     pub(crate) fn newest(&self) -> &Authority {
         self.next.as_ref().unwrap_or(&self.authority)
     }
 
-    /// Its key in the cluster's Secret.
+    /// Key of the keyring in the cluster Secret.
     pub const ENTRY: &str = "secret.tls.json";
 
-    /// The one that a cluster's Secret has.
+    /// Reads the keyring from a cluster Secret; `None` if it is missing or unreadable.
     pub fn of(secret: Option<&Secret>) -> Option<Self> {
         serde_json::from_slice(entry(secret?, Self::ENTRY)?).ok()
     }
@@ -242,30 +264,30 @@ impl Keyring {
             .chain(&self.previous)
     }
 
-    /// Whom clients are to trust, in PEM.
+    /// The PEM-encoded CA bundle for clients.
     pub fn roots(&self) -> String {
         let mut seen = BTreeSet::new();
         let roots = self.authorities().map(|it| &*it.root.certificate);
         roots.filter(|it| seen.insert(*it)).collect()
     }
 
-    /// The files that members get.
+    /// The TLS files to send to members, by file name.
     pub fn files(&self) -> BTreeMap<String, String> {
-        let whole = |pair: &Pair| format!("{}{}", pair.key, pair.certificate);
+        let combined_pem = |pair: &Pair| format!("{}{}", pair.key, pair.certificate);
         let peers: String = self.authorities().map(|it| &*it.peer.certificate).collect();
         BTreeMap::from([
-            (SERVER.to_owned(), whole(&self.server)),
-            (PEER.to_owned(), whole(&self.authority.peer)),
+            (SERVER.to_owned(), combined_pem(&self.server)),
+            (PEER.to_owned(), combined_pem(&self.authority.peer)),
             (AUTHORITIES.to_owned(), self.roots() + &peers),
         ])
     }
 
-    /// What the view says of it.
+    /// Builds the TLS section of the cluster view.
     pub fn view(&self, stage: Stage) -> TlsView {
         let trusted: BTreeSet<_> = self.authorities().map(|it| &it.peer.fingerprint).collect();
         let authorities = gates::hash(&json!(trusted));
         let mut content = vec![self.server.fingerprint.clone(), self.roots()];
-        // An issuer's root may stay while members get other certificates of their own.
+        // An issuer's root can stay the same while peer certificates change, so hash those too.
         content.extend(
             self.authorities()
                 .any(|it| it.issuer.is_some())

@@ -1,7 +1,9 @@
-//! The accounts of a cluster as they were accepted, with their passwords. It is kept in the cluster's Secret, so that it stays
-//! with the data, and the view is made from it.
+//! The accepted accounts of a cluster and their passwords (ADR 21). The ledger is stored in the
+//! cluster Secret, so that it is retained with the data. It is the source of the accounts in the
+//! cluster view.
 //!
-//! Invariants: an account has at most two passwords; one reaches a binding only after the engine has confirmed it.
+//! Invariants: an account has at most two passwords. A password is published in a binding only
+//! after the engine has confirmed it.
 
 use std::collections::BTreeMap;
 
@@ -15,25 +17,25 @@ use serde_json::json;
 use crate::model::gates;
 use crate::model::snapshot::entry;
 
-/// Entries by username.
+/// The accounts of a cluster, by username.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ledger(pub(crate) BTreeMap<String, Entry>);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(crate) struct Entry {
-    /// Name of the Account.
+    /// Name of the DatabaseAccount.
     pub(crate) account: String,
     pub(crate) grants: Vec<Grant>,
     /// The password of the binding.
     pub(crate) current: Option<Password>,
-    /// One that the engine has not confirmed yet.
+    /// A new password that the engine has not confirmed yet.
     pub(crate) next: Option<Password>,
-    /// One that clients may still use.
+    /// The former password, which clients may still use.
     pub(crate) previous: Option<Password>,
-    /// Since when the binding is seen to have `current`: no overlap ends before.
+    /// When the binding was first observed to have `current`. The overlap cannot end before that.
     pub(crate) since: Option<Timestamp>,
-    /// The request that the newest password was made for.
+    /// The rotation request that the newest password was generated for.
     pub(crate) request_id: Option<String>,
     pub(crate) drop: bool,
     /// The digest and the cluster's UID, once members have confirmed the entry as it is.
@@ -61,22 +63,22 @@ impl Entry {
 }
 
 impl Ledger {
-    /// Its key in the cluster's Secret.
+    /// Key of the ledger in the cluster Secret.
     pub const ENTRY: &str = "secret.accounts.json";
 
-    /// The one that a cluster's Secret has.
+    /// Reads the ledger from a cluster Secret; empty if it is missing or unreadable.
     pub fn of(secret: Option<&Secret>) -> Self {
         let text = secret.and_then(|secret| entry(secret, Self::ENTRY));
         text.and_then(|it| serde_json::from_slice(it).ok())
             .unwrap_or_default()
     }
 
-    /// Whether it has no account.
+    /// Whether the ledger has no accounts.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// What the view says.
+    /// Builds the accounts section of the cluster view.
     pub(crate) fn accounts(&self) -> Vec<Account> {
         let account = |(username, entry): (&String, &Entry)| Account {
             username: username.clone(),
@@ -91,7 +93,7 @@ impl Ledger {
         self.0.iter().map(account).collect()
     }
 
-    /// The files that members get.
+    /// The password files to send to members.
     pub(crate) fn files(&self) -> Files {
         let entries = self.0.iter();
         entries

@@ -1,4 +1,4 @@
-//! What a cluster begins with, and what follows for its clients while that is under way.
+//! The source that a cluster is restored from, and whether clients have access during the restore.
 
 use backlot_api::Database;
 use backlot_api::Reason;
@@ -10,12 +10,12 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 
 use crate::model::reason::{Activity, stuck, working};
 
-/// Condition of a Database: its backups are as its settings want them.
+/// Database condition: backups satisfy the backup settings.
 pub const PROTECTED: &str = "Protected";
-/// Condition of a Database: it began with a backup, and that was found sound.
+/// Database condition: the cluster was restored from a backup and passed verification.
 pub const RESTORED: &str = "Restored";
 
-/// The last restore in place.
+/// The most recent in-place restore.
 pub(crate) fn in_place(database: &Database) -> Option<&InPlace> {
     database.status.as_ref()?.backup.as_ref()?.in_place.as_ref()
 }
@@ -34,32 +34,34 @@ pub(crate) fn completed_switch(database: &Database) -> Option<&InPlace> {
     in_place(database).filter(|it| cluster_uid(database) == Some(&it.cluster_uid))
 }
 
-/// What the present cluster begins with, if this Database restores it.
+/// The restore source of the current cluster; `None` once an in-place restore has replaced it.
 pub(crate) fn of(database: &Database) -> Option<&RestoreFrom> {
     let from = database.spec.restore_from.as_ref();
     from.filter(|_| completed_switch(database).is_none())
 }
 
-/// Whether the restore has failed for good with the current spec.
+/// Whether the restore has failed permanently with the current spec.
 pub(crate) fn has_failed(database: &Database) -> bool {
     told(database).is_some_and(|it| {
         it.reason == Reason::RestoreFailed && it.observed_generation == database.metadata.generation
     })
 }
 
-/// Whether the data that the cluster begins with is still on its way into the engine, which may listen already.
+/// Whether restored data is still being loaded. The engine may already accept connections.
 pub(crate) fn is_loading(database: &Database) -> bool {
     let mut groups = database.status.iter().flat_map(|status| &status.groups);
     of(database).is_some() && !groups.any(|group| group.bootstrapped)
 }
 
-/// What the cluster begins with, until that is all there and checked. A damaged copy is of some use, unless it has a
-/// mask, which may have missed what is damaged.
+/// The restore source, until the restore is complete and verified.
+///
+/// A restore that failed verification counts as finished, because damaged data can still be useful.
+/// That does not apply with a mask, which may have missed the damaged data.
 pub(crate) fn unfinished(database: &Database) -> Option<&RestoreFrom> {
-    let is_done = |from: &RestoreFrom, told: &Condition| {
-        told.status == "True" || is_over(told) && from.mask_name.is_none()
+    let is_done = |from: &RestoreFrom, condition: &Condition| {
+        condition.status == "True" || is_over(condition) && from.mask_name.is_none()
     };
-    of(database).filter(|from| !told(database).is_some_and(|told| is_done(from, told)))
+    of(database).filter(|from| !told(database).is_some_and(|condition| is_done(from, condition)))
 }
 
 pub(crate) fn is_over(restored: &Condition) -> bool {
@@ -72,7 +74,8 @@ pub fn told(database: &Database) -> Option<&Condition> {
     conditions.find(|it| it.type_ == RESTORED)
 }
 
-/// Whether work on a founded cluster is left before clients may come: a mask, or the load of a cluster that runs.
+/// Whether restore work remains after bootstrap before clients get access: masking, or loading data
+/// into a running cluster.
 pub(crate) fn goes_on(database: &Database, manifest: &Manifest) -> bool {
     unfinished(database).is_some_and(|from| from.mask_name.is_some() || manifest.restores_running())
 }
@@ -82,13 +85,14 @@ pub(crate) fn is_closed(database: &Database, manifest: &Manifest) -> bool {
     is_loading(database) || goes_on(database, manifest)
 }
 
-/// The VolumeSnapshot from which the founder's volume is to be made, until that is done with.
+/// The VolumeSnapshot for the bootstrap member's volume, until the restore has finished.
 pub fn volume_snapshot(database: &Database) -> Option<&str> {
     unfinished(database)?.volume_snapshot_name.as_deref()
 }
 
-/// Whether a claim is made from that very snapshot, and its cluster is not founded yet. Others, such as those that a
-/// backup of the namespace has brought back, hold data that is nobody's copy.
+/// Whether a claim was created from the restore's VolumeSnapshot and the cluster is not
+/// bootstrapped yet. Other claims, such as those from a namespace backup, hold original data and
+/// must not be treated as copies.
 pub(crate) fn is_from_snapshot(database: &Database, claim: &PersistentVolumeClaim) -> bool {
     let source = claim.spec.as_ref().and_then(|it| it.data_source.as_ref());
     let is_named = |name: &str| {
@@ -97,22 +101,28 @@ pub(crate) fn is_from_snapshot(database: &Database, claim: &PersistentVolumeClai
     volume_snapshot(database).is_some_and(is_named) && is_loading(database)
 }
 
-/// What a founder waits for that has no backup yet, if it is to have one.
-pub(crate) fn awaited(database: &Database, founder: &str) -> Option<Activity> {
-    let (from, told) = (of(database)?, told(database));
-    Some(match told.filter(|told| told.reason != Reason::Restoring) {
-        Some(told) if told.reason == Reason::RestoreRetrying => {
-            stuck(Reason::RestoreRetrying, told.message.clone())
-        }
-        Some(told) => stuck(Reason::RestoreFailed, told.message.clone()),
-        None => working(
-            Reason::Restoring,
-            format!("{founder} is given a backup of {}", from.database_name),
-        ),
-    })
+/// The activity of a bootstrap member that is waiting for a backup; `None` without a restore.
+pub(crate) fn awaited(database: &Database, bootstrap_member: &str) -> Option<Activity> {
+    let (from, condition) = (of(database)?, told(database));
+    Some(
+        match condition.filter(|condition| condition.reason != Reason::Restoring) {
+            Some(condition) if condition.reason == Reason::RestoreRetrying => {
+                stuck(Reason::RestoreRetrying, condition.message.clone())
+            }
+            Some(condition) => stuck(Reason::RestoreFailed, condition.message.clone()),
+            None => working(
+                Reason::Restoring,
+                format!(
+                    "{bootstrap_member} is restoring a backup of {}",
+                    from.database_name
+                ),
+            ),
+        },
+    )
 }
 
-/// Whether the log of a Database is to be archived, if its type can.
+/// The backup settings, if the Database's log should be archived. Does not check whether the image
+/// supports archiving.
 pub fn wants_archive(database: &Database) -> Option<&BackupSettings> {
     let inherited = || {
         database
@@ -124,12 +134,13 @@ pub fn wants_archive(database: &Database) -> Option<&BackupSettings> {
             .as_ref()
     };
     let settings = database.spec.backup.as_ref().or_else(inherited);
-    // The log of a mask has what it removes.
+    // The log that is written during masking contains unmasked data.
     let is_unmasked = unfinished(database).is_some_and(|from| from.mask_name.is_some());
     settings.filter(|settings| settings.policy.log_archive && !is_unmasked && !is_copy(database))
 }
 
-/// Whether its log is another Database's. Segments of that may have names which its own archive has already.
+/// Whether the Database's log is replicated from another Database. Its segment names may then
+/// collide with those in this Database's archive.
 pub(crate) fn is_copy(database: &Database) -> bool {
     database
         .status

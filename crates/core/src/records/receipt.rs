@@ -1,7 +1,8 @@
-//! Receipts of Operations and DatabaseBackups. Tools that restore a namespace drop the status and assign new UIDs, but keep
-//! annotations. An annotation therefore records that an object was started, and how it ended.
+//! Receipts of DatabaseOperations and DatabaseBackups (ADR 36). Tools that restore a namespace drop
+//! the status and assign new UIDs, but keep annotations. An annotation therefore records that an
+//! object was started, and how it ended.
 //!
-//! Invariant: an object with the receipt of another UID under its own name is never executed.
+//! Invariant: an object whose receipt has the same name but a different UID is never executed.
 
 use backlot_api::Reason;
 use backlot_api::labels::RECEIPT;
@@ -30,7 +31,8 @@ fn read(object: &impl Conditions) -> Option<Receipt> {
     serde_json::from_str(annotation(object, RECEIPT)?).ok()
 }
 
-/// The receipt of the object that this one is a restored copy of. A copy under another name is a new request.
+/// The receipt of the object that this one is a restored copy of. A copy under another name is a
+/// new request.
 fn original(object: &impl Conditions) -> Option<Receipt> {
     read(object)
         .filter(|it| it.name == object.name_any() && Some(&it.uid) != object.meta().uid.as_ref())
@@ -54,7 +56,8 @@ pub fn awaits_status(object: &impl Conditions) -> bool {
     !is_finished(object) && original(object).is_some()
 }
 
-/// Such an object with its final status. One that was in progress has failed.
+/// Returns a restored object with the final status from its receipt. An object that was in progress
+/// at the time of the namespace backup is marked as failed.
 pub fn with_restored_status<K>(object: &K, now: Timestamp) -> Option<K>
 where
     K: Conditions + Serialize + DeserializeOwned,
@@ -69,10 +72,11 @@ where
     if let Some(fields) = status.as_object_mut()
         && Some(receipt.namespace) != object.namespace()
     {
-        // The data of a DatabaseBackup stays with the original namespace, and does not protect the copy.
+        // The data of a DatabaseBackup stays with the original namespace, and does not protect the
+        // copy.
         fields.remove("clusterUid");
     }
-    let message = "it was in progress when its namespace was backed up, and is not repeated. Create another one if it is still needed";
+    let message = "this request was in progress when its namespace was backed up, and is not repeated. Create another one if it is still needed";
     let interrupted = [("Complete", "False"), ("Failed", "True")].map(|(kind, status)| {
         json!({"type": kind, "status": status, "reason": Reason::Interrupted, "message": message, "lastTransitionTime": Time(now)})
     });

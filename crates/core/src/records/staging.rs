@@ -1,8 +1,9 @@
-//! Staging Databases: an in-place restore builds and verifies the new cluster in a Database of its own, while the
-//! target Database keeps serving (ADR 36).
+//! Staging Databases: an in-place restore builds and verifies the new cluster in a Database of its
+//! own, while the target Database keeps serving (ADR 36).
 //!
-//! Invariant: everything that an engine stores is already that of the target (member names, DNS names, passwords,
-//! TLS CA). The switch in [`crate::backup::cutover`] is therefore a plain stop and start for the engine.
+//! Invariant: everything that an engine stores is already that of the target (member names, DNS
+//! names, passwords, TLS CA). The switch in [`crate::backup::cutover`] is therefore a plain stop
+//! and start for the engine.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +21,8 @@ pub fn name(target: &Database) -> String {
     format!("restore-{:.15}-{uid:.8}", target.name_any())
 }
 
-/// UID of the Operation that a staging Database was created for; `None` for other Databases.
+/// UID of the DatabaseOperation that a staging Database was created for; `None` for other
+/// Databases.
 pub fn operation(database: &Database) -> Option<&str> {
     annotation(database, labels::RESTORE_OPERATION)
 }
@@ -43,8 +45,8 @@ pub fn is_pair(staging: &Database, owner: &Database) -> bool {
         && owners.any(|it| Some(&it.uid) == owner.metadata.uid.as_ref())
 }
 
-/// The Database whose `logArchive` setting a staging Database's members follow, so that they need no
-/// restart after the switch. `None` with a mask, whose log would contain the unmasked data.
+/// The Database whose `logArchive` setting a staging Database's members follow, so that they need
+/// no restart after the switch. `None` with a mask, whose log would contain the unmasked data.
 pub(crate) fn archiving_target(snapshot: &Snapshot) -> Option<&Database> {
     let owner = &*snapshot.objects.counterpart.as_ref()?.database;
     let from = snapshot.database.spec.restore_from.as_ref()?;
@@ -83,7 +85,8 @@ pub(crate) fn target_secret(snapshot: &Snapshot) -> Option<&Secret> {
     snapshot.objects.counterpart.as_ref()?.secret.as_deref()
 }
 
-/// The entries of a cluster's Secret that stay with the Database when its cluster is replaced: all but the agents' keys.
+/// The entries of a cluster's Secret that stay with the Database when its cluster is replaced: all
+/// but the agents' keys.
 pub fn credentials(secret: &Secret) -> BTreeMap<String, Vec<u8>> {
     let entries = secret.data.iter().flatten();
     entries
@@ -92,7 +95,7 @@ pub fn credentials(secret: &Secret) -> BTreeMap<String, Vec<u8>> {
         .collect()
 }
 
-/// Whether an object is of a cluster that was set aside.
+/// Whether an object belongs to a cluster that an in-place restore has superseded.
 pub(crate) fn is_set_aside<K: kube::Resource>(snapshot: &Snapshot, object: &K) -> bool {
     let objects = &snapshot.objects;
     let secret = objects.secret.as_ref().or(objects.deleted_secret.as_ref());

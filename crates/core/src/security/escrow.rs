@@ -1,7 +1,9 @@
-//! An encrypted copy of the cluster's Secret on every retained `PersistentVolume`, so that the data can be adopted
-//! after its namespace is deleted (ADR 36). The key is in the cluster view, which agents store inside the volume.
+//! An encrypted copy of the cluster's Secret on every retained `PersistentVolume`, so that the data
+//! can be adopted after its namespace is deleted (ADR 36). The key is in the cluster view, which
+//! agents store inside the volume.
 //!
-//! Invariant: neither the `PersistentVolume` object nor the content of the volume reveals a credential by itself.
+//! Invariant: neither the `PersistentVolume` object nor the content of the volume reveals a
+//! credential by itself.
 
 use backlot_api::labels;
 use backlot_standard::request::MemberState;
@@ -25,7 +27,7 @@ const NAME: &str = "secret";
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Escrow {
-    /// When it was written. The newest copy among a cluster's volumes is the valid one.
+    /// When the copy was written. The newest copy among a cluster's volumes is the valid one.
     pub written: Timestamp,
     /// Names of the claims of the members at that time.
     pub claims: Vec<String>,
@@ -58,7 +60,8 @@ fn derive_key(secret: &Secret, prefix: &str) -> Option<String> {
     Some(format!("{:x}", hash.finalize()))
 }
 
-/// The annotations that bring a volume's copy up to date; `None` if it is, or if the Secret must not be copied.
+/// The annotations that update a volume's copy; `None` if the copy is current or the Secret must
+/// not be copied.
 pub(crate) fn annotations(
     snapshot: &Snapshot,
     volume: &PersistentVolume,
@@ -81,7 +84,8 @@ pub(crate) fn annotations(
         .clone()
         .flat_map(|it| names::claims(manifest, &it.name).into_values())
         .collect();
-    // Not for each member that joins: one that has a volume but no record simply joins again.
+    // Avoid rewriting the copy for every joining member. A member with a volume but no record joins
+    // again after adoption.
     let recorded = record.groups.iter().flat_map(|it| &it.members).count();
     let record = (recorded >= present.count()).then_some(record);
     let digest = gates::hash(&json!([secret.data, record, claims, image]));

@@ -1,6 +1,7 @@
-//! TLS of engines: the stage that members are told, and what their [`Keyring`] needs next (docs/tls.md, ADR 21).
+//! Plans engine TLS: the stage to send to members, and the next step for their [`Keyring`]
+//! (docs/tls.md, ADR 21).
 //!
-//! Invariant: stages of two members are never further apart than those that work together.
+//! Invariant: the stages of any two members are always compatible.
 
 use backlot_api::Reason;
 use backlot_api::database::{GroupStatus, MemberRecord, TlsMode, TlsStatus};
@@ -19,10 +20,10 @@ use crate::planning::desired::{Wanted, WantedTls};
 use crate::planning::plan::{Event, Plan, Target, Write};
 use crate::records::keyring::{Keyring, Order, Step, Terms};
 
-/// Half of the life of an authority.
-const AUTHORITY: SignedDuration = SignedDuration::from_hours(24 * 1825);
-/// Least life of a certificate that is counted with, whatever an issuer gives.
-const SHORTEST: SignedDuration = SignedDuration::from_mins(1);
+/// Default CA rotation interval: half of a CA's lifetime.
+const CA_ROTATION_INTERVAL: SignedDuration = SignedDuration::from_hours(24 * 1825);
+/// Minimum certificate lifetime for scheduling renewals, regardless of what an issuer returns.
+const MIN_LIFETIME: SignedDuration = SignedDuration::from_mins(1);
 
 /// The stage at which a mode is reached.
 pub(crate) fn goal(mode: TlsMode) -> Stage {
@@ -33,20 +34,21 @@ pub(crate) fn goal(mode: TlsMode) -> Stage {
     }
 }
 
-/// Whether every member has confirmed the mode; those of a new cluster begin with it.
+/// Whether every member has confirmed the TLS mode. A new cluster starts in the desired mode.
 pub(crate) fn is_in_force(snapshot: &Snapshot, tls: &WantedTls) -> bool {
     let status = snapshot.database.status.as_ref();
-    let is_founded = status
+    let is_bootstrapped = status
         .iter()
         .flat_map(|it| &it.groups)
         .any(|it| it.bootstrapped);
     let is_applied = status
         .and_then(|it| it.tls.as_ref())
         .is_some_and(|it| it.applied);
-    tls.stage == goal(tls.mode) && (is_applied || !is_founded)
+    tls.stage == goal(tls.mode) && (is_applied || !is_bootstrapped)
 }
 
-/// The next stage on the way to `goal`. To take more is always safe; all else needs the word of every member.
+/// The next stage towards `goal`. Accepting more kinds of connections is always safe. Every other
+/// transition requires all members to have confirmed the current stage.
 fn next_stage(stage: Stage, goal: Stage, is_confirmed: bool) -> Stage {
     match stage {
         _ if stage == goal => stage,
@@ -60,34 +62,38 @@ fn next_stage(stage: Stage, goal: Stage, is_confirmed: bool) -> Stage {
     }
 }
 
-/// What members work with, as far as they say. One that has not joined and says nothing starts with the newest view.
+/// The TLS state that each member reports. Members that have neither joined nor reported are
+/// omitted, because they start with the latest view.
 fn reports<'a>(
     snapshot: &'a Snapshot,
     groups: &'a [GroupStatus],
 ) -> Vec<(&'a str, Option<&'a AppliedTls>)> {
     let members = groups.iter().flat_map(|group| &group.members);
     let report = |member: &'a MemberRecord| {
-        let said = cluster::member_status(snapshot, member).and_then(|it| it.config.tls.as_ref());
-        (member.state == MemberState::Joined || said.is_some()).then_some((&*member.name, said))
+        let reported =
+            cluster::member_status(snapshot, member).and_then(|it| it.config.tls.as_ref());
+        (member.state == MemberState::Joined || reported.is_some())
+            .then_some((&*member.name, reported))
     };
     members.filter_map(report).collect()
 }
 
-fn all_images_have_it(snapshot: &Snapshot, groups: &[GroupStatus]) -> bool {
+fn all_images_support_tls(snapshot: &Snapshot, groups: &[GroupStatus]) -> bool {
     let revisions = groups.iter().flat_map(|group| &group.revisions);
     revisions
         .filter_map(|it| snapshot.images.get(&it.image))
         .all(|it| it.manifest.tls.is_some())
 }
 
-/// Plans stage and keys. Answers whether members can be told anything: not while they are to have keys that are not there.
+/// Plans the TLS stage and keyring updates. Returns whether a view can be sent to members, which is
+/// false while required keys are missing.
 pub(crate) fn advance(
     snapshot: &Snapshot,
-    wanted: &Wanted,
+    desired: &Wanted,
     groups: &[GroupStatus],
     plan: &mut Plan,
 ) -> bool {
-    let Some(tls) = &wanted.tls else { return true };
+    let Some(tls) = &desired.tls else { return true };
     let keyring = Keyring::of(snapshot.objects.secret.as_deref());
     let status = snapshot.database.status.as_ref();
     let before = status.and_then(|it| it.tls.as_ref());
@@ -95,30 +101,33 @@ pub(crate) fn advance(
     let lacks = |has: &dyn Fn(&AppliedTls) -> bool| {
         reports
             .iter()
-            .find(|(_, said)| !said.is_some_and(has))
+            .find(|(_, reported)| !reported.is_some_and(has))
             .map(|it| it.0)
     };
-    let late = lacks(&|it| it.stage == tls.stage);
-    let is_confirmed = late.is_none() && !reports.is_empty();
-    let is_founded = groups.iter().any(|group| group.bootstrapped);
+    let unconfirmed = lacks(&|it| it.stage == tls.stage);
+    let is_confirmed = unconfirmed.is_none() && !reports.is_empty();
+    let is_bootstrapped = groups.iter().any(|group| group.bootstrapped);
     let stage = match &keyring {
-        _ if !is_founded => goal(tls.mode),
-        // An update to the first image with TLS can be taken back until it is over.
-        Some(_) if all_images_have_it(snapshot, groups) => {
+        _ if !is_bootstrapped => goal(tls.mode),
+        // Wait until all images support TLS, because an unfinished update can be rolled back.
+        Some(_) if all_images_support_tls(snapshot, groups) => {
             next_stage(tls.stage, goal(tls.mode), is_confirmed)
         }
         _ => tls.stage,
     };
-    let is_needless = keyring.is_none() && stage == Stage::Disabled;
-    let applied = is_needless
+    let needs_no_keys = keyring.is_none() && stage == Stage::Disabled;
+    let applied = needs_no_keys
         || stage == tls.stage
             && (is_confirmed || before.map_or(stage == Stage::Disabled, |it| it.applied));
     let digest = keyring.as_ref().map(|it| it.view(stage).digest);
     let has_files = |it: &AppliedTls| Some(&it.digest) == digest.as_ref();
-    let mut heard = reports.iter().filter_map(|(_, said)| *said).peekable();
+    let mut received = reports
+        .iter()
+        .filter_map(|(_, reported)| *reported)
+        .peekable();
     let served = keyring
         .as_ref()
-        .filter(|_| heard.peek().is_some() && heard.all(has_files));
+        .filter(|_| received.peek().is_some() && received.all(has_files));
     let not_after = served
         .map(|it| Time(it.not_after()))
         .or_else(|| before?.not_after.clone());
@@ -128,28 +137,29 @@ pub(crate) fn advance(
         applied,
         not_after: not_after.filter(|_| stage != Stage::Disabled),
     });
-    if is_founded && !(applied && stage == goal(tls.mode)) {
-        let who = late.map_or_else(String::new, |member| {
+    if is_bootstrapped && !(applied && stage == goal(tls.mode)) {
+        let detail = unconfirmed.map_or_else(String::new, |member| {
             format!("; {member} has not confirmed {:?}", tls.stage)
         });
         plan.activities.push(working(
             Reason::TlsChanging,
-            format!("TLS becomes {:?}{who}", tls.mode),
+            format!("TLS mode is changing to {:?}{detail}", tls.mode),
         ));
     }
-    let is_told = keyring.is_some() || is_needless;
-    if !is_needless || tls.mode != TlsMode::Disabled {
-        let is_taken = lacks(&has_files).is_none() && is_bound(snapshot, tls, keyring.as_ref());
+    let can_send_view = keyring.is_some() || needs_no_keys;
+    if !needs_no_keys || tls.mode != TlsMode::Disabled {
+        let is_distributed =
+            lacks(&has_files).is_none() && is_bound(snapshot, tls, keyring.as_ref());
         let tls = WantedTls {
             stage,
             ..tls.clone()
         };
-        keep_keys(snapshot, (wanted, &tls), keyring, is_taken, plan);
+        plan_keyring_update(snapshot, (desired, &tls), keyring, is_distributed, plan);
     }
-    is_told
+    can_send_view
 }
 
-/// Whether the binding has the keyring's authorities, if it is to.
+/// Whether the binding has the keyring's CA bundle or does not need it.
 fn is_bound(snapshot: &Snapshot, tls: &WantedTls, keyring: Option<&Keyring>) -> bool {
     let has = snapshot
         .objects
@@ -159,39 +169,41 @@ fn is_bound(snapshot: &Snapshot, tls: &WantedTls, keyring: Option<&Keyring>) -> 
     !tls.is_bound() || has == keyring.map(Keyring::roots).as_deref().map(str::as_bytes)
 }
 
-/// What a keyring needs next, and when. `is_taken`: every member works with it as it is, and the binding has it.
+/// Returns the keyring's next step and when it is due. `is_distributed` means that all members and
+/// the binding use the current keyring.
 fn next_step(
     keyring: &Keyring,
     tls: &WantedTls,
     terms: &Terms,
-    is_taken: bool,
+    is_distributed: bool,
 ) -> (Timestamp, Step) {
-    let (issued, authority, now) = (&keyring.issued, &keyring.authority, terms.since);
+    let (issued, ca, now) = (&keyring.issued, &keyring.authority, terms.since);
     if keyring.stage != tls.stage {
         return (now, Step::Note);
     }
     let fits = issued.names == terms.names && issued.duration == terms.duration;
     let renewal = match (keyring.is_spent, fits) {
         (true, _) => Timestamp::MAX,
-        (false, true) => after(issued.since, life(keyring) / 3 * 2),
+        (false, true) => after(issued.since, lifetime(keyring) / 3 * 2),
         (false, false) => now,
     };
     let rotation = match (&keyring.next, &keyring.previous) {
-        (_, Some(_)) => is_taken.then_some((now, Step::Retire)),
+        (_, Some(_)) => is_distributed.then_some((now, Step::Retire)),
         _ if keyring.newest().issuer != tls.issuer => Some((now, Step::Announce)),
-        (Some(_), None) => is_taken.then(|| match keyring.trusted_since {
+        (Some(_), None) => is_distributed.then(|| match keyring.trusted_since {
             Some(since) => (switch_at(keyring, tls, since), Step::Switch),
             None => (now, Step::Trust),
         }),
-        (None, None) if tls.rotation.is_asked(authority.request_id.as_ref()) => {
+        (None, None) if tls.rotation.is_asked(ca.request_id.as_ref()) => {
             Some((now, Step::Announce))
         }
         (None, None) => Some((
-            after(authority.since, tls.rotation.every.unwrap_or(AUTHORITY)),
+            after(ca.since, tls.rotation.every.unwrap_or(CA_ROTATION_INTERVAL)),
             Step::Announce,
         )),
     };
-    // Either may need an issuer that fails, and must not keep the other from being done: when both are due they take turns.
+    // Renewal and CA rotation can each depend on a failing issuer. When both are due, they
+    // alternate every minute so that neither blocks the other.
     let is_its_turn = |step| match step {
         Step::Announce | Step::Switch => tls.issuer.is_none() || now.as_second() / 60 % 2 == 0,
         Step::Issue | Step::Trust | Step::Retire | Step::Note => true,
@@ -207,40 +219,41 @@ fn next_step(
         .unwrap_or((renewal, Step::Issue))
 }
 
-fn life(keyring: &Keyring) -> SignedDuration {
+fn lifetime(keyring: &Keyring) -> SignedDuration {
     keyring
         .not_after()
         .duration_since(keyring.issued.since)
-        .max(SHORTEST)
+        .max(MIN_LIFETIME)
 }
 
-/// When the next authority signs: after the overlap, but in time if an issuer does not renew.
+/// When the next CA starts signing: after the overlap, but before an external issuer's certificate
+/// expires.
 fn switch_at(keyring: &Keyring, tls: &WantedTls, trusted_since: Timestamp) -> Timestamp {
     let latest = keyring
         .ends
-        .map(|_| after(keyring.issued.since, life(keyring) / 6 * 5));
+        .map(|_| after(keyring.issued.since, lifetime(keyring) / 6 * 5));
     after(trusted_since, tls.rotation.overlap).min(latest.unwrap_or(Timestamp::MAX))
 }
 
-/// Those of a certificate that is made now.
-fn terms(snapshot: &Snapshot, wanted: &Wanted, tls: &WantedTls) -> Terms {
+/// The parameters for a certificate that is issued now.
+fn terms(snapshot: &Snapshot, desired: &Wanted, tls: &WantedTls) -> Terms {
     let domain = &snapshot.operator.cluster_domain;
-    let mut names = names::certified(&wanted.cluster_name, &wanted.namespace, domain);
-    let outside = wanted.exposure.iter();
+    let mut names = names::certified(&desired.cluster_name, &desired.namespace, domain);
+    let outside = desired.exposure.iter();
     names.extend(outside.flat_map(|it| [None, Some("*")].map(|member| it.host_of(member))));
     Terms {
         names,
-        // As certificates and status have it.
+        // Certificates and status store whole seconds.
         since: Timestamp::from_second(snapshot.now.as_second()).unwrap_or(snapshot.now),
         duration: tls.duration,
     }
 }
 
-fn keep_keys(
+fn plan_keyring_update(
     snapshot: &Snapshot,
-    (wanted, tls): (&Wanted, &WantedTls),
+    (desired, tls): (&Wanted, &WantedTls),
     keyring: Option<Keyring>,
-    is_taken: bool,
+    is_distributed: bool,
     plan: &mut Plan,
 ) {
     let Some(secret) = &snapshot.objects.secret else {
@@ -248,13 +261,13 @@ fn keep_keys(
     };
     let announced = keyring.as_ref().map(|it| it.newest().issuer.as_ref());
     if let Some(issuer) = tls.issuer.as_ref().filter(|it| announced != Some(Some(it))) {
-        let message = format!("{issuer} is asked for a certificate");
+        let message = format!("waiting for a certificate from {issuer}");
         plan.activities
             .push(working(Reason::CertificateRequested, message));
     }
-    let terms = terms(snapshot, wanted, tls);
+    let terms = terms(snapshot, desired, tls);
     let (at, step) = keyring.as_ref().map_or((terms.since, Step::Issue), |it| {
-        next_step(it, tls, &terms, is_taken)
+        next_step(it, tls, &terms, is_distributed)
     });
     if at > snapshot.now {
         plan.due = Some(at);
@@ -269,7 +282,7 @@ fn keep_keys(
             .any(|it| it.bootstrapped);
     if keyring.is_none() && had_keys {
         let message =
-            "the keys for TLS were lost, and are made anew: clients must read their binding again"
+            "the TLS keys were lost and are being regenerated. Clients must reload their binding Secret"
                 .to_owned();
         plan.events.push(Event {
             reason: Reason::KeysReplaced,
@@ -292,24 +305,25 @@ fn keep_keys(
     });
 }
 
-/// The condition `Encrypted`: whether it holds, its reason, and its message.
+/// Returns the status, reason and message of the `Encrypted` condition.
 pub(crate) fn verdict(
     snapshot: &Snapshot,
-    wanted: &Wanted,
+    desired: &Wanted,
     status: Option<&TlsStatus>,
 ) -> (bool, Reason, String) {
-    let Some(tls) = &wanted.tls else {
+    let Some(tls) = &desired.tls else {
         return (
             false,
             Reason::Unsupported,
-            "this image has no TLS: clients and their passwords travel in clear text".to_owned(),
+            "this image does not support TLS: client traffic and passwords are unencrypted"
+                .to_owned(),
         );
     };
     let Some(status) = status else {
         return (
             false,
             Reason::TlsChanging,
-            "members were not told yet".to_owned(),
+            "the TLS settings have not been sent to members yet".to_owned(),
         );
     };
     let keyring = Keyring::of(snapshot.objects.secret.as_deref());
@@ -317,13 +331,12 @@ pub(crate) fn verdict(
         let switch = it.trusted_since.map(|since| switch_at(&it, tls, since));
         (it.next.map(|_| switch), it.previous)
     }) {
-        Some((Some(None), _)) => "; members and bindings are told of another authority".to_owned(),
+        Some((Some(None), _)) => "; distributing a new CA to members and bindings".to_owned(),
         Some((Some(Some(at)), _)) => {
-            format!("; bindings have a new authority, which signs from {at} on")
+            format!("; bindings have a new CA, which starts signing at {at}")
         }
         Some((None, Some(_))) => {
-            "; the old authority is trusted until every member serves the new certificate"
-                .to_owned()
+            "; the old CA is trusted until every member serves the new certificate".to_owned()
         }
         _ => String::new(),
     };
@@ -333,29 +346,32 @@ pub(crate) fn verdict(
         .filter(|end| end.0 <= snapshot.now)
     {
         let message = format!(
-            "the certificate ended at {}, and clients refuse it. It is renewed unless the Database is paused or stopped",
+            "the certificate expired at {}, and clients reject it. It is renewed unless the Database is paused or stopped",
             end.0
         );
         return (false, Reason::CertificateExpired, message);
     }
     match status.mode {
-        mode if !status.applied || status.stage != goal(mode) => {
-            (false, Reason::TlsChanging, format!("TLS becomes {mode:?}"))
-        }
+        mode if !status.applied || status.stage != goal(mode) => (
+            false,
+            Reason::TlsChanging,
+            format!("TLS mode is changing to {mode:?}"),
+        ),
         TlsMode::Required => (
             true,
             Reason::TlsRequired,
-            format!("clear text is refused{rotation}"),
+            format!("unencrypted connections are rejected{rotation}"),
         ),
         TlsMode::Optional => (
             false,
             Reason::TlsOptional,
-            format!("members use TLS, and clients may use clear text{rotation}"),
+            format!("members use TLS, but clients may connect unencrypted{rotation}"),
         ),
         TlsMode::Disabled => (
             false,
             Reason::TlsDisabled,
-            "all is in clear text; begin with spec.tls.mode: Optional".to_owned(),
+            "all traffic is unencrypted. To enable TLS, first set spec.tls.mode: Optional"
+                .to_owned(),
         ),
     }
 }

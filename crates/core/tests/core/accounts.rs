@@ -1,4 +1,5 @@
-//! Accounts come, get new passwords, and go. The operator dies after every write, and a binding's password works at every moment.
+//! Account creation, password rotation and deletion. The operator restarts after every write, and
+//! the password in a binding must always work.
 
 use std::cell::Cell;
 
@@ -13,7 +14,7 @@ use serde_json::{Value, json};
 
 use crate::world::{Shape, World, from, merge};
 
-struct Scene {
+struct Fixture {
     world: World,
     accounts: Vec<Shared<DatabaseAccount>>,
     bindings: Vec<Secret>,
@@ -23,9 +24,9 @@ struct Scene {
     is_frozen: bool,
 }
 
-impl Scene {
+impl Fixture {
     fn new() -> Self {
-        let mut world = World::of(Shape::Quorum.with_doors(), json!({"members": 3}));
+        let mut world = World::of(Shape::Quorum.with_tls_and_accounts(), json!({"members": 3}));
         world.settle();
         Self {
             world,
@@ -69,10 +70,10 @@ impl Scene {
         self.settle();
     }
 
-    /// Does the first thing that is to be done; answers whether there was any.
-    fn act(&mut self) -> bool {
+    /// Applies the first pending write. Returns whether there was one.
+    fn apply_next_write(&mut self) -> bool {
         let snapshot = self.world.snapshot();
-        let veiled = self.bindings.iter().cloned().map(|mut it| {
+        let redacted = self.bindings.iter().cloned().map(|mut it| {
             accounts::veil(&mut it);
             it.into()
         });
@@ -86,7 +87,7 @@ impl Scene {
             snapshot: Some(&snapshot),
             wanted: validate::routed(&snapshot).as_ref(),
             accounts: &self.accounts,
-            secrets: &veiled.collect::<Vec<_>>(),
+            secrets: &redacted.collect::<Vec<_>>(),
             lent: &lent.collect::<Vec<_>>(),
             password: &|| {
                 format!(
@@ -122,7 +123,7 @@ impl Scene {
 
     fn settle(&mut self) {
         for _ in 0..20 {
-            self.act();
+            self.apply_next_write();
             self.world.step();
             for binding in &self.bindings {
                 assert!(
@@ -132,7 +133,10 @@ impl Scene {
                 );
             }
         }
-        assert!(!self.act(), "something is written at rest");
+        assert!(
+            !self.apply_next_write(),
+            "unexpected write in the steady state"
+        );
     }
 
     fn login(&self, account: &str) -> (String, String) {
@@ -144,15 +148,15 @@ impl Scene {
         )
     }
 
-    /// On every member that is heard of.
+    /// Whether every reachable member accepts the credentials.
     fn works(&self, (user, password): &(String, String)) -> bool {
         let (name, slot) = user.rsplit_once('_').unwrap();
-        let mut heard = self
+        let mut reachable = self
             .world
             .names()
             .into_iter()
-            .filter(|it| !self.world.silent.contains_key(it));
-        heard.all(|member| {
+            .filter(|it| !self.world.unresponsive.contains_key(it));
+        reachable.all(|member| {
             let files = self.world.unsealed(&member).unwrap();
             files
                 .get(&format!("account.{name}"))
@@ -180,52 +184,71 @@ fn login(binding: &Secret) -> (String, String) {
 }
 
 #[test]
-fn the_old_password_holds_for_the_overlap_and_there_are_never_three() {
-    let mut scene = Scene::new();
-    scene.apply("web-shop", &json!({}));
-    assert_eq!(scene.ready("web-shop"), "True Ready: web_shop can connect");
-    let first = scene.login("web-shop");
-    scene.apply("web-shop", &json!({"rotation": {"requestId": "1"}}));
-    let second = scene.login("web-shop");
-    assert!(first.0 != second.0 && first.1 != second.1 && scene.works(&first));
-    scene.apply("web-shop", &json!({"rotation": {"requestId": "2"}}));
-    assert!(scene.ready("web-shop").starts_with("False RotationPending") && scene.works(&first));
-    scene.world.now += SignedDuration::from_hours(24);
-    scene.settle();
-    assert!(!scene.works(&first) && scene.works(&second) && scene.login("web-shop") != second);
-    assert!(scene.ready("web-shop").starts_with("True"));
+fn old_password_is_valid_during_the_overlap_and_at_most_two_are_valid() {
+    let mut fixture = Fixture::new();
+    fixture.apply("web-shop", &json!({}));
+    assert_eq!(
+        fixture.ready("web-shop"),
+        "True Ready: web_shop can connect"
+    );
+    let first = fixture.login("web-shop");
+    fixture.apply("web-shop", &json!({"rotation": {"requestId": "1"}}));
+    let second = fixture.login("web-shop");
+    assert!(first.0 != second.0 && first.1 != second.1 && fixture.works(&first));
+    fixture.apply("web-shop", &json!({"rotation": {"requestId": "2"}}));
+    assert!(
+        fixture
+            .ready("web-shop")
+            .starts_with("False RotationPending")
+            && fixture.works(&first)
+    );
+    fixture.world.now += SignedDuration::from_hours(24);
+    fixture.settle();
+    assert!(
+        !fixture.works(&first) && fixture.works(&second) && fixture.login("web-shop") != second
+    );
+    assert!(fixture.ready("web-shop").starts_with("True"));
 }
 
 #[test]
-fn a_schedule_rotates_also_while_a_follower_is_away() {
-    let mut scene = Scene::new();
-    scene.apply("shop", &json!({"rotation": {"interval": "30d"}}));
-    let first = scene.login("shop");
-    let leader = scene.world.database.status.clone().unwrap().leader.unwrap();
-    let follower = scene
+fn scheduled_rotation_proceeds_while_a_follower_is_unreachable() {
+    let mut fixture = Fixture::new();
+    fixture.apply("shop", &json!({"rotation": {"interval": "30d"}}));
+    let first = fixture.login("shop");
+    let leader = fixture
+        .world
+        .database
+        .status
+        .clone()
+        .unwrap()
+        .leader
+        .unwrap();
+    let follower = fixture
         .world
         .names()
         .into_iter()
         .find(|it| *it != leader)
         .unwrap();
-    scene.world.silent.insert(follower, 100);
-    scene.world.now += SignedDuration::from_hours(24 * 30);
-    scene.settle();
-    assert_ne!(scene.login("shop"), first);
+    fixture.world.unresponsive.insert(follower, 100);
+    fixture.world.now += SignedDuration::from_hours(24 * 30);
+    fixture.settle();
+    assert_ne!(fixture.login("shop"), first);
 }
 
 #[test]
-fn nothing_is_bound_that_the_engine_was_not_told() {
-    let mut scene = Scene::new();
-    scene.world.edit(json!({"paused": true}));
-    scene.apply("shop", &json!({}));
-    assert!(scene.ready("shop").ends_with("the Database is paused") && scene.bindings.is_empty());
+fn no_binding_is_created_before_the_engine_has_the_account() {
+    let mut fixture = Fixture::new();
+    fixture.world.edit(json!({"paused": true}));
+    fixture.apply("shop", &json!({}));
+    assert!(
+        fixture.ready("shop").ends_with("the Database is paused") && fixture.bindings.is_empty()
+    );
 }
 
 #[test]
-fn a_bad_account_is_refused_by_its_field_and_harms_neither_others_nor_itself() {
-    let mut scene = Scene::new();
-    scene.apply("shop", &json!({}));
+fn invalid_account_is_rejected_by_field_without_affecting_existing_logins() {
+    let mut fixture = Fixture::new();
+    fixture.apply("shop", &json!({}));
     let grant =
         |kind, name, access| json!({"grants": [{"kind": kind, "name": name, "access": access}]});
     for (name, spec, words) in [
@@ -242,7 +265,7 @@ fn a_bad_account_is_refused_by_its_field_and_harms_neither_others_nor_itself() {
         (
             "thief",
             json!({"username": "shop"}),
-            "DatabaseAccount shop has `shop`",
+            "DatabaseAccount shop already uses `shop`",
         ),
         (
             "evil",
@@ -265,56 +288,61 @@ fn a_bad_account_is_refused_by_its_field_and_harms_neither_others_nor_itself() {
             "spec.grants[0].name",
         ),
     ] {
-        scene.apply(name, &spec);
-        assert!(scene.ready(name).contains(words), "{}", scene.ready(name));
-        assert_eq!(scene.bindings.len(), 1);
+        fixture.apply(name, &spec);
+        assert!(
+            fixture.ready(name).contains(words),
+            "{}",
+            fixture.ready(name)
+        );
+        assert_eq!(fixture.bindings.len(), 1);
     }
-    scene.delete("thief");
-    assert!(scene.works(&scene.login("shop")) && scene.accounts.len() == 4);
+    fixture.delete("thief");
+    assert!(fixture.works(&fixture.login("shop")) && fixture.accounts.len() == 4);
 }
 
 #[test]
-fn a_user_is_dropped_only_for_a_deletion_and_locked_in_any_case() {
-    let mut scene = Scene::new();
+fn user_is_always_locked_but_dropped_only_on_deletion() {
+    let mut fixture = Fixture::new();
     for name in ["plain", "owner", "lost"] {
-        scene.apply(name, &json!({}));
+        fixture.apply(name, &json!({}));
     }
-    let logins = ["plain", "owner", "lost"].map(|it| scene.login(it));
-    scene.delete("plain");
-    scene.delete("owner");
+    let logins = ["plain", "owner", "lost"].map(|it| fixture.login(it));
+    fixture.delete("plain");
+    fixture.delete("owner");
     assert!(
-        scene.ready("owner").starts_with("False DropRefused")
-            && scene.ready("owner").ends_with("it owns a table")
+        fixture.ready("owner").starts_with("False DropRefused")
+            && fixture.ready("owner").ends_with("it owns a table")
     );
-    scene.accounts.retain(|it| it.name_any() != "lost");
-    scene.bindings.clear();
-    scene.settle();
-    assert!(logins.iter().all(|it| !scene.works(it)));
-    let told = scene.world.plan().view.unwrap().accounts;
+    fixture.accounts.retain(|it| it.name_any() != "lost");
+    fixture.bindings.clear();
+    fixture.settle();
+    assert!(logins.iter().all(|it| !fixture.works(it)));
+    let actual = fixture.world.plan().view.unwrap().accounts;
     assert_eq!(
-        told.iter()
+        actual
+            .iter()
             .map(|it| (&*it.username, it.drop))
             .collect::<Vec<_>>(),
         [("owner", true)]
     );
-    // The Database's own deletion does not wait for it.
-    scene.world.database.metadata.deletion_timestamp = Some(scene.world.now.into());
-    assert!(scene.act() && scene.accounts.is_empty());
+    // A refused drop does not block the deletion of the Database.
+    fixture.world.database.metadata.deletion_timestamp = Some(fixture.world.now.into());
+    assert!(fixture.apply_next_write() && fixture.accounts.is_empty());
 }
 
 #[test]
 fn the_overlap_begins_when_the_binding_has_the_new_password() {
-    let mut scene = Scene::new();
-    scene.apply("shop", &json!({}));
-    let first = scene.login("shop");
-    scene.is_frozen = true;
-    scene.apply("shop", &json!({"rotation": {"requestId": "1"}}));
-    scene.world.now += SignedDuration::from_hours(48);
-    scene.settle();
-    assert!(scene.ready("shop").starts_with("False BindingPending"));
-    scene.is_frozen = false;
-    scene.settle();
-    assert!(scene.works(&first) && scene.login("shop") != first);
+    let mut fixture = Fixture::new();
+    fixture.apply("shop", &json!({}));
+    let first = fixture.login("shop");
+    fixture.is_frozen = true;
+    fixture.apply("shop", &json!({"rotation": {"requestId": "1"}}));
+    fixture.world.now += SignedDuration::from_hours(48);
+    fixture.settle();
+    assert!(fixture.ready("shop").starts_with("False BindingPending"));
+    fixture.is_frozen = false;
+    fixture.settle();
+    assert!(fixture.works(&first) && fixture.login("shop") != first);
 }
 
 fn password(label: &str, value: &str) -> Vec<Value> {
@@ -324,8 +352,8 @@ fn password(label: &str, value: &str) -> Vec<Value> {
 }
 
 #[test]
-fn a_password_by_hand_is_taken_only_from_a_secret_that_is_lent_and_overlaps_like_any() {
-    let mut scene = Scene::new();
+fn custom_password_requires_a_labeled_secret_and_rotates_with_overlap() {
+    let mut fixture = Fixture::new();
     let (first, second) = ("first-of-sixteen-letters", "second.of_sixteen_letters");
     for (label, value, words) in [
         (
@@ -337,70 +365,70 @@ fn a_password_by_hand_is_taken_only_from_a_secret_that_is_lent_and_overlaps_like
         ("shop", "sixteen letters'; drop", "16 to 128"),
         ("shop", &"x".repeat(200), "16 to 128"),
     ] {
-        scene.lent = password(label, value);
-        scene.apply("shop", &json!({"passwordSecretRef": {"name": "mine"}}));
+        fixture.lent = password(label, value);
+        fixture.apply("shop", &json!({"passwordSecretRef": {"name": "mine"}}));
         assert!(
-            scene.ready("shop").contains(words),
+            fixture.ready("shop").contains(words),
             "{}",
-            scene.ready("shop")
+            fixture.ready("shop")
         );
-        assert!(scene.world.plan().view.unwrap().accounts.is_empty());
+        assert!(fixture.world.plan().view.unwrap().accounts.is_empty());
     }
-    scene.lent = password("shop", &format!("{first}\n"));
-    scene.settle();
-    let old = scene.login("shop");
+    fixture.lent = password("shop", &format!("{first}\n"));
+    fixture.settle();
+    let old = fixture.login("shop");
     assert_eq!(old.1, first);
-    scene.lent = password("shop", second);
-    scene.settle();
-    assert!(scene.login("shop").1 == second && scene.works(&old));
-    // Without the Secret the password stays, and the overlap ends all the same.
-    scene.lent.clear();
-    scene.world.now += SignedDuration::from_hours(24);
-    scene.settle();
-    assert!(scene.ready("shop").starts_with("False InvalidPassword"));
-    assert!(scene.login("shop").1 == second && !scene.works(&old));
-    scene.apply("shop", &json!({"rotation": {"interval": "30d"}}));
-    assert!(scene.ready("shop").contains("it takes only overlap"));
+    fixture.lent = password("shop", second);
+    fixture.settle();
+    assert!(fixture.login("shop").1 == second && fixture.works(&old));
+    // If the Secret is deleted, the password is kept and the overlap still ends.
+    fixture.lent.clear();
+    fixture.world.now += SignedDuration::from_hours(24);
+    fixture.settle();
+    assert!(fixture.ready("shop").starts_with("False InvalidPassword"));
+    assert!(fixture.login("shop").1 == second && !fixture.works(&old));
+    fixture.apply("shop", &json!({"rotation": {"interval": "30d"}}));
+    assert!(fixture.ready("shop").contains("only overlap can be set"));
 }
 
 #[test]
-fn a_binding_goes_to_another_namespace_only_by_the_word_of_both() {
-    let mut scene = Scene::new();
+fn binding_is_copied_to_another_namespace_only_if_both_sides_opt_in() {
+    let mut fixture = Fixture::new();
     let asks = |namespace, home| {
         let labels = json!({"backlot.dev/account": "shop", "backlot.dev/account-namespace": home});
         json!({"metadata": {"name": "shop-account", "namespace": namespace, "labels": labels}})
     };
-    scene.lent = vec![
+    fixture.lent = vec![
         asks("web", "data"),
         asks("thief", "data"),
         asks("victim", "elsewhere"),
     ];
-    scene.apply("shop", &json!({"bindingNamespaces": ["victim", "web"]}));
+    fixture.apply("shop", &json!({"bindingNamespaces": ["victim", "web"]}));
     assert!(
-        scene
+        fixture
             .ready("shop")
-            .contains("namespace victim has not asked for it")
+            .contains("namespace victim has not requested the binding")
     );
-    let first = scene.login("shop");
-    scene.apply(
+    let first = fixture.login("shop");
+    fixture.apply(
         "shop",
         &json!({"rotation": {"requestId": "1", "overlap": "0s"}}),
     );
     assert!(
-        !scene.works(&first),
-        "one that has not asked holds up an overlap"
+        !fixture.works(&first),
+        "a namespace that did not opt in must not extend the overlap"
     );
-    assert_eq!(login(&from(scene.lent[0].clone())), scene.login("shop"));
-    assert!(scene.lent[1..].iter().all(|it| it["data"].is_null()));
-    scene.apply("shop", &json!({"bindingNamespaces": ["web"]}));
-    assert!(scene.ready("shop").starts_with("True"));
+    assert_eq!(login(&from(fixture.lent[0].clone())), fixture.login("shop"));
+    assert!(fixture.lent[1..].iter().all(|it| it["data"].is_null()));
+    fixture.apply("shop", &json!({"bindingNamespaces": ["web"]}));
+    assert!(fixture.ready("shop").starts_with("True"));
 }
 
 #[test]
 fn no_account_is_ready_while_the_ledger_cannot_be_read() {
-    let mut scene = Scene::new();
-    scene.apply("shop", &json!({}));
-    let data = scene
+    let mut fixture = Fixture::new();
+    fixture.apply("shop", &json!({}));
+    let data = fixture
         .world
         .objects
         .secret
@@ -410,20 +438,20 @@ fn no_account_is_ready_while_the_ledger_cannot_be_read() {
         .as_mut()
         .unwrap();
     data.get_mut("secret.accounts.json").unwrap().0.pop();
-    assert!(scene.act() && !scene.act());
-    assert!(scene.ready("shop").starts_with("False SecretUnreadable"));
+    assert!(fixture.apply_next_write() && !fixture.apply_next_write());
+    assert!(fixture.ready("shop").starts_with("False SecretUnreadable"));
 }
 
 #[test]
 fn the_password_is_read_from_the_referenced_key() {
-    let mut scene = Scene::new();
-    scene.lent = password("shop", "value-of-the-default-key");
+    let mut fixture = Fixture::new();
+    fixture.lent = password("shop", "value-of-the-default-key");
     let reference = json!({"name": "mine", "key": "custom"});
-    scene.apply("shop", &json!({"passwordSecretRef": reference}));
-    assert!(scene.ready("shop").contains("key custom of Secret mine"));
+    fixture.apply("shop", &json!({"passwordSecretRef": reference}));
+    assert!(fixture.ready("shop").contains("key custom of Secret mine"));
 
     let value = "value-of-the-custom-key";
-    scene.lent[0]["data"]["custom"] = json!(k8s_openapi::ByteString(value.into()));
-    scene.settle();
-    assert_eq!(scene.login("shop").1, value);
+    fixture.lent[0]["data"]["custom"] = json!(k8s_openapi::ByteString(value.into()));
+    fixture.settle();
+    assert_eq!(fixture.login("shop").1, value);
 }

@@ -1,5 +1,5 @@
-//! A Database of the same name takes back what an earlier one left: never by guess, and never
-//! without its data.
+//! Adoption of retained volumes by a Database of the same name. Adoption requires both a matching
+//! identity and the data.
 
 use backlot_api::labels;
 use kube::ResourceExt;
@@ -14,8 +14,7 @@ const SHAPES: [Shape; 4] = [
     Shape::Leaderless,
 ];
 
-/// A Database that was founded with three members, deleted with its volumes retained, and made
-/// anew.
+/// A Database of three members that was deleted with its volumes retained and then recreated.
 fn recreated(shape: Shape) -> World {
     let mut world = World::ready(shape, json!({"members": 3}));
     world.recreate(json!({"members": 3}));
@@ -35,19 +34,19 @@ fn annotate(world: &mut World, value: Option<&str>) {
     annotations.extend(value.map(|value| (labels::BOOTSTRAPPED.to_owned(), value.to_owned())));
 }
 
-/// Everything that a Database is told whose predecessor left something that does not fit.
+/// The refusal messages for retained objects that cannot be adopted.
 pub fn refusals() -> Vec<String> {
-    let mut said = vec![];
-    let mut told = |change: &dyn Fn(&mut World)| {
+    let mut messages = vec![];
+    let mut collect_refusals = |change: &dyn Fn(&mut World)| {
         let mut world = recreated(Shape::Agent);
         change(&mut world);
-        said.extend(world.refusals());
+        messages.extend(world.refusals());
     };
-    told(&|world| annotate(world, Some("?")));
-    told(&|world| world.objects.claims.clear());
-    told(&|world| world.objects.secret = None);
-    told(&|world| world.edit(json!({"className": "other"})));
-    told(&|world| {
+    collect_refusals(&|world| annotate(world, Some("?")));
+    collect_refusals(&|world| world.objects.claims.clear());
+    collect_refusals(&|world| world.objects.secret = None);
+    collect_refusals(&|world| world.edit(json!({"className": "other"})));
+    collect_refusals(&|world| {
         world
             .objects
             .secret
@@ -59,11 +58,11 @@ pub fn refusals() -> Vec<String> {
             .unwrap()
             .retain(|key, _| key == labels::CLASS);
     });
-    said
+    messages
 }
 
 #[test]
-fn a_database_of_the_same_name_takes_the_volumes_back() {
+fn database_of_the_same_name_adopts_retained_volumes() {
     for shape in SHAPES {
         let mut world = World::ready(shape, json!({"members": 3}));
         let before = world.database.status.clone().unwrap();
@@ -74,7 +73,7 @@ fn a_database_of_the_same_name_takes_the_volumes_back() {
         assert_ne!(after.cluster_uid, world.database.metadata.uid, "{shape:?}");
         assert_eq!(after.groups[0].leader, before.groups[0].leader, "{shape:?}");
         assert_eq!(world.records(), "0:joined 1:joined 2:joined", "{shape:?}");
-        assert_eq!(world.engine.foundings.len(), 1, "{shape:?}");
+        assert_eq!(world.engine.bootstraps.len(), 1, "{shape:?}");
         assert!(world.condition("Ready").starts_with("True"), "{shape:?}");
         for (was, is) in before.groups[0]
             .members
@@ -90,7 +89,7 @@ fn a_database_of_the_same_name_takes_the_volumes_back() {
 }
 
 #[test]
-fn fewer_members_than_volumes_are_shrunk_to_one_by_one() {
+fn adoption_with_fewer_members_scales_down_one_at_a_time() {
     let mut world = World::ready(Shape::Agent, json!({"members": 4}));
     world.recreate(json!({"members": 2}));
     world.settle();
@@ -99,18 +98,18 @@ fn fewer_members_than_volumes_are_shrunk_to_one_by_one() {
 }
 
 #[test]
-fn a_database_whose_status_was_lost_does_not_found_again() {
+fn database_that_lost_its_status_does_not_bootstrap_again() {
     for shape in SHAPES {
         let mut world = World::ready(shape, json!({"members": 3}));
         world.database.status = None;
         world.settle();
         assert_eq!(world.records(), "0:joined 1:joined 2:joined", "{shape:?}");
-        assert_eq!(world.engine.foundings.len(), 1, "{shape:?}");
+        assert_eq!(world.engine.bootstraps.len(), 1, "{shape:?}");
     }
 }
 
 #[test]
-fn a_founding_record_that_cannot_be_read_is_not_taken_for_none() {
+fn unreadable_bootstrap_record_is_not_treated_as_absent() {
     let mut world = recreated(Shape::Agent);
     annotate(&mut world, Some("{\"groups\": 7}"));
     let refusals = world.refusals();
@@ -127,7 +126,7 @@ fn a_founding_record_that_cannot_be_read_is_not_taken_for_none() {
 }
 
 #[test]
-fn an_empty_member_in_place_of_a_lost_leader_is_not_made_the_leader() {
+fn lost_leader_is_not_replaced_by_an_empty_member() {
     let mut world = recreated(Shape::Agent);
     world.remove_claim("orders-0");
     world.settle_with_obstacles();
@@ -139,18 +138,18 @@ fn an_empty_member_in_place_of_a_lost_leader_is_not_made_the_leader() {
     assert_eq!(
         status.leader.as_deref(),
         Some("orders-1"),
-        "who has data leads"
+        "a member with data must be the leader"
     );
     assert!(
         world
             .condition("Degraded")
             .contains("VolumeLost: claim orders-0")
     );
-    assert_eq!(world.engine.foundings.len(), 1);
+    assert_eq!(world.engine.bootstraps.len(), 1);
 }
 
 #[test]
-fn a_founded_cluster_without_any_volume_is_not_waited_for() {
+fn bootstrapped_cluster_without_volumes_is_rejected() {
     for shape in SHAPES {
         let mut world = recreated(shape);
         let names: Vec<_> = world
@@ -165,9 +164,9 @@ fn a_founded_cluster_without_any_volume_is_not_waited_for() {
         assert_eq!(
             world.refusals(),
             [
-                "RetainedVolumesMissing: Secret orders-cluster tells of a founded cluster, but \
-                 none of its volumes is here. Restore the claims orders-*, or delete the Secret \
-                 to begin with an empty database"
+                "RetainedVolumesMissing: Secret orders-cluster records a bootstrapped cluster, but \
+                 none of its volumes exists. Restore the claims orders-*, or delete the Secret \
+                 to start with an empty database"
             ]
         );
         world.objects.secret = None;
@@ -199,7 +198,7 @@ fn another_class_does_not_get_the_volumes() {
         world.refusals(),
         [
             "RetainedClassMismatch: volumes and Secret orders-cluster of an earlier Database \
-             orders of class acme are still here, not other. Choose another name, or delete the \
+             orders of class acme still exist and cannot be used with class other. Choose another name, or delete the \
              Secret and the claims orders-*"
         ]
     );
@@ -234,7 +233,7 @@ fn a_secret_that_names_no_cluster_or_another_one_is_not_used() {
 }
 
 #[test]
-fn a_member_that_left_is_not_taken_back() {
+fn member_that_left_is_not_adopted() {
     let mut world = World::ready(Shape::Agent, json!({"members": 3}));
     world.edit(json!({"members": 2}));
     world.settle();
@@ -244,7 +243,7 @@ fn a_member_that_left_is_not_taken_back() {
 }
 
 #[test]
-fn a_member_whose_leave_was_proven_is_marked_before_its_pod_goes() {
+fn member_that_left_is_marked_before_its_pod_is_deleted() {
     let mut world = World::ready(Shape::Agent, json!({"members": 3}));
     world.edit(json!({"members": 2}));
     world.until("orders-2 left", |world| world.records().contains("2:left"));
@@ -260,12 +259,12 @@ fn a_member_whose_leave_was_proven_is_marked_before_its_pod_goes() {
 }
 
 #[test]
-fn without_a_record_nothing_is_founded_before_every_earlier_volume_was_looked_into() {
+fn bootstrap_without_a_record_waits_until_all_retained_volumes_are_inspected() {
     let mut world = recreated(Shape::Agent);
     annotate(&mut world, None);
-    // One volume is empty, the others hold data and are not heard of at first.
+    // One volume is empty. The other two have data, but their agents are initially unreachable.
     world.volume("orders-2").has_data = false;
-    world.silent = [("orders-0".into(), 20), ("orders-1".into(), 20)].into();
+    world.unresponsive = [("orders-0".into(), 20), ("orders-1".into(), 20)].into();
     (0..10).for_each(|_| drop(world.step()));
     assert!(
         world.condition("Ready").contains("WaitingForMembers"),
@@ -280,7 +279,7 @@ fn without_a_record_nothing_is_founded_before_every_earlier_volume_was_looked_in
         "{}",
         world.condition("Degraded")
     );
-    assert_eq!(world.engine.foundings.len(), 1);
+    assert_eq!(world.engine.bootstraps.len(), 1);
     assert_eq!(
         world.database.status.as_ref().unwrap().groups[0].bootstrap_member,
         None
@@ -288,10 +287,10 @@ fn without_a_record_nothing_is_founded_before_every_earlier_volume_was_looked_in
 }
 
 #[test]
-fn a_founding_that_was_begun_is_finished_by_its_founder_only() {
+fn only_the_bootstrap_member_completes_an_interrupted_bootstrap() {
     let mut world = World::new(Shape::Agent, json!({"members": 3}));
-    world.until("founded", |world| !world.engine.foundings.is_empty());
-    let founder = world.database.status.as_ref().unwrap().groups[0]
+    world.until("founded", |world| !world.engine.bootstraps.is_empty());
+    let bootstrap_member = world.database.status.as_ref().unwrap().groups[0]
         .bootstrap_member
         .clone();
     assert!(!world.database.status.as_ref().unwrap().groups[0].bootstrapped);
@@ -299,11 +298,11 @@ fn a_founding_that_was_begun_is_finished_by_its_founder_only() {
     world.step();
     assert_eq!(
         world.database.status.as_ref().unwrap().groups[0].bootstrap_member,
-        founder
+        bootstrap_member
     );
     world.settle();
     assert!(world.condition("Ready").starts_with("True"));
-    assert_eq!(world.engine.foundings.len(), 1);
+    assert_eq!(world.engine.bootstraps.len(), 1);
 }
 
 fn images(world: &World) -> Vec<String> {
@@ -325,7 +324,7 @@ fn publish(world: &mut World, version: &str, digest: &str) {
 }
 
 #[test]
-fn data_goes_to_no_image_before_the_one_that_wrote_it_is_known() {
+fn adoption_waits_until_the_image_that_wrote_the_data_is_inspected() {
     for version in ["1.2.4", "2.0.0"] {
         let mut world = recreated(Shape::Agent);
         let (known, first) = (world.images.clone(), world.image.clone());
@@ -347,18 +346,18 @@ fn data_goes_to_no_image_before_the_one_that_wrote_it_is_known() {
 }
 
 #[test]
-fn members_that_are_taken_back_begin_with_their_image_and_change_it_one_by_one() {
+fn adopted_members_start_with_their_old_image_and_update_one_at_a_time() {
     let mut world = recreated(Shape::Quorum);
     publish(&mut world, "1.2.4", "24");
     world.until("pods", |world| images(world).len() == 3);
     assert_eq!(images(&world), ["00"; 3]);
-    // The world refuses a second member that is taken down beside the first.
+    // The simulation panics if two members are disrupted at the same time.
     world.settle();
     assert_eq!(images(&world), ["24"; 3]);
 }
 
 #[test]
-fn a_lost_status_restarts_nobody_whatever_members_run() {
+fn lost_status_restarts_no_member_after_an_update() {
     for shape in SHAPES {
         let mut world = World::ready(shape, json!({"members": 3}));
         world.edit(json!({"resources": {"limits": {"memory": "1Gi"}}}));

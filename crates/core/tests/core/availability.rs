@@ -4,28 +4,30 @@ use backlot_standard::result::ClusterHealth;
 use backlot_standard::status::MemberStatus;
 use serde_json::json;
 
-use crate::conditions::{SHAPES, judged, report};
+use crate::conditions::{SHAPES, condition_text, report};
 use crate::world::{Shape, World};
 
-/// A way in which a member that runs says that it takes no writes.
-type Answer = fn(&mut MemberStatus);
+/// Changes the status of a running member to report that it cannot accept writes.
+type StatusChange = fn(&mut MemberStatus);
 
 #[test]
-fn who_runs_and_takes_no_writes_is_not_available() {
-    let no_quorum: Answer = |it| it.health.as_mut().unwrap().cluster = ClusterHealth::NoQuorum;
-    let partly_lost: Answer = |it| it.health.as_mut().unwrap().cluster = ClusterHealth::PartlyLost;
-    let not_writable: Answer = |it| it.role.as_mut().unwrap().writable = false;
-    let not_ready: Answer = |it| {
+fn running_members_that_reject_writes_are_not_available() {
+    let no_quorum: StatusChange =
+        |it| it.health.as_mut().unwrap().cluster = ClusterHealth::NoQuorum;
+    let partly_lost: StatusChange =
+        |it| it.health.as_mut().unwrap().cluster = ClusterHealth::PartlyLost;
+    let not_writable: StatusChange = |it| it.role.as_mut().unwrap().writable = false;
+    let not_ready: StatusChange = |it| {
         let health = it.health.as_mut().unwrap();
         health.ready = false;
         health.reasons = vec!["TooFewCopies".into()];
     };
-    let nobody = "no member reports that it takes writes";
-    let no_leader = format!("False NoWritableLeader: {nobody}");
-    let none_serves = format!("False NoServingMember: {nobody}");
-    let refuses = "False NoWritableLeader: orders-0 leads, and cannot serve now: TooFewCopies";
-    let waits = "False NoQuorum: orders-0 leads and says: the cluster has no quorum";
-    for (shape, answer, wanted) in [
+    let no_writer = "no member reports that it accepts writes";
+    let no_leader = format!("False NoWritableLeader: {no_writer}");
+    let none_serves = format!("False NoServingMember: {no_writer}");
+    let refuses = "False NoWritableLeader: leader orders-0 is not ready: TooFewCopies";
+    let waits = "False NoQuorum: leader orders-0 reports: the cluster has no quorum";
+    for (shape, change, expected) in [
         (Shape::Agent, not_ready, refuses),
         (Shape::Agent, no_quorum, waits),
         (Shape::Quorum, not_ready, refuses),
@@ -36,9 +38,13 @@ fn who_runs_and_takes_no_writes_is_not_available() {
     ] {
         let mut snapshot = World::ready(shape, json!({"members": 3})).snapshot();
         for member in ["orders-0", "orders-1", "orders-2"] {
-            answer(report(&mut snapshot, member));
+            change(report(&mut snapshot, member));
         }
-        assert_eq!(judged(&snapshot, "Available"), wanted, "{shape:?}");
+        assert_eq!(
+            condition_text(&snapshot, "Available"),
+            expected,
+            "{shape:?}"
+        );
     }
 }
 
@@ -50,10 +56,10 @@ fn a_resource_limit_that_blocks_writes_makes_the_database_unavailable() {
         health.reasons = vec!["WritesBlocked".into()];
         health.message = "the volume is full".into();
         assert_eq!(
-            judged(&snapshot, "Available"),
+            condition_text(&snapshot, "Available"),
             "False WritesBlocked: orders-0 rejects writes: the volume is full"
         );
-        assert!(judged(&snapshot, "Ready").starts_with("False WritesBlocked"));
+        assert!(condition_text(&snapshot, "Ready").starts_with("False WritesBlocked"));
 
         let volumes = &mut report(&mut snapshot, "orders-0").nearly_full;
         volumes.insert("data".to_owned(), 91);
@@ -68,8 +74,8 @@ fn a_resource_limit_that_blocks_writes_makes_the_database_unavailable() {
                     .unwrap()
                     .cluster = cluster;
             }
-            assert!(judged(&snapshot, "Ready").starts_with("False WritesBlocked"));
-            assert!(judged(&snapshot, "Degraded").starts_with(degraded));
+            assert!(condition_text(&snapshot, "Ready").starts_with("False WritesBlocked"));
+            assert!(condition_text(&snapshot, "Degraded").starts_with(degraded));
         }
     }
 }

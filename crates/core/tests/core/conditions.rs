@@ -1,4 +1,4 @@
-//! Status: honest, stable, and small.
+//! Accuracy, stability and size of the Database status.
 
 use backlot_api::Reason;
 use backlot_api::database::DatabaseStatus;
@@ -21,7 +21,7 @@ pub const SHAPES: [Shape; 4] = [
     Shape::Leaderless,
 ];
 
-/// What the report of a member is changed to.
+/// Returns a member's status in the snapshot for modification.
 pub fn report<'a>(snapshot: &'a mut Snapshot, member: &str) -> &'a mut MemberStatus {
     match snapshot.agents.get_mut(member) {
         Some(Observed::Known(status)) => status,
@@ -35,8 +35,8 @@ pub fn reconciled(snapshot: &Snapshot) -> DatabaseStatus {
     status::status(snapshot, &validation, &plan)
 }
 
-/// A condition of what was seen, as `status reason: message`.
-pub fn judged(snapshot: &Snapshot, kind: &str) -> String {
+/// Reconciles the snapshot and returns a condition as `status reason: message`.
+pub fn condition_text(snapshot: &Snapshot, kind: &str) -> String {
     let status = reconciled(snapshot);
     let mut conditions = status.conditions.iter();
     let condition = conditions.find(|known| known.type_ == kind).unwrap();
@@ -58,7 +58,7 @@ fn times(world: &World) -> Vec<(String, String)> {
 }
 
 #[test]
-fn a_ready_database_says_so_in_every_field() {
+fn ready_database_has_a_complete_status() {
     for shape in SHAPES {
         let world = World::ready(shape, json!({"members": 3}));
         let status = world.database.status.clone().unwrap();
@@ -82,16 +82,16 @@ fn a_ready_database_says_so_in_every_field() {
         );
         assert_eq!(
             world.condition("Progressing"),
-            "False Settled: nothing is to be changed"
+            "False Settled: no changes are pending"
         );
         assert_eq!(
             world.condition("Degraded"),
-            "False Healthy: all members are well"
+            "False Healthy: all members are healthy"
         );
         let available = match shape {
-            Shape::Leaderless | Shape::Parts => "True MembersServing: members serve",
+            Shape::Leaderless | Shape::Parts => "True MembersServing: members are serving clients",
             Shape::Quorum | Shape::Agent | Shape::Elected | Shape::Together => {
-                "True LeaderWritable: orders-0 takes writes; durability Quorum"
+                "True LeaderWritable: orders-0 accepts writes; durability Quorum"
             }
         };
         assert_eq!(world.condition("Available"), available, "{shape:?}");
@@ -108,35 +108,35 @@ fn a_ready_database_says_so_in_every_field() {
 }
 
 #[test]
-fn a_volume_that_fills_up_is_told_before_it_is_full() {
+fn nearly_full_volume_is_reported() {
     let world = World::ready(Shape::Agent, json!({"members": 3}));
     let mut snapshot = world.snapshot();
     let mut fill = |percent: u8| {
         let volumes = &mut report(&mut snapshot, "orders-1").nearly_full;
         volumes.insert("data".to_owned(), percent);
-        ["Ready", "Progressing", "Degraded"].map(|kind| judged(&snapshot, kind))
+        ["Ready", "Progressing", "Degraded"].map(|kind| condition_text(&snapshot, kind))
     };
-    let told = |percent: u8| {
+    let actual = |percent: u8| {
         format!(
             "VolumeNearlyFull: volume data of orders-1 is {percent} % full: raise spec.storage.size, or delete \
-             data that nobody needs"
+             unneeded data"
         )
     };
     let ready = "True Ready: 3 of 3 members are ready".to_owned();
-    let well = "False Healthy: all members are well".to_owned();
+    let healthy = "False Healthy: all members are healthy".to_owned();
     assert_eq!(
         fill(80),
-        [ready.clone(), format!("False {}", told(80)), well]
+        [ready.clone(), format!("False {}", actual(80)), healthy]
     );
     let late = [
         ready,
-        format!("False {}", told(95)),
-        format!("True {}", told(95)),
+        format!("False {}", actual(95)),
+        format!("True {}", actual(95)),
     ];
     assert_eq!(fill(95), late);
-    // Who is not well comes first.
+    // An unhealthy member takes precedence.
     report(&mut snapshot, "orders-2").health = None;
-    let degraded = judged(&snapshot, "Degraded");
+    let degraded = condition_text(&snapshot, "Degraded");
     assert!(degraded.starts_with("True MembersNotReady"), "{degraded}");
 }
 
@@ -158,39 +158,39 @@ fn a_transition_time_changes_with_its_status_only() {
     assert!(
         world
             .condition("Progressing")
-            .ends_with("orders-1 comes back")
+            .ends_with("orders-1 is recovering")
     );
-    let unwell = times(&world);
+    let unhealthy = times(&world);
     world.edit(json!({"config": {"no-such-key": 1}}));
     world.step();
     assert_eq!(
         times(&world),
-        unwell,
+        unhealthy,
         "other reasons and messages are no transition"
     );
     assert_eq!(
         world.condition("Available"),
-        "True LeaderWritable: orders-0 takes writes; durability Quorum",
-        "what runs is still told"
+        "True LeaderWritable: orders-0 accepts writes; durability Quorum",
+        "availability is still reported"
     );
 }
 
 #[test]
-fn available_is_what_members_say_themselves() {
+fn availability_follows_member_reports() {
     for shape in [Shape::Quorum, Shape::Agent] {
         let mut world = World::ready(shape, json!({"members": 3}));
-        world.silent = ["orders-0", "orders-1", "orders-2"]
+        world.unresponsive = ["orders-0", "orders-1", "orders-2"]
             .map(|name| (name.to_owned(), 3))
             .into();
         world.step();
         assert_eq!(
             world.condition("Available"),
-            "False NoWritableLeader: no member reports that it takes writes"
+            "False NoWritableLeader: no member reports that it accepts writes"
         );
         assert!(
             world
                 .condition("Degraded")
-                .contains("orders-0 (not reached: timeout)"),
+                .contains("orders-0 (unreachable: timeout)"),
             "{}",
             world.condition("Degraded")
         );
@@ -201,12 +201,12 @@ fn available_is_what_members_say_themselves() {
     world.pass(crate::world::Fault::default());
     assert_eq!(
         world.condition("Available"),
-        "True MembersServing: members serve"
+        "True MembersServing: members are serving clients"
     );
     assert!(world.condition("Ready").starts_with("False"));
 }
 
-/// Steps until the Database is ready, and answers what `Progressing` said first.
+/// Steps until the Database is ready and returns its first `Progressing` condition.
 fn watch_creation(world: &mut World) -> String {
     world.step();
     let first = world.condition("Progressing");
@@ -222,24 +222,24 @@ fn watch_creation(world: &mut World) -> String {
 }
 
 #[test]
-fn a_healthy_creation_is_work_and_never_a_fault() {
+fn healthy_creation_is_progressing_and_never_degraded() {
     for shape in SHAPES {
         let mut world = World::new(shape, json!({"members": 3}));
         assert_eq!(
             watch_creation(&mut world),
-            "True Creating: keys, volumes and members are made",
+            "True Creating: creating keys, volumes and members",
             "{shape:?}"
         );
-        // Nor is it when an earlier database's volumes are taken back.
+        // Adopting retained volumes must not report `Degraded` either.
         world.recreate(json!({"members": 3}));
         assert!(watch_creation(&mut world).starts_with("True"), "{shape:?}");
     }
 }
 
 #[test]
-fn a_member_that_has_joined_and_never_serves_is_unhealthy_in_the_end() {
+fn joined_member_that_never_serves_is_unhealthy_after_the_startup_timeout() {
     let mut world = World::new(Shape::Agent, json!({"members": 1}));
-    world.until("it has founded", |world| {
+    world.until("bootstrap is complete", |world| {
         let mut journals = world.volumes.values().flat_map(|volume| &volume.journal);
         journals.any(|(_, report)| report.state == OperationState::Done)
     });
@@ -247,23 +247,23 @@ fn a_member_that_has_joined_and_never_serves_is_unhealthy_in_the_end() {
     report(&mut snapshot, "orders-0").health = None;
     snapshot.database.status = Some(reconciled(&snapshot));
     assert_eq!(
-        judged(&snapshot, "Degraded"),
-        "False Healthy: nothing is wrong"
+        condition_text(&snapshot, "Degraded"),
+        "False Healthy: no problems detected"
     );
     assert_eq!(
-        judged(&snapshot, "Progressing"),
-        "True Joining: orders-0 has joined and catches up"
+        condition_text(&snapshot, "Progressing"),
+        "True Joining: orders-0 has joined and is catching up"
     );
     let startup = world.image.manifest.startup.max_seconds;
     snapshot.now += jiff::SignedDuration::from_secs(i64::from(startup) + 1);
     assert_eq!(
-        judged(&snapshot, "Degraded"),
+        condition_text(&snapshot, "Degraded"),
         "True MembersNotReady: orders-0 (running)"
     );
 }
 
 #[test]
-fn an_engine_that_does_not_start_is_told_before_its_member_has_joined() {
+fn start_failure_is_reported_before_the_member_has_joined() {
     let mut world = World::new(Shape::Agent, json!({"members": 3}));
     world.until("an operation", |world| !world.delivered.is_empty());
     let mut snapshot = world.snapshot();
@@ -274,30 +274,30 @@ fn an_engine_that_does_not_start_is_told_before_its_member_has_joined() {
         })
     };
     report(&mut snapshot, "orders-1").blocked = blocked("WaitingForFounding", "its turn comes");
-    assert!(judged(&snapshot, "Degraded").starts_with("False"));
+    assert!(condition_text(&snapshot, "Degraded").starts_with("False"));
     report(&mut snapshot, "orders-0").blocked = blocked("StartFailed", "no greeting");
     let why = "orders-0 (StartFailed: no greeting)";
     assert_eq!(
-        judged(&snapshot, "Degraded"),
+        condition_text(&snapshot, "Degraded"),
         format!("True MembersNotReady: {why}")
     );
     assert_eq!(
-        judged(&snapshot, "Ready"),
+        condition_text(&snapshot, "Ready"),
         format!("False MembersNotReady: 0 of 3 members are ready; {why}")
     );
 }
 
 #[test]
-fn another_level_of_durability_is_told() {
+fn durability_change_is_reported() {
     let mut world = World::ready(Shape::Agent, json!({"members": 3}));
     world.edit(json!({"members": 2}));
     let plan = world.step().plan;
     let durability = plan.view.unwrap().durability.unwrap();
     assert_eq!(format!("{durability:?}"), "Async");
-    let told = plan.events.iter().map(|event| event.message.as_str());
+    let actual = plan.events.iter().map(|event| event.message.as_str());
     assert_eq!(
-        told.collect::<Vec<_>>(),
-        ["acknowledged writes are Async from now on, no longer Quorum"]
+        actual.collect::<Vec<_>>(),
+        ["the durability of acknowledged writes changed from Quorum to Async"]
     );
     let again = world.step().plan.events;
     assert!(
@@ -308,12 +308,12 @@ fn another_level_of_durability_is_told() {
     world.settle();
     assert_eq!(
         world.condition("Available"),
-        "True LeaderWritable: orders-0 takes writes; durability Async"
+        "True LeaderWritable: orders-0 accepts writes; durability Async"
     );
 }
 
 #[test]
-fn of_two_members_that_claim_to_lead_the_newer_one_is_believed() {
+fn leader_with_the_newer_term_is_reported() {
     let world = World::ready(Shape::Quorum, json!({"members": 3}));
     let mut snapshot = world.snapshot();
     let mut claim = |name: &str, kind, term| {
@@ -332,7 +332,7 @@ fn of_two_members_that_claim_to_lead_the_newer_one_is_believed() {
 }
 
 #[test]
-fn a_database_is_not_ready_while_an_edit_is_not_in_force() {
+fn database_is_not_ready_until_an_edit_is_applied() {
     let world = World::ready(Shape::Agent, json!({"members": 3}));
     let snapshot = world.snapshot();
     let validation = validate::validate(&snapshot);
@@ -347,7 +347,7 @@ fn a_database_is_not_ready_while_an_edit_is_not_in_force() {
             message: "why".to_owned(),
         });
         let conditions = status::status(&snapshot, &validation, &plan).conditions;
-        let told = |kind: &str| {
+        let actual = |kind: &str| {
             let mut conditions = conditions.iter();
             conditions
                 .find(|it| it.type_ == kind)
@@ -355,13 +355,13 @@ fn a_database_is_not_ready_while_an_edit_is_not_in_force() {
                 .status
                 .clone()
         };
-        assert_eq!(told("Ready"), expected, "{reason}");
-        assert_eq!(told("Available"), "True", "clients are served");
+        assert_eq!(actual("Ready"), expected, "{reason}");
+        assert_eq!(actual("Available"), "True", "clients are served");
     }
 }
 
 #[test]
-fn obstacles_come_before_work_and_messages_are_cut() {
+fn blockers_take_precedence_over_progress_and_messages_are_truncated() {
     let world = World::ready(Shape::Agent, json!({"members": 3}));
     let snapshot = world.snapshot();
     let accepted = validate::validate(&snapshot);
@@ -422,23 +422,23 @@ fn obstacles_come_before_work_and_messages_are_cut() {
 }
 
 #[test]
-fn a_member_that_is_not_well_is_named_with_the_reason() {
+fn unhealthy_member_is_reported_with_the_reason() {
     let mut world = World::ready(Shape::Agent, json!({"members": 3}));
-    world.silent.insert("orders-2".into(), 9);
+    world.unresponsive.insert("orders-2".into(), 9);
     (0..3).for_each(|_| drop(world.step()));
     assert_eq!(
         world.condition("Ready"),
-        "False MembersNotReady: 2 of 3 members are ready; orders-2 (not reached: timeout)"
+        "False MembersNotReady: 2 of 3 members are ready; orders-2 (unreachable: timeout)"
     );
     assert_eq!(
         world.database.status.as_ref().unwrap().summary.as_deref(),
-        Some("Degraded: orders-2 (not reached: timeout)")
+        Some("Degraded: orders-2 (unreachable: timeout)")
     );
     assert!(world.condition("Progressing").starts_with("False Settled"));
 }
 
 #[test]
-fn a_majority_that_is_gone_is_named() {
+fn quorum_loss_is_reported() {
     let mut snapshot = World::ready(Shape::Elected, json!({"members": 3})).snapshot();
     report(&mut snapshot, "orders-0")
         .role
@@ -450,24 +450,24 @@ fn a_majority_that_is_gone_is_named() {
         snapshot.agents.insert(lost.into(), silence);
     }
     assert_eq!(
-        judged(&snapshot, "Available"),
-        "False NoQuorum: 1 of 3 members that vote can be reached; 2 are needed to take writes"
+        condition_text(&snapshot, "Available"),
+        "False NoQuorum: 1 of 3 voting members are reachable; 2 are needed to accept writes"
     );
 }
 
-/// Its connection is given up seconds later.
+/// The connection to the old leader times out only seconds after the election.
 #[test]
-fn a_leader_whose_successor_was_elected_is_not_well_by_its_last_word() {
+fn stale_status_of_a_replaced_leader_does_not_count_as_healthy() {
     let mut snapshot = World::ready(Shape::Elected, json!({"members": 3})).snapshot();
     let old = report(&mut snapshot, "orders-0").clone();
     let next = report(&mut snapshot, "orders-1");
     next.role.clone_from(&old.role);
     let election = next.election.as_mut().unwrap();
     (election.term, election.leader) = (election.term + 1, "orders-1".into());
-    let said = judged(&snapshot, "Ready");
-    assert!(said.starts_with("False"), "{said}");
+    let reported = condition_text(&snapshot, "Ready");
+    assert!(reported.starts_with("False"), "{reported}");
     assert!(
-        said.contains("orders-0 (not heard of since election"),
-        "{said}"
+        reported.contains("orders-0 (no report since election"),
+        "{reported}"
     );
 }

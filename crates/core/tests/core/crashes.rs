@@ -1,11 +1,10 @@
-//! The operator dies after every single act of a change, and the next one ends where an undisturbed
-//! one does.
+//! Crashes the operator after each action of a change. The result must match a run without crashes.
 
 use serde_json::{Value, json};
 
 use crate::world::{Fault, Shape, World};
 
-/// Drives to the end, dying once after `at` acts in all; answers whether there were that many.
+/// Reconciles until the operator crashes after `at` actions. Returns `false` if it settled first.
 fn drive(world: &mut World, at: usize) -> bool {
     let first = world.acts();
     let mut quiet = 0;
@@ -25,7 +24,12 @@ fn drive(world: &mut World, at: usize) -> bool {
     false
 }
 
-fn everywhere(shape: Shape, first: &Value, change: &Value, check: impl Fn(&World, usize)) {
+fn crash_at_each_action(
+    shape: Shape,
+    first: &Value,
+    change: &Value,
+    check: impl Fn(&World, usize),
+) {
     let ready = (!first.is_null()).then(|| World::ready(shape, first.clone()));
     for at in 0.. {
         let mut world = match &ready {
@@ -36,23 +40,23 @@ fn everywhere(shape: Shape, first: &Value, change: &Value, check: impl Fn(&World
                 world
             }
         };
-        let died = drive(&mut world, at);
+        let crashed = drive(&mut world, at);
         let plan = world.settle();
         assert_eq!(plan.activities, [], "{shape:?} {change} after {at}");
         assert!(
             world.condition("Ready").starts_with("True"),
             "{shape:?} {change} after {at}"
         );
-        assert_eq!(world.engine.foundings.len(), 1);
+        assert_eq!(world.engine.bootstraps.len(), 1);
         check(&world, at);
-        if !died {
+        if !crashed {
             return;
         }
     }
 }
 
 #[test]
-fn a_crash_after_any_act_of_a_creation_changes_nothing_in_the_end() {
+fn creation_converges_after_a_crash_at_any_action() {
     for shape in [
         Shape::Quorum,
         Shape::Agent,
@@ -60,7 +64,7 @@ fn a_crash_after_any_act_of_a_creation_changes_nothing_in_the_end() {
         Shape::Leaderless,
         Shape::Together,
     ] {
-        everywhere(shape, &Value::Null, &json!({"members": 3}), |world, at| {
+        crash_at_each_action(shape, &Value::Null, &json!({"members": 3}), |world, at| {
             assert_eq!(
                 world.records(),
                 "0:joined 1:joined 2:joined",
@@ -71,14 +75,14 @@ fn a_crash_after_any_act_of_a_creation_changes_nothing_in_the_end() {
 }
 
 #[test]
-fn a_crash_after_any_act_of_growing_changes_nothing_in_the_end() {
+fn scale_up_converges_after_a_crash_at_any_action() {
     for shape in [
         Shape::Quorum,
         Shape::Agent,
         Shape::Elected,
         Shape::Leaderless,
     ] {
-        everywhere(
+        crash_at_each_action(
             shape,
             &json!({"members": 1}),
             &json!({"members": 3}),
@@ -94,7 +98,7 @@ fn a_crash_after_any_act_of_growing_changes_nothing_in_the_end() {
 }
 
 #[test]
-fn a_crash_after_any_act_of_shrinking_changes_nothing_in_the_end() {
+fn scale_down_converges_after_a_crash_at_any_action() {
     for shape in [
         Shape::Quorum,
         Shape::Agent,
@@ -103,7 +107,7 @@ fn a_crash_after_any_act_of_shrinking_changes_nothing_in_the_end() {
     ] {
         for policy in ["Retain", "Delete"] {
             let first = json!({"members": 3, "deletionPolicy": policy});
-            everywhere(shape, &first, &json!({"members": 1}), |world, at| {
+            crash_at_each_action(shape, &first, &json!({"members": 1}), |world, at| {
                 assert_eq!(world.records(), "0:joined", "{shape:?} after {at}");
                 let claims = world.objects.claims.len() / world.image.manifest.volumes.len();
                 assert_eq!(
@@ -117,9 +121,9 @@ fn a_crash_after_any_act_of_shrinking_changes_nothing_in_the_end() {
 }
 
 #[test]
-fn a_crash_after_any_act_of_a_rolling_restart_changes_nothing_in_the_end() {
+fn rolling_restart_converges_after_a_crash_at_any_action() {
     for shape in [Shape::Quorum, Shape::Agent] {
-        everywhere(
+        crash_at_each_action(
             shape,
             &json!({"members": 3}),
             &json!({"config": {"max-connections": 99}}),
@@ -136,7 +140,7 @@ fn a_crash_after_any_act_of_a_rolling_restart_changes_nothing_in_the_end() {
 }
 
 #[test]
-fn a_crash_after_any_act_of_an_update_changes_nothing_in_the_end() {
+fn update_converges_after_a_crash_at_any_action() {
     for shape in [
         Shape::Quorum,
         Shape::Agent,
@@ -145,7 +149,7 @@ fn a_crash_after_any_act_of_an_update_changes_nothing_in_the_end() {
     ] {
         let change =
             json!({"resources": {"limits": {"memory": "1Gi"}}, "config": {"max-connections": 99}});
-        everywhere(shape, &json!({"members": 3}), &change, |world, at| {
+        crash_at_each_action(shape, &json!({"members": 3}), &change, |world, at| {
             let revisions = world.members().into_iter().map(|member| member.revision);
             assert_eq!(
                 revisions.collect::<Vec<_>>(),
@@ -157,7 +161,7 @@ fn a_crash_after_any_act_of_an_update_changes_nothing_in_the_end() {
 }
 
 #[test]
-fn nobody_goes_down_by_an_old_decision_beside_a_member_that_was_lost_since() {
+fn recorded_restart_waits_if_another_member_was_lost_since() {
     for shape in [
         Shape::Quorum,
         Shape::Agent,
@@ -170,14 +174,15 @@ fn nobody_goes_down_by_an_old_decision_beside_a_member_that_was_lost_since() {
         ] {
             let mut world = World::ready(shape, json!({"members": 3}));
             world.edit(change.clone());
-            world.until("it is decided who goes first", |world| {
+            world.until("the first member is selected", |world| {
                 let status = world.database.status.as_ref().unwrap();
                 !status.groups[0].changes.is_empty()
             });
             let is_up = |name: &&str| world.is_up(name);
             let all = ["orders-0", "orders-1", "orders-2"];
             assert_eq!(all.iter().filter(|it| is_up(it)).count(), 3);
-            // The operator dies before it acts, and another member's node with it.
+            // The operator crashes before the restart, and another member's node fails at the same
+            // time.
             world.restart_operator();
             world.remove_pod("orders-2");
             world.unschedulable.insert("orders-2".into());
@@ -189,14 +194,14 @@ fn nobody_goes_down_by_an_old_decision_beside_a_member_that_was_lost_since() {
             world.unschedulable.clear();
             world.settle();
             assert!(world.condition("Ready").starts_with("True"));
-            let settled = "False Settled: nothing is to be changed";
+            let settled = "False Settled: no changes are pending";
             assert_eq!(world.condition("Progressing"), settled);
         }
     }
 }
 
 #[test]
-fn a_crash_after_any_act_of_a_deletion_changes_nothing_in_the_end() {
+fn deletion_converges_after_a_crash_at_any_action() {
     let ready = World::ready(
         Shape::Leaderless,
         json!({"members": 3, "deletionPolicy": "Delete"}),

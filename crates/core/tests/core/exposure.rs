@@ -1,4 +1,4 @@
-//! Clients outside are let in as far as it was asked for and allowed, and nothing of it stays afterwards.
+//! External access matches the spec and the installation's policy, and is cleaned up when disabled.
 
 use backlot_core::database::{reconcile, status};
 use backlot_core::lifecycle::validate;
@@ -13,7 +13,7 @@ fn balancer() -> Value {
 }
 
 fn ready(spec: Value) -> World {
-    let mut world = World::of(Shape::Quorum.with_doors(), json!({"members": 3}));
+    let mut world = World::of(Shape::Quorum.with_tls_and_accounts(), json!({"members": 3}));
     world.edit(spec);
     world.settle();
     world
@@ -41,7 +41,7 @@ fn host(world: &World) -> String {
 }
 
 #[test]
-fn it_is_ready_when_every_load_balancer_is_there_and_the_certificate_has_the_names() {
+fn ready_requires_all_load_balancers_and_certificate_names() {
     let mut world = ready(json!({}));
     world.edit(balancer());
     world.settle_with_crashes(1);
@@ -75,7 +75,7 @@ fn it_is_ready_when_every_load_balancer_is_there_and_the_certificate_has_the_nam
 }
 
 #[test]
-fn nothing_stays_of_a_member_that_left_or_a_way_that_was_closed() {
+fn services_are_cleaned_up_after_scale_down_or_disabling_exposure() {
     let mut world = ready(json!({"members": 5}));
     let (services, binding) = (
         world.objects.services.len(),
@@ -106,7 +106,7 @@ fn nothing_stays_of_a_member_that_left_or_a_way_that_was_closed() {
 }
 
 #[test]
-fn an_installation_that_allows_it_no_longer_closes_it_also_for_who_pauses() {
+fn disallowed_exposure_is_removed_even_while_paused() {
     for paused in [false, true] {
         let mut world = ready(balancer());
         world.edit(json!({"paused": paused}));
@@ -127,7 +127,7 @@ fn an_installation_that_allows_it_no_longer_closes_it_also_for_who_pauses() {
 }
 
 #[test]
-fn a_mistake_elsewhere_keeps_no_door_open() {
+fn unrelated_spec_error_does_not_keep_the_database_exposed() {
     let mut world = ready(balancer());
     world.edit(json!({"exposure": null, "config": {"no-such": "1"}}));
     for edit in [
@@ -142,12 +142,12 @@ fn a_mistake_elsewhere_keeps_no_door_open() {
 }
 
 #[test]
-fn it_gets_no_wider_while_members_still_take_clear_text() {
+fn exposure_is_not_widened_while_members_accept_plaintext() {
     let mut world = ready(json!({"tls": {"mode": "Disabled"}, "exposure": {"type": "PodAddress"}}));
     world.edit(json!({"tls": {"mode": "Required"}}));
     world.step();
     world.edit(balancer());
-    assert!(world.refusals()[0].contains("members still take clear text"));
+    assert!(world.refusals()[0].contains("members still accept clear text"));
     world.until("it is wider", |it| {
         service(it, "orders")["spec"]["type"] == "LoadBalancer"
     });
@@ -155,19 +155,19 @@ fn it_gets_no_wider_while_members_still_take_clear_text() {
 }
 
 #[test]
-fn no_address_is_told_that_no_member_has_served() {
+fn external_address_is_not_published_while_stopped() {
     let mut world = ready(json!({}));
     world.edit(json!({"stopped": true, "exposure": {"type": "PodAddress"}}));
     world.settle();
-    let told = |world: &World| world.database.status.clone().unwrap().external_address;
-    assert_eq!(told(&world), None);
+    let actual = |world: &World| world.database.status.clone().unwrap().external_address;
+    assert_eq!(actual(&world), None);
     world.edit(json!({"stopped": false}));
     world.settle();
-    assert!(told(&world).unwrap().starts_with(&host(&world)));
+    assert!(actual(&world).unwrap().starts_with(&host(&world)));
 }
 
 #[test]
-fn it_opens_only_when_clear_text_is_refused() {
+fn exposure_waits_until_plaintext_is_rejected() {
     let mut world = ready(json!({"tls": {"mode": "Disabled"}}));
     world.edit(json!({"tls": null}));
     world.edit(balancer());
@@ -180,7 +180,7 @@ fn it_opens_only_when_clear_text_is_refused() {
 }
 
 #[test]
-fn names_of_pods_lead_to_no_address_that_is_given_up() {
+fn dns_records_do_not_point_to_released_pod_addresses() {
     let mut world = ready(json!({"exposure": {"type": "PodAddress", "perMember": true}}));
     let target = |world: &World| {
         service(world, "orders-1-external")["metadata"]["annotations"]["dns/target"].clone()
@@ -192,8 +192,8 @@ fn names_of_pods_lead_to_no_address_that_is_given_up() {
 }
 
 #[test]
-fn an_engine_that_tells_clients_of_members_is_told_their_names_and_must_confirm_them() {
-    let mut image = Shape::Quorum.with_doors();
+fn advertised_addresses_are_sent_to_members_and_must_be_confirmed() {
+    let mut image = Shape::Quorum.with_tls_and_accounts();
     image.manifest.discovery =
         from(json!({"by": "advertised", "port": image.manifest.binding.port}));
     let port = image.manifest.client_port().unwrap().port;
@@ -214,26 +214,26 @@ fn an_engine_that_tells_clients_of_members_is_told_their_names_and_must_confirm_
         view.members[2].advertised,
         Some(format!("orders-2.{}:{port}", host(&world)))
     );
-    assert!(world.condition("Ready").contains("from its next start on"));
+    assert!(world.condition("Ready").contains("after its next restart"));
 }
 
 #[test]
-fn what_cannot_work_is_refused_by_name() {
-    for (by, exposure, says) in [
+fn invalid_exposure_is_rejected_by_field() {
+    for (by, exposure, expected) in [
         (
             None,
             json!({"type": "LoadBalancer"}),
-            "sourceRanges: say who may connect",
+            "sourceRanges: list the networks that may connect",
         ),
         (
             None,
             json!({"type": "LoadBalancer", "sourceRanges": ["10.1.2.3/8"]}),
-            "sourceRanges[0]: `10.1.2.3/8` is no network; use e.g. 10.0.0.0/8",
+            "sourceRanges[0]: `10.1.2.3/8` is not a valid CIDR network; use e.g. 10.0.0.0/8",
         ),
         (
             None,
             json!({"type": "NodePort", "sourceRanges": ["10.0.0.0/8"]}),
-            "nothing would keep others out",
+            "cannot be enforced with",
         ),
         (
             Some("address"),
@@ -243,42 +243,42 @@ fn what_cannot_work_is_refused_by_name() {
         (
             Some("name"),
             json!({"type": "PodAddress"}),
-            "names that exist only inside",
+            "names that resolve only inside",
         ),
     ] {
-        let mut image = Shape::Quorum.with_doors();
+        let mut image = Shape::Quorum.with_tls_and_accounts();
         image.manifest.discovery = by.map(|by| from(json!({"by": by})));
         let refusals = World::of(image, json!({"exposure": exposure})).refusals();
         assert!(
-            refusals.len() == 1 && refusals[0].contains(says),
+            refusals.len() == 1 && refusals[0].contains(expected),
             "{refusals:?}"
         );
     }
 }
 
 #[test]
-fn an_engine_that_tells_names_outside_only_over_tls_is_not_exposed_without() {
+fn engine_that_advertises_only_over_tls_is_not_exposed_without_tls() {
     for (mode, refusals) in [("Disabled", 1), ("Optional", 0), ("Required", 0)] {
-        let mut image = Shape::Quorum.with_doors();
+        let mut image = Shape::Quorum.with_tls_and_accounts();
         let port = &image.manifest.binding.port;
         image.manifest.discovery =
             from(json!({"by": "advertised", "port": port, "needsTls": true}));
         let spec = json!({"tls": {"mode": mode}, "exposure": {"type": "PodAddress"}});
-        let said = World::of(image, spec).refusals();
-        assert_eq!(said.len(), refusals, "{mode}: {said:?}");
-        assert!(said.iter().all(|it| it.contains("without TLS")));
+        let reported = World::of(image, spec).refusals();
+        assert_eq!(reported.len(), refusals, "{mode}: {reported:?}");
+        assert!(reported.iter().all(|it| it.contains("without TLS")));
     }
 }
 
 #[test]
-fn it_may_get_narrower_while_members_still_take_clear_text() {
+fn exposure_may_be_narrowed_while_members_accept_plaintext() {
     let mut world = ready(json!({"tls": {"mode": "Disabled"}, "exposure": balancer()["exposure"]}));
     world.edit(json!({"tls": {"mode": "Required"}, "exposure": {"sourceRanges": ["10.1.0.0/16"]}}));
     assert!(world.refusals().is_empty());
 }
 
 #[test]
-fn it_is_not_ready_while_a_service_lets_in_others_than_the_spec_says() {
+fn not_ready_while_a_service_differs_from_the_exposure_spec() {
     let mut open = ready(balancer());
     give_balancers(&mut open);
     for edit in [
@@ -290,13 +290,14 @@ fn it_is_not_ready_while_a_service_lets_in_others_than_the_spec_says() {
         // Status is written first, and the writes after it may be refused.
         let snapshot = world.snapshot();
         let validation = validate::validate(&snapshot);
-        let told = status::status(
+        let actual = status::status(
             &snapshot,
             &validation,
             &reconcile::plan(&snapshot, &validation),
         );
         assert!(
-            told.conditions
+            actual
+                .conditions
                 .iter()
                 .any(|it| it.type_ == "Ready" && it.reason == "ExposurePending"),
             "{edit}"
@@ -307,20 +308,20 @@ fn it_is_not_ready_while_a_service_lets_in_others_than_the_spec_says() {
 }
 
 #[test]
-fn a_gateway_leads_to_each_service_and_no_route_is_left_when_the_installation_forgets_it() {
+fn each_service_gets_a_tls_route_until_the_gateway_is_replaced() {
     let mut world = ready(json!({}));
     world.exposure.types.push(from(json!("TLSRoute")));
     world.edit(json!({"exposure": {"type": "TLSRoute", "perMember": true}}));
     assert!(world.refusals()[0].contains("without a Gateway"));
     world.exposure.gateway = from(json!({"namespace": "edge", "name": "door", "port": 443}));
     world.edit(json!({"tls": {"mode": "Disabled"}}));
-    assert!(world.refusals()[0].contains("by their TLS"));
+    assert!(world.refusals()[0].contains("by TLS server name"));
     world.edit(json!({"tls": null}));
     world.settle();
     assert!(
         world
             .condition("Ready")
-            .contains("TLSRoute orders is not there yet")
+            .contains("TLSRoute orders does not exist yet")
     );
     world.objects.tls_routes = Some(vec![]);
     world.settle_with_crashes(1);
@@ -334,18 +335,18 @@ fn a_gateway_leads_to_each_service_and_no_route_is_left_when_the_installation_fo
         world.settle();
         world.condition("Ready")
     };
-    assert!(answer(&mut world, "False").contains("refuses TLSRoute orders: NotAllowed"));
+    assert!(answer(&mut world, "False").contains("rejected TLSRoute orders: NotAllowed"));
     assert!(answer(&mut world, "True").starts_with("True"));
     assert_eq!(world.bound("external-port").unwrap(), "443");
     let routes = world.objects.tls_routes.take().unwrap();
     assert_eq!(routes.len(), 4);
     assert_eq!(routes[0].spec.hostnames, [host(&world)]);
 
-    // Another operator, which does not know the routes yet.
+    // Simulate a new operator process that has not listed the routes yet.
     world.exposure.gateway.name = "inner".into();
     world.edit(json!({"paused": true}));
     world.settle();
-    // The second time no Service knows of them.
+    // In the second round, no Service refers to the routes.
     for _ in 0..2 {
         world.objects.tls_routes = Some(routes.clone());
         world.settle_with_crashes(1);
@@ -359,7 +360,7 @@ fn a_gateway_leads_to_each_service_and_no_route_is_left_when_the_installation_fo
 }
 
 #[test]
-fn a_mistake_in_tls_is_no_reason_to_advise_clear_text() {
+fn tls_error_does_not_cause_advice_to_use_plaintext() {
     let mut world = ready(balancer());
     world.edit(json!({"tls": {"duration": "1s"}}));
     assert_eq!(world.refusals().len(), 1, "{:?}", world.refusals());

@@ -1,6 +1,6 @@
-//! Golden plans: `tests/golden/<case>/` holds what a user wrote (`input.yaml`), what was seen
-//! (`observed.yaml`, in short) and what is then done (`plan.yaml`). `UPDATE_GENERATED=1` writes the
-//! plans anew; read the difference.
+//! Golden tests for plans. `tests/golden/<case>/` contains the Database (`input.yaml`), a summary
+//! of the observed state (`observed.yaml`) and the expected plan (`plan.yaml`). Regenerate the
+//! plans with `UPDATE_GENERATED=1` and review the diff.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -15,11 +15,11 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::observed::Seen;
+use crate::observed::ObservedState;
 
-/// A plan as people read it.
+/// The human-readable form of a plan.
 #[derive(Debug, Default, Serialize)]
-struct Told {
+struct PlanSummary {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     refused: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -77,13 +77,13 @@ fn describe(write: &Write) -> String {
 
 fn records(plan: &Plan) -> Vec<String> {
     let groups = plan.groups.iter().flat_map(|group| {
-        let founder = group
+        let bootstrap_member = group
             .bootstrap_member
             .as_ref()
             .map_or_else(|| "none".to_owned(), compact);
         let leader = group.leader.clone().unwrap_or_else(|| "none".to_owned());
         let head = format!(
-            "{}-{}: founded {}, founder {founder}, leader {leader} in epoch {}",
+            "{}-{}: founded {}, founder {bootstrap_member}, leader {leader} in epoch {}",
             group.component, group.shard, group.bootstrapped, group.epoch
         );
         let members = group.members.iter().map(|member| {
@@ -138,7 +138,7 @@ fn view(plan: &Plan) -> Vec<String> {
     groups.chain(members).collect()
 }
 
-fn tell(plan: &Plan, with_objects: bool) -> Told {
+fn summarize_plan(plan: &Plan, with_objects: bool) -> PlanSummary {
     let objects = plan.writes.iter().filter_map(|write| match write {
         Write::Create(object) => Some((
             format!("{:?} {}", object.kind, object.name),
@@ -170,7 +170,7 @@ fn tell(plan: &Plan, with_objects: bool) -> Told {
             operation.member, request.id
         )
     };
-    Told {
+    PlanSummary {
         refused: vec![],
         asks: plan
             .questions
@@ -199,15 +199,15 @@ fn tell(plan: &Plan, with_objects: bool) -> Told {
     }
 }
 
-fn told(snapshot: &Snapshot, with_objects: bool) -> Told {
+fn summarize(snapshot: &Snapshot, with_objects: bool) -> PlanSummary {
     let validation = validate::validate(snapshot);
     let refusals = validation.refusals.iter();
     let refused = refusals
         .map(|refusal| format!("{}: {}", refusal.reason, refusal.message))
         .collect();
-    Told {
+    PlanSummary {
         refused,
-        ..tell(&reconcile::plan(snapshot, &validation), with_objects)
+        ..summarize_plan(&reconcile::plan(snapshot, &validation), with_objects)
     }
 }
 
@@ -217,7 +217,7 @@ fn parse<T: DeserializeOwned>(case: &Path, file: &str, text: &str) -> T {
 }
 
 #[test]
-fn plans_are_as_the_golden_files_say() {
+fn plans_match_the_golden_files() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden");
     let mut cases: Vec<_> = fs::read_dir(&root)
         .unwrap()
@@ -229,9 +229,9 @@ fn plans_are_as_the_golden_files_say() {
     for case in &cases {
         let read = |name: &str| fs::read_to_string(case.join(name)).unwrap_or_default();
         let database: Database = parse(case, "input.yaml", &read("input.yaml"));
-        let seen: Seen = parse(case, "observed.yaml", &read("observed.yaml"));
-        let told = told(&seen.snapshot(database), seen.objects_in_plan);
-        let text = serde_norway::to_string(&told).unwrap();
+        let seen: ObservedState = parse(case, "observed.yaml", &read("observed.yaml"));
+        let summary = summarize(&seen.snapshot(database), seen.objects_in_plan);
+        let text = serde_norway::to_string(&summary).unwrap();
         if env::var_os("UPDATE_GENERATED").is_some() {
             fs::write(case.join("plan.yaml"), &text).unwrap();
         } else if read("plan.yaml") != text {
@@ -240,7 +240,7 @@ fn plans_are_as_the_golden_files_say() {
     }
     assert!(
         stale.is_empty(),
-        "UPDATE_GENERATED=1 writes these anew:\n{}",
+        "outdated plans; regenerate with UPDATE_GENERATED=1:\n{}",
         stale.join("\n")
     );
 }

@@ -1,4 +1,4 @@
-//! What happens to databases in bad nights: each test is one way to lose data, or to get nowhere.
+//! Incident scenarios. Each test covers one way to lose data or get stuck.
 
 use backlot_api::database::DatabaseStatus;
 use backlot_api::labels;
@@ -80,7 +80,7 @@ fn a_crashed_member_whose_claim_was_deleted_keeps_its_pod_and_data() {
 }
 
 #[test]
-fn volumes_that_went_back_in_time_get_a_route_again() {
+fn members_are_routed_again_after_their_volumes_are_rolled_back() {
     let mut world = World::ready(Shape::Quorum, json!({"members": 3}));
     for slice in &mut world.objects.slices {
         let annotations = slice.metadata.annotations.as_mut().unwrap();
@@ -99,7 +99,7 @@ fn volumes_that_went_back_in_time_get_a_route_again() {
 }
 
 #[test]
-fn nothing_is_said_of_members_that_nobody_looks_at() {
+fn availability_is_unknown_if_members_are_not_observed() {
     let world = World::ready(Shape::Quorum, json!({"members": 3}));
     let mut snapshot = world.snapshot();
     let secret = snapshot.objects.secret.as_mut().unwrap();
@@ -121,7 +121,7 @@ fn nothing_is_said_of_members_that_nobody_looks_at() {
 }
 
 #[test]
-fn data_that_no_record_explains_is_not_forgotten_by_a_shrink() {
+fn scale_down_does_not_discard_unexpected_data() {
     let mut world = World::ready(Shape::Agent, json!({"members": 3}));
     world.recreate(json!({"members": 3, "deletionPolicy": "Delete"}));
     let secret = world.objects.secret.as_mut().unwrap();
@@ -136,12 +136,12 @@ fn data_that_no_record_explains_is_not_forgotten_by_a_shrink() {
     world.engine = Engine::default();
     world.remove_pod("orders-2");
     steps(&mut world, 60);
-    assert!(world.engine.foundings.is_empty());
+    assert!(world.engine.bootstraps.is_empty());
     assert!(world.objects.claim("orders-2").is_some());
 }
 
 #[test]
-fn nobody_else_leads_while_the_former_leader_may_take_writes() {
+fn no_leader_is_assigned_while_the_old_leader_may_accept_writes() {
     let mut world = World::ready(Shape::Agent, json!({"members": 3}));
     world.edit(json!({"members": 2}));
     let mut snapshot = world.snapshot();
@@ -167,7 +167,7 @@ fn nobody_else_leads_while_the_former_leader_may_take_writes() {
 }
 
 #[test]
-fn a_newer_term_counts_more_than_more_data() {
+fn newer_term_takes_precedence_over_higher_offset() {
     let mut world = World::ready(Shape::Agent, json!({"members": 3}));
     world.recreate(json!({"members": 3}));
     world.until("a leader is to be named", |world| {
@@ -182,7 +182,7 @@ fn a_newer_term_counts_more_than_more_data() {
         ("orders-2", 300, 2),
     ] {
         let Some(Observed::Known(status)) = snapshot.agents.get_mut(name) else {
-            panic!("{name} is not heard");
+            panic!("{name} has no status");
         };
         let role = status.role.as_mut().unwrap();
         role.writable = false;
@@ -195,8 +195,8 @@ fn a_newer_term_counts_more_than_more_data() {
 }
 
 #[test]
-fn a_name_that_comes_again_is_removed_again() {
-    // A survivor forgets who goes, and nobody tells who is there.
+fn reused_member_name_is_removed_again() {
+    // This image removes members only with `forget` and cannot list its members.
     let mut image = Shape::Quorum.image();
     for verb in [Verb::Membership, Verb::Leave, Verb::CanDisrupt] {
         image.verbs.remove(&verb);
@@ -237,17 +237,17 @@ fn gets_better_image_when_it_fails(verb: Verb) {
 }
 
 #[test]
-fn a_better_image_reaches_a_member_that_cannot_found() {
+fn fixed_image_reaches_a_member_that_cannot_bootstrap() {
     gets_better_image_when_it_fails(Verb::Found);
 }
 
 #[test]
-fn a_better_image_reaches_a_member_that_cannot_join() {
+fn fixed_image_reaches_a_member_that_cannot_join() {
     gets_better_image_when_it_fails(Verb::Join);
 }
 
 #[test]
-fn a_member_whose_disk_was_made_anew_can_be_replaced() {
+fn member_with_a_wiped_disk_can_be_replaced() {
     for shape in [Shape::Agent, Shape::Quorum, Shape::Leaderless] {
         for lost in ["orders-0", "orders-1", "orders-2"] {
             let mut world = World::ready(shape, json!({"members": 3}));
@@ -266,18 +266,18 @@ fn a_member_whose_disk_was_made_anew_can_be_replaced() {
 }
 
 #[test]
-fn copies_are_found_again_although_one_member_never_came_up() {
+fn replicas_are_adopted_although_one_member_never_started() {
     let mut world = World::new(Shape::Agent, json!({"members": 3}));
     world.unschedulable.insert("orders-2".into());
     steps(&mut world, 40);
     world.recreate(json!({"members": 3}));
     world.remove_claim("orders-0");
     steps(&mut world, 60);
-    // Nobody can know that it never ran: a person deletes its claim.
+    // The operator cannot know that `orders-2` never ran, so the user must delete its claim.
     assert!(
         world
             .condition("Progressing")
-            .contains("when orders-2 answers")
+            .contains("waiting for orders-2 to respond")
     );
     world.remove_claim("orders-2");
     world.unschedulable.clear();
@@ -289,12 +289,12 @@ fn copies_are_found_again_although_one_member_never_came_up() {
 #[test]
 fn a_member_that_joined_an_earlier_database_is_not_dropped_before_it_has_left() {
     let mut world = World::new(Shape::Leaderless, json!({"members": 3}));
-    world.until("the engine counts on three", |world| {
+    world.until("the engine lists three members", |world| {
         world.engine.members.len() == 3
     });
     world.recreate(json!({"members": 3}));
     steps(&mut world, 2);
-    // No pod of it is up yet.
+    // No pod of the new Database is running yet.
     world.edit(json!({"members": 2}));
     world.settle();
     assert_eq!(world.engine.members.len(), 2, "{:?}", world.engine.members);

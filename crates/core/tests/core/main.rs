@@ -1,37 +1,36 @@
-//! The pure core as a whole: named scenarios, golden plans and laws over a simulated world.
+//! Integration tests of `backlot-core`: scenarios, golden plans and property tests on a simulation.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod accounts;
-mod acting;
 mod adoption;
 mod availability;
+mod backups;
+mod bootstrap;
+mod components;
 mod conditions;
-mod copies;
 mod crashes;
-mod declared;
-mod electing;
+mod database_objects;
+mod elections;
 mod exposure;
-mod founding;
+mod failover_operations;
+mod fixture;
 mod golden;
-mod growing;
-mod half_done;
 mod image_reports;
 mod incidents;
-mod keeping;
-mod laws;
-mod linked;
+mod interrupted_changes;
+mod invariants;
+mod links;
+mod long_operations;
 mod mover_pods;
 mod moving;
 mod network;
+mod object_lifecycle;
 mod observed;
-mod ordering;
 mod outages;
-mod parts;
 mod planning;
 mod platform;
 mod pods;
-mod protection;
 mod recovering;
 mod refusals;
 mod resizing;
@@ -40,8 +39,9 @@ mod retained;
 mod rolling;
 mod rotation;
 mod routes;
-mod scene;
-mod shrinking;
+mod scale_down;
+mod scale_up;
+mod snapshots_and_masking;
 mod stopping;
 mod store_safety;
 mod tls;

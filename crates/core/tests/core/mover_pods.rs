@@ -7,7 +7,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use kube::core::{Selector, SelectorExt as _};
 use serde_json::{Value, json};
 
-use crate::scene::read;
+use crate::fixture::read;
 use crate::world::{Shape, World};
 
 fn pod(mut store: Value, namespace: &str, work: Work) -> Value {

@@ -1,4 +1,5 @@
-//! Moves: a successor first, one member at a time, and never fewer copies.
+//! Member moves. The replacement joins first, one member moves at a time, and the replica count
+//! never drops.
 
 use kube::ResourceExt;
 use serde_json::json;
@@ -17,7 +18,7 @@ fn are_all_new(world: &World, before: &[String]) -> bool {
 }
 
 #[test]
-fn another_class_moves_every_member_and_there_are_never_fewer() {
+fn storage_class_change_moves_all_members_without_losing_replicas() {
     for shape in SHAPES {
         let mut world = World::ready(shape, json!({"members": 3}));
         let before = world.names();
@@ -47,7 +48,7 @@ fn another_class_moves_every_member_and_there_are_never_fewer() {
 }
 
 #[test]
-fn a_successor_that_does_not_come_costs_nothing_and_is_taken_back() {
+fn move_with_an_unschedulable_replacement_can_be_reverted() {
     for shape in SHAPES {
         let mut world = World::ready(
             shape,
@@ -65,13 +66,13 @@ fn a_successor_that_does_not_come_costs_nothing_and_is_taken_back() {
 }
 
 #[test]
-fn nobody_leaves_while_another_member_is_silent() {
+fn no_member_leaves_while_another_is_unreachable() {
     let mut world = World::ready(Shape::Quorum, json!({"members": 3}));
     world.edit(json!({"storage": {"storageClassName": "fast"}}));
     world.until("the successor has joined", |world| {
         world.engine.members.len() == 4
     });
-    world.silent.insert("orders-2".into(), 100);
+    world.unresponsive.insert("orders-2".into(), 100);
     world.settle_with_obstacles();
     assert_eq!(world.records(), "0:joined 1:joined 2:joined 3:joined");
 }
@@ -92,7 +93,7 @@ fn smaller_volumes_need_an_approval_and_room() {
     );
     assert_eq!(world.names(), before);
     world.full.insert("orders-3".into(), (90, 0));
-    world.approve_held();
+    world.approve_pending();
     world.settle();
     assert_eq!(world.records(), "0:joined 1:joined 2:joined 3:joined");
     world.full.clear();
@@ -102,7 +103,7 @@ fn smaller_volumes_need_an_approval_and_room() {
 }
 
 #[test]
-fn other_nodes_move_only_who_cannot_take_its_volume_along() {
+fn placement_change_moves_only_members_with_unreachable_volumes() {
     let mut world = World::ready(Shape::Quorum, json!({"members": 3}));
     world.unreachable.extend(world.volume_name("orders-1"));
     world.edit(json!({"placement": {"nodeSelector": {"pool": "new"}}}));
@@ -123,24 +124,24 @@ fn other_nodes_move_only_who_cannot_take_its_volume_along() {
 #[test]
 fn a_move_that_cannot_be_made_is_refused_before_anything_moves() {
     for (shape, members, why) in [
-        (Shape::Agent, 3, "cannot hand over"),
+        (Shape::Agent, 3, "cannot switch over"),
         (Shape::Elected, 5, "at most 5"),
     ] {
         let mut world = World::ready(shape, json!({"members": members}));
         let before = world.written.len();
         world.edit(json!({"storage": {"storageClassName": "fast"}}));
         world.settle();
-        let said = world.condition("Ready");
+        let reported = world.condition("Ready");
         assert!(
-            said.starts_with("False MoveRefused") && said.contains(why),
-            "{said}"
+            reported.starts_with("False MoveRefused") && reported.contains(why),
+            "{reported}"
         );
         assert_eq!(world.written.len(), before);
     }
 }
 
 #[test]
-fn a_class_that_gives_no_volume_can_be_corrected_before_the_founding() {
+fn wrong_storage_class_can_be_corrected_before_bootstrap() {
     let mut world = World::new(
         Shape::Quorum,
         json!({"members": 3, "storage": {"storageClassName": "fsat"}}),
@@ -212,10 +213,10 @@ fn a_successor_is_no_smaller_than_a_volume_that_has_grown() {
 }
 
 #[test]
-fn separate_voters_are_not_all_moved_under_the_others() {
+fn moving_all_separate_voters_is_rejected() {
     let mut world = World::ready(Shape::Parts, Shape::Parts.spec(3));
     world.edit(json!({"storage": {"storageClassName": "fast"}}));
-    assert!(world.refusals()[0].contains("look for keeper only under the names"));
+    assert!(world.refusals()[0].contains("find keeper under the host names"));
 }
 
 #[test]

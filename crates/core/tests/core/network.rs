@@ -1,4 +1,4 @@
-//! Who may connect to members.
+//! Network policies for members.
 
 use backlot_core::lifecycle::validate;
 use backlot_core::planning::build;
@@ -14,11 +14,11 @@ fn an_image_without_open_ports_opens_none() {
         port.purpose = PortPurpose::Admin;
     }
     let snapshot = World::of(image, json!({})).snapshot();
-    let wanted = validate::check(&snapshot).unwrap();
-    let policy = build::network_policy(&wanted, &snapshot.operator).body;
+    let desired = validate::check(&snapshot).unwrap();
+    let policy = build::network_policy(&desired, &snapshot.operator).body;
     let rules = policy["spec"]["ingress"].as_array().unwrap();
     assert_eq!(rules.len(), 2);
-    // A rule without `from` is for everybody.
+    // A rule without `from` allows all sources.
     assert!(rules.iter().all(|rule| rule["from"].is_array()), "{policy}");
 }
 

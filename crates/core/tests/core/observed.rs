@@ -1,4 +1,4 @@
-//! The short form in which golden cases write down what was seen.
+//! The compact format of `observed.yaml` in golden tests.
 
 use std::collections::BTreeMap;
 
@@ -19,32 +19,32 @@ use serde_json::{Value, json};
 
 use crate::world::{NAME, Shape, from, operator};
 
-/// What was seen.
+/// The observed state of a golden test case.
 #[expect(
     clippy::struct_excessive_bools,
     reason = "independent facts, not states"
 )]
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct Seen {
+pub struct ObservedState {
     shape: Shape,
-    /// Whether Secret, Services, budget and binding are there.
+    /// Whether the Secret, Services, disruption budget and binding exist.
     #[serde(default)]
     objects: bool,
-    /// Whether status is there; else this is the first pass.
+    /// Whether the Database has a status. If not, this is the first reconcile.
     #[serde(default)]
     status: bool,
     /// Whether the plan shows the objects that are created.
     #[serde(default)]
     pub objects_in_plan: bool,
-    /// UID of the cluster that objects are of.
+    /// UID of the cluster that the objects belong to.
     #[serde(default = "own_uid")]
     cluster_uid: String,
-    /// Ordinal of the recorded founder.
+    /// Ordinal of the recorded bootstrap member.
     founder: Option<u32>,
     #[serde(default)]
     founded: bool,
-    /// Ordinal of the decided leader.
+    /// Ordinal of the recorded leader.
     leader: Option<u32>,
     #[serde(default)]
     members: Vec<Member>,
@@ -63,7 +63,7 @@ fn own_uid() -> String {
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct Member {
     ordinal: u32,
-    /// As recorded; absent when status does not know it.
+    /// The recorded state, or `None` if the status does not list the member.
     state: Option<MemberState>,
     /// `bound`, `left` or `absent`.
     #[serde(default = "bound")]
@@ -71,7 +71,7 @@ struct Member {
     /// `running`, `terminating`, `failed` or `absent`.
     #[serde(default = "running")]
     pod: String,
-    /// Whether its agent does not answer.
+    /// Whether the member's agent is unreachable.
     #[serde(default)]
     silent: bool,
     #[serde(default = "waiting")]
@@ -82,7 +82,7 @@ struct Member {
     pending_restart: Vec<String>,
     #[serde(default)]
     operations: Vec<OperationReport>,
-    /// Another volume than the recorded one.
+    /// Whether the member's volume differs from the recorded one.
     #[serde(default)]
     replaced: bool,
 }
@@ -188,8 +188,8 @@ fn incarnation(ordinal: u32) -> String {
     format!("inc-{ordinal}")
 }
 
-impl Seen {
-    /// The snapshot that is meant.
+impl ObservedState {
+    /// Expands the description into a snapshot.
     pub fn snapshot(&self, mut database: Database) -> Snapshot {
         database.metadata.uid = Some(own_uid());
         database.metadata.resource_version = Some("1".into());
@@ -294,8 +294,7 @@ impl Seen {
         }
     }
 
-    /// Objects around the members are as the core itself makes them, under the names and labels of
-    /// the cluster.
+    /// Adds the Database's objects with the names and labels that the operator would give them.
     fn add_objects(&self, snapshot: &mut Snapshot) {
         let meta = |name: &str, more: &Value| {
             let mut meta = json!({
@@ -405,7 +404,7 @@ impl Seen {
         snapshot.objects.secret = Some(from(
             json!({"metadata": meta("orders-cluster", &more), "data": data}),
         ));
-        let Ok(wanted) = validate::check(snapshot) else {
+        let Ok(desired) = validate::check(snapshot) else {
             return;
         };
         let of = |object: &build::Object| {
@@ -414,7 +413,7 @@ impl Seen {
                 json!(format!("uid-{:?}-{}", object.kind, object.name).to_lowercase());
             body
         };
-        snapshot.objects.services = build::services(&wanted, true, false)
+        snapshot.objects.services = build::services(&desired, true, false)
             .iter()
             .map(|object| from(of(object)))
             .collect();
@@ -424,18 +423,18 @@ impl Seen {
             .filter(|member| member.state.is_some())
             .map(Member::name)
             .collect();
-        let least = wanted.components[0].members.saturating_sub(1) as usize;
+        let least = desired.components[0].members.saturating_sub(1) as usize;
         snapshot.objects.budgets = vec![from(of(&build::budget(
-            &wanted,
-            &wanted.components[0],
+            &desired,
+            &desired.components[0],
             least,
         )))];
-        let policy = build::network_policy(&wanted, &snapshot.operator);
+        let policy = build::network_policy(&desired, &snapshot.operator);
         snapshot.objects.policies = vec![from(of(&policy))];
         let names: Vec<_> = members.iter().map(String::as_str).collect();
         let secret = snapshot.objects.secret.as_ref().unwrap();
-        let inside = build::Addresses::inside(&wanted, &names, "cluster.local").unwrap();
+        let inside = build::Addresses::inside(&desired, &names, "cluster.local").unwrap();
         snapshot.objects.binding =
-            build::binding(&wanted, &inside, None, secret).map(|object| from(of(&object)));
+            build::binding(&desired, &inside, None, secret).map(|object| from(of(&object)));
     }
 }

@@ -9,16 +9,19 @@ use backlot_core::model::snapshot::Snapshot;
 use jiff::SignedDuration;
 use serde_json::json;
 
-use crate::conditions::{SHAPES, judged, reconciled, report};
+use crate::conditions::{SHAPES, condition_text, reconciled, report};
 use crate::world::{Shape, World};
 
 fn assert_degraded_after_grace(snapshot: &mut Snapshot) {
-    let available = judged(snapshot, "Available");
+    let available = condition_text(snapshot, "Available");
     let outage = available.strip_prefix("False ").unwrap();
-    let at_first = judged(snapshot, "Degraded");
+    let at_first = condition_text(snapshot, "Degraded");
     snapshot.database.status = Some(reconciled(snapshot));
     snapshot.now += SignedDuration::from_secs(10);
-    assert_eq!(judged(snapshot, "Degraded"), format!("True {outage}"));
+    assert_eq!(
+        condition_text(snapshot, "Degraded"),
+        format!("True {outage}")
+    );
     assert_eq!(at_first, format!("False {outage}"));
 }
 

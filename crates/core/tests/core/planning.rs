@@ -1,4 +1,4 @@
-//! What is shown beforehand is what is done; and it is done only when it may be.
+//! Plan previews match what is executed, and changes respect approvals and maintenance windows.
 
 use std::collections::BTreeSet;
 
@@ -41,10 +41,10 @@ fn world(shape: Shape, members: u32) -> World {
 }
 
 proptest! {
-    #![proptest_config(crate::laws::config())]
+    #![proptest_config(crate::invariants::config())]
 
     #[test]
-    fn what_was_planned_is_what_is_done(
+    fn preview_matches_the_executed_changes(
         shape in prop::sample::select(vec![Shape::Quorum, Shape::Elected, Shape::Leaderless, Shape::Parts]),
         members in prop_oneof![Just(1), Just(3)],
         is_manual in any::<bool>(),
@@ -63,7 +63,7 @@ proptest! {
             world.edit(edit);
         }
         let mut snapshot = world.snapshot();
-        // The command line does not know this, and says "move or restart".
+        // The CLI cannot check volume reachability, so it would show "move or restart".
         snapshot.answers.reaches = snapshot.objects.volumes.keys().map(|it| (it.clone(), Observed::Known(()))).collect();
         let Ok(preview) = validate::preview(&snapshot) else {
             let acts = (world.written.len(), world.delivered.len());
@@ -121,13 +121,13 @@ fn a_new_image_of_the_class_waits_too_and_leaves_the_database_ready() {
     world.publish(newer);
     world.settle();
     assert!(world.condition("Ready").starts_with("True") && world.stopped.is_empty());
-    world.approve_held();
+    world.approve_pending();
     world.settle();
     assert_eq!(world.stopped.len(), 3);
 }
 
 #[test]
-fn a_window_holds_restarts_and_moves_but_neither_growth_nor_healing_nor_an_order() {
+fn maintenance_window_delays_updates_but_not_scale_up_repair_or_operations() {
     for edit in [
         json!({"resources": {"limits": {"memory": "3Gi"}}}),
         json!({"config": {"max-connections": 11}}),
@@ -151,10 +151,10 @@ fn a_window_holds_restarts_and_moves_but_neither_growth_nor_healing_nor_an_order
         world.settle();
         assert!(world.is_up("orders-4"));
         let mut ordered = world.clone();
-        let mut restart = ordered.order(json!({"restart": {}}));
+        let mut restart = ordered.new_operation(json!({"restart": {}}));
         assert!(
             ordered
-                .carry_through(&mut restart)
+                .run_to_completion(&mut restart)
                 .starts_with("True Complete")
         );
         world.wait(120);
@@ -163,7 +163,7 @@ fn a_window_holds_restarts_and_moves_but_neither_growth_nor_healing_nor_an_order
 }
 
 #[test]
-fn what_gives_a_pod_privileges_is_refused() {
+fn privileged_pod_settings_are_rejected() {
     for (edit, is_good) in [
         (
             json!({"podMetadata": {"labels": {"team": "a", "app.kubernetes.io/part-of": "shop"}, "annotations": {"example.com/a": "b c"}}}),
@@ -216,7 +216,7 @@ fn what_gives_a_pod_privileges_is_refused() {
 }
 
 #[test]
-fn a_file_without_the_policy_does_not_get_its_edits_through() {
+fn removing_the_approval_policy_does_not_bypass_approval() {
     let mut world = world(Shape::Quorum, 3);
     world.edit(json!({"changes": {"approval": "Manual"}}));
     world.settle();
@@ -228,7 +228,7 @@ fn a_file_without_the_policy_does_not_get_its_edits_through() {
 }
 
 #[test]
-fn a_setting_orders_members_also_when_they_get_new_pods_with_it() {
+fn setting_determines_restart_order_even_if_pods_are_replaced() {
     let mut world = world(Shape::Quorum, 3);
     world.edit(json!({"config": {"max-workers": 7}, "resources": {"limits": {"memory": "3Gi"}}}));
     world.settle();

@@ -7,7 +7,7 @@ use backlot_core::planning::build;
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
-use crate::scene::read;
+use crate::fixture::read;
 use crate::world::{Shape, World};
 
 fn company() -> Value {

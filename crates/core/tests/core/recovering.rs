@@ -1,5 +1,4 @@
-//! States that once were dead ends: an edit of the spec leads out of each, and nobody's hand is needed
-//! on pods, claims or Secrets.
+//! Recovery from failure states that used to need manual changes to pods, claims or Secrets.
 
 use backlot_api::Reason;
 use backlot_core::database::reconcile;
@@ -21,20 +20,21 @@ const SHAPES: [Shape; 4] = [
     Shape::Leaderless,
 ];
 
-/// Whether others may lack what a lost member had: the leader was named and not elected, or data is spread.
-fn needs_a_person(shape: Shape) -> bool {
+/// Whether a lost member may have had data that the others lack. This is the case with an assigned
+/// leader or with partitioned data.
+fn needs_manual_repair(shape: Shape) -> bool {
     matches!(shape, Shape::Agent | Shape::Leaderless)
 }
 
 #[test]
-fn a_member_lost_with_its_volume_is_replaced_whatever_its_number() {
+fn any_member_lost_with_its_volume_is_replaced() {
     for shape in SHAPES {
         for lost in ["orders-0", "orders-1", "orders-2"] {
             let mut world = World::ready(shape, json!({"members": 3}));
             world.remove_pod(lost);
             world.remove_claim(lost);
             world.settle_with_obstacles();
-            if needs_a_person(shape) {
+            if needs_manual_repair(shape) {
                 let degraded = world.condition("Degraded");
                 assert!(degraded.contains("VolumeLost"), "{degraded}");
                 assert!(world.objects.claim(lost).is_none());
@@ -46,19 +46,19 @@ fn a_member_lost_with_its_volume_is_replaced_whatever_its_number() {
             let ready = world.condition("Ready");
             assert!(ready.starts_with("True"), "{shape:?} {lost}: {ready}");
             assert_eq!(world.members().len(), 3);
-            // An engine without votes keeps no list that a lost member could be struck from.
+            // An engine without voters has no member list from which to remove a lost member.
             let counted = world.engine.members.len();
             assert!(
                 counted == 3 || shape == Shape::Leaderless,
                 "{shape:?} {lost}: {counted}"
             );
-            assert_eq!(world.engine.foundings.len(), 1);
+            assert_eq!(world.engine.bootstraps.len(), 1);
         }
     }
 }
 
 #[test]
-fn a_member_whose_node_is_gone_for_good_with_its_volume_is_replaced_elsewhere() {
+fn member_is_replaced_if_its_node_and_volume_are_permanently_lost() {
     for (shape, policy) in SHAPES
         .into_iter()
         .flat_map(|it| [(it, "Retain"), (it, "Delete")])
@@ -69,7 +69,7 @@ fn a_member_whose_node_is_gone_for_good_with_its_volume_is_replaced_elsewhere() 
             let volume = world.volume_name(lost).unwrap();
             world.lose_node(lost, &Observed::Absent);
             world.settle_with_obstacles();
-            if needs_a_person(shape) {
+            if needs_manual_repair(shape) {
                 let degraded = world.condition("Degraded");
                 assert!(degraded.contains("VolumeLost: the node with"), "{degraded}");
                 world.edit(json!({"members": 2}));
@@ -83,7 +83,7 @@ fn a_member_whose_node_is_gone_for_good_with_its_volume_is_replaced_elsewhere() 
                 "{shape:?} {policy} {lost}: {ready}"
             );
             assert_eq!(world.members().len(), 3);
-            assert_eq!(world.engine.foundings.len(), 1);
+            assert_eq!(world.engine.bootstraps.len(), 1);
             let is_kept = world.objects.volumes.contains_key(&volume);
             assert_eq!(is_kept, policy == "Retain", "{shape:?} {lost}");
         }
@@ -91,7 +91,7 @@ fn a_member_whose_node_is_gone_for_good_with_its_volume_is_replaced_elsewhere() 
 }
 
 #[test]
-fn where_two_of_three_nodes_are_gone_for_good_no_empty_member_takes_a_place() {
+fn no_member_is_replaced_if_two_of_three_nodes_are_lost() {
     for shape in SHAPES {
         let mut world = World::ready(shape, json!({"members": 3}));
         let (members, volumes) = (world.members(), world.volumes.len());
@@ -102,8 +102,8 @@ fn where_two_of_three_nodes_are_gone_for_good_no_empty_member_takes_a_place() {
         assert_eq!(world.members(), members, "{shape:?}");
         assert_eq!(world.volumes.len(), volumes, "{shape:?}");
         let degraded = world.condition("Degraded");
-        let says = "True VolumeLost: the node with orders-0's volume is gone, with its data";
-        assert!(degraded.starts_with(says), "{shape:?}: {degraded}");
+        let expected = "True VolumeLost: the node with orders-0's volume is gone, with its data";
+        assert!(degraded.starts_with(expected), "{shape:?}: {degraded}");
         if matches!(shape, Shape::Quorum | Shape::Elected) {
             let missing = "also lost: orders-1; too few are left";
             assert!(degraded.contains(missing), "{shape:?}: {degraded}");
@@ -115,7 +115,7 @@ fn where_two_of_three_nodes_are_gone_for_good_no_empty_member_takes_a_place() {
 }
 
 #[test]
-fn a_node_that_is_silent_or_cannot_be_asked_for_costs_no_member() {
+fn unreachable_or_unknown_node_causes_no_member_removal() {
     let refused = Observed::Unknown("nodes is forbidden".to_owned());
     for (shape, answer) in SHAPES
         .into_iter()
@@ -155,7 +155,7 @@ fn refuse_leaves(world: &mut World) {
 }
 
 #[test]
-fn a_leave_that_the_engine_refuses_is_taken_back_by_setting_the_members_back() {
+fn refused_leave_is_reverted_by_restoring_the_member_count() {
     for shape in SHAPES {
         let mut world = World::ready(shape, json!({"members": 3}));
         world.edit(json!({"members": if shape == Shape::Quorum { 1 } else { 2 }}));
@@ -169,7 +169,7 @@ fn a_leave_that_the_engine_refuses_is_taken_back_by_setting_the_members_back() {
         steps(&mut world);
         assert_eq!(
             world.condition("Degraded"),
-            "True LeaveFailed: orders-2 is not removed: topic payments: has 3 copies. add a member \
+            "True LeaveFailed: failed to remove orders-2: topic payments: has 3 copies. add a member \
              first",
             "{shape:?}"
         );
@@ -182,14 +182,14 @@ fn a_leave_that_the_engine_refuses_is_taken_back_by_setting_the_members_back() {
         steps(&mut world);
         assert_eq!(world.records(), "0:joined 1:joined 2:joined", "{shape:?}");
         assert!(world.condition("Ready").starts_with("True"), "{shape:?}");
-        // What the leave had moved away before it was refused comes back.
+        // A rebalance returns the data that the refused leave had already moved.
         let again = usize::from(shape == Shape::Leaderless);
         assert_eq!(spread(&world), before + again, "{shape:?}");
     }
 }
 
 #[test]
-fn where_no_verb_removes_members_setting_them_back_recovers() {
+fn unsupported_scale_down_can_be_reverted() {
     let mut image = Shape::Quorum.image();
     image.verbs.remove(&Verb::Leave);
     image.verbs.remove(&Verb::Forget);
@@ -227,7 +227,7 @@ fn a_member_that_the_engine_brings_back_is_removed_again() {
 }
 
 #[test]
-fn a_database_that_is_taken_back_without_one_claim_gives_no_voters_name_to_an_empty_volume() {
+fn adoption_with_a_missing_claim_does_not_reuse_a_voter_name() {
     for shape in SHAPES {
         let mut world = World::ready(shape, json!({"members": 3}));
         world.recreate(json!({"members": 3}));
@@ -240,13 +240,13 @@ fn a_database_that_is_taken_back_without_one_claim_gives_no_voters_name_to_an_em
             assert!(is_forgotten || !is_back, "{shape:?}");
         }
         let is_ready = world.condition("Ready").starts_with("True");
-        assert_eq!(is_ready, !needs_a_person(shape), "{shape:?}");
-        assert_eq!(world.engine.foundings.len(), 1, "{shape:?}");
+        assert_eq!(is_ready, !needs_manual_repair(shape), "{shape:?}");
+        assert_eq!(world.engine.bootstraps.len(), 1, "{shape:?}");
     }
 }
 
 #[test]
-fn a_claim_that_was_enlarged_by_hand_stops_nothing() {
+fn manually_expanded_claim_blocks_nothing() {
     let mut world = World::ready(
         Shape::Quorum,
         json!({"members": 3, "storage": {"size": "1Gi"}}),
@@ -283,7 +283,7 @@ fn without_its_class_a_database_is_healed_and_routed() {
 }
 
 #[test]
-fn a_member_whose_node_is_dead_counts_as_unhealthy_before_its_agent_is_given_up() {
+fn member_on_a_dead_node_is_unhealthy_before_its_agent_times_out() {
     for shape in [Shape::Quorum, Shape::Leaderless] {
         let mut image = shape.image();
         image.verbs.remove(&Verb::CanDisrupt);
@@ -316,7 +316,7 @@ fn a_member_whose_node_is_dead_counts_as_unhealthy_before_its_agent_is_given_up(
 }
 
 #[test]
-fn a_pod_that_no_record_explains_is_removed() {
+fn unrecorded_pod_is_removed() {
     let mut world = World::ready(Shape::Leaderless, json!({"members": 2}));
     let mut pod = serde_json::to_value(&world.objects.pods[1]).unwrap();
     pod["metadata"]["name"] = json!("orders-7");
@@ -332,26 +332,26 @@ fn a_pod_that_no_record_explains_is_removed() {
 }
 
 #[test]
-fn what_the_engine_itself_says_is_in_the_conditions() {
+fn engine_health_is_reported_in_conditions() {
     let mut world = World::ready(Shape::Quorum, json!({"members": 3}));
     world.engine.members.insert("orders-9".into());
     (0..10).for_each(|_| drop(world.step()));
     assert_eq!(
         world.condition("Degraded"),
-        "True EngineDegraded: orders-0 says: the cluster is degraded"
+        "True EngineDegraded: orders-0 reports: the cluster is degraded"
     );
     world.edit(json!({"config": {"max-connections": 200}}));
     (0..10).for_each(|_| drop(world.step()));
     assert_eq!(
         world.condition("Progressing"),
-        "True RestartPending: 3 members wait for a restart; only 2 of 4 voters would be up, 3 are needed. \
-         Bring the others back first"
+        "True RestartPending: 3 members are waiting for a restart; only 2 of 4 voters would be up, 3 are needed. \
+         Recover the other members first"
     );
     assert!(world.condition("Degraded").contains("EngineDegraded"));
 }
 
 #[test]
-fn a_secret_that_somebody_deletes_is_put_back_as_it_was() {
+fn deleted_secret_is_restored_unchanged() {
     for shape in SHAPES {
         let mut world = World::ready(shape, json!({"members": 3}));
         let secret = world.objects.secret.take();
@@ -364,7 +364,7 @@ fn a_secret_that_somebody_deletes_is_put_back_as_it_was() {
 }
 
 #[test]
-fn what_outlives_a_database_carries_no_name_that_gitops_tools_prune_by() {
+fn retained_objects_are_protected_from_gitops_pruning() {
     let world = World::ready(Shape::Agent, json!({"members": 1}));
     let (claim, secret) = (
         &world.objects.claims[0],
@@ -403,7 +403,7 @@ fn a_volume_is_touched_only_when_it_names_the_claim() {
 }
 
 #[test]
-fn a_volume_whose_claim_was_deleted_is_taken_back_by_claiming_it_again() {
+fn retained_volume_is_recovered_by_recreating_its_claim() {
     let mut world = World::ready(Shape::Quorum, json!({"members": 3}));
     let volume = world.volume_name("orders-1").unwrap();
     world.unschedulable.insert("orders-2".into());
@@ -412,7 +412,7 @@ fn a_volume_whose_claim_was_deleted_is_taken_back_by_claiming_it_again() {
     world.remove_claim("orders-1");
     world.settle_with_obstacles();
     assert!(world.objects.claim("orders-1").is_none());
-    // As docs/runbook.md says: all that the claim needs is on the volume.
+    // As described in docs/runbook.md, the volume has all the labels that the claim needs.
     let kept = &world.objects.volumes[&volume];
     let claim = json!({
         "metadata": {"name": "orders-1", "namespace": "default", "uid": "again", "labels": kept.labels()},
@@ -429,7 +429,7 @@ fn a_volume_whose_claim_was_deleted_is_taken_back_by_claiming_it_again() {
 }
 
 #[test]
-fn space_is_freed_by_making_the_database_once_more_and_deleting_it_with_its_volumes() {
+fn retained_volumes_are_freed_by_recreating_and_deleting_the_database() {
     for shape in SHAPES {
         let mut world = World::ready(shape, json!({"members": 3}));
         world.recreate(json!({"members": 3, "deletionPolicy": "Delete"}));
@@ -446,11 +446,11 @@ fn space_is_freed_by_making_the_database_once_more_and_deleting_it_with_its_volu
 }
 
 #[test]
-fn a_claim_that_lost_its_labels_costs_no_member() {
+fn claim_without_labels_causes_no_member_removal() {
     for shape in SHAPES {
         let mut world = World::ready(shape, json!({"members": 3}));
         let before = world.engine.members.clone();
-        // The watch selects by them, so that the claim is gone for it.
+        // The watch selects claims by label, so the claim appears to be deleted.
         world.hidden.insert("orders-1".into());
         world.settle_with_obstacles();
         assert_eq!(world.engine.members, before, "{shape:?}");

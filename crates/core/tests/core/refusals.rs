@@ -1,5 +1,5 @@
-//! Bad input: every refusal names field, value and remedy, and `docs/bad-input.md` lists it as it
-//! is said.
+//! Invalid input. Every refusal names the field, the value and a remedy, and matches
+//! `docs/bad-input.md`.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 
 use crate::world::{NAME, Shape, World, manifest};
 
-/// An edit and what it is answered.
+/// An edit and its expected refusal messages.
 #[derive(Deserialize)]
 struct Case {
     shape: Shape,
@@ -64,7 +64,7 @@ fn every_refusal_names_field_value_and_remedy_and_reverting_recovers() {
 }
 
 #[test]
-fn mistakes_are_all_told_and_each_once() {
+fn every_error_is_reported_exactly_once() {
     let two = r"
 engine: acme-two
 elections: none
@@ -83,7 +83,7 @@ volumes: [{name: data, path: /data}]
         world.refusals(),
         [
             "InvalidSetting: spec.config.colour: unknown setting. All settings: kubectl get databaseimage acme-two-1.2.3-00 -o yaml",
-            "InvalidDurability: spec.durability: Async refused: acme-two offers none; leave it out"
+            "InvalidDurability: spec.durability: Async refused: acme-two offers none; remove the field"
         ]
     );
 }
@@ -102,14 +102,13 @@ fn a_name_that_is_too_long_is_refused_also_without_admission_rules() {
 }
 
 #[test]
-fn another_version_than_runs_is_refused() {
+fn unsupported_version_change_is_rejected() {
     let mut world = World::ready(Shape::Agent, json!({}));
     ask_for_a_new_version(&mut world);
     assert_eq!(
         world.refusals(),
         [
-            "UpgradeUnsupported: spec.version: 1.2.3 → 2.0.0 refused: its image takes no data \
-             of another release line. Set spec.version back to 1"
+            "UpgradeUnsupported: spec.version: 1.2.3 → 2.0.0 refused: its image cannot upgrade data from another release line. Set spec.version back to 1"
         ]
     );
 }
@@ -136,7 +135,7 @@ fn acme(versions: &[&str]) -> DatabaseClass {
     class
 }
 
-fn asked(version: Option<&str>) -> Database {
+fn database_with_version(version: Option<&str>) -> Database {
     Database::new(
         NAME,
         serde_json::from_value(json!({"className": "acme", "version": version})).unwrap(),
@@ -158,24 +157,27 @@ fn version() -> ClassVersion {
     }
 }
 
-/// What is known of an image before any was inspected.
+/// The result of resolving a Database's image before any image has been inspected.
 fn uninspected(database: &Database, class: Option<&DatabaseClass>) -> ImageFacts {
     class::image_of(database, &Recorded::of(database, None), class, |_| {
         None::<&DatabaseImage>
     })
 }
 
-/// What a Database is told when its class's only image answered this.
-fn judged(manifest: &Value, verbs: &[&str]) -> String {
+/// The message for a Database whose class has one image with this manifest and these verbs.
+fn inspection_message(manifest: &Value, verbs: &[&str]) -> String {
     let mut class = acme(&["1"]);
     let verbs = verbs.iter().map(ToString::to_string).collect();
     let pinned = "acme@sha256:00".to_owned();
     let (inspected, image) = class::judge(&class, &version(), pinned, manifest, verbs);
     class.status.as_mut().unwrap().versions = vec![inspected];
     let none = Recorded::default();
-    refusal(&class::image_of(&asked(None), &none, Some(&class), |_| {
-        image.as_ref()
-    }))
+    refusal(&class::image_of(
+        &database_with_version(None),
+        &none,
+        Some(&class),
+        |_| image.as_ref(),
+    ))
 }
 
 fn image_refusals() -> Vec<String> {
@@ -191,20 +193,26 @@ fn image_refusals() -> Vec<String> {
         "it has no /db/manifest.yaml".into(),
     )];
     vec![
-        refusal(&uninspected(&asked(None), None)),
-        refusal(&uninspected(&asked(Some("3")), Some(&acme(&["1", "2"])))),
-        refusal(&uninspected(&asked(None), Some(&acme(&["1"])))),
-        refusal(&uninspected(&asked(None), Some(&class))),
-        judged(&newer, &verbs),
-        judged(&broken, &verbs),
-        judged(&json!({"standard": "0.1"}), &verbs),
-        judged(&usable(), &["render"]),
-        judged(&usable(), &verbs),
+        refusal(&uninspected(&database_with_version(None), None)),
+        refusal(&uninspected(
+            &database_with_version(Some("3")),
+            Some(&acme(&["1", "2"])),
+        )),
+        refusal(&uninspected(
+            &database_with_version(None),
+            Some(&acme(&["1"])),
+        )),
+        refusal(&uninspected(&database_with_version(None), Some(&class))),
+        inspection_message(&newer, &verbs),
+        inspection_message(&broken, &verbs),
+        inspection_message(&json!({"standard": "0.1"}), &verbs),
+        inspection_message(&usable(), &["render"]),
+        inspection_message(&usable(), &verbs),
     ]
 }
 
 #[test]
-fn images_that_cannot_be_used_say_why() {
+fn unusable_images_report_the_reason() {
     assert_eq!(
         image_refusals(),
         [
@@ -213,9 +221,9 @@ fn images_that_cannot_be_used_say_why() {
             "VersionNotFound: spec.version: acme has no version 3; it has 1, 2",
             "ImageNotInspected: image acme:1 is being inspected",
             "ImageRefused: image acme:1 refused: it has no /db/manifest.yaml",
-            "ImageRefused: image acme:1 refused: standard `1.3` needed, this operator speaks 0.12. \
+            "ImageRefused: image acme:1 refused: requires standard `1.3`, but this operator supports 0.12. \
              Upgrade the operator, or use an image for 0.12",
-            "ImageRefused: image acme:1 refused: its manifest breaks the standard: ports[0].name: \
+            "ImageRefused: image acme:1 refused: its manifest violates the standard: ports[0].name: \
              `Client` must be 1 to 32 lowercase letters, digits or dashes, starting with a \
              letter; binding.port: `client` is not listed in `ports`",
             "ImageRefused: image acme:1 refused: its manifest is not valid: missing field `engine`",
@@ -227,8 +235,8 @@ fn images_that_cannot_be_used_say_why() {
 }
 
 #[test]
-fn a_version_that_was_chosen_stays_when_the_class_learns_a_newer_one() {
-    let mut database = asked(None);
+fn selected_version_is_kept_when_the_class_adds_a_newer_one() {
+    let mut database = database_with_version(None);
     assert_eq!(
         refusal(&uninspected(&database, Some(&acme(&["1", "2"])))),
         "ImageNotInspected: image acme:2 is being inspected"
@@ -243,7 +251,7 @@ fn a_version_that_was_chosen_stays_when_the_class_learns_a_newer_one() {
 #[test]
 fn an_image_that_is_being_inspected_degrades_nothing() {
     let mut snapshot = World::new(Shape::Agent, json!({})).snapshot();
-    snapshot.image = uninspected(&asked(None), Some(&acme(&["1"])));
+    snapshot.image = uninspected(&database_with_version(None), Some(&acme(&["1"])));
     let validation = backlot_core::lifecycle::validate::validate(&snapshot);
     let plan = backlot_core::database::reconcile::plan(&snapshot, &validation);
     let status = backlot_core::database::status::status(&snapshot, &validation, &plan);
@@ -258,12 +266,12 @@ fn an_image_that_is_being_inspected_degrades_nothing() {
     );
     assert_eq!(
         status.summary.as_deref(),
-        Some("Waits: image acme:1 is being inspected")
+        Some("Waiting: image acme:1 is being inspected")
     );
 }
 
-/// What a person is told about a `found` that ended like this.
-fn founding_failed(exit: Exit, result: VerbResult) -> Vec<String> {
+/// The messages for a `found` call that failed with `exit` and `result`.
+fn bootstrap_failure(exit: Exit, result: VerbResult) -> Vec<String> {
     let mut world = World::new(Shape::Agent, json!({}));
     world.until("an operation", |world| !world.delivered.is_empty());
     let report = &mut world.volume("orders-0").journal[0].1;
@@ -273,7 +281,7 @@ fn founding_failed(exit: Exit, result: VerbResult) -> Vec<String> {
     assert_eq!(
         plan.operations.len(),
         1,
-        "it is asked again; the operator spaces that out"
+        "the request is retried; the operator applies backoff"
     );
     plan.activities
         .iter()
@@ -282,9 +290,9 @@ fn founding_failed(exit: Exit, result: VerbResult) -> Vec<String> {
 }
 
 #[test]
-fn a_verb_that_fails_is_told_in_its_own_words() {
+fn failed_verb_is_reported_with_its_own_message() {
     assert_eq!(
-        founding_failed(Exit::Unknown, VerbResult::default()),
+        bootstrap_failure(Exit::Unknown, VerbResult::default()),
         ["BootstrapFailed: orders-0: ended with Unknown after 5 attempts"]
     );
     let error = VerbError {
@@ -292,7 +300,7 @@ fn a_verb_that_fails_is_told_in_its_own_words() {
         message: "no space on /data. Use a larger volume".into(),
     };
     assert_eq!(
-        founding_failed(
+        bootstrap_failure(
             Exit::Failed,
             VerbResult {
                 error: Some(error),
@@ -307,7 +315,7 @@ fn a_verb_that_fails_is_told_in_its_own_words() {
         hint: "Drain it.".into(),
     };
     assert_eq!(
-        founding_failed(
+        bootstrap_failure(
             Exit::Unsafe,
             VerbResult {
                 blockers: vec![blocker],
@@ -318,7 +326,7 @@ fn a_verb_that_fails_is_told_in_its_own_words() {
     );
 }
 
-/// What else a person is told about input that is asked for and cannot be done.
+/// The messages for valid edits that cannot be carried out.
 fn obstacles() -> Vec<String> {
     let mut world = World::ready(Shape::Quorum, json!({"members": 3}));
     world.edit(json!({"members": 1}));
@@ -330,18 +338,18 @@ fn obstacles() -> Vec<String> {
     let mut world = World::ready(Shape::Quorum, json!({"members": 3}));
     world.remove_pod("orders-1");
     world.edit(json!({"members": 1}));
-    let unwell = world.plan();
+    let unhealthy = world.plan();
     let mut world = World::ready(Shape::Quorum, json!({"members": 3}));
     world.refused_pods = Some("Kubernetes refuses its next pod: no".into());
     world.edit(json!({"members": 3, "resources": {"limits": {"memory": "1Gi"}}}));
     let refused_pod = world.plan();
-    let activities = lost_quorum.activities.iter().chain(&unwell.activities);
+    let activities = lost_quorum.activities.iter().chain(&unhealthy.activities);
     let activities = activities.chain(&refused_pod.activities);
-    let mut said: Vec<_> = activities
+    let mut messages: Vec<_> = activities
         .map(|activity| format!("{}: {}", activity.reason, activity.message))
         .collect();
-    said.extend(founding_failed(Exit::Unknown, VerbResult::default()));
-    said
+    messages.extend(bootstrap_failure(Exit::Unknown, VerbResult::default()));
+    messages
 }
 
 fn matches(template: &str, text: &str) -> bool {
@@ -361,12 +369,11 @@ fn matches(template: &str, text: &str) -> bool {
     rest.is_empty() || last.is_empty()
 }
 
-/// Reasons of the table that other crates say: the class's pass, and the agents by way of an
-/// operation that failed.
-const SAID_ELSEWHERE: &[&str] = &["Inspecting"];
+/// Reasons in `docs/bad-input.md` that are reported by other crates.
+const REPORTED_ELSEWHERE: &[&str] = &["Inspecting"];
 
 #[test]
-fn the_table_of_bad_input_says_what_is_said() {
+fn bad_input_documentation_matches_the_messages() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/bad-input.md");
     let text = std::fs::read_to_string(path).unwrap();
     let rows: Vec<Vec<&str>> = text
@@ -380,39 +387,43 @@ fn the_table_of_bad_input_says_what_is_said() {
                 .collect()
         })
         .collect();
-    let mut said: Vec<String> = cases().into_iter().flat_map(|case| case.says).collect();
-    said.extend(image_refusals());
-    said.extend(obstacles());
-    said.extend(crate::adoption::refusals());
+    let mut messages: Vec<String> = cases().into_iter().flat_map(|case| case.says).collect();
+    messages.extend(image_refusals());
+    messages.extend(obstacles());
+    messages.extend(crate::adoption::refusals());
     let mut world = World::ready(Shape::Agent, json!({}));
     ask_for_a_new_version(&mut world);
-    said.extend(world.refusals());
-    let mut told = BTreeSet::new();
+    messages.extend(world.refusals());
+    let mut documented = BTreeSet::new();
     for row in &rows {
         let [input, answered, by, message, remedy] = row[..] else {
             panic!("five cells: {row:?}")
         };
         assert!(!remedy.is_empty(), "{input}: what to do?");
         let reason = by.split([',', ' ']).next().unwrap().trim_matches('`');
-        let is_reason = reason.starts_with(char::is_uppercase) && !SAID_ELSEWHERE.contains(&reason);
+        let is_reason =
+            reason.starts_with(char::is_uppercase) && !REPORTED_ELSEWHERE.contains(&reason);
         if !answered.contains("condition") || !is_reason {
             continue;
         }
         let pattern = format!("{reason}: {message}");
         assert!(
-            said.iter().any(|text| matches(&pattern, text)),
-            "nobody says: {pattern}"
+            messages.iter().any(|text| matches(&pattern, text)),
+            "no message matches: {pattern}"
         );
-        told.insert(reason.to_owned());
+        documented.insert(reason.to_owned());
     }
-    for text in said
+    for text in messages
         .iter()
         .filter(|text| !text.starts_with("usable") && !text.starts_with("ImageNotInspected"))
     {
         let reason = text.split(':').next().unwrap();
         if reason.ends_with("Refused") || reason.ends_with("Missing") || reason.contains("Another")
         {
-            assert!(told.contains(reason), "docs/bad-input.md lacks {text}");
+            assert!(
+                documented.contains(reason),
+                "docs/bad-input.md lacks {text}"
+            );
         }
     }
 }

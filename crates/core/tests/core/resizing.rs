@@ -1,4 +1,4 @@
-//! More CPU and memory for pods that run; whatever comes between, every pod ends with what the spec says.
+//! In-place CPU and memory resizing. Every pod converges to the spec despite interruptions.
 
 use backlot_standard::changes::Resource;
 use serde_json::{Value, json};
@@ -28,7 +28,7 @@ fn all_have(world: &mut World, cpu: u64, gib: u64) {
 }
 
 #[test]
-fn only_more_of_what_the_engine_takes_live_restarts_nobody() {
+fn only_increases_of_resizable_resources_avoid_a_restart() {
     for (live, cpu, gib, restarts) in [
         (&[Resource::Cpu][..], 2, 1, 0),
         (&[Resource::Cpu], 2, 2, 3),
@@ -59,7 +59,7 @@ fn without_room_on_its_node_a_member_gets_a_new_pod() {
 }
 
 #[test]
-fn an_edit_that_is_taken_back_at_any_moment_leaves_no_pod_with_more() {
+fn resize_can_be_reverted_at_any_step() {
     for steps in 0..16 {
         let mut world = ready(&[Resource::Cpu]);
         world.edit(json!({"resources": {"limits": {"cpu": 2}}}));
@@ -70,7 +70,7 @@ fn an_edit_that_is_taken_back_at_any_moment_leaves_no_pod_with_more() {
 }
 
 #[test]
-fn a_member_whose_update_was_put_off_gets_it_later() {
+fn postponed_resize_is_applied_later() {
     let mut world = ready(&[Resource::Cpu]);
     world.edit(json!({"resources": {"limits": {"cpu": 2}}}));
     world.pass(crate::world::Fault::default());

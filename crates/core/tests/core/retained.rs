@@ -1,4 +1,4 @@
-//! What survives the loss of a namespace, or of the status of its objects.
+//! Recovery after the loss of a namespace or of the status of its objects.
 
 use backlot_api::{DatabaseBackup, labels};
 use backlot_core::records::receipt;
@@ -35,7 +35,7 @@ fn a_retained_volume_yields_the_secret_only_with_the_key_inside_it() {
         world.objects.secret = Some(secret.into());
         world.settle();
         assert!(world.condition("Ready").starts_with("True"), "{shape:?}");
-        assert_eq!(world.engine.foundings.len(), 1);
+        assert_eq!(world.engine.bootstraps.len(), 1);
     }
     assert!(
         escrow(&World::ready(
@@ -81,8 +81,8 @@ fn an_outdated_secret_reaches_no_member_binding_or_volume() {
 fn a_database_without_status_adopts_its_pods_and_remembers_its_requests() {
     let mut world = World::ready(Shape::Quorum, json!({"members": 3}));
     let restart = json!({"restart": {}, "requestId": "once"});
-    let mut operation = world.order(restart.clone());
-    world.carry_through(&mut operation);
+    let mut operation = world.new_operation(restart.clone());
+    world.run_to_completion(&mut operation);
     world.settle();
     world.create_database(json!({"members": 3}));
     for pod in &mut world.objects.pods {
@@ -93,11 +93,11 @@ fn a_database_without_status_adopts_its_pods_and_remembers_its_requests() {
     for pod in &world.objects.pods {
         assert_eq!(pod.owner_references()[0].uid, world.database.uid().unwrap());
     }
-    let mut again = world.order(restart);
+    let mut again = world.new_operation(restart);
     assert!(
         world
-            .carry_through(&mut again)
-            .contains("was taken up before")
+            .run_to_completion(&mut again)
+            .contains("was already processed")
     );
     assert_eq!(world.stopped, [""; 0]);
 }

@@ -1,4 +1,4 @@
-//! Rolling restarts: one member at a time, the leader last, and only while all others are well.
+//! Rolling restarts: one member at a time, the leader last, and only while the others are healthy.
 
 use backlot_api::Reason;
 use backlot_core::database::reconcile;
@@ -33,7 +33,7 @@ fn members_restart_one_after_the_other_and_the_leader_last() {
 }
 
 #[test]
-fn live_settings_restart_nobody() {
+fn live_settings_cause_no_restart() {
     for shape in [
         Shape::Quorum,
         Shape::Agent,
@@ -48,7 +48,7 @@ fn live_settings_restart_nobody() {
 }
 
 #[test]
-fn a_setting_that_is_taken_back_midway_ends_the_rolling() {
+fn reverting_a_setting_ends_the_rolling_restart() {
     let mut world = World::ready(Shape::Quorum, json!({"members": 3}));
     world.edit(json!({"config": {"max-connections": 200}}));
     world.until("one restarted", |world| restarts(world).len() == 1);
@@ -58,16 +58,16 @@ fn a_setting_that_is_taken_back_midway_ends_the_rolling() {
 }
 
 #[test]
-fn the_next_restart_waits_until_the_last_one_is_well_again() {
+fn next_restart_waits_until_the_previous_member_is_healthy() {
     let mut world = World::ready(Shape::Agent, json!({"members": 3}));
     world.edit(json!({"config": {"max-connections": 200}}));
     world.until("one restarted", |world| restarts(world).len() == 1);
-    world.silent.insert("orders-1".into(), 10);
+    world.unresponsive.insert("orders-1".into(), 10);
     (0..8).for_each(|_| drop(world.step()));
     assert_eq!(restarts(&world), ["orders-1"]);
     let progressing = world.condition("Progressing");
     assert!(
-        progressing.starts_with("True Restarting: orders-1 restarts; 2 of 3 members left"),
+        progressing.starts_with("True Restarting: restarting orders-1; 2 of 3 members left"),
         "{progressing}"
     );
     world.settle();
@@ -78,7 +78,7 @@ fn the_next_restart_waits_until_the_last_one_is_well_again() {
 fn an_engine_that_does_not_allow_a_restart_is_not_restarted() {
     let mut world = World::ready(Shape::Agent, json!({"members": 3}));
     world.edit(json!({"config": {"max-connections": 200}}));
-    // A member that the engine knows and nobody else: it counts as down.
+    // A member that only the engine lists counts as down.
     world.engine.members.insert("orders-9".into());
     world.pass(Fault::default());
     (0..5).for_each(|_| drop(world.step()));
@@ -94,7 +94,7 @@ fn an_engine_that_does_not_allow_a_restart_is_not_restarted() {
 }
 
 #[test]
-fn an_engine_that_calls_itself_degraded_gets_the_restart_that_may_cure_it() {
+fn degraded_engine_still_gets_a_restart_that_may_fix_it() {
     let memory = |world: &World| {
         let pods = world.objects.pods.iter();
         let is_new = pods.filter(|pod| {
@@ -107,7 +107,7 @@ fn an_engine_that_calls_itself_degraded_gets_the_restart_that_may_cure_it() {
     for (shape, updated) in [
         (Shape::Quorum, 3),
         (Shape::Agent, 3),
-        // This engine cannot tell who may go.
+        // This engine has no `can-disrupt` verb.
         (Shape::Leaderless, 0),
     ] {
         let mut world = World::ready(shape, json!({"members": 3}));
@@ -119,13 +119,13 @@ fn an_engine_that_calls_itself_degraded_gets_the_restart_that_may_cure_it() {
         assert_eq!(memory(&world), updated, "{shape:?}");
         assert_eq!(
             world.condition("Degraded"),
-            "True EngineDegraded: orders-0 says: the cluster is degraded"
+            "True EngineDegraded: orders-0 reports: the cluster is degraded"
         );
     }
 }
 
 #[test]
-fn what_one_engine_refuses_no_other_restarts_for() {
+fn setting_rejected_by_one_member_stops_the_rolling_restart() {
     let mut world = World::ready(Shape::Agent, json!({"members": 3}));
     world.edit(json!({"config": {"max-connections": 200}}));
     world.until("one restarted", |world| restarts(world).len() == 1);
@@ -148,7 +148,7 @@ fn what_one_engine_refuses_no_other_restarts_for() {
     answers.insert("orders-2".into(), Observed::Known(allowed));
     assert_eq!(restarted(&snapshot).1, ["orders-2"]);
     let Some(Observed::Known(status)) = snapshot.agents.get_mut("orders-1") else {
-        panic!("orders-1 is not heard");
+        panic!("orders-1 has no status");
     };
     status.config.error = Some("200 is too much".into());
     assert_eq!(
@@ -158,7 +158,7 @@ fn what_one_engine_refuses_no_other_restarts_for() {
 }
 
 #[test]
-fn an_order_that_is_repeated_restarts_once() {
+fn repeated_restart_request_restarts_once() {
     let mut world = World::ready(Shape::Quorum, json!({"members": 3}));
     world.edit(json!({"config": {"max-connections": 200}}));
     for _ in 0..40 {
@@ -206,7 +206,7 @@ fn a_setting_that_followers_need_first_is_lowered_on_the_leader_first() {
 }
 
 #[test]
-fn where_agents_elect_such_a_setting_stays_as_it_was_and_says_so() {
+fn follower_first_setting_is_not_lowered_with_agent_elections() {
     let mut world = World::ready(Shape::Agent, json!({"members": 3}));
     world.edit(json!({"config": {"max-workers": 4}}));
     let mut unasked = world.snapshot();
@@ -214,26 +214,26 @@ fn where_agents_elect_such_a_setting_stays_as_it_was_and_says_so() {
     assert_eq!(
         validate::preview(&unasked).unwrap().kept.len(),
         1,
-        "it is foreseen without asking members"
+        "the preview needs no member status"
     );
     world.settle();
     assert_eq!(
         world.condition("Progressing"),
         "False SettingNotLowered: max-workers stays the default 8, not `4`: followers of this engine \
-         refuse less than their leader had, and this operator cannot lower it yet"
+         reject a lower value than their leader had, and the operator does not support lowering it yet"
     );
     assert!(world.condition("Ready").starts_with("True"));
     world.edit(json!({"config": {"max-workers": null}}));
     world.settle();
     assert_eq!(
         world.condition("Progressing"),
-        "False Settled: nothing is to be changed"
+        "False Settled: no changes are pending"
     );
     assert_eq!(restarts(&world), [""; 0]);
 }
 
 #[test]
-fn what_stays_as_it_was_hides_no_outage() {
+fn unapplied_setting_does_not_hide_an_outage() {
     let mut world = World::ready(Shape::Agent, json!({"members": 3}));
     world.edit(json!({"config": {"max-workers": 4}}));
     world.settle();
@@ -249,7 +249,7 @@ fn what_stays_as_it_was_hides_no_outage() {
 }
 
 #[test]
-fn settings_that_need_the_new_pod_do_not_hold_it_up() {
+fn settings_that_need_a_new_pod_do_not_block_the_update() {
     let mut world = World::ready(Shape::Leaderless, json!({"members": 3}));
     world.edit(
         json!({"resources": {"limits": {"memory": "1Gi"}}, "config": {"max-connections": 200}}),
@@ -257,7 +257,7 @@ fn settings_that_need_the_new_pod_do_not_hold_it_up() {
     let mut snapshot = world.snapshot();
     for agent in snapshot.agents.values_mut() {
         let Observed::Known(status) = agent else {
-            panic!("a member is not heard");
+            panic!("a member has no status");
         };
         status.config.error = Some("200 connections need more memory".into());
         status.config.applied_generation = Some(0);
@@ -274,7 +274,7 @@ fn settings_that_need_the_new_pod_do_not_hold_it_up() {
 }
 
 #[test]
-fn what_only_followers_had_raised_is_taken_back() {
+fn setting_raised_only_on_followers_can_be_reverted() {
     let mut world = World::ready(Shape::Agent, json!({"members": 3}));
     world.edit(json!({"config": {"max-workers": 16}}));
     world.until("one restarted", |world| restarts(world).len() == 1);
@@ -283,13 +283,13 @@ fn what_only_followers_had_raised_is_taken_back() {
     world.settle();
     assert_eq!(
         world.condition("Progressing"),
-        "False Settled: nothing is to be changed"
+        "False Settled: no changes are pending"
     );
     assert_eq!(restarts(&world), ["orders-1", "orders-1"]);
 }
 
 #[test]
-fn who_may_not_read_the_secret_foresees_that_a_setting_is_immutable() {
+fn preview_detects_immutable_settings_without_the_secret() {
     let mut world = World::ready(Shape::Quorum, json!({"members": 1}));
     for (value, is_accepted) in [("small", true), ("large", false)] {
         world.edit(json!({"config": {"page-size": value}}));

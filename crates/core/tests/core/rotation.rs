@@ -1,4 +1,4 @@
-//! The cluster's own keys and passwords are replaced, and at no moment is anybody locked out.
+//! Rotation of the cluster's internal keys and passwords, without locking out members or clients.
 
 use std::collections::BTreeMap;
 
@@ -11,11 +11,11 @@ use crate::world::{Fault, Shape, World};
 
 type Files = BTreeMap<String, ByteString>;
 
-/// A world whose members get the Secret's files when their kubelets please.
-struct Scene {
+/// A simulation in which kubelets deliver Secret updates to members at different times.
+struct Fixture {
     world: World,
     files: BTreeMap<String, Files>,
-    /// Whose kubelet brings nothing.
+    /// The member whose kubelet delivers no Secret updates.
     late: Option<&'static str>,
 }
 
@@ -23,9 +23,9 @@ fn text(files: &Files, key: &str) -> Option<String> {
     Some(String::from_utf8(files.get(key)?.0.clone()).unwrap())
 }
 
-impl Scene {
+impl Fixture {
     fn new(method: Method, rotation: &Value) -> Self {
-        let mut image = Shape::Quorum.with_doors();
+        let mut image = Shape::Quorum.with_tls_and_accounts();
         image.manifest.secrets[0].rotation = Some(method);
         image.manifest.binding.password_secret = Some(image.manifest.secrets[0].name.clone());
         let mut world = World::of(image, json!({"members": 3, "rotation": rotation}));
@@ -54,7 +54,7 @@ impl Scene {
         status.rotation.map(|it| it.message).unwrap_or_default()
     }
 
-    /// With an operator that dies after each act, and sees old states.
+    /// Runs an operator that crashes after each action and also reconciles stale snapshots.
     fn run(&mut self) {
         for round in 0..90 {
             let members: Vec<_> = self.world.agents.keys().cloned().collect();
@@ -65,7 +65,7 @@ impl Scene {
                 }
                 self.confirm(member);
             }
-            self.nobody_is_locked_out();
+            self.assert_no_lockout();
             self.world.pass(Fault {
                 crash_after: Some(1),
                 ..Fault::default()
@@ -96,7 +96,7 @@ impl Scene {
         }
     }
 
-    fn nobody_is_locked_out(&self) {
+    fn assert_no_lockout(&self) {
         let (secret, name) = (self.secret(), &self.world.image.manifest.secrets[0].name);
         for (member, own) in &self.files {
             if let Some(sealed) = self
@@ -104,7 +104,7 @@ impl Scene {
                 .held_view(member)
                 .and_then(|it| it.sealed.as_ref())
             {
-                // A restart may bring either.
+                // After a restart, the member may have either version of the files.
                 for files in [own, &secret] {
                     let key = &files[&format!("{member}.key")].0;
                     assert!(
@@ -119,7 +119,7 @@ impl Scene {
             let signer = text(one, "ca.key").unwrap() + "-";
             assert!(
                 text(other, "ca.crt").unwrap().contains(&signer),
-                "they do not know each other"
+                "agents do not trust each other's CA"
             );
             let takes =
                 ["", ".next", ".previous"].map(|it| text(other, &format!("secret.{name}{it}")));
@@ -132,47 +132,49 @@ impl Scene {
 }
 
 #[test]
-fn all_is_replaced_step_by_step_and_the_old_password_ends_with_its_overlap() {
-    let mut scene = Scene::new(Method::Overlap, &json!({"requestId": "first"}));
-    assert_eq!(scene.message(), "", "what is new is not replaced");
-    let (before, password) = (scene.secret(), scene.world.bound("password"));
-    scene
+fn rotation_proceeds_in_steps_and_the_old_password_expires_after_the_overlap() {
+    let mut fixture = Fixture::new(Method::Overlap, &json!({"requestId": "first"}));
+    assert_eq!(fixture.message(), "", "new credentials are not rotated");
+    let (before, password) = (fixture.secret(), fixture.world.bound("password"));
+    fixture
         .world
         .edit(json!({"rotation": {"requestId": "leak", "overlap": "1h"}}));
-    scene.late = Some("orders-1");
-    scene.run();
+    fixture.late = Some("orders-1");
+    fixture.run();
     assert!(
-        scene
+        fixture
             .message()
             .ends_with("step Trust: orders-1 has not confirmed it"),
         "{}",
-        scene.message()
+        fixture.message()
     );
     assert!(
-        scene
+        fixture
             .world
             .condition("Ready")
             .starts_with("False RotationRequested")
     );
-    assert_eq!(scene.secret()["ca.key"], before["ca.key"]);
+    assert_eq!(fixture.secret()["ca.key"], before["ca.key"]);
 
-    scene.late = None;
-    scene.run();
+    fixture.late = None;
+    fixture.run();
     assert!(
-        scene.message().contains("the old one works until"),
+        fixture.message().contains("the old one works until"),
         "{}",
-        scene.message()
+        fixture.message()
     );
-    assert!(scene.world.condition("Ready").starts_with("True"));
-    assert_ne!(scene.world.bound("password"), password);
-    scene.world.now += SignedDuration::from_hours(1);
-    scene.run();
+    assert!(fixture.world.condition("Ready").starts_with("True"));
+    assert_ne!(fixture.world.bound("password"), password);
+    fixture.world.now += SignedDuration::from_hours(1);
+    fixture.run();
     assert!(
-        scene.message().starts_with("replaced: the agents' keys, "),
+        fixture
+            .message()
+            .starts_with("replaced: the agents' keys, "),
         "{}",
-        scene.message()
+        fixture.message()
     );
-    let after = scene.secret();
+    let after = fixture.secret();
     assert!(
         after.keys().eq(before.keys()),
         "something was left: {:?}",
@@ -181,90 +183,90 @@ fn all_is_replaced_step_by_step_and_the_old_password_ends_with_its_overlap() {
     for key in ["ca.crt", "ca.key", "orders-0.key", "orders-2.crt"] {
         assert_ne!(after[key], before[key], "{key}");
     }
-    scene.world.edit(json!({"rotation": null}));
-    scene.run();
-    assert_eq!(scene.secret(), after);
+    fixture.world.edit(json!({"rotation": null}));
+    fixture.run();
+    assert_eq!(fixture.secret(), after);
 
     for (data, ready) in [(before, "False SecretOutdated"), (after, "True")] {
-        scene.world.objects.secret.as_mut().unwrap().data = Some(data);
-        scene.world.settle();
-        assert!(scene.world.condition("Ready").starts_with(ready));
-        assert_eq!(scene.world.plan().view.is_some(), ready == "True");
+        fixture.world.objects.secret.as_mut().unwrap().data = Some(data);
+        fixture.world.settle();
+        assert!(fixture.world.condition("Ready").starts_with(ready));
+        assert_eq!(fixture.world.plan().view.is_some(), ready == "True");
     }
 }
 
 #[test]
-fn clients_are_cut_off_only_by_who_asks_for_no_overlap() {
-    let mut scene = Scene::new(Method::Cutover, &json!({"interval": "30d"}));
-    let (before, password) = (scene.secret(), scene.world.bound("password"));
-    scene.world.edit(json!({"rotation": {"requestId": "1"}}));
-    scene.run();
+fn cutover_rotation_requires_zero_overlap() {
+    let mut fixture = Fixture::new(Method::Cutover, &json!({"interval": "30d"}));
+    let (before, password) = (fixture.secret(), fixture.world.bound("password"));
+    fixture.world.edit(json!({"rotation": {"requestId": "1"}}));
+    fixture.run();
     assert!(
-        scene.message().contains("(only with overlap: 0s)"),
+        fixture.message().contains("(only with overlap: 0s)"),
         "{}",
-        scene.message()
+        fixture.message()
     );
-    assert_eq!(scene.world.bound("password"), password);
-    assert_ne!(scene.secret()["ca.key"], before["ca.key"]);
-    scene.world.edit(json!({"rotation": {"overlap": "0s"}}));
-    scene.world.now += SignedDuration::from_hours(24 * 29);
-    scene.run();
-    assert_eq!(scene.world.bound("password"), password);
-    scene.world.now += SignedDuration::from_hours(24);
-    scene.run();
-    assert_ne!(scene.world.bound("password"), password);
+    assert_eq!(fixture.world.bound("password"), password);
+    assert_ne!(fixture.secret()["ca.key"], before["ca.key"]);
+    fixture.world.edit(json!({"rotation": {"overlap": "0s"}}));
+    fixture.world.now += SignedDuration::from_hours(24 * 29);
+    fixture.run();
+    assert_eq!(fixture.world.bound("password"), password);
+    fixture.world.now += SignedDuration::from_hours(24);
+    fixture.run();
+    assert_ne!(fixture.world.bound("password"), password);
 }
 
 #[test]
-fn a_member_that_is_added_amid_it_gets_both_keys() {
-    let mut scene = Scene::new(Method::Overlap, &json!({}));
-    scene.late = Some("orders-0");
-    scene
+fn member_added_during_rotation_gets_both_keys() {
+    let mut fixture = Fixture::new(Method::Overlap, &json!({}));
+    fixture.late = Some("orders-0");
+    fixture
         .world
         .edit(json!({"rotation": {"requestId": "1", "overlap": "0s"}}));
-    scene.run();
-    scene.world.edit(json!({"members": 5}));
-    scene.world.settle();
-    scene.late = None;
-    scene.run();
+    fixture.run();
+    fixture.world.edit(json!({"members": 5}));
+    fixture.world.settle();
+    fixture.late = None;
+    fixture.run();
     assert!(
-        scene.message().starts_with("replaced"),
+        fixture.message().starts_with("replaced"),
         "{}",
-        scene.message()
+        fixture.message()
     );
-    scene.world.edit(json!({"rotation": {"interval": "1s"}}));
-    assert!(scene.world.refusals()[0].contains("spec.rotation.interval"));
+    fixture.world.edit(json!({"rotation": {"interval": "1s"}}));
+    assert!(fixture.world.refusals()[0].contains("spec.rotation.interval"));
 }
 
 #[test]
-fn ready_never_waits_for_a_schedule_and_no_image_comes_that_could_not_finish() {
-    let mut scene = Scene::new(Method::Overlap, &json!({}));
-    scene
+fn scheduled_rotation_stays_ready_and_images_that_cannot_finish_it_are_rejected() {
+    let mut fixture = Fixture::new(Method::Overlap, &json!({}));
+    fixture
         .world
         .edit(json!({"rotation": {"requestId": "1", "overlap": "1h"}}));
-    scene.run();
-    let image = scene.world.image.clone();
-    let mut older = Shape::Quorum.with_doors();
+    fixture.run();
+    let image = fixture.world.image.clone();
+    let mut older = Shape::Quorum.with_tls_and_accounts();
     older.pinned += "-older";
-    scene.world.publish(older);
-    assert!(scene.world.refusals()[0].contains("this image cannot finish"));
-    scene.world.publish(image);
-    scene
+    fixture.world.publish(older);
+    assert!(fixture.world.refusals()[0].contains("this image cannot finish"));
+    fixture.world.publish(image);
+    fixture
         .world
         .edit(json!({"rotation": {"overlap": "0s", "interval": "1d"}}));
-    scene.run();
+    fixture.run();
     assert!(
-        scene.message().ends_with("last requestId 1"),
+        fixture.message().ends_with("last requestId 1"),
         "{}",
-        scene.message()
+        fixture.message()
     );
-    scene.world.now += SignedDuration::from_hours(24);
+    fixture.world.now += SignedDuration::from_hours(24);
     for _ in 0..5 {
-        scene.world.step();
-        assert!(scene.world.condition("Ready").starts_with("True"));
+        fixture.world.step();
+        assert!(fixture.world.condition("Ready").starts_with("True"));
     }
     assert!(
-        scene
+        fixture
             .world
             .condition("Progressing")
             .starts_with("True Rotating")
@@ -273,7 +275,7 @@ fn ready_never_waits_for_a_schedule_and_no_image_comes_that_could_not_finish() {
 
 #[test]
 fn no_password_changes_while_an_in_place_restore_is_staged() {
-    let mut world = World::of(Shape::Quorum.with_doors(), json!({"members": 3}));
+    let mut world = World::of(Shape::Quorum.with_tls_and_accounts(), json!({"members": 3}));
     world.settle();
     let before = world.objects.secret.clone();
     world.database.status.as_mut().unwrap().backup =

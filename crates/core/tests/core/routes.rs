@@ -1,4 +1,4 @@
-//! Routes to a leader go upwards only, and absence changes nothing.
+//! Leader routing. The route epoch never decreases, and a missing report does not change the route.
 
 use backlot_api::labels::{LEADER_SERVICE_IP, ROUTE_EPOCH};
 use backlot_core::lifecycle::validate;
@@ -11,11 +11,11 @@ use serde_json::{Value, json};
 
 use crate::world::{Shape, World};
 
-/// Writes as `service epoch: members`.
+/// The planned route writes, each as `service epoch: members`.
 fn planned(snapshot: &Snapshot) -> Vec<String> {
-    let wanted = validate::routed(snapshot).unwrap();
+    let desired = validate::routed(snapshot).unwrap();
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-    let writes = routes::routes(snapshot, &wanted);
+    let writes = routes::routes(snapshot, &desired);
     let described = writes.iter().map(|write| {
         let (Write::Create(object) | Write::Apply(object)) = write else {
             panic!("{write:?}")
@@ -75,7 +75,7 @@ fn only_the_withdrawal_of_a_live_member_waits_for_the_next_leader() {
 }
 
 #[test]
-fn a_selector_that_somebody_gives_a_leaders_service_is_removed_with_what_it_brought() {
+fn selector_added_to_the_leader_service_is_removed_with_its_slices() {
     let mut world = World::ready(Shape::Quorum, json!({"members": 3}));
     let services = &mut world.objects.services;
     let service = services.iter_mut().find(|it| it.name_any() == "orders");
@@ -99,7 +99,7 @@ fn a_selector_that_somebody_gives_a_leaders_service_is_removed_with_what_it_brou
 }
 
 #[test]
-fn settled_routes_are_left_alone_and_lost_ones_are_made_again() {
+fn settled_routes_are_unchanged_and_lost_routes_are_recreated() {
     let mut snapshot = ready();
     assert_eq!(planned(&snapshot), [""; 0]);
     snapshot.objects.slices.clear();
@@ -128,7 +128,7 @@ fn a_newer_leader_takes_the_route_and_an_older_one_does_not() {
 }
 
 #[test]
-fn a_leader_that_is_not_heard_of_keeps_its_route() {
+fn unreachable_leader_keeps_its_route() {
     let mut snapshot = ready();
     silence(&mut snapshot, "orders-0");
     assert_eq!(planned(&snapshot), [""; 0]);
@@ -137,20 +137,20 @@ fn a_leader_that_is_not_heard_of_keeps_its_route() {
 }
 
 #[test]
-fn a_leader_that_says_itself_that_it_takes_no_writes_loses_its_route() {
+fn leader_that_reports_read_only_loses_its_route() {
     let mut snapshot = ready();
     role(&mut snapshot, "orders-0", Role::Unknown, false, 1);
     assert_eq!(planned(&snapshot), ["orders 0.1: "]);
 }
 
 #[test]
-fn a_follower_that_is_not_heard_of_stays_while_the_kubelet_calls_it_ready() {
+fn unreachable_follower_is_routed_while_its_pod_is_ready() {
     let mut snapshot = ready();
     silence(&mut snapshot, "orders-2");
     assert_eq!(
         planned(&snapshot),
         ["orders-ro 0.1: orders-1"],
-        "nobody vouches for it"
+        "neither agent nor kubelet reports it ready"
     );
     let pod = snapshot
         .objects
@@ -221,8 +221,8 @@ fn a_route_is_written_only_to_the_slice_that_was_seen() {
     let mut snapshot = ready();
     role(&mut snapshot, "orders-1", Role::Leader, true, 2);
     role(&mut snapshot, "orders-2", Role::Follower, false, 2);
-    let wanted = validate::routed(&snapshot).unwrap();
-    for write in routes::routes(&snapshot, &wanted) {
+    let desired = validate::routed(&snapshot).unwrap();
+    for write in routes::routes(&snapshot, &desired) {
         let Write::Apply(object) = write else {
             panic!("{write:?}")
         };
@@ -243,7 +243,7 @@ fn a_route_is_written_only_to_the_slice_that_was_seen() {
 #[test]
 fn a_leader_whose_pod_is_gone_or_has_ended_loses_its_route() {
     let mut snapshot = ready();
-    // An evicted pod keeps the address that is another one's by now.
+    // An evicted pod still lists an address that may have been reassigned.
     let pod = pod_of(&mut snapshot, "orders-0");
     pod.status.as_mut().unwrap().phase = Some("Failed".into());
     snapshot.agents.insert("orders-0".into(), Observed::Absent);
@@ -256,24 +256,28 @@ fn a_leader_whose_pod_is_gone_or_has_ended_loses_its_route() {
         snapshot.database.metadata.creation_timestamp.clone();
     assert_eq!(planned(&snapshot), lost, "also while it is deleted");
     snapshot.objects.slices.clear();
-    assert_eq!(planned(&snapshot), [""; 0], "but none is made anew then");
+    assert_eq!(
+        planned(&snapshot),
+        [""; 0],
+        "no slice is recreated during deletion"
+    );
 }
 
 #[test]
-fn a_term_that_nobody_else_knows_takes_no_route() {
+fn unconfirmed_term_does_not_take_the_route() {
     let mut snapshot = ready();
     role(&mut snapshot, "orders-2", Role::Leader, true, u64::MAX);
     assert_eq!(planned(&snapshot), ["orders-ro 0.1: orders-1"]);
     silence(&mut snapshot, "orders-0");
     assert_eq!(planned(&snapshot), ["orders-ro 0.1: orders-1"]);
-    // In the same term, who has the route keeps it.
+    // Within one term, the routed leader keeps the route.
     let mut snapshot = ready();
     role(&mut snapshot, "orders-2", Role::Leader, true, 1);
     assert_eq!(planned(&snapshot), ["orders-ro 0.1: orders-1"]);
 }
 
 #[test]
-fn where_agents_elect_only_the_named_leader_is_routed_to() {
+fn only_the_assigned_leader_is_routed_with_agent_elections() {
     let mut snapshot = World::ready(Shape::Agent, json!({"members": 3})).snapshot();
     role(&mut snapshot, "orders-1", Role::Leader, true, 9);
     role(&mut snapshot, "orders-2", Role::Follower, false, 9);
@@ -281,11 +285,11 @@ fn where_agents_elect_only_the_named_leader_is_routed_to() {
     snapshot.database.status.as_mut().unwrap().groups[0].leader = None;
     silence(&mut snapshot, "orders-0");
     let routes = planned(&snapshot);
-    assert_eq!(routes, ["orders-ro 0.1: orders-2"], "nobody was named");
+    assert_eq!(routes, ["orders-ro 0.1: orders-2"], "no leader is assigned");
 }
 
 #[test]
-fn reads_go_on_without_a_leader() {
+fn reads_continue_without_a_leader() {
     let mut world = World::ready(Shape::Agent, json!({"members": 3}));
     world.unschedulable.insert("orders-0".into());
     world.remove_pod("orders-0");

@@ -1,4 +1,4 @@
-//! `spec.stopped`, and restarts that people order.
+//! `spec.stopped` and restart operations.
 
 use backlot_api::DatabaseOperation;
 use backlot_core::database::reconcile;
@@ -25,7 +25,7 @@ fn uids<K: kube::Resource>(all: &[K]) -> Vec<Option<String>> {
 }
 
 #[test]
-fn a_database_stops_at_any_moment_of_a_change_and_goes_on_with_it_when_started() {
+fn database_stops_during_a_change_and_resumes_it_when_started() {
     for (shape, steps) in SHAPES
         .into_iter()
         .flat_map(|it| [0, 2, 5, 9].map(|steps| (it, steps)))
@@ -54,7 +54,7 @@ fn a_database_stops_at_any_moment_of_a_change_and_goes_on_with_it_when_started()
 }
 
 #[test]
-fn a_refused_spec_stops_too_but_no_pod_takes_a_deleted_claim_with_it() {
+fn rejected_spec_still_stops_the_database_unless_a_claim_is_terminating() {
     let mut world = World::ready(Shape::Quorum, json!({"members": 3}));
     world.edit(json!({"members": 4, "stopped": true}));
     let deletes = |world: &World| {
@@ -71,7 +71,7 @@ fn a_refused_spec_stops_too_but_no_pod_takes_a_deleted_claim_with_it() {
 }
 
 #[test]
-fn a_stopped_database_misses_its_secret_and_starts_with_the_image_that_it_had() {
+fn stopped_database_reports_a_missing_secret_and_restarts_with_its_old_image() {
     let mut world = World::ready(Shape::Quorum, json!({"members": 3}));
     world.edit(json!({"stopped": true}));
     run(&mut world);
@@ -92,9 +92,9 @@ fn a_stopped_database_misses_its_secret_and_starts_with_the_image_that_it_had() 
     assert!(world.members().iter().all(|member| member.revision == 1));
 }
 
-/// One step of an Operation; answers its conditions.
+/// Reconciles a `DatabaseOperation` once and returns its conditions.
 fn operate(world: &mut World, operation: &mut DatabaseOperation) -> Value {
-    world.act(operation, &[]);
+    world.reconcile_operation(operation, &[]);
     json!(operation.status)["conditions"].clone()
 }
 
@@ -108,7 +108,7 @@ fn a_restart_gives_every_member_one_new_pod_however_long_it_has_to_wait() {
     for shape in SHAPES {
         let mut world = World::ready(shape, json!({"members": 3}));
         let (before, mut operation) = (uids(&world.objects.pods), restart(&world));
-        world.silent.insert("orders-1".into(), 100);
+        world.unresponsive.insert("orders-1".into(), 100);
         for _ in 0..400 {
             world.step();
             if !operation.is_over() {
@@ -128,13 +128,13 @@ fn a_restart_gives_every_member_one_new_pod_however_long_it_has_to_wait() {
         assert_eq!(
             uids(&world.objects.pods),
             after,
-            "a lost status restarts nobody"
+            "a lost status must not restart members"
         );
     }
 }
 
 #[test]
-fn a_restart_that_cannot_begin_is_given_up() {
+fn restart_that_cannot_begin_times_out() {
     let mut world = World::ready(Shape::Quorum, json!({"members": 3}));
     world.edit(json!({"paused": true}));
     let mut operation = restart(&world);

@@ -1,4 +1,4 @@
-//! TLS comes, goes and is renewed; `world::doors` has the laws.
+//! Enabling, disabling and renewing TLS. `world::security` asserts the invariants.
 
 use backlot_core::records::keyring::Keyring;
 use jiff::SignedDuration;
@@ -8,7 +8,7 @@ use crate::world::{Shape, World};
 
 fn ready(tls: &Value) -> World {
     let mut world = World::of(
-        Shape::Quorum.with_doors(),
+        Shape::Quorum.with_tls_and_accounts(),
         json!({"members": 3, "tls": tls}),
     );
     world.settle();
@@ -25,7 +25,7 @@ fn keyring(world: &World) -> Keyring {
 }
 
 #[test]
-fn a_new_database_refuses_clear_text_and_its_binding_says_whom_to_trust() {
+fn new_database_requires_tls_and_its_binding_has_the_ca() {
     let world = ready(&json!({}));
     assert!(world.condition("Encrypted").starts_with("True"));
     assert_eq!(world.bound("ca.crt"), Some(keyring(&world).roots()));
@@ -39,7 +39,7 @@ fn a_new_database_refuses_clear_text_and_its_binding_says_whom_to_trust() {
 }
 
 #[test]
-fn a_database_that_has_served_without_it_is_left_so_by_a_newer_image() {
+fn newer_image_does_not_enable_tls_on_an_existing_database() {
     let mut world = World::ready(Shape::Quorum, json!({"members": 3}));
     assert!(
         world
@@ -49,7 +49,7 @@ fn a_database_that_has_served_without_it_is_left_so_by_a_newer_image() {
     world.edit(json!({"tls": {"mode": "Required"}}));
     assert!(world.refusals()[0].contains("has no TLS"));
     world.edit(json!({"tls": null}));
-    world.publish(Shape::Quorum.with_doors());
+    world.publish(Shape::Quorum.with_tls_and_accounts());
     world.settle();
     assert!(
         world
@@ -57,7 +57,7 @@ fn a_database_that_has_served_without_it_is_left_so_by_a_newer_image() {
             .starts_with("False TlsDisabled")
     );
     assert_eq!(world.bound("ca.crt"), None);
-    // Nor does the field's removal lock anybody out.
+    // Removing the field must not lock out clients either.
     world.edit(json!({"tls": {"mode": "Optional"}}));
     world.settle();
     world.edit(json!({"tls": null}));
@@ -70,7 +70,7 @@ fn a_database_that_has_served_without_it_is_left_so_by_a_newer_image() {
 }
 
 #[test]
-fn every_change_of_mode_keeps_the_laws_with_a_silent_member_second_thoughts_and_crashes() {
+fn mode_changes_keep_invariants_despite_partitions_reverts_and_crashes() {
     let modes = ["Disabled", "Optional", "Required"];
     for (from, to) in modes
         .iter()
@@ -82,7 +82,7 @@ fn every_change_of_mode_keeps_the_laws_with_a_silent_member_second_thoughts_and_
             let mut world = ready.clone();
             world.edit(json!({"tls": {"mode": to}}));
             (0..steps).for_each(|_| drop(world.step()));
-            world.silent.insert("orders-1".into(), 8);
+            world.unresponsive.insert("orders-1".into(), 8);
             (0..3).for_each(|_| drop(world.step()));
             world.edit(json!({"tls": {"mode": last}}));
             world.settle_with_crashes(1 + steps % 2);
@@ -96,9 +96,9 @@ fn every_change_of_mode_keeps_the_laws_with_a_silent_member_second_thoughts_and_
 }
 
 #[test]
-fn it_is_not_ready_before_every_member_has_confirmed() {
+fn mode_change_is_pending_until_every_member_confirms() {
     let mut world = ready(&json!({"mode": "Optional"}));
-    world.silent.insert("orders-1".into(), 50);
+    world.unresponsive.insert("orders-1".into(), 50);
     world.edit(json!({"tls": {"mode": "Required"}}));
     world.settle_with_obstacles();
     assert!(
@@ -114,7 +114,7 @@ fn it_is_not_ready_before_every_member_has_confirmed() {
 }
 
 #[test]
-fn a_certificate_is_renewed_after_two_thirds_also_while_a_member_is_away() {
+fn certificate_is_renewed_at_two_thirds_of_its_lifetime_despite_an_unreachable_member() {
     let mut world = ready(&json!({}));
     let first = keyring(&world);
     let due = world.plan().due.unwrap();
@@ -123,11 +123,11 @@ fn a_certificate_is_renewed_after_two_thirds_also_while_a_member_is_away() {
         SignedDuration::from_hours(60 * 24)
     );
     world.now = due;
-    world.silent.insert("orders-1".into(), 50);
+    world.unresponsive.insert("orders-1".into(), 50);
     world.settle_with_obstacles();
     let second = keyring(&world);
     assert!(second.server != first.server && second.authority == first.authority);
-    let told = world
+    let actual = world
         .database
         .status
         .clone()
@@ -136,11 +136,11 @@ fn a_certificate_is_renewed_after_two_thirds_also_while_a_member_is_away() {
         .unwrap()
         .not_after
         .unwrap();
-    assert_eq!(told.0, second.not_after());
+    assert_eq!(actual.0, second.not_after());
 }
 
 #[test]
-fn a_new_authority_signs_only_after_the_overlap_and_when_all_trust_it() {
+fn new_ca_signs_only_after_the_overlap_and_once_all_members_trust_it() {
     let mut world = ready(&json!({}));
     let old = keyring(&world).roots();
     world.edit(json!({"tls": {"rotation": {"requestId": "leak", "overlap": "1h"}}}));
@@ -148,7 +148,7 @@ fn a_new_authority_signs_only_after_the_overlap_and_when_all_trust_it() {
     assert_eq!(keyring(&world).authority.root.certificate, old);
     assert_eq!(world.bound("ca.crt").unwrap().matches("root").count(), 2);
     world.now += SignedDuration::from_hours(1);
-    world.silent.insert("orders-1".into(), 25);
+    world.unresponsive.insert("orders-1".into(), 25);
     world.settle_with_obstacles();
     assert_eq!(keyring(&world).authority.root.certificate, old);
     world.settle_with_crashes(1);
@@ -160,10 +160,12 @@ fn a_new_authority_signs_only_after_the_overlap_and_when_all_trust_it() {
 }
 
 #[test]
-fn times_that_cannot_work_are_refused_by_name() {
+fn invalid_durations_are_rejected_by_field() {
     let mut world = ready(&json!({}));
     world.edit(json!({"tls": {"duration": "10s"}}));
-    assert!(world.refusals()[0].contains("spec.tls.duration: `10s` is no time from 1m to 825d"));
+    assert!(
+        world.refusals()[0].contains("spec.tls.duration: `10s` is not a duration from 1m to 825d")
+    );
     world.edit(json!({"tls": {"duration": null, "rotation": {"interval": "1h"}}}));
     assert!(
         world.refusals()[0]
@@ -172,7 +174,7 @@ fn times_that_cannot_work_are_refused_by_name() {
 }
 
 #[test]
-fn who_takes_the_volumes_back_finds_the_mode_as_it_was() {
+fn adoption_preserves_the_tls_mode() {
     for mode in ["Optional", "Disabled"] {
         let mut world = ready(&json!({}));
         world.edit(json!({"tls": {"mode": mode}}));
@@ -188,9 +190,9 @@ fn who_takes_the_volumes_back_finds_the_mode_as_it_was() {
 }
 
 #[test]
-fn the_first_image_with_tls_can_be_taken_back_until_all_run_it() {
+fn first_image_with_tls_can_be_reverted_until_all_members_run_it() {
     let mut world = World::ready(Shape::Quorum, json!({"members": 3}));
-    world.publish(Shape::Quorum.with_doors());
+    world.publish(Shape::Quorum.with_tls_and_accounts());
     world.edit(json!({"tls": {"mode": "Required"}}));
     (0..4).for_each(|_| drop(world.step()));
     let mut forward = world.clone();
@@ -203,7 +205,7 @@ fn the_first_image_with_tls_can_be_taken_back_until_all_run_it() {
 }
 
 #[test]
-fn a_certificate_that_ends_in_a_pause_is_told_and_keys_that_cannot_be_read_are_not_replaced() {
+fn expiry_while_paused_is_reported_and_unreadable_keys_are_not_replaced() {
     let mut world = ready(&json!({}));
     world.edit(json!({"paused": true}));
     world.now += SignedDuration::from_hours(24 * 90);
@@ -235,7 +237,7 @@ fn a_certificate_that_ends_in_a_pause_is_told_and_keys_that_cannot_be_read_are_n
 }
 
 #[test]
-fn the_overlap_begins_when_all_have_the_new_authority() {
+fn overlap_begins_when_all_members_have_the_new_ca() {
     let mut world = ready(&json!({}));
     let old = keyring(&world).authority;
     world.edit(json!({"tls": {"rotation": {"requestId": "1", "overlap": "1h"}}}));
@@ -245,14 +247,14 @@ fn the_overlap_begins_when_all_have_the_new_authority() {
     assert_eq!(keyring(&world).authority, old);
 }
 
-/// Lets time pass until the next thing is due.
+/// Advances the clock to the next scheduled action and settles.
 fn next(world: &mut World) {
     world.now = world.plan().due.unwrap();
     world.settle_with_crashes(1);
 }
 
 #[test]
-fn an_issuer_decides_the_end_and_its_next_authority_is_trusted_before_it_signs() {
+fn issuer_sets_the_expiry_and_its_next_ca_is_trusted_before_it_signs() {
     let mut world = ready(&json!({"issuerRef": {"name": "house"}}));
     let first = keyring(&world);
     assert!(world.bound("ca.crt").unwrap().starts_with("Issuer house"));
@@ -267,7 +269,7 @@ fn an_issuer_decides_the_end_and_its_next_authority_is_trusted_before_it_signs()
 }
 
 #[test]
-fn issuers_come_and_go_with_both_trusted_between_and_a_broken_one_changes_nothing() {
+fn issuer_change_trusts_both_cas_and_a_broken_issuer_changes_nothing() {
     let mut world = ready(&json!({}));
     let own = keyring(&world);
     world.edit(json!({"tls": {"issuerRef": {"name": "broken"}}}));
@@ -275,7 +277,7 @@ fn issuers_come_and_go_with_both_trusted_between_and_a_broken_one_changes_nothin
     assert!(
         world
             .condition("Progressing")
-            .contains("Issuer broken is asked")
+            .contains("certificate from Issuer broken")
     );
     assert_eq!(keyring(&world), own);
     for issuer in [
@@ -295,7 +297,7 @@ fn issuers_come_and_go_with_both_trusted_between_and_a_broken_one_changes_nothin
 }
 
 #[test]
-fn with_an_issuer_a_request_gives_members_new_keys_and_clients_nothing_new() {
+fn rotation_with_an_issuer_replaces_member_keys_but_not_the_client_ca() {
     let mut world = ready(&json!({"issuerRef": {"name": "house"}}));
     let (before, bound) = (keyring(&world), world.bound("ca.crt"));
     world.now += SignedDuration::from_secs(1);
@@ -307,7 +309,7 @@ fn with_an_issuer_a_request_gives_members_new_keys_and_clients_nothing_new() {
 }
 
 #[test]
-fn an_issuer_that_fails_keeps_no_other_from_renewing_and_ready_says_so() {
+fn failing_issuer_is_reported_and_does_not_block_renewal() {
     for first in [Value::Null, json!({"name": "house"})] {
         let mut world = ready(&json!({"issuerRef": first}));
         let before = keyring(&world);
@@ -327,9 +329,9 @@ fn an_issuer_that_fails_keeps_no_other_from_renewing_and_ready_says_so() {
 }
 
 #[test]
-fn an_image_whose_members_would_trust_strangers_takes_no_issuer() {
-    let mut image = Shape::Quorum.with_doors();
+fn image_that_needs_a_dedicated_ca_rejects_an_issuer() {
+    let mut image = Shape::Quorum.with_tls_and_accounts();
     image.manifest.tls.as_mut().unwrap().shared_authority = false;
     let world = World::of(image, json!({"tls": {"issuerRef": {"name": "house"}}}));
-    assert!(world.refusals()[0].contains("is safe only with an authority of its own"));
+    assert!(world.refusals()[0].contains("is safe only with a dedicated CA"));
 }

@@ -1,5 +1,5 @@
-//! Updates: another size, place or image is taken up by one member after the other; the first that
-//! does not come back stops the rest, and reverting repairs it.
+//! Rolling updates of resources, placement and images. The first member that fails to recover halts
+//! the update, and reverting the spec repairs that member.
 
 use backlot_api::Reason;
 use backlot_core::database::reconcile;
@@ -54,7 +54,7 @@ fn images(world: &World) -> Vec<String> {
 }
 
 #[test]
-fn more_memory_is_given_to_one_member_after_the_other_and_the_leader_last() {
+fn memory_update_rolls_one_member_at_a_time_with_the_leader_last() {
     for shape in SHAPES {
         let mut world = World::ready(
             shape,
@@ -93,7 +93,7 @@ fn more_memory_is_given_to_one_member_after_the_other_and_the_leader_last() {
 }
 
 #[test]
-fn a_settled_database_says_so_only_when_every_member_runs_what_is_wanted() {
+fn settled_requires_every_member_to_run_the_desired_revision() {
     let mut world = World::ready(Shape::Quorum, json!({"members": 3}));
     world.edit(json!({"resources": {"limits": {"cpu": "2"}}}));
     for _ in 0..200 {
@@ -114,12 +114,12 @@ fn a_settled_database_says_so_only_when_every_member_runs_what_is_wanted() {
 }
 
 #[test]
-fn members_of_a_database_that_lost_its_status_go_down_one_by_one() {
+fn members_update_one_at_a_time_after_status_loss() {
     for shape in SHAPES {
         let mut world = World::ready(shape, json!({"members": 3}));
         world.edit(json!({"resources": {"limits": {"memory": "1Gi"}}}));
         world.settle();
-        // Which revision pods are of is known by the lost record only.
+        // Only the lost status recorded the revisions of the pods.
         world.database.status = None;
         world.edit(json!({}));
         world.settle();
@@ -129,7 +129,7 @@ fn members_of_a_database_that_lost_its_status_go_down_one_by_one() {
 }
 
 #[test]
-fn a_size_that_no_node_has_costs_one_member_and_reverting_recovers() {
+fn unschedulable_size_affects_one_member_and_can_be_reverted() {
     let mut world = World::ready(
         Shape::Quorum,
         json!({"members": 3, "resources": {"limits": {"memory": "512Mi"}}}),
@@ -172,7 +172,7 @@ fn a_revert_replaces_a_pod_whose_engine_runs_beside_a_broken_sidecar() {
 }
 
 #[test]
-fn pods_that_never_started_are_made_again_when_the_spec_changes() {
+fn pods_that_never_started_are_recreated_when_the_spec_changes() {
     for shape in SHAPES {
         let mut world = World::new(
             shape,
@@ -207,7 +207,7 @@ fn pods_that_the_api_server_refused_follow_the_spec_too() {
 }
 
 #[test]
-fn a_newer_patch_level_is_taken_up_and_another_version_is_not() {
+fn newer_patch_version_is_applied_and_other_versions_are_not() {
     for shape in SHAPES {
         let mut world = World::ready(shape, json!({"members": 3}));
         let status = |world: &World| world.database.status.clone().unwrap();
@@ -230,7 +230,7 @@ fn a_newer_patch_level_is_taken_up_and_another_version_is_not() {
             assert!(
                 world
                     .condition("Progressing")
-                    .contains("UpgradeUnsupported: the class names")
+                    .contains("UpgradeUnsupported: the class now specifies")
             );
             assert!(world.condition("Ready").starts_with("True"));
         }
@@ -238,7 +238,7 @@ fn a_newer_patch_level_is_taken_up_and_another_version_is_not() {
 }
 
 #[test]
-fn a_patch_level_can_be_taken_back_until_every_member_has_it() {
+fn patch_update_can_be_reverted_until_every_member_has_it() {
     let mut world = World::ready(Shape::Quorum, json!({"members": 3}));
     let before = world.image.clone();
     world.publish(newer(&world, "1.2.4", "24"));
@@ -250,7 +250,7 @@ fn a_patch_level_can_be_taken_back_until_every_member_has_it() {
     assert_eq!(images(&world), ["00"; 3]);
     assert_eq!(
         world.condition("Progressing"),
-        "False Settled: nothing is to be changed"
+        "False Settled: no changes are pending"
     );
 }
 
@@ -274,7 +274,7 @@ fn a_lost_pod_comes_back_with_the_image_that_it_had() {
 }
 
 #[test]
-fn members_that_start_again_together_take_up_a_newer_image_one_by_one() {
+fn members_that_restart_together_update_their_image_one_at_a_time() {
     for shape in SHAPES {
         let mut world = World::ready(shape, json!({"members": 3}));
         for name in ["orders-0", "orders-1", "orders-2"] {
@@ -327,7 +327,7 @@ fn volumes_grow_while_members_run() {
         world.settle();
         let all = world.objects.claims.len();
         assert_eq!(sizes(&world), vec!["2Gi"; all], "{shape:?}");
-        assert_eq!(world.objects.pods, pods, "{shape:?}: nobody restarts");
+        assert_eq!(world.objects.pods, pods, "{shape:?}: no member restarts");
     }
 }
 
@@ -367,7 +367,7 @@ fn volumes_that_grow_only_when_they_are_mounted_get_new_pods_one_by_one() {
 }
 
 #[test]
-fn a_size_that_the_driver_refuses_is_told_in_its_words_and_can_be_taken_back() {
+fn size_rejected_by_the_driver_is_reported_and_can_be_reverted() {
     let before = json!({"members": 3, "storage": {"size": "1Gi"}});
     for size in ["1Gi", "1536Mi"] {
         let mut world = World::ready(Shape::Agent, before.clone());
@@ -376,8 +376,8 @@ fn a_size_that_the_driver_refuses_is_told_in_its_words_and_can_be_taken_back() {
         world.settle();
         assert_eq!(
             world.condition("Degraded"),
-            "True VolumeResizeFailed: orders-0 grows to 9Ti, but the storage driver says: the pool \
-             has 1Gi. Use a size that it can give"
+            "True VolumeResizeFailed: expanding orders-0 to 9Ti, but the storage driver reports: the pool \
+             has 1Gi. Use a size that it can provide"
         );
         world.edit(json!({"storage": {"size": size}}));
         assert_eq!(world.refusals(), [""; 0]);
@@ -391,7 +391,7 @@ fn a_size_that_the_driver_refuses_is_told_in_its_words_and_can_be_taken_back() {
 }
 
 #[test]
-fn a_driver_that_says_nothing_for_minutes_is_an_obstacle() {
+fn stalled_volume_expansion_is_reported_as_failed() {
     let spec = json!({"members": 1, "storage": {"size": "1Gi"}});
     let mut world = World::ready(Shape::Agent, spec);
     let mut snapshot = world.snapshot();
@@ -413,7 +413,7 @@ fn a_driver_that_says_nothing_for_minutes_is_an_obstacle() {
 }
 
 #[test]
-fn a_pod_that_kubernetes_would_refuse_costs_nobody_the_one_that_runs() {
+fn running_pod_is_kept_if_its_replacement_would_be_rejected() {
     for (shape, members) in [(Shape::Elected, 3), (Shape::Quorum, 1)] {
         let spec =
             |memory: &str| json!({"members": members, "resources": {"limits": {"memory": memory}}});
@@ -422,9 +422,9 @@ fn a_pod_that_kubernetes_would_refuse_costs_nobody_the_one_that_runs() {
         world.edit(spec("768Mi"));
         (0..20).for_each(|_| drop(world.step()));
         assert!(memory(&world).iter().all(|memory| *memory == 512));
-        let said = world.condition("Ready");
-        assert!(said.starts_with("False UpdateRefused"), "{said}");
-        assert!(said.contains("too large"), "{said}");
+        let reported = world.condition("Ready");
+        assert!(reported.starts_with("False UpdateRefused"), "{reported}");
+        assert!(reported.contains("too large"), "{reported}");
         assert!(world.condition("Available").starts_with("True"));
         world.refused_pods = None;
         world.settle();
@@ -432,7 +432,7 @@ fn a_pod_that_kubernetes_would_refuse_costs_nobody_the_one_that_runs() {
     }
 }
 
-/// During an update members run different images, which can do different things.
+/// During an update, members run different images that may implement different verbs.
 #[test]
 fn a_newer_image_may_have_other_verbs() {
     use Verb::{CanDisrupt, Membership};
@@ -458,11 +458,11 @@ fn a_newer_image_may_have_other_verbs() {
             with(after, &mut next);
             world.publish(next);
             world.settle();
-            let said = world.condition("Progressing");
+            let reported = world.condition("Progressing");
             assert_eq!(
                 images(&world),
                 ["24"; 3],
-                "{shape:?} {before:?} {after:?} {said}"
+                "{shape:?} {before:?} {after:?} {reported}"
             );
         }
     }

@@ -1,4 +1,4 @@
-//! Upgrades to another release line: what is refused, what waits, and how long the way back is open.
+//! Upgrades to another release line: validation, approvals and rollback.
 
 use backlot_api::DatabaseClass;
 use backlot_core::model::snapshot::UsableImage;
@@ -8,8 +8,8 @@ use serde_json::{Value, json};
 
 use crate::world::{Shape, World, from};
 
-/// The class has this version too, with a way from 1.2; the spec names it.
-fn go_to(world: &mut World, version: &str, upgrade: &Value) {
+/// Publishes `version` with the given upgrade rules and selects it in the spec.
+fn request_version(world: &mut World, version: &str, upgrade: &Value) {
     let mut image: UsableImage = world.image.clone();
     (image.class_version, image.pinned) = (
         version.into(),
@@ -24,7 +24,7 @@ fn go_to(world: &mut World, version: &str, upgrade: &Value) {
 
 fn upgrade(world: &mut World, point: &str) {
     let ranges = json!([{"from": "1.2", "pointOfNoReturn": point, "why": "files are converted"}]);
-    go_to(
+    request_version(
         world,
         "1.3.0",
         &json!({"ranges": ranges, "forbids": ["membership"], "order": ["front", "data"]}),
@@ -55,7 +55,7 @@ fn ready() -> World {
 }
 
 #[test]
-fn without_a_point_of_no_return_nothing_is_asked_and_the_way_back_stays() {
+fn upgrade_without_a_point_of_no_return_needs_no_approval_and_can_roll_back() {
     let mut world = World::ready(Shape::Parts, Shape::Parts.spec(2));
     upgrade(&mut world, "none");
     assert_eq!(world.settle().activities, []);
@@ -74,13 +74,14 @@ fn a_point_of_no_return_waits_for_its_own_approval_and_for_a_fresh_backup() {
     world.approve("of another plan");
     world.remove_pod("orders-1");
     world.settle();
-    let said = world.condition("Ready");
+    let reported = world.condition("Ready");
     assert!(
-        said.starts_with("False WaitingForApproval") && said.contains("files are converted"),
-        "{said}"
+        reported.starts_with("False WaitingForApproval")
+            && reported.contains("files are converted"),
+        "{reported}"
     );
-    assert!(world.is_up("orders-1"), "healing waits, too");
-    world.approve_held();
+    assert!(world.is_up("orders-1"), "repair must not wait for approval");
+    world.approve_pending();
     let backup = |world: &mut World| {
         world.database.status.as_mut().unwrap().backup =
             Some(from(json!({"lastBackupTime": world.snapshot().now})));
@@ -100,14 +101,14 @@ fn a_point_of_no_return_waits_for_its_own_approval_and_for_a_fresh_backup() {
 }
 
 #[test]
-fn the_way_back_is_open_exactly_until_the_point() {
+fn rollback_is_possible_exactly_until_the_point_of_no_return() {
     for (point, open_with) in [("firstMember", 0), ("lastMember", 2)] {
         for up in 0..=3 {
             let mut world = ready();
             upgrade(&mut world, point);
             world.step();
-            world.approve_held();
-            // The next one finds no node with its new pod.
+            world.approve_pending();
+            // The new pod of the next member is unschedulable.
             world.unschedulable.extend(
                 ["orders-1", "orders-2", "orders-0"]
                     .get(up)
@@ -129,7 +130,7 @@ fn the_way_back_is_open_exactly_until_the_point() {
 }
 
 #[test]
-fn the_last_step_runs_once_after_its_approval_whenever_the_operator_dies() {
+fn final_step_runs_once_after_approval_despite_operator_crashes() {
     for acts in 1..4 {
         let mut world = ready();
         upgrade(&mut world, "upgradeStep");
@@ -141,7 +142,7 @@ fn the_last_step_runs_once_after_its_approval_whenever_the_operator_dies() {
         assert_eq!(back.settle().activities, []);
         assert_eq!((on_new(&back), steps(&back)), (0, 0));
 
-        world.approve_held();
+        world.approve_pending();
         world.until("the step is asked for", |world| steps(world) == 1);
         let mut back = world.clone();
         revert(&mut back, Shape::Quorum);
@@ -152,7 +153,7 @@ fn the_last_step_runs_once_after_its_approval_whenever_the_operator_dies() {
 }
 
 #[test]
-fn a_lost_status_forgets_no_upgrade() {
+fn upgrade_survives_status_loss() {
     let mut world = ready();
     upgrade(&mut world, "upgradeStep");
     world.settle();
@@ -166,7 +167,7 @@ fn a_lost_status_forgets_no_upgrade() {
 }
 
 #[test]
-fn neither_a_stop_nor_new_volumes_for_an_old_name_get_around_the_approval() {
+fn neither_stopping_nor_adoption_bypasses_the_approval() {
     let mut world = ready();
     world.edit(json!({"stopped": true}));
     upgrade(&mut world, "firstMember");
@@ -175,15 +176,15 @@ fn neither_a_stop_nor_new_volumes_for_an_old_name_get_around_the_approval() {
     world.settle();
     assert_eq!(on_new(&world), 0);
     world.recreate(json!({"members": 3, "version": "1.3.0"}));
-    assert!(world.refusals()[0].contains("taken back with the version that wrote them"));
+    assert!(world.refusals()[0].contains("adopted with the version that wrote them"));
 }
 
 #[test]
-fn what_the_image_forbids_is_refused_before_and_amid_an_upgrade() {
-    for is_amid in [false, true] {
+fn forbidden_changes_are_rejected_before_and_during_an_upgrade() {
+    for is_in_progress in [false, true] {
         let mut world = ready();
         upgrade(&mut world, "upgradeStep");
-        if is_amid {
+        if is_in_progress {
             world.until("one is new", |world| on_new(world) == 1);
         }
         world.edit(json!({"members": 5}));
@@ -195,7 +196,7 @@ fn what_the_image_forbids_is_refused_before_and_amid_an_upgrade() {
         );
         assert_eq!(
             (world.members().len(), on_new(&world)),
-            (3, if is_amid { 3 } else { 0 })
+            (3, if is_in_progress { 3 } else { 0 })
         );
     }
 }
@@ -213,7 +214,7 @@ fn a_skipped_version_is_refused_with_the_steps_between() {
     let versions =
         ["1", "1.3.0", "1.3.4", "1.10.1", "2.0.0"].map(|it| json!({"version": it, "image": ""}));
     world.class = Some(class(&json!(versions)));
-    go_to(
+    request_version(
         &mut world,
         "2.0.0",
         &json!({"ranges": [{"from": "1.10", "pointOfNoReturn": "none"}]}),
@@ -221,17 +222,17 @@ fn a_skipped_version_is_refused_with_the_steps_between() {
     assert_eq!(
         world.refusals(),
         [
-            "UpgradeUnsupported: spec.version: 1.2.3 → 2.0.0 refused: it takes over from 1.10 only, so go by 1.3.4, then 1.10.1 \
+            "UpgradeUnsupported: spec.version: 1.2.3 → 2.0.0 refused: it supports upgrades from 1.10 only, so upgrade to 1.3.4, then 1.10.1 \
           first. Set spec.version back to 1"
         ]
     );
 }
 
 #[test]
-fn a_database_behind_its_class_is_told_the_command() {
+fn outdated_database_reports_the_upgrade_command() {
     let mut world = ready();
     let version = |name: &str, mark: &str| json!({"version": name, "image": "", mark: true});
-    for (versions, default, said) in [
+    for (versions, default, reported) in [
         (json!([version("1", "-")]), None, "True UpToDate"),
         (
             json!([version("1", "-"), version("2", "-")]),
@@ -258,7 +259,7 @@ fn a_database_behind_its_class_is_told_the_command() {
         world.class = Some(class);
         world.step();
         assert!(
-            world.condition("UpToDate").starts_with(said),
+            world.condition("UpToDate").starts_with(reported),
             "{}",
             world.condition("UpToDate")
         );
@@ -266,7 +267,7 @@ fn a_database_behind_its_class_is_told_the_command() {
 }
 
 #[test]
-fn the_command_skips_no_line() {
+fn suggested_upgrade_skips_no_release_line() {
     let mut world = ready();
     let versions = ["1", "1.3.0", "1.3.4", "2.0.0"].map(|it| json!({"version": it, "image": ""}));
     world.class = Some(class(&json!(versions)));
@@ -275,11 +276,11 @@ fn the_command_skips_no_line() {
 }
 
 #[test]
-fn a_point_that_is_passed_during_a_pause_is_passed() {
+fn point_of_no_return_is_recorded_while_paused() {
     let mut world = ready();
     upgrade(&mut world, "firstMember");
     world.step();
-    world.approve_held();
+    world.approve_pending();
     world.until("one has its new pod", |world| on_new(world) == 1);
     world.edit(json!({"paused": true}));
     world.settle();
@@ -294,7 +295,7 @@ fn an_approval_counts_once() {
     let mut world = ready();
     upgrade(&mut world, "lastMember");
     world.step();
-    world.approve_held();
+    world.approve_pending();
     world.until("one has its new pod", |world| on_new(world) == 1);
     revert(&mut world, Shape::Quorum);
     world.settle();
@@ -306,23 +307,23 @@ fn an_approval_counts_once() {
 }
 
 #[test]
-fn a_way_back_that_waits_for_its_approval_halts_the_upgrade() {
+fn rollback_that_awaits_approval_halts_the_upgrade() {
     let mut world = ready();
     world.edit(json!({"changes": {"approval": "Manual"}}));
     upgrade(&mut world, "lastMember");
     world.step();
-    world.approve_held();
+    world.approve_pending();
     world.until("one has its new pod", |world| on_new(world) == 1);
     revert(&mut world, Shape::Quorum);
     world.settle();
     assert_eq!(on_new(&world), 1);
-    world.approve_held();
+    world.approve_pending();
     world.settle();
     assert_eq!(on_new(&world), 0);
 }
 
 #[test]
-fn a_backup_that_grows_old_until_the_window_opens_does_not_count() {
+fn backup_that_is_too_old_when_the_window_opens_does_not_count() {
     let mut world = ready();
     let window = json!({"schedule": "0 2 * * *", "duration": "1h"});
     world.edit(json!({"changes": {"backupMaxAge": "1h", "maintenanceWindow": window}}));
@@ -330,7 +331,7 @@ fn a_backup_that_grows_old_until_the_window_opens_does_not_count() {
         Some(from(json!({"lastBackupTime": world.snapshot().now})));
     upgrade(&mut world, "firstMember");
     world.step();
-    world.approve_held();
+    world.approve_pending();
     world.settle();
     world.wait(120);
     world.settle();
@@ -349,10 +350,10 @@ fn no_healthy_member_is_rebuilt_while_the_upgrade_forbids_it() {
     let mut world = ready();
     upgrade(&mut world, "upgradeStep");
     world.settle();
-    let mut rebuild = world.order(json!({"rebuild": {"member": "orders-1"}}));
+    let mut rebuild = world.new_operation(json!({"rebuild": {"member": "orders-1"}}));
     assert!(
         world
-            .carry_through(&mut rebuild)
-            .contains("until its upgrade has ended")
+            .run_to_completion(&mut rebuild)
+            .contains("until its upgrade has completed")
     );
 }

@@ -1,8 +1,8 @@
-//! The pure decisions about many sites.
+//! Tests of the pure fleet logic.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-mod laws;
+mod invariants;
 mod rollouts;
 mod view;
 mod world;

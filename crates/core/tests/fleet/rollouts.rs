@@ -1,4 +1,4 @@
-//! Rollouts, case by case. Database 0 is the canary unless a test says otherwise.
+//! Rollout scenarios. Database 0 is the canary unless a test selects another.
 
 use backlot_api::rollout::Phase;
 use backlot_core::fleet::rollout::Order;
@@ -7,52 +7,56 @@ use serde_json::json;
 use crate::world::{World, at, conditions, merge};
 
 #[track_caller]
-fn comes_to(world: &mut World, words: &str, changed: usize) {
+fn assert_settles(world: &mut World, fragment: &str, changed: usize) {
     let summary = world.run(40);
-    assert!(summary.contains(words), "{summary}");
+    assert!(summary.contains(fragment), "{summary}");
     assert_eq!(world.changed(), changed);
     let status = world.status();
     world.run(2);
-    assert_eq!(world.status(), status, "one that waits writes nothing");
+    assert_eq!(
+        world.status(),
+        status,
+        "a waiting rollout must not change its status"
+    );
 }
 
 #[test]
-fn it_looks_like_this() {
+fn summary_reports_each_wave_and_soak() {
     let mut world = World::new(4, &json!({"maxConcurrent": {"perSite": 1}}));
-    let mut told: Vec<_> = (0..12).map(|_| world.run(1)).collect();
-    told.dedup();
+    let mut summaries: Vec<_> = (0..12).map(|_| world.run(1)).collect();
+    summaries.dedup();
     assert_eq!(
-        told,
+        summaries,
         [
             "Updating: wave 1: east/team-0/db-0",
-            "Soaking: those that were changed must stay well until 2026-01-05T00:02:00Z",
+            "Soaking: updated databases must stay healthy until 2026-01-05T00:02:00Z",
             "Updating: wave 2: east/team-2/db-2 and 1 more",
-            "Soaking: those that were changed must stay well until 2026-01-05T00:03:30Z",
+            "Soaking: updated databases must stay healthy until 2026-01-05T00:03:30Z",
             "Updating: wave 3: west/team-0/db-3",
-            "Soaking: those that were changed must stay well until 2026-01-05T00:05:00Z",
+            "Soaking: updated databases must stay healthy until 2026-01-05T00:05:00Z",
             "RolledOut: 4 done, 0 unchanged, 0 skipped",
         ]
     );
 }
 
 #[test]
-fn a_canary_that_suffers_at_work_or_afterwards_halts_all_until_a_person_acts() {
+fn unhealthy_canary_halts_the_rollout_until_retried() {
     for steps in [1, 2] {
         let mut world = World::new(6, &json!({"timeout": "5m"}));
         world.run(steps);
         world.patch(&at(0), &conditions(&["Available", "Degraded"]));
-        comes_to(&mut world, "Halted: east/team-0/db-0", 1);
+        assert_settles(&mut world, "Halted: east/team-0/db-0", 1);
         world.patch(&at(0), &conditions(&["Available", "Ready"]));
-        comes_to(&mut world, "Halted", 1);
+        assert_settles(&mut world, "Halted", 1);
         world.order(&Order::Retry);
-        comes_to(&mut world, "RolledOut: 6 done", 6);
+        assert_settles(&mut world, "RolledOut: 6 done", 6);
         world.order(&Order::Rollback);
-        comes_to(&mut world, "RolledBack: 6 done", 0);
+        assert_settles(&mut world, "RolledBack: 6 done", 0);
     }
 }
 
 #[test]
-fn a_canary_that_flaps_halts_all() {
+fn flapping_canary_halts_the_rollout() {
     let mut world = World::new(3, &json!({}));
     for kinds in [["Available", "Ready"], ["Available", "Degraded"]]
         .iter()
@@ -62,34 +66,34 @@ fn a_canary_that_flaps_halts_all() {
         world.patch(&at(0), &conditions(kinds));
         world.run(2);
     }
-    comes_to(&mut world, "again and again", 1);
+    assert_settles(&mut world, "repeatedly became unhealthy", 1);
 }
 
 #[test]
-fn a_site_that_is_away_holds_up_others_only_if_it_has_the_canary() {
+fn unreachable_site_blocks_others_only_if_it_has_the_canary() {
     for (site, changed) in [("east", 1), ("west", 3)] {
         let mut world = World::new(6, &json!({}));
         world.run(2);
         world.connect(site, false);
-        comes_to(&mut world, "its site is away", changed);
+        assert_settles(&mut world, "the site is unreachable", changed);
         world.connect(site, true);
-        comes_to(&mut world, "RolledOut", 6);
+        assert_settles(&mut world, "RolledOut", 6);
     }
 }
 
 #[test]
-fn a_site_that_never_answered_is_not_taken_for_empty() {
+fn site_that_never_connected_is_not_treated_as_empty() {
     let mut world = World::new(6, &json!({}));
     world.connect("west", false);
-    comes_to(&mut world, "site west is away", 3);
+    assert_settles(&mut world, "site west is unreachable", 3);
     world.order(&Order::Skip {
         place: "west".into(),
     });
-    comes_to(&mut world, "RolledOut", 3);
+    assert_settles(&mut world, "RolledOut", 3);
 }
 
 #[test]
-fn who_is_sick_refuses_or_has_a_closed_window_is_left_alone_and_holds_nobody_up() {
+fn ineligible_databases_do_not_block_others() {
     let mut world = World::new(6, &json!({}));
     world.patch(&at(0), &conditions(&["Available", "Degraded"]));
     world.patch(
@@ -97,7 +101,7 @@ fn who_is_sick_refuses_or_has_a_closed_window_is_left_alone_and_holds_nobody_up(
         &json!({"spec": {"changes": {"maintenanceWindow": {"schedule": "0 2 * * SUN", "duration": "1h"}}}}),
     );
     world.refusing.push(at(2));
-    comes_to(&mut world, "3 are left", 3);
+    assert_settles(&mut world, "3 are left", 3);
     assert_eq!(
         [0, 1, 2].map(|it| world.phase(it)),
         [Phase::Pending, Phase::Pending, Phase::Refused]
@@ -105,53 +109,53 @@ fn who_is_sick_refuses_or_has_a_closed_window_is_left_alone_and_holds_nobody_up(
 }
 
 #[test]
-fn pauses_and_windows_hold() {
+fn pauses_and_maintenance_windows_block_updates() {
     let mut world = World::new(
         6,
         &json!({"paused": true, "maintenanceWindow": {"schedule": "0 2 * * *", "duration": "2h"},
         "canaries": {"count": 2, "labelSelector": {"matchLabels": {"tier": "test"}}, "pauseAfter": true}}),
     );
-    comes_to(&mut world, "Paused", 0);
+    assert_settles(&mut world, "Paused", 0);
     world.order(&Order::Resume);
-    comes_to(&mut world, "the window opens at 2026-01-05T02:00:00Z", 0);
+    assert_settles(&mut world, "the window opens at 2026-01-05T02:00:00Z", 0);
     world.run(160);
-    comes_to(&mut world, "spec.canaries.labelSelector", 0);
+    assert_settles(&mut world, "spec.canaries.labelSelector", 0);
     world.patch(&at(5), &json!({"metadata": {"labels": {"tier": "test"}}}));
-    comes_to(&mut world, "CanariesDone", 1);
+    assert_settles(&mut world, "CanariesDone", 1);
     assert_eq!(world.phase(5), Phase::Done);
     world.order(&Order::Resume);
-    comes_to(&mut world, "CanariesDone", 1);
+    assert_settles(&mut world, "CanariesDone", 1);
     world.order(&Order::Promote);
-    comes_to(&mut world, "RolledOut", 6);
+    assert_settles(&mut world, "RolledOut", 6);
 }
 
 #[test]
-fn it_does_not_fight_a_tool_that_sets_the_spec_back() {
+fn reverted_change_is_not_reapplied() {
     let mut world = World::new(3, &json!({}));
     world.run(1);
     world.patch(&at(0), &json!({"spec": {"version": "old"}}));
-    comes_to(&mut world, "taken the edit back", 0);
+    assert_settles(&mut world, "reverted the change", 0);
 }
 
 #[test]
-fn a_rollback_leaves_what_others_have_set_and_another_database_of_the_same_name() {
+fn rollback_preserves_external_changes_and_recreated_databases() {
     let mut world = World::new(3, &json!({}));
-    comes_to(&mut world, "RolledOut", 3);
+    assert_settles(&mut world, "RolledOut", 3);
     world.patch(&at(0), &json!({"spec": {"config": {"cache": "7"}}}));
     world.patch(&at(1), &json!({"metadata": {"uid": "another"}}));
     world.order(&Order::Rollback);
     world.order(&Order::Skip {
         place: at(2).to_string(),
     });
-    comes_to(&mut world, "RolledBack: 1 done, 1 unchanged, 1 skipped", 2);
+    assert_settles(&mut world, "RolledBack: 1 done, 1 unchanged, 1 skipped", 2);
     assert_eq!(world.databases[&at(0)].spec.config["cache"], "7".into());
     world.rollout.spec.skip.clear();
-    comes_to(&mut world, "RolledBack: 2 done", 1);
+    assert_settles(&mut world, "RolledBack: 2 done", 1);
 }
 
 #[test]
-fn a_wrong_spec_names_its_field_and_edits_nothing() {
-    for (spec, words) in [
+fn invalid_spec_names_the_field_and_updates_nothing() {
+    for (spec, fragment) in [
         (json!({"soak": "soon"}), "spec.soak"),
         (json!({"timeout": "-1h"}), "spec.timeout"),
         (
@@ -168,15 +172,16 @@ fn a_wrong_spec_names_its_field_and_edits_nothing() {
         ),
         (
             json!({"selector": {"sites": ["north"]}}),
-            "north is not among",
+            "north is not listed",
         ),
     ] {
-        comes_to(&mut World::new(2, &spec), words, 0);
+        assert_settles(&mut World::new(2, &spec), fragment, 0);
     }
 }
 
-/// Two are done, one at a time, and the second, of west, has just fallen ill.
-fn second_is_ill() -> World {
+/// Returns a fixture in which two Databases were updated in sequence, and the second (at the site
+/// `west`) has just become unhealthy.
+fn with_second_unhealthy() -> World {
     let mut world = World::new(6, &json!({"maxConcurrent": {"total": 1}}));
     world.run(5);
     world.patch(&at(1), &conditions(&["Degraded"]));
@@ -185,56 +190,56 @@ fn second_is_ill() -> World {
 }
 
 #[test]
-fn harm_is_not_forgotten_by_a_retry_a_site_that_goes_away_or_a_lost_status() {
-    let mut world = second_is_ill();
-    comes_to(&mut world, "Halted", 2);
+fn failure_survives_a_retry_an_unreachable_site_and_a_lost_status() {
+    let mut world = with_second_unhealthy();
+    assert_settles(&mut world, "Halted", 2);
     world.rollout.spec.max_concurrent.total = 10;
     world.order(&Order::Retry);
-    comes_to(&mut world, "Updating", 2);
+    assert_settles(&mut world, "Updating", 2);
     world.connect("west", false);
-    comes_to(&mut world, "Blocked", 2);
+    assert_settles(&mut world, "Blocked", 2);
     world.connect("west", true);
     world.rollout.status = None;
     for order in [Order::Resume, Order::Retry, Order::Rollback] {
         world.order(&order);
-        comes_to(&mut world, "an earlier DatabaseRollout of this name", 2);
+        assert_settles(&mut world, "an earlier DatabaseRollout of this name", 2);
     }
 
-    let mut world = second_is_ill();
+    let mut world = with_second_unhealthy();
     world.connect("west", false);
-    comes_to(&mut world, "not well when its site went away", 2);
+    assert_settles(&mut world, "unhealthy when its site became unreachable", 2);
 }
 
 #[test]
-fn what_nobody_can_see_has_not_soaked() {
+fn database_with_unknown_health_does_not_soak() {
     let mut world = World::new(2, &json!({}));
     world.run(2);
     world.patch(
         &at(0),
         &json!({"status": {"specRefused": true, "summary": "Refused: another edit"}}),
     );
-    comes_to(&mut world, "nobody can tell", 1);
+    assert_settles(&mut world, "the effect of the update is unknown", 1);
     world.patch(&at(0), &json!({"status": {"summary": "Ready"}}));
     world.run(4);
     assert_eq!(world.phase(1), Phase::Done);
     world.connect("west", false);
-    comes_to(&mut world, "Blocked: west", 2);
+    assert_settles(&mut world, "Blocked: west", 2);
 }
 
 #[test]
-fn a_setting_that_the_operator_keeps_is_neither_rolled_back_nor_out() {
+fn unapplied_setting_blocks_rollback_and_rollout() {
     let mut world = World::new(2, &json!({}));
-    comes_to(&mut world, "RolledOut", 2);
+    assert_settles(&mut world, "RolledOut", 2);
     let kept = json!({"status": {"unappliedSettings": ["other", "cache"]}});
     world.patch(&at(0), &kept);
     world.order(&Order::Rollback);
-    comes_to(
+    assert_settles(
         &mut world,
         "Refused: 1 is left; east/team-0/db-0: cache keeps its value",
         0,
     );
     world.rollout = World::new(0, &json!({})).rollout;
-    comes_to(
+    assert_settles(
         &mut world,
         "Halted: east/team-0/db-0: cache keeps its value",
         1,
@@ -242,7 +247,7 @@ fn a_setting_that_the_operator_keeps_is_neither_rolled_back_nor_out() {
 }
 
 #[test]
-fn an_obstacle_halts_when_it_has_stood_for_a_while() {
+fn stuck_update_halts_after_the_grace_period() {
     let mut world = World::new(2, &json!({}));
     world.run(1);
     world.patch(&at(0), &conditions(&["Progressing", "Available"]));
@@ -258,7 +263,7 @@ fn an_obstacle_halts_when_it_has_stood_for_a_while() {
 }
 
 #[test]
-fn below_is_judged_when_the_version_is_known() {
+fn version_below_is_evaluated_once_the_version_is_known() {
     let mut world = World::new(
         2,
         &json!({"selector": {"versionBelow": "2"}, "paused": true}),
@@ -268,7 +273,7 @@ fn below_is_judged_when_the_version_is_known() {
     world.patch(&at(0), &json!({"status": {"version": "1.9"}}));
     world.patch(&at(1), &json!({"status": {"version": "3"}}));
     world.order(&Order::Resume);
-    comes_to(&mut world, "1 done, 1 unchanged", 1);
+    assert_settles(&mut world, "1 done, 1 unchanged", 1);
 }
 
 #[test]
@@ -282,14 +287,14 @@ fn too_many_databases_can_be_skipped() {
 }
 
 #[test]
-fn canaries_that_refuse_halt_it_and_a_mistyped_skip_is_not_taken() {
+fn refused_canaries_halt_the_rollout_and_a_mistyped_skip_is_rejected() {
     let mut world = World::new(
         3,
         &json!({"canaries": {"labelSelector": {"matchLabels": {"tier": "test"}}}}),
     );
     world.patch(&at(1), &json!({"metadata": {"labels": {"tier": "test"}}}));
     world.refusing.push(at(1));
-    comes_to(
+    assert_settles(
         &mut world,
         "Refused: 3 are left; west/team-1/db-1: no way",
         0,
@@ -306,14 +311,14 @@ fn canaries_that_refuse_halt_it_and_a_mistyped_skip_is_not_taken() {
 }
 
 #[test]
-fn an_outline_is_not_taken_for_a_spec_without_settings() {
+fn truncated_entry_is_not_treated_as_a_spec_without_settings() {
     let mut world = World::new(2, &json!({}));
     world.run(2);
     let entry = world.fleet.databases.get_mut(&at(0)).unwrap();
     *entry = backlot_core::fleet::summary::outline((**entry).clone()).into();
     world.decide();
     assert!(world.status().summary.starts_with("Blocked"));
-    comes_to(&mut world, "RolledOut: 2 done", 2);
+    assert_settles(&mut world, "RolledOut: 2 done", 2);
 }
 
 #[test]
@@ -327,22 +332,22 @@ fn match_expressions_select_databases_and_canaries() {
     let mut world = World::new(4, &spec);
     world.patch(&at(0), &json!({"metadata": {"labels": {"tier": "gold"}}}));
     world.patch(&at(3), &json!({"metadata": {"labels": {"tier": "test"}}}));
-    comes_to(&mut world, "CanariesDone", 1);
+    assert_settles(&mut world, "CanariesDone", 1);
     assert_eq!(world.phase(3), Phase::Done);
     world.order(&Order::Promote);
-    comes_to(&mut world, "RolledOut", 3);
+    assert_settles(&mut world, "RolledOut", 3);
 }
 
 #[test]
 fn only_a_new_request_id_retries() {
     let mut world = World::new(1, &json!({"retryRequestId": "first"}));
     world.refusing.push(at(0));
-    comes_to(&mut world, "Refused", 0);
+    assert_settles(&mut world, "Refused", 0);
     world.refusing.clear();
     for request_id in [None, Some("first".to_owned())] {
         world.rollout.spec.retry_request_id = request_id;
-        comes_to(&mut world, "Refused", 0);
+        assert_settles(&mut world, "Refused", 0);
     }
     world.order(&Order::Retry);
-    comes_to(&mut world, "RolledOut", 1);
+    assert_settles(&mut world, "RolledOut", 1);
 }

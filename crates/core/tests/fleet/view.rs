@@ -1,4 +1,4 @@
-//! Entries, questions and usage.
+//! Tests of fleet entries, filters and usage meters.
 
 use backlot_api::database_quota::Footprint;
 use backlot_api::fleet::Health;
@@ -15,7 +15,7 @@ fn day(date: &str) -> Timestamp {
 }
 
 #[test]
-fn ready_is_said_only_of_a_spec_that_is_in_force() {
+fn ready_requires_the_current_spec_to_be_applied() {
     for (patch, health) in [
         (json!({}), Health::Ready),
         (json!({"metadata": {"generation": 2}}), Health::Unknown),
@@ -49,7 +49,7 @@ fn ready_is_said_only_of_a_spec_that_is_in_force() {
 }
 
 #[test]
-fn an_entry_is_small_and_plain_and_names_its_true_site() {
+fn entry_is_bounded_and_sanitized_and_cannot_spoof_its_site() {
     let (mut database, long) = (database(0), "\u{1b}[2Jä".repeat(10_000));
     merge(
         &mut database,
@@ -64,7 +64,7 @@ fn an_entry_is_small_and_plain_and_names_its_true_site() {
 }
 
 #[test]
-fn versions_go_by_their_numbers_and_a_trial_gets_old() {
+fn versions_compare_numerically_and_verifications_expire() {
     let mut database = database(0);
     merge(
         &mut database,
@@ -83,7 +83,7 @@ fn versions_go_by_their_numbers_and_a_trial_gets_old() {
 }
 
 #[test]
-fn usage_is_split_at_the_turn_of_the_month_and_kept_for_a_year() {
+fn usage_is_split_by_month_and_retained_for_a_year() {
     let size = |members| Footprint {
         members,
         memory_bytes: members << 29,
@@ -93,7 +93,10 @@ fn usage_is_split_at_the_turn_of_the_month_and_kept_for_a_year() {
     meter.set(size(1), day("2026-11-30"));
     let stored = meter.clone();
     meter.set(size(1), day("2026-12-02"));
-    assert_eq!(meter, stored, "nothing is written at rest");
+    assert_eq!(
+        meter, stored,
+        "an unchanged footprint must not change the meter"
+    );
     meter.set(size(3), day("2026-12-31"));
     meter.set(size(0), day("2027-01-02"));
     let hours = |it: f64| json!({"memberHours": it, "memoryGibHours": it / 2.0, "storageGibHours": it * 4.0});

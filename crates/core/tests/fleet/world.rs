@@ -1,4 +1,5 @@
-//! Sites with Databases, operators that do at once what specs say, and a hub with one DatabaseRollout.
+//! Simulates sites with Databases, operators that apply specs immediately, and a hub with one
+//! DatabaseRollout.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,7 +16,7 @@ pub struct World {
     pub databases: BTreeMap<Address, Database>,
     pub fleet: Fleet,
     pub rollout: DatabaseRollout,
-    /// Whose dry runs are refused.
+    /// Databases whose dry runs are refused.
     pub refusing: Vec<Address>,
 }
 
@@ -25,10 +26,10 @@ pub fn merge<T: serde::Serialize + serde::de::DeserializeOwned>(object: &mut T, 
     *object = from_value(value).unwrap();
 }
 
-/// A status in which just these conditions are true.
+/// Returns a status patch in which only the given conditions are true.
 pub fn conditions(kinds: &[&str]) -> Value {
-    let one = |kind| json!({"type": kind, "status": "True", "reason": "So", "message": "", "lastTransitionTime": "2026-01-01T00:00:00Z"});
-    json!({"status": {"conditions": kinds.iter().map(one).collect::<Value>(), "summary": kinds.join(" and ")}})
+    let condition = |kind| json!({"type": kind, "status": "True", "reason": "So", "message": "", "lastTransitionTime": "2026-01-01T00:00:00Z"});
+    json!({"status": {"conditions": kinds.iter().map(condition).collect::<Value>(), "summary": kinds.join(" and ")}})
 }
 
 pub fn database(number: usize) -> Database {
@@ -52,8 +53,8 @@ pub fn at(number: usize) -> Address {
 
 impl World {
     pub fn new(count: usize, spec: &Value) -> Self {
-        let usual = json!({"selector": {"className": "acme"}, "change": {"version": "new", "config": {"cache": "2"}}, "soak": "1m"});
-        let mut rollout = DatabaseRollout::new("patch", from_value(usual).unwrap());
+        let defaults = json!({"selector": {"className": "acme"}, "change": {"version": "new", "config": {"cache": "2"}}, "soak": "1m"});
+        let mut rollout = DatabaseRollout::new("patch", from_value(defaults).unwrap());
         merge(&mut rollout.spec, spec);
         let now = "2026-01-05T00:00:00Z".parse().unwrap();
         let sites = ["east", "west"].map(|it| (it.to_owned(), Some(now))).into();
@@ -76,20 +77,22 @@ impl World {
             .insert(site.to_owned(), is_connected.then_some(self.fleet.now));
     }
 
-    /// The hub's watches catch up.
-    pub fn look(&mut self) {
+    /// Updates the hub's view with the Databases of all connected sites.
+    pub fn sync_view(&mut self) {
         let Fleet {
             sites, databases, ..
         } = &mut self.fleet;
         databases.retain(|at, _| sites[&at.site].is_none());
-        let here = self
+        let reachable = self
             .databases
             .iter()
             .filter(|(at, _)| sites[&at.site].is_some());
-        databases.extend(here.map(|(at, it)| (at.clone(), Arc::new(summary::of(&at.site, it)))));
+        databases
+            .extend(reachable.map(|(at, it)| (at.clone(), Arc::new(summary::of(&at.site, it)))));
     }
 
-    /// Half a minute later the hub decides and records; answers the edits that it is about to make.
+    /// Advances the clock by 30 seconds, plans a step and stores its status. Returns the planned
+    /// edits.
     pub fn decide(&mut self) -> Vec<Edit> {
         self.fleet.now += SignedDuration::from_secs(30);
         self.fleet.dry_runs.clear();
@@ -143,10 +146,10 @@ impl World {
         );
     }
 
-    /// So many half minutes in which nothing is lost; answers the summary.
+    /// Runs the given number of 30-second steps without faults. Returns the rollout's summary.
     pub fn run(&mut self, steps: usize) -> String {
         for _ in 0..steps {
-            self.look();
+            self.sync_view();
             self.decide().iter().for_each(|it| self.deliver(it));
             self.databases
                 .clone()

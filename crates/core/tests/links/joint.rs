@@ -1,4 +1,4 @@
-//! Links whose ends both take writes.
+//! Tests of Stretch and Peer links, in which both sides accept writes.
 
 use backlot_api::link::{Family, Flow, LinkRole, Phase, Side};
 use backlot_core::link::hub::step;
@@ -7,13 +7,13 @@ use jiff::SignedDuration;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use crate::world::{World, grant};
-use crate::{EAST, promote, settles};
+use crate::{EAST, assert_settles, promote};
 
 const BOTH: [bool; 2] = [true; 2];
 
-fn joined(family: Family) -> World {
-    let mut world = World::of(family);
-    settles(&mut world, "Replicating", BOTH);
+fn joined(topology: Family) -> World {
+    let mut world = World::of(topology);
+    assert_settles(&mut world, "Replicating", BOTH);
     world
 }
 
@@ -22,74 +22,74 @@ fn role(world: &World) -> Option<LinkRole> {
 }
 
 #[test]
-fn peers_keep_their_data_and_a_stretch_takes_no_target_that_has_some() {
-    for (family, reason, records) in [
+fn peers_keep_their_data_and_a_stretch_rejects_a_non_empty_target() {
+    for (topology, reason, records) in [
         (Family::Peer, "Replicating", 2),
         (Family::Stretch, "NotEmpty", 1),
     ] {
-        let mut world = World::of(family);
+        let mut world = World::of(topology);
         world.write(1);
-        settles(&mut world, reason, BOTH);
+        assert_settles(&mut world, reason, BOTH);
         assert_eq!(world.sites[1].data.len(), records);
         world.link.metadata.deletion_timestamp = Some(Time(world.now));
-        settles(&mut world, "LinkDeleted", BOTH);
-        assert!(world.sites.iter().all(|it| it.half.is_none()));
+        assert_settles(&mut world, "LinkDeleted", BOTH);
+        assert!(world.sites.iter().all(|it| it.local_link.is_none()));
     }
 }
 
 #[test]
-fn nothing_passes_either_way_unless_both_grant_both() {
-    for family in [Family::Stretch, Family::Peer] {
-        let mut world = joined(family);
+fn replication_requires_send_and_receive_on_both_sides() {
+    for topology in [Family::Stretch, Family::Peer] {
+        let mut world = joined(topology);
         for (side, send) in [(0, true), (0, false), (1, true), (1, false)] {
             let own = world.sites[side].grant.as_mut().unwrap();
             (own.send, own.receive) = (send, !send);
-            settles(&mut world, "NotGranted", BOTH);
+            assert_settles(&mut world, "NotGranted", BOTH);
             assert!(world.write(0) && world.write(1));
             let before = world.sites.clone().map(|it| it.data);
             world.settle();
             assert_eq!(before, world.sites.clone().map(|it| it.data));
             world.sites[side].grant = Some(grant(side));
-            settles(&mut world, "Replicating", BOTH);
+            assert_settles(&mut world, "Replicating", BOTH);
         }
-        world.flows = false;
-        settles(&mut world, "Stalled", BOTH);
+        world.can_replicate = false;
+        assert_settles(&mut world, "Stalled", BOTH);
     }
 }
 
 #[test]
-fn no_guest_starts_before_all_have_set_their_data_aside() {
+fn stretch_target_starts_only_after_all_members_are_seeded() {
     let mut world = World::of(Family::Stretch);
     let mut before = world.clone();
     while role(&world) != Some(LinkRole::Seeding) {
         before = world.clone();
         world.round();
     }
-    before.operate(1, world.sites[1].half.clone());
-    // Not even then.
+    before.operate(1, world.sites[1].local_link.clone());
+    // Even a promotion must wait until all members are seeded.
     promote(&mut before, 1);
     for (member, expected) in [LinkRole::Seeding, LinkRole::Unlinked]
         .into_iter()
         .enumerate()
     {
         for _ in 0..3 {
-            before.operate(1, before.sites[1].half.clone());
-            before.tell(1, member);
+            before.operate(1, before.sites[1].local_link.clone());
+            before.send_view(1, member);
             before.copy(1, member);
-            before.hear(1, member);
+            before.receive_report(1, member);
         }
         assert_eq!(role(&before), Some(expected));
     }
 }
 
 #[test]
-fn a_guest_is_fenced_by_the_end_of_its_link_and_released_by_a_person() {
+fn stretch_target_is_fenced_after_link_deletion_until_promoted() {
     let mut world = joined(Family::Stretch);
-    world.sites[0].is_away = true;
+    world.sites[0].is_unreachable = true;
     world.link.metadata.deletion_timestamp = Some(Time(world.now));
-    settles(&mut world, "LinkDeleted", EAST);
+    assert_settles(&mut world, "LinkDeleted", EAST);
     promote(&mut world, 1);
-    settles(&mut world, "LinkDeleted", BOTH);
+    assert_settles(&mut world, "LinkDeleted", BOTH);
     let record = serde_json::json!(world.sites[1].end.record);
     assert_eq!(record["guestOf"], record["view"]["link"]["id"]);
 
@@ -97,16 +97,16 @@ fn a_guest_is_fenced_by_the_end_of_its_link_and_released_by_a_person() {
         let mut world = joined(Family::Stretch);
         assert_eq!(world.reason("SplitBrainRisk"), "MultipleWriters");
         promote(&mut world, side);
-        settles(&mut world, "Released", BOTH);
+        assert_settles(&mut world, "Released", BOTH);
         assert_eq!(world.reason("SplitBrainRisk"), "NotFenced");
-        world.sites[side].is_away = true;
-        settles(&mut world, "SiteUnreachable", BOTH);
+        world.sites[side].is_unreachable = true;
+        assert_settles(&mut world, "SiteUnreachable", BOTH);
         assert_eq!(world.reason("SplitBrainRisk"), "NotFenced");
     }
 }
 
 #[test]
-fn a_lying_hub_seeds_neither_the_source_nor_a_guest_again() {
+fn malicious_hub_cannot_reseed_either_side_of_a_stretch() {
     let mut world = joined(Family::Stretch);
     for (writer, phase) in [
         (Side::Target, Phase::Seeding),
@@ -114,7 +114,7 @@ fn a_lying_hub_seeds_neither_the_source_nor_a_guest_again() {
         (Side::Target, Phase::Forced),
     ] {
         for site in &mut world.sites {
-            let spec = &mut site.half.as_mut().unwrap().spec;
+            let spec = &mut site.local_link.as_mut().unwrap().spec;
             (spec.topology, spec.decision.writer, spec.decision.phase) =
                 (Family::Mirror, writer, phase);
             spec.decision.epoch += 1;
@@ -128,63 +128,63 @@ fn a_lying_hub_seeds_neither_the_source_nor_a_guest_again() {
 }
 
 #[test]
-fn a_guest_is_released_without_a_member_that_never_caught_up() {
+fn stretch_target_is_promoted_without_a_member_that_never_caught_up() {
     let mut world = World::of(Family::Stretch);
-    world.flows = false;
-    settles(&mut world, "Stalled", BOTH);
+    world.can_replicate = false;
+    assert_settles(&mut world, "Stalled", BOTH);
     world.sites[1].end.members[1].report = None;
     promote(&mut world, 1);
-    world.operate(1, world.sites[1].half.clone());
+    world.operate(1, world.sites[1].local_link.clone());
     assert_eq!(role(&world), Some(LinkRole::Unlinked));
 }
 
 #[test]
-fn the_word_of_one_member_seeds_no_other() {
+fn forged_report_of_one_member_does_not_seed_others() {
     let mut refused = World::of(Family::Stretch);
     while refused.phase() != Some(Phase::Joined) {
         refused.round();
     }
     refused.sites[1].data.push(7);
-    (0..2).for_each(|member| refused.hear(1, member));
-    settles(&mut refused, "NotEmpty", BOTH);
+    (0..2).for_each(|member| refused.receive_report(1, member));
+    assert_settles(&mut refused, "NotEmpty", BOTH);
     for mut world in [refused, joined(Family::Stretch)] {
         let before = role(&world);
-        let lie = world.sites[1].end.members[0].report.as_mut().unwrap();
-        (lie.serial, lie.link.role) = (lie.serial + 2, LinkRole::Seeding);
-        world.operate(1, world.sites[1].half.clone());
+        let forged = world.sites[1].end.members[0].report.as_mut().unwrap();
+        (forged.serial, forged.link.role) = (forged.serial + 2, LinkRole::Seeding);
+        world.operate(1, world.sites[1].local_link.clone());
         assert_eq!(role(&world), before);
     }
 }
 
 #[test]
-fn no_site_keeps_the_link_from_ending_at_the_other() {
-    for family in [Family::Stretch, Family::Peer] {
-        let mut world = joined(family);
+fn site_cannot_prevent_the_link_from_ending_at_its_peer() {
+    for topology in [Family::Stretch, Family::Peer] {
+        let mut world = joined(topology);
         world.link.metadata.deletion_timestamp = Some(Time(world.now));
         for _ in 0..10 {
-            if let Some(half) = &mut world.sites[1].half {
-                half.spec.decision.epoch += 1;
-                half.spec.decision.phase = Phase::Joined;
+            if let Some(local_link) = &mut world.sites[1].local_link {
+                local_link.spec.decision.epoch += 1;
+                local_link.spec.decision.phase = Phase::Joined;
             }
             world.round();
         }
-        assert!(world.sites[0].half.is_none());
+        assert!(world.sites[0].local_link.is_none());
     }
 }
 
 #[test]
-fn a_release_is_advised_only_when_the_source_of_a_stretch_is_away() {
-    for (family, away, flow, is_advised) in [
+fn promotion_is_suggested_only_when_the_stretch_source_is_unreachable() {
+    for (topology, unreachable, flow, is_advised) in [
         (Family::Stretch, 0, Flow::Connecting, true),
         (Family::Stretch, 0, Flow::Replicating, false),
         (Family::Stretch, 0, Flow::CatchingUp, false),
         (Family::Stretch, 1, Flow::Connecting, false),
         (Family::Peer, 0, Flow::Connecting, false),
     ] {
-        let mut world = joined(family);
-        world.sites[away].is_away = true;
-        let half = world.sites[1].half.as_mut().unwrap();
-        half.status.as_mut().unwrap().replication_state = Some(flow);
+        let mut world = joined(topology);
+        world.sites[unreachable].is_unreachable = true;
+        let local_link = world.sites[1].local_link.as_mut().unwrap();
+        local_link.status.as_mut().unwrap().replication_state = Some(flow);
         world.round();
         assert_eq!(world.reason("Ready"), "SiteUnreachable");
         let summary = world.link.status.unwrap().summary;
@@ -197,22 +197,28 @@ fn a_release_is_advised_only_when_the_source_of_a_stretch_is_away() {
 }
 
 #[test]
-fn a_hub_takes_up_a_forgotten_join_only_with_its_own_source() {
+fn hub_adopts_a_lost_join_only_if_the_writer_is_the_source() {
     for (writer, expected) in [
         (Side::Source, Phase::Joined),
         (Side::Target, Phase::Proposed),
     ] {
         let mut world = joined(Family::Stretch);
         world.link.status = None;
-        world.sites[0].is_away = true;
-        world.sites[1].half.as_mut().unwrap().spec.decision.writer = writer;
+        world.sites[0].is_unreachable = true;
+        world.sites[1]
+            .local_link
+            .as_mut()
+            .unwrap()
+            .spec
+            .decision
+            .writer = writer;
         world.round();
         assert_eq!(world.phase(), Some(expected));
     }
 }
 
 #[test]
-fn a_decision_that_is_dated_ahead_does_not_keep_the_hub_busy() {
+fn decision_with_a_future_start_time_does_not_cause_fast_polling() {
     let mut world = joined(Family::Peer);
     let decision = &mut world.link.status.as_mut().unwrap().decision;
     decision.as_mut().unwrap().start_time = Time(world.now);

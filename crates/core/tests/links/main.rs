@@ -1,11 +1,12 @@
-//! The decisions about links: single stories here, and all sorts of `orders`, in a `world` without Kubernetes.
+//! Tests of the link logic in a simulation without Kubernetes (`world`). This file has individual
+//! scenarios, and `interleavings` has randomized event orders.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 #![expect(clippy::similar_names, reason = "each side has a site")]
 
+mod interleavings;
+mod interventions;
 mod joint;
-mod orders;
-mod people;
 mod safeguards;
 mod world;
 
@@ -17,7 +18,7 @@ const EAST: [bool; 2] = [true, false];
 const WEST: [bool; 2] = [false, true];
 
 #[track_caller]
-fn settles(world: &mut World, reason: &str, writable: [bool; 2]) {
+fn assert_settles(world: &mut World, reason: &str, writable: [bool; 2]) {
     let settled = world.settle();
     assert_eq!(
         (&*settled, world.writable()),
@@ -34,13 +35,13 @@ fn promote(world: &mut World, side: usize) {
 
 fn confirm_promotion(world: &mut World, side: usize) {
     let site = &mut world.sites[side];
-    site.end.promoted_link_uid = site.half.as_ref().map(|it| it.spec.link_uid.clone());
+    site.end.promoted_link_uid = site.local_link.as_ref().map(|it| it.spec.link_uid.clone());
 }
 
 fn delete_local_link(world: &mut World, side: usize) {
     world.wait(1);
     world.sites[side]
-        .half
+        .local_link
         .as_mut()
         .unwrap()
         .metadata
@@ -48,9 +49,9 @@ fn delete_local_link(world: &mut World, side: usize) {
 }
 
 #[test]
-fn what_cannot_be_linked_is_refused_and_nobody_is_fenced() {
-    type Spoil = fn(&mut World);
-    let cases: [(&str, &str, Spoil); 7] = [
+fn invalid_link_is_refused_without_fencing() {
+    type Misconfigure = fn(&mut World);
+    let cases: [(&str, &str, Misconfigure); 7] = [
         ("NotGranted", "send: true", |it| it.sites[0].grant = None),
         ("NotGranted", "receive: true", |it| {
             it.sites[1].grant = Some(grant(0));
@@ -69,17 +70,23 @@ fn what_cannot_be_linked_is_refused_and_nobody_is_fenced() {
             it.sites[1].end.links.mirror.as_mut().unwrap().worker = Some("w".into());
         }),
     ];
-    for (reason, words, spoil) in cases {
+    for (reason, fragment, misconfigure) in cases {
         let mut world = World::new();
-        spoil(&mut world);
-        settles(&mut world, reason, [true; 2]);
+        misconfigure(&mut world);
+        assert_settles(&mut world, reason, [true; 2]);
         assert!(
-            world.link.status.as_ref().unwrap().summary.contains(words),
-            "{words}"
+            world
+                .link
+                .status
+                .as_ref()
+                .unwrap()
+                .summary
+                .contains(fragment),
+            "{fragment}"
         );
         world.link.metadata.deletion_timestamp = Some(Time(world.now));
-        settles(&mut world, "LinkDeleted", [true; 2]);
-        assert!(world.round() && world.sites.iter().all(|it| it.half.is_none()));
+        assert_settles(&mut world, "LinkDeleted", [true; 2]);
+        assert!(world.round() && world.sites.iter().all(|it| it.local_link.is_none()));
     }
 }
 
@@ -94,97 +101,100 @@ fn a_write_just_before_the_fence_keeps_the_target_from_being_replaced() {
     {
         world.round();
     }
-    // It came while the view was on its way.
+    // This write arrives before the members receive the view that fences them.
     world.sites[1].data.push(99);
-    world.hear(1, 0);
-    settles(&mut world, "NotEmpty", [true; 2]);
+    world.receive_report(1, 0);
+    assert_settles(&mut world, "NotEmpty", [true; 2]);
     assert_eq!(world.sites[1].data, [99]);
 }
 
 #[test]
-fn a_mirror_that_lags_is_not_promoted_and_a_switchover_that_hangs_is_given_up() {
+fn lag_blocks_a_switchover_and_a_stalled_switchover_is_abandoned() {
     let mut world = World::linked();
-    world.flows = false;
+    world.can_replicate = false;
     (0..9).for_each(|_| assert!(world.write(0)));
     world.settle();
-    world.ask_for(Side::Target);
-    settles(&mut world, "Lagging", EAST);
+    world.request_writer(Side::Target);
+    assert_settles(&mut world, "Lagging", EAST);
     world.link.spec.max_lag_seconds = 9;
-    settles(&mut world, "SwitchingOver", [false; 2]);
+    assert_settles(&mut world, "SwitchingOver", [false; 2]);
     world.wait(61);
-    settles(&mut world, "SwitchoverAbandoned", EAST);
-    world.flows = true;
-    settles(&mut world, "SwitchoverAbandoned", EAST);
-    world.ask_for(Side::Target);
-    settles(&mut world, "Replicating", WEST);
+    assert_settles(&mut world, "SwitchoverAbandoned", EAST);
+    world.can_replicate = true;
+    assert_settles(&mut world, "SwitchoverAbandoned", EAST);
+    world.request_writer(Side::Target);
+    assert_settles(&mut world, "Replicating", WEST);
     assert!(
         world
             .sites
             .iter()
-            .flat_map(|it| &it.half)
+            .flat_map(|it| &it.local_link)
             .all(|it| it.spec.token.is_none())
     );
 }
 
 #[test]
-fn a_forced_switchover_tells_of_two_writers_and_its_confirmation_counts_once() {
+fn forced_failover_reports_split_brain_risk_and_consumes_its_token() {
     let mut world = World::linked();
-    world.sites[0].is_away = true;
-    world.ask_for(Side::Target);
-    settles(&mut world, "SiteUnreachable", EAST);
+    world.sites[0].is_unreachable = true;
+    world.request_writer(Side::Target);
+    assert_settles(&mut world, "SiteUnreachable", EAST);
     world.link.spec.force_failover = world.confirmation();
-    settles(&mut world, "NeedsReseed", [true; 2]);
+    assert_settles(&mut world, "NeedsReseed", [true; 2]);
     assert_eq!(world.reason("SplitBrainRisk"), "NotFenced");
     assert!(world.write(0));
-    world.sites[0].is_away = false;
+    world.sites[0].is_unreachable = false;
     world.link.spec.reseed = world.link.spec.force_failover.clone();
-    settles(&mut world, "NeedsReseed", WEST);
+    assert_settles(&mut world, "NeedsReseed", WEST);
     assert_eq!(
         (&*world.reason("SplitBrainRisk"), world.sites[0].data.len()),
         ("SingleWriter", 2)
     );
     world.link.spec.reseed = world.confirmation();
-    settles(&mut world, "Replicating", WEST);
-    world.sites[1].is_away = true;
-    world.ask_for(Side::Source);
-    settles(&mut world, "SiteUnreachable", WEST);
+    assert_settles(&mut world, "Replicating", WEST);
+    world.sites[1].is_unreachable = true;
+    world.request_writer(Side::Source);
+    assert_settles(&mut world, "SiteUnreachable", WEST);
 }
 
 #[test]
-fn a_target_without_a_whole_copy_or_one_that_was_made_anew_is_never_promoted() {
+fn incomplete_or_recreated_target_is_never_promoted() {
     let (mut unfinished, mut emptied) = (World::new(), World::linked());
-    unfinished.flows = false;
-    let half = emptied.sites[1].half.take();
+    unfinished.can_replicate = false;
+    let local_link = emptied.sites[1].local_link.take();
     emptied.sites[1] = Site::new(1);
-    emptied.sites[1].half = half;
+    emptied.sites[1].local_link = local_link;
     for (mut world, reason, writable) in [
         (unfinished, "ForceRefused", EAST),
         (emptied, "Replaced", [true; 2]),
     ] {
         world.settle();
-        world.ask_for(Side::Target);
+        world.request_writer(Side::Target);
         world.link.spec.force_failover = world.confirmation();
-        settles(&mut world, reason, writable);
+        assert_settles(&mut world, reason, writable);
     }
 }
 
 #[test]
-fn without_the_hub_data_moves_for_months_and_a_withdrawn_grant_stops_it() {
+fn replication_continues_without_the_hub_until_a_grant_is_revoked() {
     for side in 0..2 {
         let mut world = World::linked();
-        for (grant, has) in [(Some(grant(side)), 2), (None, 2), (Some(grant(side)), 4)] {
+        for (grant, record_count) in [(Some(grant(side)), 2), (None, 2), (Some(grant(side)), 4)] {
             world.wait(100 * 86_400);
             world.sites[side].grant = grant;
             world.round_without_hub();
             assert!(world.write(0));
             world.round_without_hub();
-            assert_eq!((world.writable(), world.sites[1].data.len()), (EAST, has));
+            assert_eq!(
+                (world.writable(), world.sites[1].data.len()),
+                (EAST, record_count)
+            );
         }
     }
 }
 
 #[test]
-fn a_dead_operator_is_not_taken_for_a_quiet_one() {
+fn missing_heartbeat_invalidates_the_site_status() {
     let mut world = World::linked();
     world.wait(181);
     world.decide(&world.sites.each_ref().map(Site::observed));
@@ -195,26 +205,26 @@ fn a_dead_operator_is_not_taken_for_a_quiet_one() {
 }
 
 #[test]
-fn a_link_ends_with_the_peer_gone_and_only_a_person_releases_the_mirror() {
+fn link_ends_with_an_unreachable_peer_and_the_mirror_needs_a_promotion() {
     let mut world = World::linked();
-    world.sites[1].is_away = true;
+    world.sites[1].is_unreachable = true;
     world.link.metadata.deletion_timestamp = Some(Time(world.now));
-    settles(&mut world, "LinkDeleted", EAST);
-    assert!(world.sites[0].half.is_none() && !world.round());
-    world.sites[1].is_away = false;
-    settles(&mut world, "LinkDeleted", EAST);
+    assert_settles(&mut world, "LinkDeleted", EAST);
+    assert!(world.sites[0].local_link.is_none() && !world.round());
+    world.sites[1].is_unreachable = false;
+    assert_settles(&mut world, "LinkDeleted", EAST);
     assert!(world.round());
     promote(&mut world, 1);
-    settles(&mut world, "LinkDeleted", [true; 2]);
+    assert_settles(&mut world, "LinkDeleted", [true; 2]);
 }
 
 #[test]
-fn a_lost_record_releases_nobody() {
+fn lost_record_does_not_promote_the_mirror() {
     let mut world = World::linked();
     world.sites[1].end.record = None;
-    settles(&mut world, "Replaced", EAST);
+    assert_settles(&mut world, "Replaced", EAST);
     promote(&mut world, 1);
-    settles(&mut world, "Released", [true; 2]);
+    assert_settles(&mut world, "Released", [true; 2]);
     assert_eq!(world.reason("SplitBrainRisk"), "NotFenced");
 }
 
@@ -222,10 +232,10 @@ fn a_lost_record_releases_nobody() {
 fn one_site_cannot_make_itself_the_writer_and_the_hub_cannot_swap_the_peer() {
     let mut world = World::linked();
     let trusted = world.sites[0].views[0].clone().unwrap().trusted;
-    let east = world.sites[0].half.as_mut().unwrap();
+    let east = world.sites[0].local_link.as_mut().unwrap();
     east.spec.peer_identity = east.status.clone().unwrap().identity;
-    let decision = &mut world.sites[1].half.as_mut().unwrap().spec.decision;
+    let decision = &mut world.sites[1].local_link.as_mut().unwrap().spec.decision;
     (decision.epoch, decision.writer, decision.phase) = (99, Side::Target, Phase::Seeding);
-    settles(&mut world, "HubOutdated", [true; 2]);
+    assert_settles(&mut world, "HubOutdated", [true; 2]);
     assert_eq!(world.sites[0].views[0].clone().unwrap().trusted, trusted);
 }

@@ -5,9 +5,9 @@ use backlot_core::link::site::{self, Facts, Step};
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
-use crate::people::{switching, without_hub};
+use crate::interventions::{switching, without_hub};
 use crate::world::{World, grant};
-use crate::{EAST, confirm_promotion, delete_local_link, settles};
+use crate::{EAST, assert_settles, confirm_promotion, delete_local_link};
 
 #[test]
 fn a_deletion_waits_for_a_promotion_that_names_this_link() {
@@ -24,14 +24,19 @@ fn a_deletion_waits_for_a_promotion_that_names_this_link() {
         for annotation in [None, Some("earlier-link".to_owned())] {
             world.sites[side].end.promoted_link_uid = annotation;
             without_hub(&mut world);
-            let status = world.sites[side].half.clone().unwrap().status.unwrap();
+            let status = world.sites[side]
+                .local_link
+                .clone()
+                .unwrap()
+                .status
+                .unwrap();
             assert_eq!(status.conditions[0].reason, "PromotionRequired");
             assert_eq!(member_role(&world), role);
         }
         confirm_promotion(&mut world, side);
         without_hub(&mut world);
         assert_eq!(member_role(&world), LinkRole::Unlinked);
-        assert!(world.sites[side].half.is_none());
+        assert!(world.sites[side].local_link.is_none());
     }
 }
 
@@ -41,7 +46,7 @@ fn replication_continues_while_the_hub_reports_a_blocked_deletion() {
     delete_local_link(&mut world, 1);
     without_hub(&mut world);
     assert!(world.write(0));
-    settles(&mut world, "PromotionRequired", EAST);
+    assert_settles(&mut world, "PromotionRequired", EAST);
     assert_eq!(world.reason("SplitBrainRisk"), "SingleWriter");
     assert_eq!(world.sites[0].data, world.sites[1].data);
     let summary = world.link.status.unwrap().summary;
@@ -55,14 +60,14 @@ fn a_lost_record_and_unreachable_members_do_not_bypass_the_promotion() {
     end.record = None;
     end.members.iter_mut().for_each(|it| it.report = None);
     delete_local_link(&mut world, 1);
-    settles(&mut world, "PromotionRequired", EAST);
+    assert_settles(&mut world, "PromotionRequired", EAST);
 }
 
 #[test]
 fn the_annotation_alone_does_not_promote() {
     let mut world = World::linked();
     confirm_promotion(&mut world, 1);
-    settles(&mut world, "Replicating", EAST);
+    assert_settles(&mut world, "Replicating", EAST);
 }
 
 #[test]
@@ -71,10 +76,10 @@ fn a_writer_or_a_deleted_database_needs_no_promotion() {
     delete_local_link(&mut world, 0);
     delete_local_link(&mut world, 1);
     without_hub(&mut world);
-    assert!(world.sites[0].half.is_none());
+    assert!(world.sites[0].local_link.is_none());
     let without_database = Facts {
         now: world.now,
-        half: world.sites[1].half.as_ref().unwrap(),
+        half: world.sites[1].local_link.as_ref().unwrap(),
         grant: None,
         end: None,
         random: [7; 32],
@@ -85,12 +90,12 @@ fn a_writer_or_a_deleted_database_needs_no_promotion() {
 #[test]
 fn a_token_without_accept_data_loss_is_ignored() {
     let mut world = World::linked();
-    world.sites[0].is_away = true;
-    world.ask_for(Side::Target);
+    world.sites[0].is_unreachable = true;
+    world.request_writer(Side::Target);
     let mut request = world.confirmation().unwrap();
     request.accept_data_loss = false;
     world.link.spec.force_failover = Some(request);
-    settles(&mut world, "SiteUnreachable", EAST);
+    assert_settles(&mut world, "SiteUnreachable", EAST);
 }
 
 #[test]
@@ -108,7 +113,8 @@ fn the_oldest_grant_for_the_database_and_peer_applies() {
     let expected = grants[3].spec.clone();
     for _ in 0..grants.len() {
         grants.rotate_left(1);
-        let selected = site::select_grant(&grants, site.half.as_ref().unwrap(), Some(&site.end));
+        let selected =
+            site::select_grant(&grants, site.local_link.as_ref().unwrap(), Some(&site.end));
         assert_eq!(selected, Some(&expected));
     }
 }

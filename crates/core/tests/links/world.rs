@@ -1,4 +1,5 @@
-//! A hub and two sites around the real decisions. Every read, write and message is an event of its own.
+//! Simulates a hub and two sites that run the real link logic. Every read, write and message is a
+//! separate event.
 
 use backlot_api::link::{
     DataLossConfirmation, DatabaseLink, Family, Flow, LinkGrantSpec, LinkRole, LocalDatabaseLink,
@@ -16,11 +17,11 @@ pub const MEMBERS: usize = 2;
 
 #[derive(Clone)]
 pub struct Site {
-    pub half: Option<LocalDatabaseLink>,
+    pub local_link: Option<LocalDatabaseLink>,
     pub grant: Option<LinkGrantSpec>,
-    /// With the record, and what the operator has heard last of each member.
+    /// The operator's state, including the link record and the last report of each member.
     pub end: End,
-    pub is_away: bool,
+    pub is_unreachable: bool,
     pub views: [Option<LinkView>; MEMBERS],
     seeded: [Option<Seed>; MEMBERS],
     pub data: Vec<u64>,
@@ -31,8 +32,8 @@ pub struct World {
     pub now: Timestamp,
     pub link: DatabaseLink,
     pub sites: [Site; 2],
-    /// Whether data moves between the sites.
-    pub flows: bool,
+    /// Whether data can be transferred between the sites.
+    pub can_replicate: bool,
     numbers: u64,
 }
 
@@ -63,22 +64,22 @@ impl Site {
             links: from_value(links).unwrap(),
             elects: true,
             is_available: true,
-            addresses: vec![format!("door-{side}:7445")],
+            addresses: vec![format!("endpoint-{side}:7445")],
             members: (0..MEMBERS).map(member).collect(),
             ..End::default()
         };
         Self {
-            half: None,
+            local_link: None,
             grant: Some(grant(side)),
             end,
-            is_away: false,
+            is_unreachable: false,
             views: Default::default(),
             seeded: Default::default(),
             data: vec![],
         }
     }
 
-    /// Any member may be elected, with the view that it has.
+    /// Whether any member's view allows writes. Any member can be elected leader.
     pub fn is_writable(&self) -> bool {
         self.views
             .iter()
@@ -90,9 +91,9 @@ impl Site {
     }
 
     pub fn observed(&self) -> Observed<LocalDatabaseLink> {
-        match &self.half {
-            _ if self.is_away => Observed::Unknown("its site is not connected".to_owned()),
-            half => half.clone().map_or(Observed::Absent, Observed::Known),
+        match &self.local_link {
+            _ if self.is_unreachable => Observed::Unknown("the site is not connected".to_owned()),
+            local_link => local_link.clone().map_or(Observed::Absent, Observed::Known),
         }
     }
 }
@@ -109,19 +110,19 @@ impl World {
             now,
             link,
             sites: [0, 1].map(Site::new),
-            flows: true,
+            can_replicate: true,
             numbers: 0,
         };
         world.write(0);
         world
     }
 
-    /// Of a type that has this family.
-    pub fn of(family: Family) -> Self {
+    /// Creates a fixture whose link and image use the given topology.
+    pub fn of(topology: Family) -> Self {
         let mut world = Self::new();
-        world.link.spec.topology = family;
+        world.link.spec.topology = topology;
         for site in &mut world.sites {
-            let links = json!({format!("{family:?}").to_lowercase(): site.end.links.mirror});
+            let links = json!({format!("{topology:?}").to_lowercase(): site.end.links.mirror});
             site.end.links = from_value(links).unwrap();
         }
         world
@@ -142,14 +143,14 @@ impl World {
         self.now += SignedDuration::from_secs(seconds);
     }
 
-    /// A client's write; answers whether it was taken.
+    /// Attempts a client write and returns whether it was accepted.
     pub fn write(&mut self, side: usize) -> bool {
         let record = Some(self.number()).filter(|_| self.sites[side].is_writable());
         self.sites[side].data.extend(record);
         record.is_some()
     }
 
-    pub fn ask_for(&mut self, writer: Side) {
+    pub fn request_writer(&mut self, writer: Side) {
         self.link.spec.writer = writer;
         self.link.metadata.generation = self.number().try_into().ok();
     }
@@ -175,36 +176,36 @@ impl World {
             .unwrap_or_default()
     }
 
-    /// The hub decides on what it has read, and stores that.
+    /// Runs the hub's logic on the given observations and stores the resulting status.
     pub fn decide(&mut self, read: &[Observed<LocalDatabaseLink>; 2]) -> hub::Step {
         let step = hub::step(&self.link, read, self.now);
         self.link.status = Some(step.status.clone());
         step
     }
 
-    /// A write arrives at a site's API server.
-    pub fn store(&mut self, mut half: LocalDatabaseLink) {
+    /// Delivers a write to a site's API server, which ignores it if the resource version differs.
+    pub fn store(&mut self, mut local_link: LocalDatabaseLink) {
         let version = Some(self.number().to_string());
-        let present = &mut self.sites[half.spec.side.index()].half;
-        if present
+        let existing = &mut self.sites[local_link.spec.side.index()].local_link;
+        if existing
             .as_ref()
             .and_then(|it| it.metadata.resource_version.clone())
-            == half.metadata.resource_version
+            == local_link.metadata.resource_version
         {
-            half.metadata.resource_version = version;
-            *present = Some(half);
+            local_link.metadata.resource_version = version;
+            *existing = Some(local_link);
         }
     }
 
-    /// A site's operator makes one write, by the half in its cache.
-    pub fn operate(&mut self, side: usize, half: Option<LocalDatabaseLink>) {
-        let Some(half) = half else { return };
+    /// Lets a site's operator perform one write, based on the given cached LocalDatabaseLink.
+    pub fn operate(&mut self, side: usize, local_link: Option<LocalDatabaseLink>) {
+        let Some(local_link) = local_link else { return };
         let mut random = [7; 32];
         random[8..16].copy_from_slice(&self.number().to_le_bytes());
         let site = &mut self.sites[side];
         match site::step(&Facts {
             now: self.now,
-            half: &half,
+            half: &local_link,
             grant: site.grant.as_ref(),
             end: Some(&site.end),
             random,
@@ -212,15 +213,15 @@ impl World {
             Step::Store(record) => site.end.record = Some(*record),
             Step::Tell(status) => self.store(LocalDatabaseLink {
                 status: Some(*status),
-                ..half
+                ..local_link
             }),
-            Step::Remove => drop(site.half.take_if(|it| *it == half)),
+            Step::Remove => drop(site.local_link.take_if(|it| *it == local_link)),
             Step::Rest => {}
         }
     }
 
-    /// A member is given the view.
-    pub fn tell(&mut self, side: usize, member: usize) {
+    /// Sends the current view to a member.
+    pub fn send_view(&mut self, side: usize, member: usize) {
         let site = &mut self.sites[side];
         let (new, held) = (
             site.end.record.as_ref().map(|it| &it.view),
@@ -231,20 +232,21 @@ impl World {
         }
     }
 
-    /// The peer's data, if the tunnel leads there.
+    /// Returns the peer's data if this side connects to the peer and the peer accepts the
+    /// connection.
     fn peers_data(&self, side: usize, own: &LinkView) -> Option<Vec<u64>> {
         let peer = &self.sites[1 - side];
-        let lets_in = |it: &LinkView| {
+        let accepts = |it: &LinkView| {
             it.link.serves
                 && own
                     .trusted
                     .get(1)
                     .is_some_and(|key| it.trusted.contains(key))
         };
-        (own.link.dials() && peer.views.iter().flatten().any(lets_in)).then(|| peer.data.clone())
+        (own.link.dials() && peer.views.iter().flatten().any(accepts)).then(|| peer.data.clone())
     }
 
-    /// A member copies what it may.
+    /// Lets a member replicate data as far as its view allows.
     pub fn copy(&mut self, side: usize, member: usize) {
         let Some(view) = self.sites[side].views[member].clone() else {
             return;
@@ -252,7 +254,7 @@ impl World {
         if view.link.family != Family::Mirror {
             return self.exchange(side, member, view);
         }
-        let Some(theirs) = self.peers_data(side, &view).filter(|_| self.flows) else {
+        let Some(peer_records) = self.peers_data(side, &view).filter(|_| self.can_replicate) else {
             return;
         };
         let site = &mut self.sites[side];
@@ -260,43 +262,43 @@ impl World {
             .seed
             .filter(|it| it.is_for(&site.end.members[member].name));
         if view.link.role == LinkRole::Seeding && seed.is_some() && seed != site.seeded[member] {
-            (site.data, site.seeded[member]) = (theirs, seed);
-        } else if view.link.role == LinkRole::Mirror && theirs.starts_with(&site.data) {
+            (site.data, site.seeded[member]) = (peer_records, seed);
+        } else if view.link.role == LinkRole::Mirror && peer_records.starts_with(&site.data) {
             site.data
-                .extend(theirs.iter().skip(site.data.len()).take(8));
+                .extend(peer_records.iter().skip(site.data.len()).take(8));
         }
     }
 
-    /// The same where both write.
+    /// Replicates data in a Stretch or Peer link.
     fn exchange(&mut self, side: usize, member: usize, view: LinkView) {
-        let (theirs, site) = (
-            self.peers_data(side, &view).filter(|_| self.flows),
+        let (peer_records, site) = (
+            self.peers_data(side, &view).filter(|_| self.can_replicate),
             &mut self.sites[side],
         );
         if view.link.role == LinkRole::Seeding && view.seed != site.seeded[member] {
             assert!(site.data.is_empty(), "a seed discards {:?}", site.data);
             site.seeded[member] = view.seed;
         }
-        site.data.extend(theirs.unwrap_or_default());
+        site.data.extend(peer_records.unwrap_or_default());
         site.data.sort_unstable();
         site.data.dedup();
     }
 
-    /// The operator hears a member.
-    pub fn hear(&mut self, side: usize, member: usize) {
+    /// Delivers a member's report to the operator.
+    pub fn receive_report(&mut self, side: usize, member: usize) {
         let site = &self.sites[side];
         let report = site.views[member].as_ref().map(|view| {
-            let theirs = self.peers_data(side, view);
-            let flow = match &theirs {
+            let peer_records = self.peers_data(side, view);
+            let flow = match &peer_records {
                 None => Flow::Connecting,
                 Some(_) if view.link.family != Family::Mirror => {
-                    if self.flows {
+                    if self.can_replicate {
                         Flow::Replicating
                     } else {
                         Flow::Stalled
                     }
                 }
-                Some(theirs) if theirs.starts_with(&site.data) => Flow::Replicating,
+                Some(peer_records) if peer_records.starts_with(&site.data) => Flow::Replicating,
                 Some(_) => Flow::Diverged,
             };
             let output = LinkOutput {
@@ -308,7 +310,7 @@ impl World {
                     .as_ref()
                     .map(|it| site.data.iter().any(|own| own.to_string() == *it)),
                 flow: Some(flow),
-                lag_seconds: theirs.map(|it| it.len().saturating_sub(site.data.len()) as u64),
+                lag_seconds: peer_records.map(|it| it.len().saturating_sub(site.data.len()) as u64),
                 ..LinkOutput::default()
             };
             LinkReport {
@@ -322,47 +324,51 @@ impl World {
         self.sites[side].end.members[member].report = report;
     }
 
-    /// Everybody at the sites does the next thing.
+    /// Runs one step of every operator and member.
     pub fn round_without_hub(&mut self) {
         for side in 0..2 {
-            self.operate(side, self.sites[side].half.clone());
+            self.operate(side, self.sites[side].local_link.clone());
             for member in 0..MEMBERS {
-                self.tell(side, member);
+                self.send_view(side, member);
                 self.copy(side, member);
-                self.hear(side, member);
+                self.receive_report(side, member);
             }
         }
     }
 
-    /// And the hub before them; answers whether the link is over.
+    /// Runs one step of the hub and then of the sites. Returns whether the link can be removed.
     pub fn round(&mut self) -> bool {
         let step = self.decide(&self.sites.each_ref().map(Site::observed));
-        for half in step.halves {
-            self.store(half);
+        for local_link in step.halves {
+            self.store(local_link);
         }
         self.round_without_hub();
         step.is_over
     }
 
-    /// Goes on until nothing changes; answers the reason of `Ready`.
+    /// Runs until the state stops changing. Returns the reason of the `Ready` condition.
     pub fn settle(&mut self) -> String {
         let state = |it: &Self| {
             (
                 it.link.clone(),
                 it.sites
                     .clone()
-                    .map(|it| (it.half, it.end.record, it.views, it.data)),
+                    .map(|it| (it.local_link, it.end.record, it.views, it.data)),
             )
         };
-        let mut quiet = 0;
+        let mut unchanged_rounds = 0;
         for _ in 0..200 {
             let before = state(self);
             self.round();
-            quiet = if before == state(self) { quiet + 1 } else { 0 };
-            if quiet > 1 {
+            unchanged_rounds = if before == state(self) {
+                unchanged_rounds + 1
+            } else {
+                0
+            };
+            if unchanged_rounds > 1 {
                 return self.reason("Ready");
             }
         }
-        panic!("it does not come to rest: {:?}", self.link.status);
+        panic!("the link did not converge: {:?}", self.link.status);
     }
 }

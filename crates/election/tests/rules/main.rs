@@ -461,19 +461,19 @@ fn a_copy_that_is_too_far_behind_waits_for_permission_to_rebuild() {
 #[test]
 fn a_seeded_member_leads_alone_and_outranks_elections_that_it_missed() {
     let seeded = stored(voters(3)).refounded(id(2), Durability::Quorum, LEASE);
-    let (mut seeder, mut now) = (Member::start(2, seeded), 0);
-    while !matches!(seeder.0.order().1, Order::Lead { .. }) {
+    let (mut leader, mut now) = (Member::start(2, seeded), 0);
+    while !matches!(leader.0.order().1, Order::Lead { .. }) {
         now += 100;
         assert!(now < 10 * LEASE, "a sole voter must not need other votes");
-        seeder.step(Input::Tick, now);
+        leader.step(Input::Tick, now);
     }
     let mut later = stored(voters(3));
     later.promised.epoch = 50;
     let mut other = Member::start(1, later);
     let heartbeat = Heartbeat {
-        register: seeder.0.stored().register.clone().unwrap(),
+        register: leader.0.stored().register.clone().unwrap(),
         sent: now,
-        chain: Some(seeder.0.stored().chain.clone()),
+        chain: Some(leader.0.stored().chain.clone()),
         rebuild: false,
         hands_over: false,
     };

@@ -1,4 +1,4 @@
-//! How clients learn of the view: discovery, and OpenAPI for `kubectl explain`. Both are made from the types.
+//! API discovery, and OpenAPI documents for `kubectl explain`. Both are generated from the types.
 
 use axum::routing::get;
 use axum::{Json, Router};
@@ -15,12 +15,12 @@ pub(super) fn routes<S: Clone + Send + Sync + 'static>() -> Router<S> {
         backlot_api::definition::<FleetUsage>(),
     ]
     .map(|it| it.spec);
-    let own = FleetSite::api_version(&());
-    let version = json!({"groupVersion": own, "version": FleetSite::version(&())});
+    let group_version = FleetSite::api_version(&());
+    let version = json!({"groupVersion": group_version, "version": FleetSite::version(&())});
     let group = json!({"apiVersion": "v1", "kind": "APIGroup", "name": GROUP, "versions": [version], "preferredVersion": version});
-    let resources = json!({"apiVersion": "v1", "kind": "APIResourceList", "groupVersion": own, "resources": kinds.each_ref().map(resource)});
+    let resources = json!({"apiVersion": "v1", "kind": "APIResourceList", "groupVersion": group_version, "resources": kinds.each_ref().map(resource)});
     let open_api = open_api(&kinds);
-    let open_api_path = format!("/openapi/v3/apis/{own}");
+    let open_api_path = format!("/openapi/v3/apis/{group_version}");
     let link = format!(
         "{open_api_path}?hash={:X}",
         Sha256::digest(open_api.to_string())
@@ -31,15 +31,15 @@ pub(super) fn routes<S: Clone + Send + Sync + 'static>() -> Router<S> {
             json!({"apiVersion": "v1", "kind": "APIGroupList", "groups": [group]}),
         ),
         (format!("/apis/{GROUP}"), group),
-        (format!("/apis/{own}"), resources),
-        // Empty, or the API server would ask for it again and again.
+        (format!("/apis/{group_version}"), resources),
+        // Serve an empty document, because the API server keeps retrying if there is none.
         (
             "/openapi/v2".to_owned(),
             json!({"swagger": "2.0", "info": open_api["info"], "paths": {}}),
         ),
         (
             "/openapi/v3".to_owned(),
-            json!({"paths": {format!("apis/{own}"): {"serverRelativeURL": link}}}),
+            json!({"paths": {format!("apis/{group_version}"): {"serverRelativeURL": link}}}),
         ),
         (open_api_path, open_api),
     ];

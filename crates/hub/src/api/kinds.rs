@@ -1,4 +1,4 @@
-//! What differs between the kinds of the view, and the two forms in which they are sent.
+//! The kinds of the aggregated API, and their serialization as objects or tables.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use super::selection::{Field, Options, Selectable};
 use crate::view::{Store, View};
 
 pub(super) trait Served: Selectable + CustomResourceExt {
-    /// Heads of the columns after the name.
+    /// Column headers, excluding the name column.
     const COLUMNS: &[&str];
 
     fn cells(&self, now: Timestamp) -> Vec<String>;
@@ -84,7 +84,7 @@ impl Served for FleetUsage {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Format {
     Objects,
-    /// Rows come with their metadata, or for `--sort-by` with the whole object.
+    /// Each row includes the object's metadata, or the whole object for `--sort-by`.
     Table {
         has_objects: bool,
     },
@@ -111,7 +111,8 @@ impl Format {
         table
     }
 
-    /// Items are written as the reader takes them, so that a list costs the hub no more than its pointers.
+    /// Streams a list. Items are serialized as the client reads them, so the hub holds only
+    /// pointers.
     pub fn list<K: Served>(self, revision: u64, all: Vec<Arc<K>>) -> Response {
         let (envelope, items) = self.envelope::<K>(&revision.to_string());
         let mut open = envelope.to_string();
@@ -125,7 +126,7 @@ impl Format {
         ([(CONTENT_TYPE, "application/json")], body).into_response()
     }
 
-    /// A list without its items, and the key under which those go.
+    /// Returns a list object without items, and the key under which the items belong.
     fn envelope<K: Served>(self, revision: &str) -> (Value, &'static str) {
         let metadata = json!({"resourceVersion": revision});
         if self == Self::Objects {

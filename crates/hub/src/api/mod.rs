@@ -1,7 +1,8 @@
-//! The view as an aggregated API of Kubernetes: get, list and watch, as objects or tables.
+//! Serves the fleet view as a Kubernetes aggregated API with get, list and watch.
 //!
-//! Invariant: only the API server reaches this (see `certificates`). It has checked verb, resource and namespace, and says in
-//! headers who asks; the site is checked here.
+//! Invariant: only the API server can connect (see `certificates`). It has already authorized the
+//! verb, resource and namespace, and it identifies the user in request headers. This module
+//! authorizes access to the site.
 
 mod discovery;
 mod kinds;
@@ -29,7 +30,7 @@ use crate::failure::Failure;
 use kinds::{Format, Served};
 use selection::{Options, Selection};
 
-/// The server.
+/// Builds the router of the aggregated API.
 pub fn app(hub: &Arc<Hub>) -> Router {
     let read_only = async || {
         Failure::new(
@@ -58,40 +59,40 @@ fn routes<K: Served>() -> Router<Arc<Hub>> {
         path = K::url_path(&(), Some("{namespace}"));
         routes = routes.route(&path, get(list::<K>));
     }
-    routes.route(&format!("{path}/{{name}}"), get(one::<K>))
+    routes.route(&format!("{path}/{{name}}"), get(get_object::<K>))
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Place {
+struct ObjectPath {
     namespace: String,
     name: String,
 }
 
-async fn one<K: Served>(
+async fn get_object<K: Served>(
     State(hub): State<Arc<Hub>>,
-    Path(Place { namespace, name }): Path<Place>,
+    Path(ObjectPath { namespace, name }): Path<ObjectPath>,
     Query(options): Query<Options>,
     headers: HeaderMap,
 ) -> Result<Response, Failure> {
     let access = caller(&hub, &headers)?;
     let site = name.rsplit('.').next().unwrap_or_default();
-    if !access.sees(site, &namespace).await? {
-        let why = format!(
+    if !access.can_see(site, &namespace).await? {
+        let message = format!(
             "{} may not get fleetsites/{site} in the namespace {namespace}",
             access.name()
         );
-        return Err(Failure::new(StatusCode::FORBIDDEN, why));
+        return Err(Failure::new(StatusCode::FORBIDDEN, message));
     }
     let Some(found) = K::store(&hub.view).get(&Key {
         namespace,
         name: name.clone(),
     }) else {
         if hub.view.sites.get(&Key::global(site)).is_some() && !hub.view.is_connected(site) {
-            // Of a site that is away nobody knows that it has no such thing.
+            // The object may exist at the unreachable site, so 404 would be wrong.
             return Err(Failure::new(
                 StatusCode::SERVICE_UNAVAILABLE,
-                format!("site {site} is away"),
+                format!("site {site} is unreachable"),
             ));
         }
         return Err(Failure::new(
@@ -104,7 +105,7 @@ async fn one<K: Served>(
 
 async fn list<K: Served>(
     State(hub): State<Arc<Hub>>,
-    Path(Place { namespace, .. }): Path<Place>,
+    Path(ObjectPath { namespace, .. }): Path<ObjectPath>,
     Query(options): Query<Options>,
     headers: HeaderMap,
 ) -> Result<Response, Failure> {
@@ -126,24 +127,27 @@ async fn list<K: Served>(
     if is_exact && options.revision()? != Some(revision) {
         return Err(watch::expired());
     }
-    let all = access.visible(selection.among(all)).await?;
+    let all = access.visible(selection.filter_entries(all)).await?;
     let namespaces = all
         .iter()
         .map(|it| it.namespace_or_empty())
         .chain([&*namespace])
         .collect();
     let warnings = access.warnings(&hub.view, &namespaces).await?.into_iter();
-    // RFC 7234, 5.5; kubectl prints them.
+    // kubectl prints `Warning` headers (RFC 7234, section 5.5).
     let warnings = AppendHeaders(warnings.map(|it| (WARNING, format!("299 - \"{it}\""))));
     Ok((warnings, format.list(revision, all)).into_response())
 }
 
-/// Who asks, by the headers that the aggregation layer sets.
+/// Identifies the user from the headers that the aggregation layer sets.
 fn caller(hub: &Arc<Hub>, headers: &HeaderMap) -> Result<Access, Failure> {
     let text = |value: &HeaderValue| String::from_utf8_lossy(value.as_bytes()).into_owned();
-    let name = headers
-        .get("x-remote-user")
-        .ok_or_else(|| Failure::new(StatusCode::UNAUTHORIZED, "nobody is named"))?;
+    let name = headers.get("x-remote-user").ok_or_else(|| {
+        Failure::new(
+            StatusCode::UNAUTHORIZED,
+            "the X-Remote-User header is missing",
+        )
+    })?;
     let mut extra = BTreeMap::<String, Vec<_>>::new();
     for (header, value) in headers {
         if let Some(key) = header.as_str().strip_prefix("x-remote-extra-") {
@@ -154,7 +158,7 @@ fn caller(hub: &Arc<Hub>, headers: &HeaderMap) -> Result<Access, Failure> {
         }
     }
     let groups = headers.get_all("x-remote-group").iter().map(text).collect();
-    // No UID: an API server that sets none passes on what its caller wrote there.
+    // Ignore the UID header. An API server that does not set it forwards the client's value.
     let user = UserInfo {
         username: Some(text(name)),
         groups: Some(groups),

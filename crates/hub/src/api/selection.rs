@@ -1,4 +1,4 @@
-//! The query of a request, and which objects it is about. `limit` is ignored, as Kubernetes' conventions allow.
+//! Query parameters and selectors. `limit` is ignored, as the Kubernetes API conventions allow.
 
 use std::sync::Arc;
 
@@ -24,41 +24,51 @@ pub(super) struct Options {
 }
 
 impl Options {
-    /// Read as the API server reads it, which has checked the right to just that verb.
+    /// Whether the request is a watch. This must match the API server's parsing, because the API
+    /// server authorized only that verb.
     pub fn is_watch(&self) -> bool {
         self.watch
             .as_ref()
             .is_some_and(|it| it != "0" && !it.eq_ignore_ascii_case("false"))
     }
 
-    /// `None` if any will do.
+    /// Returns the requested resource version, or `None` if any version is acceptable.
+    ///
+    /// # Errors
+    ///
+    /// Returns 400 if the resource version is not a number.
     pub fn revision(&self) -> Result<Option<u64>, Failure> {
         match &*self.resource_version {
             "" | "0" => Ok(None),
             text => text
                 .parse()
                 .map(Some)
-                .map_err(|_| Failure::bad_request("resourceVersion: it is no number")),
+                .map_err(|_| Failure::bad_request("resourceVersion must be a number")),
         }
     }
 }
 
-/// A field's path, and its value in an object.
+/// A field path and a function that reads the field from an object.
 pub(super) type Field<K> = (&'static str, fn(&K) -> String);
 
 pub(super) trait Selectable: Entry {
-    /// What a field selector may name, beside name and namespace.
+    /// The fields that a field selector may use, in addition to name and namespace.
     const FIELDS: &[Field<Self>];
 }
 
 pub(super) struct Selection<K> {
     namespace: String,
     labels: Selector,
-    /// Each with a value, and whether it must be equal to that.
+    /// Field requirements: the field, a value, and whether the two must be equal or different.
     fields: Vec<(Field<K>, String, bool)>,
 }
 
 impl<K: Selectable> Selection<K> {
+    /// Parses the label and field selectors of a request.
+    ///
+    /// # Errors
+    ///
+    /// Returns 400 if a selector is malformed or uses an unsupported field.
     pub fn parse(namespace: &str, options: &Options) -> Result<Self, Failure> {
         let mut known: Vec<Field<K>> = vec![
             ("metadata.name", |it| it.name_any()),
@@ -105,7 +115,7 @@ impl<K: Selectable> Selection<K> {
                 .all(|((_, read), value, is_equal)| (read(object) == *value) == *is_equal)
     }
 
-    pub fn among(&self, mut all: Vec<Arc<K>>) -> Vec<Arc<K>> {
+    pub fn filter_entries(&self, mut all: Vec<Arc<K>>) -> Vec<Arc<K>> {
         all.retain(|it| self.matches(it));
         all
     }
@@ -119,7 +129,7 @@ fn comparison(term: &str) -> Option<(&str, &str, bool)> {
     ["!=", "==", "="].into_iter().find_map(split)
 }
 
-/// kube matches selectors and prints them, but reads none.
+/// Parses a label selector. The `kube` crate has no parser for selectors.
 fn labels(text: &str) -> Option<Selector> {
     let mut is_in_set = false;
     let terms = text.split(|c| {

@@ -1,6 +1,7 @@
-//! A watch: a cursor in a store's journal.
+//! Watch requests, implemented as cursors into a store's journal.
 //!
-//! Invariant: nothing is queued for a watcher. One that falls too far behind is told to list again.
+//! Invariant: there is no per-watcher queue. A watcher that falls too far behind receives 410 Gone
+//! and must list again.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -21,8 +22,8 @@ use crate::context::Hub;
 use crate::failure::Failure;
 use crate::view::Change;
 
-const LONGEST_SECONDS: u64 = 1800;
-const BOOKMARKS: Duration = Duration::from_mins(1);
+const MAX_TIMEOUT_SECONDS: u64 = 1800;
+const BOOKMARK_INTERVAL: Duration = Duration::from_mins(1);
 
 pub(super) struct Watch<K> {
     pub hub: Arc<Hub>,
@@ -36,22 +37,29 @@ pub(super) fn expired() -> Failure {
 }
 
 impl<K: Served> Watch<K> {
+    /// Starts streaming watch events.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the resource version is invalid or an access review for the initial events fails.
     pub async fn start(self, options: &Options) -> Result<Response, Failure> {
         let from = options.revision()?;
         let format = self.format;
-        let (present, all) = K::store(&self.hub.view).list();
+        let (current, all) = K::store(&self.hub.view).list();
         let (cursor, first) = if options.send_initial_events.unwrap_or(from.is_none()) {
             (
-                present,
-                self.access.visible(self.selection.among(all)).await?,
+                current,
+                self.access
+                    .visible(self.selection.filter_entries(all))
+                    .await?,
             )
         } else {
-            (from.unwrap_or(present), vec![])
+            (from.unwrap_or(current), vec![])
         };
         let first = first
             .into_iter()
             .map(move |it| event("ADDED", &format.one(&*it)));
-        // KEP-3157: informers that get their first list this way wait for it.
+        // Informers that stream their initial list wait for this bookmark (KEP-3157).
         let end = (options.send_initial_events == Some(true))
             .then(|| bookmark::<K>(cursor, &json!({"k8s.io/initial-events-end": "true"})));
         let has_bookmarks = options.allow_watch_bookmarks && format == Format::Objects;
@@ -64,8 +72,8 @@ impl<K: Served> Watch<K> {
         });
         let seconds = options
             .timeout_seconds
-            .filter(|it| (1..LONGEST_SECONDS).contains(it))
-            .unwrap_or(LONGEST_SECONDS);
+            .filter(|it| (1..MAX_TIMEOUT_SECONDS).contains(it))
+            .unwrap_or(MAX_TIMEOUT_SECONDS);
         let lines = stream::iter(first.chain(end))
             .chain(later)
             .take_until(sleep(Duration::from_secs(seconds)));
@@ -77,18 +85,18 @@ impl<K: Served> Watch<K> {
     }
 
     async fn next(&self, cursor: &mut u64, has_bookmarks: bool) -> Result<String, Failure> {
-        let mut due = Instant::now() + BOOKMARKS;
+        let mut due = Instant::now() + BOOKMARK_INTERVAL;
         loop {
             match timeout_at(due, K::store(&self.hub.view).after(*cursor)).await {
                 Err(_) if has_bookmarks => return Ok(bookmark::<K>(*cursor, &json!({}))),
-                Err(_) => due += BOOKMARKS,
+                Err(_) => due += BOOKMARK_INTERVAL,
                 Ok(change) => {
                     let change = change.ok_or_else(expired)?;
                     *cursor = change.revision;
                     if let Some((kind, object)) = self.selected(change)
                         && self
                             .access
-                            .sees(object.site(), object.namespace_or_empty())
+                            .can_see(object.site(), object.namespace_or_empty())
                             .await?
                     {
                         return Ok(event(kind, &self.format.one(&*object)));
@@ -98,7 +106,8 @@ impl<K: Served> Watch<K> {
         }
     }
 
-    /// What begins to match is added, what stops to match is deleted.
+    /// Converts a change to a watch event. An object that starts to match the selectors is `ADDED`,
+    /// and an object that stops matching is `DELETED`.
     fn selected(&self, change: Change<K>) -> Option<(&'static str, Arc<K>)> {
         match [change.before, change.after].map(|it| it.filter(|it| self.selection.matches(it))) {
             [None, None] => None,

@@ -1,4 +1,5 @@
-//! The page of one Database: what it waits for, members, backups, history. It is read from its site at each request.
+//! The Database detail page: progress, members, backups and events. The data is read from the site
+//! on every request.
 
 use std::cmp::Reverse;
 
@@ -24,25 +25,25 @@ use serde_json::json;
 
 use super::fields::{FormValues, plain};
 use super::layout::{Page, alerts, badge, path, table};
-use super::session::Person;
+use super::session::Caller;
 use crate::failure::Failure;
 
-/// Field manager of what people write through the page.
-pub(super) const WRITER: &str = "backlot-page";
-/// Backups and events that are shown.
-const NEWEST: usize = 20;
+/// Field manager for writes made through the web UI.
+pub(super) const FIELD_MANAGER: &str = "backlot-page";
+/// Maximum number of backups, and of events, to show.
+const MAX_ROWS: usize = 20;
 
-pub(super) async fn show(person: Person, Path(at): Path<Address>) -> Result<Page, Failure> {
-    let client = match person.authorized_client("get", &at).await {
+pub(super) async fn show(caller: Caller, Path(at): Path<Address>) -> Result<Page, Failure> {
+    let client = match caller.authorized_client("get", &at).await {
         Err(failure) if failure.code == StatusCode::SERVICE_UNAVAILABLE => {
             let key = Key {
                 namespace: at.namespace.clone(),
                 name: format!("{}.{}", at.name, at.site),
             };
-            let entry = person.hub.view.databases.get(&key).ok_or(failure)?;
-            return Ok(person.page(
+            let entry = caller.hub.view.databases.get(&key).ok_or(failure)?;
+            return Ok(caller.page(
                 &at.to_string(),
-                &html! { (facts(&entry)) (conditions(&entry)) },
+                &html! { (overview(&entry)) (conditions(&entry)) },
             ));
         }
         client => client?,
@@ -54,33 +55,33 @@ pub(super) async fn show(person: Person, Path(at): Path<Address>) -> Result<Page
         history(&client, &at)
     );
     let database = database?;
-    let may_edit = person.access.require("update", &at).await.is_ok();
+    let may_edit = caller.access.require("update", &at).await.is_ok();
     let entry = summary::of(&at.site, &database);
     let status = database.status.unwrap_or_default();
-    let unread = |failure: Failure| alerts([failure.message]);
+    let show_error = |failure: Failure| alerts([failure.message]);
     let content = html! {
-        (facts(&entry))
+        (overview(&entry))
         @if may_edit { p { a.button href={ (path(&at)) "/edit" } { "Edit" } } }
-        (waits(&at, &status, may_edit))
+        (progress(&at, &status, may_edit))
         (members(&status))
-        (backups.unwrap_or_else(unread))
+        (backups.unwrap_or_else(show_error))
         (conditions(&entry))
-        (history.unwrap_or_else(unread))
+        (history.unwrap_or_else(show_error))
     };
-    Ok(person.page(&at.to_string(), &content))
+    Ok(caller.page(&at.to_string(), &content))
 }
 
 pub(super) async fn approve(
-    person: Person,
+    caller: Caller,
     Path(at): Path<Address>,
-    Form(typed): Form<FormValues>,
+    Form(values): Form<FormValues>,
 ) -> Result<Redirect, Failure> {
     let api = Api::<Database>::namespaced(
-        person.authorized_client("update", &at).await?,
+        caller.authorized_client("update", &at).await?,
         &at.namespace,
     );
-    let hash = typed.get("hash");
-    let user = person.access.name();
+    let hash = values.get("hash");
+    let user = caller.access.name();
     if api
         .get(&at.name)
         .await?
@@ -90,18 +91,22 @@ pub(super) async fn approve(
     {
         return Err(Failure::new(
             StatusCode::CONFLICT,
-            "this plan waits no more; look at the Database again",
+            "this plan is no longer pending; reload the Database page",
         ));
     }
     let patch =
         json!({"metadata": {"annotations": {labels::APPROVED: hash, labels::EDITED_BY: user}}});
-    api.patch(&at.name, &PatchParams::apply(WRITER), &Patch::Merge(patch))
-        .await?;
+    api.patch(
+        &at.name,
+        &PatchParams::apply(FIELD_MANAGER),
+        &Patch::Merge(patch),
+    )
+    .await?;
     tracing::info!(user, database = %at, hash, "approved");
     Ok(Redirect::to(&path(&at)))
 }
 
-fn facts(entry: &FleetDatabase) -> Markup {
+fn overview(entry: &FleetDatabase) -> Markup {
     let state = entry.state();
     let now = Timestamp::now();
     let ago = |time: Option<_>| {
@@ -109,7 +114,7 @@ fn facts(entry: &FleetDatabase) -> Markup {
             format!("{} ago", age(Some(it), now))
         })
     };
-    let facts = [
+    let overview = [
         ("Class", entry.spec.class_name.clone()),
         ("Version", or_dash(state.version.as_ref())),
         (
@@ -128,18 +133,18 @@ fn facts(entry: &FleetDatabase) -> Markup {
     let health = state.health.to_string();
     html! {
         p role="status" { (badge(&health)) @if state.summary != health { " " (state.summary) } }
-        dl { @for (name, value) in facts { div { dt { (name) } dd { (value) } } } }
+        dl { @for (name, value) in overview { div { dt { (name) } dd { (value) } } } }
     }
 }
 
-fn waits(at: &Address, status: &DatabaseStatus, may_approve: bool) -> Markup {
-    let work = status
+fn progress(at: &Address, status: &DatabaseStatus, may_approve: bool) -> Markup {
+    let progressing = status
         .conditions
         .iter()
         .find(|it| it.type_ == "Progressing" && it.reason != Reason::Settled);
     html! {
-        h2 { "Waits for" }
-        p { (work.map_or("Nothing.", |it| &it.message)) }
+        h2 { "Progress" }
+        p { (progressing.map_or("No changes are in progress.", |it| &it.message)) }
         @if let Some(plan) = &status.pending_plan {
             form.plan method="post" action={ (path(at)) "/approve" } {
                 ul { @for it in &plan.changes { li { (it) } } }
@@ -157,11 +162,11 @@ fn members(status: &DatabaseStatus) -> Markup {
             .iter()
             .find(|it| it.number == member.revision);
         let change = group.changes.iter().find(|it| it.member == member.name);
-        let leads = status.leader.as_ref() == Some(&member.name);
+        let is_leader = status.leader.as_ref() == Some(&member.name);
         [
             member.name.clone(),
             group.component.clone(),
-            if leads {
+            if is_leader {
                 "leader".to_owned()
             } else {
                 plain(&json!(member.state))
@@ -201,22 +206,26 @@ fn conditions(entry: &FleetDatabase) -> Markup {
             format!("{}: {}", it.reason, it.message),
         ]
     });
-    table("Conditions", ["Condition", "Is", "Since", "Why"], rows)
+    table(
+        "Conditions",
+        ["Condition", "Status", "Since", "Message"],
+        rows,
+    )
 }
 
 async fn backups(client: &Client, at: &Address) -> Result<Markup, Failure> {
     let all = Api::<Item<DatabaseBackup>>::namespaced(client.clone(), &at.namespace)
         .list(&ListParams::default())
         .await?;
-    let mut own: Vec<_> = all
+    let mut matching: Vec<_> = all
         .into_iter()
         .filter_map(|it| it.0.ok())
         .filter(|it| it.spec.database_name == at.name)
         .collect();
-    own.sort_by_key(|it| Reverse(it.creation_timestamp()));
-    let rows = own.iter().take(NEWEST).map(|backup| {
+    matching.sort_by_key(|it| Reverse(it.creation_timestamp()));
+    let rows = matching.iter().take(MAX_ROWS).map(|backup| {
         let status = backup.status.clone().unwrap_or_default();
-        let says = |kind: &str| {
+        let condition_text = |kind: &str| {
             or_dash(
                 status
                     .conditions
@@ -229,8 +238,8 @@ async fn backups(client: &Client, at: &Address) -> Result<Markup, Failure> {
         [
             backup.name_any(),
             age(backup.creation_timestamp().as_ref(), Timestamp::now()),
-            says("Complete"),
-            says("Verified"),
+            condition_text("Complete"),
+            condition_text("Verified"),
         ]
     });
     Ok(table(
@@ -241,16 +250,16 @@ async fn backups(client: &Client, at: &Address) -> Result<Markup, Failure> {
 }
 
 async fn history(client: &Client, at: &Address) -> Result<Markup, Failure> {
-    let own = ListParams::default().fields(&format!(
+    let matching = ListParams::default().fields(&format!(
         "involvedObject.kind=Database,involvedObject.name={}",
         at.name
     ));
     let mut events = Api::<Event>::namespaced(client.clone(), &at.namespace)
-        .list(&own)
+        .list(&matching)
         .await?
         .items;
     events.sort_by_key(|it| Reverse(it.event_time.clone()));
-    let rows = events.into_iter().take(NEWEST).map(|it| {
+    let rows = events.into_iter().take(MAX_ROWS).map(|it| {
         [
             it.event_time.map(|it| format!("{:.0}", it.0)),
             it.type_,

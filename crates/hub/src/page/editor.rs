@@ -1,6 +1,8 @@
-//! Making and editing a Database: a form from its image's manifest, then the plan, then the write.
+//! Pages that create and edit a Database. The form is generated from the image manifest, and the
+//! plan is shown before the write.
 //!
-//! Invariant: nothing is written that the plan refuses, and no edit to another spec than the one which the form showed.
+//! Invariants: a change that the plan refuses is never written. An edit applies only to the spec
+//! generation that the form displayed.
 
 use axum::Form;
 use axum::extract::{Path, Query};
@@ -21,26 +23,26 @@ use kube::{Api, Client, ResourceExt as _};
 use maud::{Markup, html};
 use serde_json::{Value, json};
 
-use super::database::WRITER;
+use super::database::FIELD_MANAGER;
 use super::fields::{Field, FormValues, Kind, fieldset, plain};
 use super::layout::{Page, alerts, named_table, path, table};
-use super::session::Person;
+use super::session::Caller;
 use crate::failure::Failure;
 
 const MEMORY_LIMIT: &str = "/spec/resources/limits/memory";
 
-/// Asks where a new Database is to be, then offers that site's classes.
-pub(super) async fn choose(person: Person, Query(typed): Query<FormValues>) -> Page {
+/// Asks for the address of a new Database, then lists the classes of that site.
+pub(super) async fn choose(caller: Caller, Query(values): Query<FormValues>) -> Page {
     let fields = [
         ("site", "Site"),
         ("namespace", "Namespace"),
         ("name", "Name"),
     ];
-    let [site, namespace, name] = fields.map(|(name, _)| typed.get(name).to_owned());
+    let [site, namespace, name] = fields.map(|(name, _)| values.get(name).to_owned());
     let mut offer = html! {};
-    if !typed.0.is_empty() {
+    if !values.0.is_empty() {
         offer = classes(
-            &person,
+            &caller,
             &Address {
                 site,
                 namespace,
@@ -52,16 +54,16 @@ pub(super) async fn choose(person: Person, Query(typed): Query<FormValues>) -> P
     }
     let content = html! {
         form.row {
-            @for (name, label) in fields { (Field::new(name, label, Kind::Text, "").show(&typed)) }
+            @for (name, label) in fields { (Field::new(name, label, Kind::Text, "").show(&values)) }
             button.primary { "Show classes" }
         }
         (offer)
     };
-    person.page("New database", &content)
+    caller.page("New database", &content)
 }
 
-async fn classes(person: &Person, at: &Address) -> Result<Markup, Failure> {
-    let all = Api::<DatabaseClass>::all(person.authorized_client("create", at).await?)
+async fn classes(caller: &Caller, at: &Address) -> Result<Markup, Failure> {
+    let all = Api::<DatabaseClass>::all(caller.authorized_client("create", at).await?)
         .list(&ListParams::default())
         .await?;
     let rows = all.into_iter().map(|class| {
@@ -81,37 +83,37 @@ async fn classes(person: &Person, at: &Address) -> Result<Markup, Failure> {
     ))
 }
 
-/// The form; with `?new=CLASS` that for a new Database.
+/// Shows the edit form, or the creation form if the query contains `new=CLASS`.
 pub(super) async fn open(
-    person: Person,
+    caller: Caller,
     Path(at): Path<Address>,
     Query(query): Query<FormValues>,
 ) -> Result<Page, Failure> {
-    let editor = Editor::load(person, at, query.given("new")).await?;
-    Ok(editor.page(&html! {}, &editor.shown()))
+    let editor = Editor::load(caller, at, query.given("new")).await?;
+    Ok(editor.page(&html! {}, &editor.initial_values()))
 }
 
-/// The plan for what was typed; with `apply`, the write.
+/// Shows the plan for the submitted form, or writes the Database if the form contains `apply`.
 pub(super) async fn submit(
-    person: Person,
+    caller: Caller,
     Path(at): Path<Address>,
     Query(query): Query<FormValues>,
-    Form(mut typed): Form<FormValues>,
+    Form(mut values): Form<FormValues>,
 ) -> Result<Response, Failure> {
-    let editor = Editor::load(person, at, query.given("new")).await?;
-    if typed.get("spec") != editor.spec_id() {
-        let why = "Somebody has edited this Database meanwhile, so nothing was changed. The form shows it as it is now.";
+    let editor = Editor::load(caller, at, query.given("new")).await?;
+    if values.get("spec") != editor.spec_id() {
+        let message = "This Database was modified after you opened the form, so your changes were not applied. The form now shows the current values.";
         return Ok((
             StatusCode::CONFLICT,
-            editor.page(&alerts([why]), &editor.shown()),
+            editor.page(&alerts([message]), &editor.initial_values()),
         )
             .into_response());
     }
-    let applies = typed.0.remove("apply").is_some();
+    let applies = values.0.remove("apply").is_some();
     let outcome = async {
         let report = plan(
             &editor.client,
-            editor.write(&typed, Write::DryRun).await?,
+            editor.write(&values, Write::DryRun).await?,
             vec![],
             Inspections::new(),
         )
@@ -119,46 +121,47 @@ pub(super) async fn submit(
         if !report.refused.is_empty() {
             return Ok((
                 StatusCode::UNPROCESSABLE_ENTITY,
-                editor.page(&alerts(&report.refused), &typed),
+                editor.page(&alerts(&report.refused), &values),
             )
                 .into_response());
         }
         if !applies {
             return Ok(editor
-                .page(&show_plan(&report, &typed), &typed)
+                .page(&show_plan(&report, &values), &values)
                 .into_response());
         }
-        editor.write(&typed, Write::ForReal).await?;
-        tracing::info!(user = editor.person.access.name(), database = %editor.at, "applied");
+        editor.write(&values, Write::Persist).await?;
+        tracing::info!(user = editor.caller.access.name(), database = %editor.at, "applied");
         Ok(Redirect::to(&path(&editor.at)).into_response())
     };
-    let again = |it: Failure| (it.code, editor.page(&alerts([it.message]), &typed)).into_response();
-    Ok(Box::pin(outcome).await.unwrap_or_else(again))
+    let show_error =
+        |it: Failure| (it.code, editor.page(&alerts([it.message]), &values)).into_response();
+    Ok(Box::pin(outcome).await.unwrap_or_else(show_error))
 }
 
 enum Write {
     DryRun,
-    ForReal,
+    Persist,
 }
 
 struct Editor {
-    person: Person,
+    caller: Caller,
     at: Address,
     client: Client,
     class: String,
-    /// Absent for a new one.
-    present: Option<Box<Database>>,
+    /// The existing Database, or `None` when creating one.
+    existing: Option<Box<Database>>,
     sizes: Vec<Field>,
     settings: Vec<Field>,
 }
 
 impl Editor {
     async fn load(
-        person: Person,
+        caller: Caller,
         at: Address,
         new_of_class: Option<String>,
     ) -> Result<Self, Failure> {
-        let client = person
+        let client = caller
             .authorized_client(
                 if new_of_class.is_some() {
                     "create"
@@ -168,33 +171,33 @@ impl Editor {
                 &at,
             )
             .await?;
-        let (class_name, present) = if let Some(class) = new_of_class {
+        let (class_name, existing) = if let Some(class) = new_of_class {
             (class, None)
         } else {
-            let present = Api::<Database>::namespaced(client.clone(), &at.namespace)
+            let existing = Api::<Database>::namespaced(client.clone(), &at.namespace)
                 .get(&at.name)
                 .await?;
-            (present.spec.class_name.clone(), Some(Box::new(present)))
+            (existing.spec.class_name.clone(), Some(Box::new(existing)))
         };
         let (class, manifest) =
-            class_with_manifest(&client, &class_name, present.as_deref()).await?;
+            class_with_manifest(&client, &class_name, existing.as_deref()).await?;
         let settings = manifest
             .config
             .iter()
             .map(|(key, it)| setting(key, it))
             .collect();
         Ok(Self {
-            person,
+            caller,
             at,
             client,
             class: class_name,
-            present,
+            existing,
             sizes: sizes(&class, &manifest),
             settings,
         })
     }
 
-    /// Tells one spec from another.
+    /// Identifies the displayed spec by UID and generation.
     fn spec_id(&self) -> String {
         let id = |it: &Database| {
             format!(
@@ -203,32 +206,35 @@ impl Editor {
                 it.metadata.generation.unwrap_or_default()
             )
         };
-        self.present.as_deref().map(id).unwrap_or_default()
+        self.existing.as_deref().map(id).unwrap_or_default()
     }
 
-    fn shown(&self) -> FormValues {
-        let mut present = self.present.clone();
-        if let Some(database) = &mut present {
+    fn initial_values(&self) -> FormValues {
+        let mut existing = self.existing.clone();
+        if let Some(database) = &mut existing {
             let Resources { requests, limits } = &mut database.spec.resources;
             limits.memory = limits.memory.take().or(requests.memory.take());
         }
-        FormValues::of(self.sizes.iter().chain(&self.settings), &json!(present))
+        FormValues::of(self.sizes.iter().chain(&self.settings), &json!(existing))
     }
 
-    async fn write(&self, typed: &FormValues, how: Write) -> Result<Database, Failure> {
-        let dry_run = matches!(how, Write::DryRun);
+    async fn write(&self, values: &FormValues, options: Write) -> Result<Database, Failure> {
+        let dry_run = matches!(options, Write::DryRun);
         let api = Api::<Database>::namespaced(self.client.clone(), &self.at.namespace);
-        let mut object = typed.patch(self.sizes.iter().chain(&self.settings), &self.shown())?;
-        object["metadata"] = json!({"name": self.at.name, "annotations": {labels::EDITED_BY: self.person.access.name()}});
-        if let Some(present) = &self.present {
-            sync_memory_request(&mut object, &present.spec.resources);
-            object["metadata"]["resourceVersion"] = json!(present.resource_version());
-            let how = PatchParams {
+        let mut object = values.patch(
+            self.sizes.iter().chain(&self.settings),
+            &self.initial_values(),
+        )?;
+        object["metadata"] = json!({"name": self.at.name, "annotations": {labels::EDITED_BY: self.caller.access.name()}});
+        if let Some(existing) = &self.existing {
+            sync_memory_request(&mut object, &existing.spec.resources);
+            object["metadata"]["resourceVersion"] = json!(existing.resource_version());
+            let options = PatchParams {
                 dry_run,
-                ..PatchParams::apply(WRITER)
+                ..PatchParams::apply(FIELD_MANAGER)
             };
             return Ok(api
-                .patch(&self.at.name, &how, &Patch::Merge(object))
+                .patch(&self.at.name, &options, &Patch::Merge(object))
                 .await?);
         }
         object["spec"]["className"] = json!(self.class);
@@ -238,41 +244,41 @@ impl Editor {
             .create(
                 &PostParams {
                     dry_run,
-                    field_manager: Some(WRITER.to_owned()),
+                    field_manager: Some(FIELD_MANAGER.to_owned()),
                 },
                 &new,
             )
             .await?)
     }
 
-    fn page(&self, above: &Markup, typed: &FormValues) -> Page {
+    fn page(&self, above: &Markup, values: &FormValues) -> Page {
         let content = html! {
             (above)
             form method="post" {
                 input type="hidden" name="spec" value=(self.spec_id());
-                (fieldset("Size", &self.sizes, typed))
-                (fieldset(&format!("Settings of {}", self.class), &self.settings, typed))
+                (fieldset("Size", &self.sizes, values))
+                (fieldset(&format!("Settings of {}", self.class), &self.settings, values))
                 button.primary { "Show plan" }
             }
         };
-        let verb = if self.present.is_some() {
+        let verb = if self.existing.is_some() {
             "Edit"
         } else {
             "Create"
         };
-        self.person.page(&format!("{verb} {}", self.at), &content)
+        self.caller.page(&format!("{verb} {}", self.at), &content)
     }
 }
 
-/// The manifest is that of the version which a Database has, or of the default.
+/// Reads the class, and the manifest of the Database's version or else of the default version.
 async fn class_with_manifest(
     client: &Client,
     name: &str,
-    present: Option<&Database>,
+    existing: Option<&Database>,
 ) -> Result<(DatabaseClass, Shared<Manifest>), Failure> {
     if !name.split('.').all(is_dns_label) {
         return Err(Failure::bad_request(format!(
-            "`{name}` is no name of a class"
+            "`{name}` is not a valid class name"
         )));
     }
     let class = Api::<DatabaseClass>::all(client.clone()).get(name).await?;
@@ -286,7 +292,7 @@ async fn class_with_manifest(
                 .find(|it| it.version == version)?,
         )
     };
-    let own = present.and_then(class_version).and_then(image_of);
+    let own = existing.and_then(class_version).and_then(image_of);
     let image = own.or_else(|| image_of(&class.spec.default_version()?.version));
     let image = image
         .ok_or_else(|| Failure::bad_request(format!("the class {name} has no usable image")))?;
@@ -312,14 +318,14 @@ fn sync_memory_request(patch: &mut Value, current: &Resources) {
     }
 }
 
-fn show_plan(report: &Report, typed: &FormValues) -> Markup {
+fn show_plan(report: &Report, values: &FormValues) -> Markup {
     let steps = report.steps();
     html! {
         form.plan method="post" aria-label="Plan" {
             p { strong { (report.headline()) } }
             @if !steps.is_empty() { (table("Steps", STEP, steps)) }
             @for it in report.remarks() { p { (it) } }
-            (typed.hidden())
+            (values.hidden())
             button.primary name="apply" value="yes" { "Apply this plan" }
         }
     }
@@ -336,10 +342,10 @@ fn sizes(class: &DatabaseClass, manifest: &Manifest) -> Vec<Field> {
         .components
         .iter()
         .find(|it| it.name == manifest.bound_component());
-    let members = main.map(|it| format!("{} when empty", it.members.default));
+    let members = main.map(|it| format!("Default: {}", it.members.default));
     let memory = main.map(|it| {
         format!(
-            "Of each member; at least {}",
+            "Per member; at least {}",
             show_bytes(it.minimum_memory_bytes)
         )
     });
@@ -348,7 +354,7 @@ fn sizes(class: &DatabaseClass, manifest: &Manifest) -> Vec<Field> {
             "/spec/version",
             "Version",
             Kind::Choice(versions),
-            "Without one: what it runs, or the class's default",
+            "Default: the running version, or the default of the class",
         ),
         Field::new(
             "/spec/members",
@@ -366,13 +372,13 @@ fn sizes(class: &DatabaseClass, manifest: &Manifest) -> Vec<Field> {
             "/spec/resources/limits/cpu",
             "CPU",
             Kind::Quantity,
-            "Of each member, e.g. 500m",
+            "Per member, e.g. 500m",
         ),
         Field::new(
             "/spec/storage/size",
             "Storage",
             Kind::Quantity,
-            "Of each volume, e.g. 20Gi",
+            "Per volume, e.g. 20Gi",
         ),
     ]
 }
@@ -384,8 +390,8 @@ fn setting(key: &str, setting: &Setting) -> Field {
         _ => Kind::Choice(setting.allowed.clone()),
     };
     let applied = match setting.apply {
-        Apply::Live => "Changed without a restart.",
-        Apply::Restart => "Members restart for it.",
+        Apply::Live => "Applied without a restart.",
+        Apply::Restart => "Requires a restart.",
         Apply::Immutable => "Cannot be changed later.",
     };
     let default = setting

@@ -1,5 +1,5 @@
-//! Forms as data. A field is named by the JSON pointer (RFC 6901) of what it sets, so one list of them gives the form and
-//! reads it.
+//! Declarative forms. Each field is named after the JSON pointer (RFC 6901) that it sets, so one
+//! list of fields both renders and parses a form.
 
 use std::collections::BTreeMap;
 
@@ -10,13 +10,13 @@ use serde_json::{Value, json};
 
 use crate::failure::Failure;
 
-/// What a person has typed, by field.
+/// Form values by field name.
 #[derive(Clone, Default, Deserialize)]
 #[serde(transparent)]
 pub(super) struct FormValues(pub BTreeMap<String, String>);
 
 impl FormValues {
-    /// What fields show for an object.
+    /// Reads the initial values of `fields` from an object.
     pub fn of<'a>(fields: impl IntoIterator<Item = &'a Field>, object: &Value) -> Self {
         let shown = |it: &Field| Some((it.name.clone(), plain(object.pointer(&it.name)?)));
         Self(fields.into_iter().filter_map(shown).collect())
@@ -30,7 +30,12 @@ impl FormValues {
         Some(self.get(name).to_owned()).filter(|it| !it.is_empty())
     }
 
-    /// A merge patch (RFC 7386) with the fields that differ from what was shown; one that was emptied is removed.
+    /// Returns a merge patch (RFC 7386) with the fields that differ from `shown`. A cleared field
+    /// is removed.
+    ///
+    /// # Errors
+    ///
+    /// Returns 400 if a value is invalid for its field.
     pub fn patch<'a>(
         &self,
         fields: impl IntoIterator<Item = &'a Field>,
@@ -49,7 +54,7 @@ impl FormValues {
         Ok(patch)
     }
 
-    /// All of it, to be sent once more.
+    /// Renders all values as hidden inputs, so that they are submitted again.
     pub fn hidden(&self) -> Markup {
         html! { @for (name, value) in &self.0 { input type="hidden" name=(name) value=(value); } }
     }
@@ -65,11 +70,11 @@ pub(super) struct Field {
 pub(super) enum Kind {
     Text,
     Number,
-    /// As Kubernetes writes them.
+    /// A Kubernetes quantity.
     Quantity,
-    /// One of these, or nothing.
+    /// An optional choice among these values.
     Choice(Vec<String>),
-    /// Words, with commas between.
+    /// A comma-separated list.
     List,
     /// Lines of `key=value`.
     Pairs,
@@ -86,9 +91,9 @@ impl Field {
         }
     }
 
-    pub fn show(&self, typed: &FormValues) -> Markup {
+    pub fn show(&self, values: &FormValues) -> Markup {
         let name = &self.name;
-        let value = typed.get(&self.name);
+        let value = values.get(&self.name);
         let hint = (!self.hint.is_empty()).then(|| format!("{name}-hint"));
         html! {
             .field {
@@ -110,15 +115,16 @@ impl Field {
     }
 
     fn read(&self, text: &str) -> Result<Value, Failure> {
-        let wrong = |what| Failure::bad_request(format!("{}: `{text}` is not {what}", self.label));
+        let invalid =
+            |expected| Failure::bad_request(format!("{}: `{text}` is not {expected}", self.label));
         Ok(match self.kind {
             _ if text.is_empty() => Value::Null,
             Kind::Quantity if quantity::millis(&text.into()).is_none() => {
-                return Err(wrong("a quantity; use e.g. 500m, 2 or 4Gi"));
+                return Err(invalid("a quantity; use e.g. 500m, 2 or 4Gi"));
             }
             Kind::Text | Kind::Quantity | Kind::Choice(_) => json!(text),
             Kind::Flag => json!(true),
-            Kind::Number => json!(text.parse::<u32>().map_err(|_| wrong("a whole number"))?),
+            Kind::Number => json!(text.parse::<u32>().map_err(|_| invalid("a whole number"))?),
             Kind::List => text.split(',').map(str::trim).collect(),
             Kind::Pairs => {
                 let lines = text.lines().filter(|it| !it.trim().is_empty());
@@ -128,17 +134,17 @@ impl Field {
                 });
                 pairs
                     .collect::<Option<_>>()
-                    .ok_or_else(|| wrong("lines of key=value"))?
+                    .ok_or_else(|| invalid("lines of key=value"))?
             }
         })
     }
 }
 
-pub(super) fn fieldset(legend: &str, fields: &[Field], typed: &FormValues) -> Markup {
-    html! { @if !fields.is_empty() { fieldset { legend { (legend) } @for it in fields { (it.show(typed)) } } } }
+pub(super) fn fieldset(legend: &str, fields: &[Field], values: &FormValues) -> Markup {
+    html! { @if !fields.is_empty() { fieldset { legend { (legend) } @for it in fields { (it.show(values)) } } } }
 }
 
-/// A scalar without quotes.
+/// Formats a JSON scalar without quotes.
 pub(super) fn plain(value: &Value) -> String {
     value
         .as_str()

@@ -1,4 +1,4 @@
-//! The pages about all Databases: the fleet with its questions, and usage.
+//! The fleet overview page with its filters, and the usage page.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -13,11 +13,11 @@ use maud::{Markup, html};
 
 use super::fields::{Field, FormValues, Kind};
 use super::layout::{Page, alerts, badge, link, named_table, table};
-use super::session::Person;
+use super::session::Caller;
 use crate::failure::Failure;
 use crate::view::Entry as _;
 
-const MOST_ROWS: usize = 2000;
+const MAX_ROWS: usize = 2000;
 const FLAGS: [(&str, &str, Filter); 4] = [
     ("not-ready", "Not ready", Filter::NotReady),
     ("behind", "Behind", Filter::Behind),
@@ -26,13 +26,13 @@ const FLAGS: [(&str, &str, Filter); 4] = [
 ];
 
 pub(super) async fn databases(
-    person: Person,
-    Query(typed): Query<FormValues>,
+    caller: Caller,
+    Query(values): Query<FormValues>,
 ) -> Result<Page, Failure> {
-    let filters = filters(&typed)?;
+    let filters = filters(&values)?;
     let now = Timestamp::now();
-    let (mut all, warnings) = listed(&person).await?;
-    let sites = person.access.visible(person.hub.view.sites.all()).await?;
+    let (mut all, warnings) = visible_databases(&caller).await?;
+    let sites = caller.access.visible(caller.hub.view.sites.all()).await?;
     all.sort_by_cached_key(|it| (it.state().health, it.address()));
     let found: Vec<_> = all
         .iter()
@@ -40,7 +40,7 @@ pub(super) async fn databases(
         .collect();
     let rows = found
         .iter()
-        .take(MOST_ROWS)
+        .take(MAX_ROWS)
         .map(|it| (link(&it.address()), columns::database(it, now)));
     let content = html! {
         (alerts(warnings))
@@ -48,25 +48,25 @@ pub(super) async fn databases(
             @for same in all.chunk_by(|one, next| one.state().health == next.state().health) {
                 span { (same.len()) " " (badge(&same[0].state().health.to_string())) }
             }
-            @if all.is_empty() { "There is no database that you may see. That takes the rights to list fleetdatabases and to get their fleetsites." }
+            @if all.is_empty() { "No databases are visible to you. You need permission to list fleetdatabases and to get their fleetsites." }
             small { "as of " (format!("{now:.0}")) }
         }
-        (question(&all, &typed))
-        @if found.len() > MOST_ROWS { p { "The " (MOST_ROWS) " that fare worst are shown; filter for the others." } }
+        (filter_form(&all, &values))
+        @if found.len() > MAX_ROWS { p { "The " (MAX_ROWS) " least healthy databases are shown. Use the filters to find others." } }
         .fleet { (named_table(&format!("{} of {} databases", found.len(), all.len()), "Database", &columns::DATABASE, rows)) }
         @if !sites.is_empty() { (named_table("Sites", "Site", &columns::SITE, sites.iter().map(|it| (it.site(), columns::site(it, now))))) }
     };
-    Ok(person.page("Fleet", &content))
+    Ok(caller.page("Fleet", &content))
 }
 
 pub(super) async fn usage(
-    person: Person,
-    Query(typed): Query<FormValues>,
+    caller: Caller,
+    Query(values): Query<FormValues>,
 ) -> Result<Page, Failure> {
-    let ((databases, warnings), now) = (listed(&person).await?, Timestamp::now());
-    let all = person.access.listable(person.hub.view.usages.all()).await?;
+    let ((databases, warnings), now) = (visible_databases(&caller).await?, Timestamp::now());
+    let all = caller.access.listable(caller.hub.view.usages.all()).await?;
     let known: BTreeSet<_> = all.iter().map(|it| Reverse(&it.spec.month)).collect();
-    let shown = typed.given("month").map_or_else(
+    let shown = values.given("month").map_or_else(
         || vec![usage::last_month(now), usage::month(now)],
         |it| vec![it],
     );
@@ -79,15 +79,18 @@ pub(super) async fn usage(
         }
         p.counts { @for Reverse(month) in known { a href={ "/usage?month=" (month) } { (month) } } }
     };
-    Ok(person.page("Usage", &content))
+    Ok(caller.page("Usage", &content))
 }
 
-/// What a person may see, and must be told of sites.
-async fn listed(person: &Person) -> Result<(Vec<Arc<FleetDatabase>>, Vec<String>), Failure> {
-    let view = &person.hub.view;
-    let access = &person.access;
+/// Returns the Databases that the user may list, and warnings about unreachable sites.
+async fn visible_databases(
+    caller: &Caller,
+) -> Result<(Vec<Arc<FleetDatabase>>, Vec<String>), Failure> {
+    let view = &caller.hub.view;
+    let access = &caller.access;
     let all = access.listable(view.databases.all()).await?;
-    // Usage outlives the hub's process, so it knows who has Databases at a site that has not answered since.
+    // Usage is persistent, so it reveals which namespaces have Databases at a site that has not
+    // connected since the hub started.
     let mut usages = view.usages.all();
     usages.retain(|it| !view.is_connected(it.site()));
     let namespaces = all
@@ -100,24 +103,24 @@ async fn listed(person: &Person) -> Result<(Vec<Arc<FleetDatabase>>, Vec<String>
     Ok((all, warnings))
 }
 
-fn filters(typed: &FormValues) -> Result<Vec<Filter>, Failure> {
-    let below = typed
+fn filters(values: &FormValues) -> Result<Vec<Filter>, Failure> {
+    let below = values
         .given("below")
         .map(|it| it.parse())
         .transpose()
         .map_err(Failure::bad_request)?;
     let named = [
-        typed.given("name").map(Filter::Name),
-        typed.given("site").map(Filter::Site),
-        typed.given("namespace").map(Filter::Namespace),
-        typed.given("class").map(Filter::Class),
+        values.given("name").map(Filter::Name),
+        values.given("site").map(Filter::Site),
+        values.given("namespace").map(Filter::Namespace),
+        values.given("class").map(Filter::Class),
         below.map(Filter::Below),
     ];
-    let flags = FLAGS.map(|(name, _, filter)| typed.given(name).and(Some(filter)));
+    let flags = FLAGS.map(|(name, _, filter)| values.given(name).and(Some(filter)));
     Ok(named.into_iter().chain(flags).flatten().collect())
 }
 
-fn question(all: &[Arc<FleetDatabase>], typed: &FormValues) -> Markup {
+fn filter_form(all: &[Arc<FleetDatabase>], values: &FormValues) -> Markup {
     let choice = |of: fn(&FleetDatabase) -> &str| {
         let values: BTreeSet<_> = all.iter().map(|it| of(it)).collect();
         Kind::Choice(values.into_iter().map(str::to_owned).collect())
@@ -136,7 +139,7 @@ fn question(all: &[Arc<FleetDatabase>], typed: &FormValues) -> Markup {
     let flags = FLAGS.map(|(name, label, _)| (name, label, Kind::Flag));
     html! {
         form.row role="search" {
-            @for (name, label, kind) in fields.into_iter().chain(flags) { (Field::new(name, label, kind, "").show(typed)) }
+            @for (name, label, kind) in fields.into_iter().chain(flags) { (Field::new(name, label, kind, "").show(values)) }
             button { "Filter" }
         }
     }

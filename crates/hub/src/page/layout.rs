@@ -1,4 +1,4 @@
-//! What all pages have in common: frame, tables, alerts.
+//! Shared page elements: layout, tables and alerts.
 
 use axum::response::Html;
 use backlot_api::fleet::Address;
@@ -67,7 +67,8 @@ pub(super) fn table<const N: usize>(
     named_table(caption, head[0], &head[1..], rows)
 }
 
-/// A table whose rows begin with a name, which may be a link. On a phone each row is a card, with the heads as labels.
+/// Renders a table whose rows start with a name, which may be a link. On narrow screens each row
+/// becomes a card, with the column headers as labels.
 pub(super) fn named_table(
     caption: &str,
     first: &str,
@@ -95,7 +96,7 @@ pub(super) fn named_table(
     }
 }
 
-/// A word that the style sheet gives a colour.
+/// Renders a status badge, which the style sheet colors.
 pub(super) fn badge(word: &str) -> Markup {
     html! { b class=(word) { (word) } }
 }

@@ -1,7 +1,8 @@
-//! The web page: HTML from the server, one style sheet, no script.
+//! The web UI: server-rendered HTML with one style sheet and no JavaScript.
 //!
-//! Invariant: every request is somebody's whom the cluster knows now (`session`). Rollouts are read and written with that
-//! person's own token; sites are asked with the hub's account, and only after `access` has allowed it.
+//! Invariants: the hub cluster authenticates every request (see `session`). Rollouts are read and
+//! written with the user's token. Requests to sites use the hub's credentials, and are sent only
+//! after `access` has authorized them.
 
 mod database;
 mod editor;
@@ -27,7 +28,7 @@ use crate::context::Hub;
 use crate::failure::Failure;
 use session::Sessions;
 
-const DEADLINE: Duration = Duration::from_mins(1);
+const REQUEST_TIMEOUT: Duration = Duration::from_mins(1);
 const HEADERS: [(&str, &str); 4] = [
     (
         "content-security-policy",
@@ -38,7 +39,8 @@ const HEADERS: [(&str, &str); 4] = [
     ("cache-control", "no-store"),
 ];
 
-/// The server. `anonymous` leads to the hub's cluster, and has no credentials.
+/// Builds the router of the web UI. `anonymous` is a client for the hub cluster without
+/// credentials.
 pub fn app(hub: &Arc<Hub>, anonymous: Client) -> Router {
     Router::new()
         .route("/", get(fleet::databases))
@@ -65,7 +67,7 @@ pub fn app(hub: &Arc<Hub>, anonymous: Client) -> Router {
             "/style.css",
             get(([(CONTENT_TYPE, "text/css")], include_str!("style.css"))),
         )
-        .fallback(async || Failure::new(StatusCode::NOT_FOUND, "there is no such page"))
+        .fallback(async || Failure::new(StatusCode::NOT_FOUND, "page not found"))
         .layer(from_fn(guard))
         .layer(DefaultBodyLimit::max(64 << 10))
         .with_state(Arc::new(Sessions::new(Arc::clone(hub), anonymous)))
@@ -73,20 +75,20 @@ pub fn app(hub: &Arc<Hub>, anonymous: Client) -> Router {
 
 async fn guard(request: Request, next: Next) -> Response {
     let mut response = if request.method().is_safe() || is_same_origin(request.headers()) {
-        let late = |_| {
+        let timed_out = |_| {
             Failure::new(
                 StatusCode::GATEWAY_TIMEOUT,
-                "no answer within a minute; look whether it was done",
+                "the request timed out after one minute; check whether it took effect before retrying",
             )
         };
-        tokio::time::timeout(DEADLINE, next.run(request))
+        tokio::time::timeout(REQUEST_TIMEOUT, next.run(request))
             .await
-            .map_err(late)
+            .map_err(timed_out)
             .into_response()
     } else {
         Failure::new(
             StatusCode::FORBIDDEN,
-            "this form was not sent from this page",
+            "cross-origin form submissions are not allowed",
         )
         .into_response()
     };
@@ -96,7 +98,7 @@ async fn guard(request: Request, next: Next) -> Response {
     (HEADERS, response).into_response()
 }
 
-/// Against forms of other sites (CSRF): browsers set these headers, and no page can.
+/// Protects against CSRF by checking headers that browsers set and web pages cannot forge.
 fn is_same_origin(headers: &HeaderMap) -> bool {
     match (
         headers.get("sec-fetch-site"),

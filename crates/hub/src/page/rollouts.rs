@@ -1,4 +1,4 @@
-//! The pages of DatabaseRollouts. All goes to the hub's cluster with the person's own token.
+//! The DatabaseRollout pages. All requests go to the hub cluster with the user's token.
 
 use std::cmp::Reverse;
 
@@ -18,11 +18,11 @@ use serde_json::json;
 
 use super::fields::{Field, FormValues, Kind, fieldset};
 use super::layout::{Page, alerts, link, named_table};
-use super::session::Person;
+use super::session::Caller;
 use crate::failure::Failure;
 
-pub(super) async fn list(person: Person) -> Result<Page, Failure> {
-    let mut all = api(&person).list(&ListParams::default()).await?.items;
+pub(super) async fn list(caller: Caller) -> Result<Page, Failure> {
+    let mut all = api(&caller).list(&ListParams::default()).await?.items;
     all.sort_by_key(|it| Reverse(it.creation_timestamp()));
     let rows = all.into_iter().map(|it| {
         let name = it.name_any();
@@ -38,53 +38,54 @@ pub(super) async fn list(person: Person) -> Result<Page, Failure> {
         p { a.button href="/new-rollout" { "New rollout" } }
         (named_table("Newest first", "Rollout", &["Change", "Done", "Age", "Status"], rows))
     };
-    Ok(person.page("Rollouts", &content))
+    Ok(caller.page("Rollouts", &content))
 }
 
-pub(super) async fn show(person: Person, Path(name): Path<String>) -> Result<Page, Failure> {
-    let rollout = get(&person, &name).await?;
+pub(super) async fn show(caller: Caller, Path(name): Path<String>) -> Result<Page, Failure> {
+    let rollout = get(&caller, &name).await?;
     let rows = columns::targets(&rollout)
         .into_iter()
         .map(|(it, row)| (link(&it.address), row));
     let content = html! {
         p { (change(&rollout)) }
         @match &rollout.status {
-            None => p role="status" { "The hub has not looked at it yet." },
+            None => p role="status" { "The hub has not processed this rollout yet." },
             Some(it) => p.alert[it.is("Halted")] role="status" { strong { (it.progress) " done. " } (it.summary) },
         }
-        (orders(&rollout))
+        (controls(&rollout))
         (named_table("Databases", "Database", &columns::TARGET, rows))
     };
-    Ok(person.page(&format!("Rollout {name}"), &content))
+    Ok(caller.page(&format!("Rollout {name}"), &content))
 }
 
 pub(super) async fn order(
-    person: Person,
+    caller: Caller,
     Path(name): Path<String>,
     Form(order): Form<Order>,
 ) -> Result<Redirect, Failure> {
-    let rollout = get(&person, &name).await?;
-    if let Some(why) = order.objection(&rollout) {
-        return Err(Failure::bad_request(why));
+    let rollout = get(&caller, &name).await?;
+    if let Some(message) = order.objection(&rollout) {
+        return Err(Failure::bad_request(message));
     }
     let patch = Patch::Merge(order.patch(&rollout));
-    api(&person)
+    api(&caller)
         .patch(&name, &PatchParams::default(), &patch)
         .await?;
     Ok(Redirect::to(&format!("/rollouts/{name}")))
 }
 
-pub(super) async fn form(person: Person) -> Page {
-    form_with(&person, None, &FormValues::default())
+pub(super) async fn form(caller: Caller) -> Page {
+    form_with(&caller, None, &FormValues::default())
 }
 
-/// It is made paused, so that the person sees whom it has chosen before anything is edited.
-pub(super) async fn create(person: Person, Form(typed): Form<FormValues>) -> Response {
-    let made = async {
+/// Creates a paused rollout, so that the user can review its targets before any Database is
+/// updated.
+pub(super) async fn create(caller: Caller, Form(values): Form<FormValues>) -> Response {
+    let created = async {
         let mut object = json!({"metadata": {}, "spec": {"paused": true, "selector": {"className": ""}, "change": {}}});
         json_patch::merge(
             &mut object,
-            &typed.patch(
+            &values.patch(
                 fields().iter().flat_map(|(_, it)| it),
                 &FormValues::default(),
             )?,
@@ -92,33 +93,33 @@ pub(super) async fn create(person: Person, Form(typed): Form<FormValues>) -> Res
         let new = serde_json::from_value(object)
             .map_err(|error| Failure::bad_request(error.to_string()))?;
         Ok::<_, Failure>(
-            api(&person)
+            api(&caller)
                 .create(&PostParams::default(), &new)
                 .await?
                 .name_any(),
         )
     };
-    match made.await {
+    match created.await {
         Ok(name) => Redirect::to(&format!("/rollouts/{name}")).into_response(),
         Err(failure) => (
             failure.code,
-            form_with(&person, Some(&failure.message), &typed),
+            form_with(&caller, Some(&failure.message), &values),
         )
             .into_response(),
     }
 }
 
-fn api(person: &Person) -> Api<DatabaseRollout> {
-    Api::all(person.client.clone())
+fn api(caller: &Caller) -> Api<DatabaseRollout> {
+    Api::all(caller.client.clone())
 }
 
-async fn get(person: &Person, name: &str) -> Result<DatabaseRollout, Failure> {
+async fn get(caller: &Caller, name: &str) -> Result<DatabaseRollout, Failure> {
     if !name.split('.').all(is_dns_label) {
         return Err(Failure::bad_request(format!(
-            "`{name}` is no name of a DatabaseRollout"
+            "`{name}` is not a valid DatabaseRollout name"
         )));
     }
-    Ok(api(person).get(name).await?)
+    Ok(api(caller).get(name).await?)
 }
 
 fn change(rollout: &DatabaseRollout) -> String {
@@ -137,7 +138,7 @@ fn change(rollout: &DatabaseRollout) -> String {
     format!("{}: {}", rollout.spec.selector.class_name, all.join(", "))
 }
 
-fn orders(rollout: &DatabaseRollout) -> Markup {
+fn controls(rollout: &DatabaseRollout) -> Markup {
     let spec = &rollout.spec;
     let is_open = !is_over(rollout);
     let mut targets = rollout.status.iter().flat_map(|it| &it.targets);
@@ -164,11 +165,11 @@ fn orders(rollout: &DatabaseRollout) -> Markup {
     html! {
         form.row method="post" {
             a.button href={ "/rollouts/" (rollout.name_any()) } { "Refresh" }
-            @for (order, label, fits) in buttons { @if is_open && fits { button name="order" value=(order) { (label) } } }
+            @for (order, label, is_applicable) in buttons { @if is_open && is_applicable { button name="order" value=(order) { (label) } } }
         }
         @if is_open {
             details {
-                summary { "Skip something" }
+                summary { "Skip databases" }
                 form.narrow method="post" { (place.show(&FormValues::default())) button name="order" value="skip" { "Skip" } }
             }
         }
@@ -176,42 +177,52 @@ fn orders(rollout: &DatabaseRollout) -> Markup {
             details {
                 summary { "Roll back" }
                 form method="post" {
-                    p { "Every database that was changed and is not skipped gets back what it had, at once and within the limits. This DatabaseRollout cannot go forward again." }
-                    button name="order" value="rollback" { "Roll all back" }
+                    p { "Restores the previous values of every updated database that is not skipped. The rollback starts immediately and respects the concurrency limits. It cannot be undone." }
+                    button name="order" value="rollback" { "Roll back all" }
                 }
             }
         }
     }
 }
 
-fn form_with(person: &Person, problem: Option<&str>, typed: &FormValues) -> Page {
+fn form_with(caller: &Caller, problem: Option<&str>, values: &FormValues) -> Page {
     let content = html! {
         (alerts(problem))
         form method="post" {
-            @for (legend, fields) in fields() { (fieldset(legend, &fields, typed)) }
-            p { "It begins paused, and shows which databases it has chosen." }
+            @for (legend, fields) in fields() { (fieldset(legend, &fields, values)) }
+            p { "The rollout is created paused, so that you can review the selected databases." }
             button.primary { "Create" }
         }
     };
-    person.page("New rollout", &content)
+    caller.page("New rollout", &content)
 }
 
 fn fields() -> [(&'static str, Vec<Field>); 3] {
     use Kind::{Flag, List, Number, Pairs, Text};
     let (field, list, pairs) = (
         Field::new,
-        "With commas; all when empty",
+        "Comma-separated. Default: all",
         "Lines of key=value",
     );
-    let usual = |value: &dyn std::fmt::Display| format!("{value} when empty");
-    let what = vec![
-        field("/metadata/name", "Name", Text, "Of the rollout"),
-        field("/spec/change/version", "Version", Text, "Of the class"),
-        field("/spec/change/image", "Image", Text, "In place of a version"),
+    let default_hint = |value: &dyn std::fmt::Display| format!("Default: {value}");
+    let change_fields = vec![
+        field("/metadata/name", "Name", Text, "Name of the rollout"),
+        field(
+            "/spec/change/version",
+            "Version",
+            Text,
+            "A version of the class",
+        ),
+        field(
+            "/spec/change/image",
+            "Image",
+            Text,
+            "Alternative to a version",
+        ),
         field("/spec/change/config", "Settings", Pairs, pairs),
     ];
-    let whom = vec![
-        field("/spec/selector/className", "Class", Text, "Needed"),
+    let selector_fields = vec![
+        field("/spec/selector/className", "Class", Text, "Required"),
         field("/spec/selector/sites", "Sites", List, list),
         field("/spec/selector/namespaces", "Namespaces", List, list),
         field("/spec/selector/versionBelow", "Version below", Text, ""),
@@ -222,19 +233,19 @@ fn fields() -> [(&'static str, Vec<Field>); 3] {
             pairs,
         ),
     ];
-    let pace = vec![
+    let wave_fields = vec![
         field(
             "/spec/canaries/count",
             "Canaries",
             Number,
-            &usual(&Canaries::default().count),
+            &default_hint(&Canaries::default().count),
         ),
-        field("/spec/soak", "Soak", Text, &usual(&DEFAULT_SOAK)),
+        field("/spec/soak", "Soak", Text, &default_hint(&DEFAULT_SOAK)),
         field(
             "/spec/maxConcurrent/total",
-            "At once",
+            "Max concurrent",
             Number,
-            &usual(&Limits::default().total),
+            &default_hint(&Limits::default().total),
         ),
         field("/spec/maxConcurrent/perSite", "Per site", Number, ""),
         field("/spec/maxConcurrent/perZone", "Per zone", Number, ""),
@@ -251,5 +262,9 @@ fn fields() -> [(&'static str, Vec<Field>); 3] {
             "",
         ),
     ];
-    [("Change", what), ("Databases", whom), ("Waves", pace)]
+    [
+        ("Change", change_fields),
+        ("Databases", selector_fields),
+        ("Waves", wave_fields),
+    ]
 }

@@ -1,6 +1,8 @@
-//! Who is at the page: whoever has a token that the hub's cluster takes, typed in once or sent by a proxy that does OIDC.
+//! Authentication for the web UI. A user presents a token that the hub cluster accepts, either in
+//! the sign-in form or through an OIDC proxy.
 //!
-//! Invariant: the cluster is asked at every request, so a session ends with its token. The cookie has only a random id.
+//! Invariants: the token is validated on every request, so a session ends when its token expires.
+//! The cookie contains only a random ID.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -30,15 +32,15 @@ use crate::failure::Failure;
 
 const COOKIE_NAME: &str = "__Host-backlot";
 const LIFETIME: Duration = Duration::from_hours(12);
-const MOST_SESSIONS: usize = 1024;
-const MOST_SESSIONS_OF_ONE: usize = 8;
-/// Strangers must not flood the API server through the hub.
-const REVIEWS_AT_ONCE: usize = 8;
+const MAX_SESSIONS: usize = 1024;
+const MAX_SESSIONS_PER_USER: usize = 8;
+/// Prevents unauthenticated clients from flooding the API server through the hub.
+const MAX_CONCURRENT_REVIEWS: usize = 8;
 
 pub(super) struct Sessions {
     hub: Arc<Hub>,
     anonymous: Client,
-    /// The oldest first.
+    /// Open sessions, oldest first.
     open: Mutex<VecDeque<Session>>,
     reviews: Semaphore,
 }
@@ -50,29 +52,33 @@ struct Session {
     since: Instant,
 }
 
-/// Somebody who is signed in.
-pub(super) struct Person {
+/// An authenticated user.
+pub(super) struct Caller {
     pub hub: Arc<Hub>,
     pub access: Access,
-    /// The hub's cluster, with this person's token.
+    /// Client for the hub cluster with the user's token.
     pub client: Client,
     has_session: bool,
 }
 
-impl Person {
-    /// The way to a Database's site, for a person who may do this to it.
+impl Caller {
+    /// Returns a client for the Database's site if the user may perform `verb` on the Database.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the address is invalid, authorization fails, or the site is not connected.
     pub async fn authorized_client(
         &self,
         verb: &'static str,
         at: &Address,
     ) -> Result<Client, Failure> {
-        // They become parts of a path at the site.
+        // Validate the names, because they become part of a URL path at the site.
         if let Some(name) = [&at.site, &at.namespace, &at.name]
             .into_iter()
             .find(|it| !is_dns_label(it))
         {
             return Err(Failure::bad_request(format!(
-                "`{name}` is no name: use a-z, 0-9 and -"
+                "`{name}` is not a valid name: use a-z, 0-9 and -"
             )));
         }
         self.access.require(verb, at).await?;
@@ -90,7 +96,7 @@ impl Person {
     }
 }
 
-impl FromRequestParts<Arc<Sessions>> for Person {
+impl FromRequestParts<Arc<Sessions>> for Caller {
     type Rejection = Response;
 
     async fn from_request_parts(
@@ -99,21 +105,21 @@ impl FromRequestParts<Arc<Sessions>> for Person {
     ) -> Result<Self, Response> {
         if let Some(sent) = parts.headers.get(AUTHORIZATION) {
             return sessions
-                .identify(sent.clone())
+                .authenticate(sent.clone())
                 .await
                 .map_err(Failure::into_response);
         }
         let id = session_id(&parts.headers);
         let to_form = || Redirect::to("/sign-in").into_response();
-        let kept = sessions
+        let stored = sessions
             .open()
             .iter()
             .find(|it| Some(it.id) == id)
             .map(|it| it.authorization.clone());
-        match sessions.identify(kept.ok_or_else(to_form)?).await {
-            Ok(person) => Ok(Self {
+        match sessions.authenticate(stored.ok_or_else(to_form)?).await {
+            Ok(caller) => Ok(Self {
                 has_session: true,
-                ..person
+                ..caller
             }),
             Err(failure) if failure.code == StatusCode::UNAUTHORIZED => Err(to_form()),
             Err(failure) => Err(failure.into_response()),
@@ -127,11 +133,11 @@ impl Sessions {
             hub,
             anonymous,
             open: Mutex::default(),
-            reviews: Semaphore::new(REVIEWS_AT_ONCE),
+            reviews: Semaphore::new(MAX_CONCURRENT_REVIEWS),
         }
     }
 
-    async fn identify(&self, mut authorization: HeaderValue) -> Result<Person, Failure> {
+    async fn authenticate(&self, mut authorization: HeaderValue) -> Result<Caller, Failure> {
         authorization.set_sensitive(true);
         let anonymous = self.anonymous.clone();
         let service = tower::service_fn(move |mut request: http::Request<Body>| {
@@ -142,7 +148,7 @@ impl Sessions {
             async move { anonymous.send(request).await }
         });
         let client = Client::new(service, "default");
-        let _turn = self.reviews.acquire().await;
+        let _review_permit = self.reviews.acquire().await;
         let user = match Api::all(client.clone())
             .create(&PostParams::default(), &SelfSubjectReview::default())
             .await
@@ -157,7 +163,7 @@ impl Sessions {
                 .any(|group| group == "system:authenticated")
         });
         let access = Access::new(&self.hub, user.ok_or_else(unknown_token)?)?;
-        Ok(Person {
+        Ok(Caller {
             hub: Arc::clone(&self.hub),
             access,
             client,
@@ -165,22 +171,22 @@ impl Sessions {
         })
     }
 
-    async fn begin(&self, token: &str) -> Result<u128, Failure> {
+    async fn create_session(&self, token: &str) -> Result<u128, Failure> {
         let authorization = HeaderValue::try_from(format!("Bearer {}", token.trim()))
             .map_err(|_| unknown_token())?;
         let user = self
-            .identify(authorization.clone())
+            .authenticate(authorization.clone())
             .await?
             .access
             .name()
             .to_owned();
         let id = rand::random();
         let mut open = self.open();
-        let own: Vec<_> = (0..open.len())
+        let user_sessions: Vec<_> = (0..open.len())
             .filter(|at| open[*at].user == user)
             .collect();
-        if own.len() >= MOST_SESSIONS_OF_ONE || open.len() >= MOST_SESSIONS {
-            open.remove(own.first().copied().unwrap_or(0));
+        if user_sessions.len() >= MAX_SESSIONS_PER_USER || open.len() >= MAX_SESSIONS {
+            open.remove(user_sessions.first().copied().unwrap_or(0));
         }
         open.push_back(Session {
             id,
@@ -201,7 +207,7 @@ impl Sessions {
 fn unknown_token() -> Failure {
     Failure::new(
         StatusCode::UNAUTHORIZED,
-        "The cluster does not take this token. It may have expired.",
+        "The cluster rejected this token. It may have expired.",
     )
 }
 
@@ -231,7 +237,7 @@ fn form_with(problem: Option<&str>) -> Page {
             .field {
                 label for="token" { "Token" }
                 input #token name="token" type="password" required autofocus autocomplete="off" aria-describedby="hint";
-                small #hint { "One that the hub's cluster takes: your OIDC ID token, or what " code { "kubectl create token ACCOUNT" } " prints." }
+                small #hint { "A token for the hub cluster: your OIDC ID token, or the output of " code { "kubectl create token ACCOUNT" } "." }
             }
             button.primary { "Sign in" }
         }
@@ -248,7 +254,7 @@ pub(super) async fn sign_in(
     State(sessions): State<Arc<Sessions>>,
     Form(form): Form<SignIn>,
 ) -> Response {
-    match sessions.begin(&form.token).await {
+    match sessions.create_session(&form.token).await {
         Ok(id) => (
             [(
                 SET_COOKIE,

@@ -1,7 +1,10 @@
-//! A client for a site, from a kubeconfig or a ClusterProfile.
+//! Builds a client for a site from a kubeconfig or a ClusterProfile.
 //!
-//! Invariant: neither makes the hub read a file of its own, speak without TLS, or run a program outside the folder of plugins.
-//! Plugins (KEP-541) are run here and not by kube, which would wait for one that hangs for ever, and block a thread.
+//! Invariant: neither source can make the hub read a local file, connect without TLS, or run a
+//! program outside the plugin directory.
+//!
+//! This module runs credential plugins (KEP-541) itself, because `kube` would block a thread
+//! indefinitely on a plugin that hangs.
 
 use std::path::Path;
 use std::process::Stdio;
@@ -22,7 +25,7 @@ use tokio::time::timeout;
 
 use crate::settings::Settings;
 
-const PLUGIN_DEADLINE: Duration = Duration::from_secs(20);
+const PLUGIN_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Deserialize)]
 struct ProviderFile {
@@ -50,12 +53,12 @@ struct Credential {
     expiration_timestamp: Option<Timestamp>,
 }
 
-/// A client for the current context, and how long it may be used.
+/// Returns a client for the current context, and the lifetime of its credentials.
 pub(super) async fn from_kubeconfig(text: &str, settings: &Settings) -> Result<(Client, Duration)> {
-    // The parser's own words would quote credentials.
+    // Discard the parser's error, which could quote credentials.
     let file = Kubeconfig::from_yaml(text)
         .ok()
-        .context("kubeconfig: it cannot be read; try it with kubectl")?;
+        .context("the kubeconfig cannot be read; test it with kubectl")?;
     let current = || {
         let context = file
             .contexts
@@ -71,19 +74,19 @@ pub(super) async fn from_kubeconfig(text: &str, settings: &Settings) -> Result<(
         cluster.cluster.clone().zip(user.auth_info.clone())
     };
     let (cluster, user) =
-        current().context("kubeconfig: it needs a current-context with a cluster and a user")?;
+        current().context("the kubeconfig needs a current-context with a cluster and a user")?;
     connect(&cluster, user, &settings.plugins).await
 }
 
-/// The same by the first of the hub's providers that a profile offers (KEP-4322). Arguments and variables that the profile
-/// names are ignored.
+/// Returns a client and its lifetime for the first configured provider that a ClusterProfile offers
+/// (KEP-4322). Arguments and environment variables in the profile are ignored.
 pub(super) async fn from_profile(
     offers: &Value,
     settings: &Settings,
 ) -> Result<(Client, Duration)> {
     let offers = Vec::<NamedCluster>::deserialize(offers)
         .ok()
-        .context("its ClusterProfile has no status.accessProviders")?;
+        .context("the ClusterProfile has no status.accessProviders")?;
     let file = tokio::fs::read(
         settings
             .clusterprofile_provider_file
@@ -91,15 +94,15 @@ pub(super) async fn from_profile(
             .unwrap_or_default(),
     )
     .await?;
-    let file: ProviderFile =
-        serde_json::from_slice(&file).context("the chart's hub.clusterProfiles.providers")?;
+    let file: ProviderFile = serde_json::from_slice(&file)
+        .context("the chart value hub.clusterProfiles.providers is invalid")?;
     let offered = |provider: Provider| {
         let offer = offers.iter().find(|it| it.name == provider.name)?;
         Some((offer.cluster.as_ref()?, provider.exec_config))
     };
     let found = file.providers.into_iter().find_map(offered);
     let (cluster, exec) = found
-        .context("none of its accessProviders is in the chart's hub.clusterProfiles.providers")?;
+        .context("none of the ClusterProfile's accessProviders is in the chart's hub.clusterProfiles.providers")?;
     connect(
         cluster,
         AuthInfo {
@@ -124,7 +127,7 @@ async fn connect(
     ];
     ensure!(
         files.iter().all(|it| it.is_none()),
-        "it names files; use kubectl config view --minify --flatten"
+        "the site's configuration must not reference files; use kubectl config view --minify --flatten"
     );
     ensure!(
         user.auth_provider.is_none(),
@@ -138,11 +141,11 @@ async fn connect(
         has_tls
             && cluster.insecure_skip_tls_verify != Some(true)
             && cluster.certificate_authority_data.is_some(),
-        "it needs a server with https, certificate-authority-data, and no insecure-skip-tls-verify"
+        "the site's configuration needs an https server and certificate-authority-data, and must not set insecure-skip-tls-verify"
     );
     let mut lifetime = Duration::MAX;
     if let Some(exec) = user.exec.take() {
-        let credential = run(&exec, cluster, plugins).await?;
+        let credential = run_plugin(&exec, cluster, plugins).await?;
         user.token = credential.token.map(Into::into);
         user.client_certificate_data = credential
             .client_certificate_data
@@ -167,17 +170,17 @@ async fn connect(
     Ok((config.try_into()?, lifetime))
 }
 
-async fn run(exec: &ExecConfig, cluster: &Cluster, plugins: &Path) -> Result<Credential> {
+async fn run_plugin(exec: &ExecConfig, cluster: &Cluster, plugins: &Path) -> Result<Credential> {
     let name = exec.command.as_deref().unwrap_or_default();
     ensure!(
         !name.contains('/'),
-        "exec.command: name a program of the chart's hub.plugins, without a path"
+        "exec.command must name a program from the chart's hub.plugins, without a path"
     );
     let cluster = exec
         .provide_cluster_info
         .then(|| ExecAuthCluster::try_from(cluster))
         .transpose()?;
-    let question = json!({"apiVersion": exec.api_version, "kind": "ExecCredential", "spec": {"interactive": false, "cluster": cluster}});
+    let exec_info = json!({"apiVersion": exec.api_version, "kind": "ExecCredential", "spec": {"interactive": false, "cluster": cluster}});
     let variables = exec
         .env
         .iter()
@@ -187,26 +190,26 @@ async fn run(exec: &ExecConfig, cluster: &Cluster, plugins: &Path) -> Result<Cre
     command
         .args(exec.args.iter().flatten())
         .envs(variables)
-        .env("KUBERNETES_EXEC_INFO", question.to_string());
-    // Its complaints go to the hub's log, which fewer people read than the status of a site.
+        .env("KUBERNETES_EXEC_INFO", exec_info.to_string());
+    // The plugin's stderr goes to the hub's log, which fewer users can read than the site's status.
     let child = command
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .kill_on_drop(true)
         .spawn();
     let child = child.with_context(|| {
-        format!("the plugin {name} does not start; is it in the chart's hub.plugins?")
+        format!("cannot start the plugin {name}; check that it is in the chart's hub.plugins")
     })?;
-    let output = timeout(PLUGIN_DEADLINE, child.wait_with_output()).await;
+    let output = timeout(PLUGIN_TIMEOUT, child.wait_with_output()).await;
     let output = output
         .ok()
-        .with_context(|| format!("the plugin {name} does not answer"))??;
+        .with_context(|| format!("the plugin {name} timed out"))??;
     ensure!(
         output.status.success(),
-        "the plugin {name} has failed; the hub's log has what it said"
+        "the plugin {name} has failed; see the hub's log for its error output"
     );
-    let answer = serde_json::from_slice::<ExecCredential>(&output.stdout).ok();
-    Ok(answer
-        .with_context(|| format!("the plugin {name} prints no ExecCredential"))?
+    let credential = serde_json::from_slice::<ExecCredential>(&output.stdout).ok();
+    Ok(credential
+        .with_context(|| format!("the plugin {name} did not print an ExecCredential"))?
         .status)
 }

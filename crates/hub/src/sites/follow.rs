@@ -1,7 +1,7 @@
-//! Keeps the Databases of one site in the view: one watch, and a small request now and then, since a watch that is cut off
-//! looks like one without news.
+//! Synchronizes one site's Databases into the view with a watch. A periodic heartbeat request
+//! detects a broken connection, which would otherwise look like an idle watch.
 //!
-//! Invariant: the bytes of each answer are bounded, and those of an entry, a namespace's entries and the site's.
+//! Invariant: sizes are bounded per response, per entry, per namespace and per site.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -26,39 +26,39 @@ use tower::BoxError;
 
 use crate::context::Hub;
 
-const HEARTBEAT: Duration = Duration::from_secs(10);
-const HEARTBEAT_DEADLINE: Duration = Duration::from_secs(5);
-/// Kubernetes stores objects of up to 1.5 MiB, so a page of them fits into the longest answer.
-const PAGE: u32 = 10;
-const LONGEST_ANSWER_BYTES: usize = 16 << 20;
-/// Entries of one site as JSON: about 10,000 usual ones.
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
+const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(5);
+/// Kubernetes stores objects of up to 1.5 MiB, so a page of this size fits the response limit.
+const PAGE_SIZE: u32 = 10;
+const MAX_RESPONSE_BYTES: usize = 16 << 20;
+/// Maximum JSON size of one site's entries, enough for about 10,000 typical entries.
 const SITE_BYTES: usize = 20 << 20;
 const NAMESPACE_BYTES: usize = 4 << 20;
 const ENTRY_BYTES: usize = 16 << 10;
-const OUTLINE_BYTES: usize = 1 << 10;
+const TRUNCATED_ENTRY_BYTES: usize = 1 << 10;
 
 pub(super) async fn follow(
     hub: &Hub,
     site: &str,
     client: Client,
-    listed: &mut Option<Instant>,
+    listed_at: &mut Option<Instant>,
 ) -> Result<Infallible> {
     let client = with_deadlines(&bounded(hub, site, client));
     tokio::select! {
-        silent = heartbeats(&client) => silent,
-        broken = watch(hub, site, &client, listed) => broken,
+        heartbeat_error = heartbeats(&client) => heartbeat_error,
+        watch_error = watch(hub, site, &client, listed_at) => watch_error,
     }
 }
 
 async fn heartbeats(client: &Client) -> Result<Infallible> {
     let classes = Api::<DatabaseClass>::all(client.clone());
-    let one = ListParams::default().limit(1);
+    let single_item = ListParams::default().limit(1);
     loop {
-        timeout(HEARTBEAT_DEADLINE, classes.list_metadata(&one))
+        timeout(HEARTBEAT_TIMEOUT, classes.list_metadata(&single_item))
             .await
             .ok()
-            .context("its API server does not answer")??;
-        sleep(HEARTBEAT).await;
+            .context("the site's API server is not responding")??;
+        sleep(HEARTBEAT_INTERVAL).await;
     }
 }
 
@@ -66,32 +66,34 @@ async fn watch(
     hub: &Hub,
     site: &str,
     client: &Client,
-    listed: &mut Option<Instant>,
+    listed_at: &mut Option<Instant>,
 ) -> Result<Infallible> {
-    let config = Config::default().timeout(WATCH_SECONDS).page_size(PAGE);
+    let config = Config::default()
+        .timeout(WATCH_SECONDS)
+        .page_size(PAGE_SIZE);
     let mut events = watcher(Api::<Item<Database>>::all(client.clone()), config).boxed();
     let view = &hub.view;
     let mut budget = Budget::default();
-    let mut arriving = BTreeMap::new();
+    let mut initial_list = BTreeMap::new();
     loop {
         match events
             .next()
             .await
-            .context("its watch has ended")?
+            .context("the watch on the site's Databases has ended")?
             .map_err(cause)?
         {
             Event::Init => budget = Budget::default(),
             Event::InitApply(item) => {
                 let entry = budget.admit(entry(site, &item)?)?;
-                arriving.insert(Key::of(&entry), entry);
+                initial_list.insert(Key::of(&entry), entry);
             }
             Event::InitDone => {
                 view.connect(
                     site,
                     client.clone(),
-                    std::mem::take(&mut arriving).into_values().collect(),
+                    std::mem::take(&mut initial_list).into_values().collect(),
                 );
-                listed.get_or_insert(Instant::now());
+                listed_at.get_or_insert(Instant::now());
                 tracing::info!(site, "connected");
             }
             Event::Apply(item) => {
@@ -118,11 +120,12 @@ fn cause(error: Error) -> anyhow::Error {
 }
 
 fn entry(site: &str, item: &Item<Database>) -> Result<FleetDatabase> {
-    // Names become parts of paths, and with a dot one could pass for a Database of another site.
+    // Names become part of URL paths, and a name with a dot could impersonate another site's
+    // Database.
     let key = Key::of(item);
     ensure!(
         is_dns_label(&key.namespace) && is_dns_label(&key.name),
-        "it lists {key}, which is no name of a Database"
+        "the site lists {key}, which is not a valid Database name"
     );
     Ok(item.0.as_ref().map_or_else(
         |_| summary::unreadable(site, item.meta()),
@@ -130,7 +133,7 @@ fn entry(site: &str, item: &Item<Database>) -> Result<FleetDatabase> {
     ))
 }
 
-/// Bytes of a site's entries as JSON.
+/// Tracks the JSON size of a site's entries, in bytes.
 #[derive(Default)]
 struct Budget {
     sizes: BTreeMap<Key, usize>,
@@ -139,14 +142,15 @@ struct Budget {
 }
 
 impl Budget {
-    /// The entry, or its outline if it or its namespace takes too much.
+    /// Accounts for an entry, truncating it if the entry or its namespace is too large. Fails if
+    /// the site exceeds its limit.
     fn admit(&mut self, mut entry: FleetDatabase) -> Result<FleetDatabase> {
         let key = Key::of(&entry);
         self.release(&key);
         let namespace = self.namespaces.entry(key.namespace.clone()).or_default();
-        let mut size = serde_json::to_vec(&entry)?.len().max(OUTLINE_BYTES);
+        let mut size = serde_json::to_vec(&entry)?.len().max(TRUNCATED_ENTRY_BYTES);
         if size > ENTRY_BYTES || *namespace + size > NAMESPACE_BYTES {
-            (entry, size) = (summary::outline(entry), OUTLINE_BYTES);
+            (entry, size) = (summary::outline(entry), TRUNCATED_ENTRY_BYTES);
         }
         *namespace += size;
         self.sum += size;
@@ -155,7 +159,7 @@ impl Budget {
             && let Some((largest, _)) = self.namespaces.iter().max_by_key(|(_, bytes)| **bytes)
         {
             bail!(
-                "it has more Databases than the hub keeps of one site, most of them in {largest}"
+                "the site's Databases exceed the hub's size limit; the largest namespace is {largest}"
             );
         }
         Ok(entry)
@@ -170,7 +174,7 @@ impl Budget {
     }
 }
 
-/// The same client; its requests are counted, and an answer or a line of a watch that is too long is an error.
+/// Wraps a client to count its requests and to reject oversized responses and watch events.
 fn bounded(hub: &Hub, site: &str, client: Client) -> Client {
     let requests = hub.metrics.requests.clone();
     let site = site.to_owned();
@@ -196,9 +200,9 @@ fn bounded(hub: &Hub, site: &str, client: Client) -> Client {
                     } else {
                         bytes
                     };
-                (bytes <= LONGEST_ANSWER_BYTES)
+                (bytes <= MAX_RESPONSE_BYTES)
                     .then_some(frame)
-                    .ok_or_else(|| BoxError::from("the answer is too long"))
+                    .ok_or_else(|| BoxError::from("the response is too large"))
             });
             Ok::<_, kube::Error>(http::Response::from_parts(head, StreamBody::new(frames)))
         }

@@ -1,4 +1,4 @@
-//! Which sites there are: the hub's own cluster, labelled Secrets of its namespace, and ClusterProfiles.
+//! Discovers sites: the hub's own cluster, labeled Secrets in its namespace, and ClusterProfiles.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -19,27 +19,28 @@ use tokio::sync::Notify;
 
 use crate::settings::Settings;
 
-/// Anybody may guess at the token of a site as often as the network allows.
-const SHORTEST_TOKEN: usize = 32;
+/// Tokens must be long, because authentication attempts are not rate-limited.
+const MIN_TOKEN_LENGTH: usize = 32;
 
-/// How a site is reached. It holds credentials, and has no `Debug` for that reason.
+/// How the hub connects to a site. It contains credentials and therefore does not implement
+/// `Debug`.
 #[derive(Clone, PartialEq)]
-pub(super) enum Way {
+pub(super) enum Connection {
     Local,
     Kubeconfig(String),
-    /// Its access providers.
+    /// The access providers of a ClusterProfile.
     ClusterProfile(serde_json::Value),
     DialIn {
         token: String,
     },
-    /// It is shown as away, so that somebody sees why.
+    /// A misconfigured site. It is shown as unreachable, so that users see the error.
     Invalid {
         source: Source,
-        why: String,
+        message: String,
     },
 }
 
-impl Way {
+impl Connection {
     pub fn source(&self) -> Source {
         match self {
             Self::Local => Source::Local,
@@ -50,10 +51,10 @@ impl Way {
         }
     }
 
-    fn invalid(&self, why: &str) -> Self {
+    fn invalid(&self, message: &str) -> Self {
         Self::Invalid {
             source: self.source(),
-            why: why.to_owned(),
+            message: message.to_owned(),
         }
     }
 }
@@ -62,14 +63,15 @@ pub(super) struct Inventory {
     local: Option<String>,
     secrets: Arc<Cache<Secret>>,
     profiles: Option<Arc<Cache<DynamicObject>>>,
-    news: Arc<Notify>,
+    changes: Arc<Notify>,
 }
 
 impl Inventory {
     pub async fn watch(client: &Client, settings: &Settings) -> Self {
-        let news = Arc::default();
+        let changes = Arc::default();
         let labelled = Config::default().labels(labels::SITE);
-        let secrets = listed(Api::default_namespaced(client.clone()), labelled, &news).await;
+        let secrets =
+            synced_cache(Api::default_namespaced(client.clone()), labelled, &changes).await;
         let mut profiles = None;
         if let Some(namespace) = &settings.clusterprofile_namespace {
             let kind = ApiResource::from_gvk(&GroupVersionKind::gvk(
@@ -78,57 +80,63 @@ impl Inventory {
                 "ClusterProfile",
             ));
             let api = Api::namespaced_with(client.clone(), namespace, &kind);
-            profiles = Some(listed(api, Config::default(), &news).await);
+            profiles = Some(synced_cache(api, Config::default(), &changes).await);
         }
         Self {
             local: settings.local_site.clone(),
             secrets,
             profiles,
-            news,
+            changes,
         }
     }
 
     pub async fn changed(&self) {
-        self.news.notified().await;
+        self.changes.notified().await;
     }
 
-    pub fn sites(&self) -> BTreeMap<String, Way> {
-        let local = self.local.clone().map(|name| (name, Way::Local));
-        let secrets = self.secrets.all().into_iter().map(|it| of_secret(&it));
+    pub fn sites(&self) -> BTreeMap<String, Connection> {
+        let local = self.local.clone().map(|name| (name, Connection::Local));
+        let secrets = self
+            .secrets
+            .all()
+            .into_iter()
+            .map(|it| site_from_secret(&it));
         let profiles = self
             .profiles
             .iter()
             .flat_map(|it| it.all())
-            .map(|it| of_profile(&it));
+            .map(|it| site_from_profile(&it));
         let mut sites = BTreeMap::new();
-        // The most trusted source first: who writes ClusterProfiles takes no other site away.
-        for (name, mut way) in local.into_iter().chain(secrets).chain(profiles) {
+        // Add the most trusted sources first, so that a ClusterProfile cannot replace another site.
+        for (name, mut connection) in local.into_iter().chain(secrets).chain(profiles) {
             if sites.contains_key(&name) {
-                tracing::warn!(site = name, source = ?way.source(), "a second site of this name is ignored");
+                tracing::warn!(site = name, source = ?connection.source(), "ignoring a site with a duplicate name");
                 continue;
             }
             if !is_dns_label(&name) {
-                way = way.invalid("a site's name has up to 63 of a-z, 0-9 and -");
+                connection = connection.invalid(
+                    "a site name must consist of at most 63 characters from a-z, 0-9 and -",
+                );
             }
-            sites.insert(name, way);
+            sites.insert(name, connection);
         }
         sites
     }
 }
 
-/// A cache that follows `api`, once its first list has arrived or was refused.
-async fn listed<K>(api: Api<Item<K>>, config: Config, news: &Arc<Notify>) -> Arc<Cache<K>>
+/// Starts a watch cache for `api`, and waits until the initial list has completed or was refused.
+async fn synced_cache<K>(api: Api<Item<K>>, config: Config, changes: &Arc<Notify>) -> Arc<Cache<K>>
 where
     K: Resource + Clone + PartialEq + DeserializeOwned + Debug + Send + Sync + 'static,
 {
     let cache = Cache::new(Rules::whole(Grouping::Own));
-    let news = Arc::clone(news);
+    let changes = Arc::clone(changes);
     tokio::spawn(cache::keep(
         api,
         String::new(),
         config,
         Arc::clone(&cache),
-        move |_| news.notify_one(),
+        move |_| changes.notify_one(),
     ));
     while cache.first_list("") == FirstList::Awaited {
         tokio::time::sleep(Duration::from_millis(50)).await;
@@ -136,25 +144,25 @@ where
     cache
 }
 
-fn of_secret(secret: &Secret) -> (String, Way) {
+fn site_from_secret(secret: &Secret) -> (String, Connection) {
     let entry =
         |key: &str| Some(String::from_utf8_lossy(&secret.data.as_ref()?.get(key)?.0).into_owned());
-    let way = match (
+    let connection = match (
         entry("kubeconfig"),
         entry("token").as_deref().map(str::trim),
     ) {
-        (Some(text), None) => Way::Kubeconfig(text),
-        (None, Some(token)) if token.len() >= SHORTEST_TOKEN => Way::DialIn {
+        (Some(text), None) => Connection::Kubeconfig(text),
+        (None, Some(token)) if token.len() >= MIN_TOKEN_LENGTH => Connection::DialIn {
             token: token.to_owned(),
         },
-        (_, token) => Way::Invalid {
+        (_, token) => Connection::Invalid {
             source: if token.is_some() {
                 Source::DialIn
             } else {
                 Source::Kubeconfig
             },
-            why: format!(
-                "the Secret {} needs either a kubeconfig, or a token of at least {SHORTEST_TOKEN} characters",
+            message: format!(
+                "the Secret {} needs either a kubeconfig, or a token of at least {MIN_TOKEN_LENGTH} characters",
                 secret.name_any()
             ),
         },
@@ -163,14 +171,20 @@ fn of_secret(secret: &Secret) -> (String, Way) {
         .labels()
         .get(labels::SITE)
         .filter(|it| !it.is_empty());
-    (name.cloned().unwrap_or_else(|| secret.name_any()), way)
+    (
+        name.cloned().unwrap_or_else(|| secret.name_any()),
+        connection,
+    )
 }
 
-fn of_profile(profile: &DynamicObject) -> (String, Way) {
+fn site_from_profile(profile: &DynamicObject) -> (String, Connection) {
     let status = &profile.data["status"];
     // The field was renamed within v1alpha1.
     let offers = status
         .get("accessProviders")
         .unwrap_or(&status["credentialProviders"]);
-    (profile.name_any(), Way::ClusterProfile(offers.clone()))
+    (
+        profile.name_any(),
+        Connection::ClusterProfile(offers.clone()),
+    )
 }

@@ -1,7 +1,8 @@
-//! The sites: `inventory` says which there are, `credentials` or a [`tunnel`] give a client for one, and `follow` keeps its
-//! Databases in the view.
+//! Connections to sites. `inventory` discovers the sites, `credentials` or a [`tunnel`] provides a
+//! client for each, and `follow` synchronizes its Databases into the view.
 //!
-//! Invariant: each site has a task of its own, which waits for no other, and is begun anew when the site's entry changes.
+//! Invariant: each site has an independent task, which is restarted when the site's configuration
+//! changes.
 
 mod credentials;
 mod follow;
@@ -22,13 +23,13 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::context::Hub;
 use crate::failure::Failure;
 use crate::settings::Settings;
-use inventory::{Inventory, Way};
+use inventory::{Connection, Inventory};
 use tunnel::Tunnels;
 
-/// A connection that has lasted so long is made anew once before its site counts as away: credentials expire, and load
-/// balancers close connections.
-const STEADY: Duration = Duration::from_secs(10);
-const LONGEST_PAUSE: Duration = Duration::from_secs(15);
+/// A connection that lasted this long is retried once before the site is marked unreachable,
+/// because credentials expire and load balancers close connections.
+const STABLE_CONNECTION_AGE: Duration = Duration::from_secs(10);
+const MAX_BACKOFF: Duration = Duration::from_secs(15);
 
 struct Sites {
     hub: Arc<Hub>,
@@ -36,9 +37,10 @@ struct Sites {
     tunnels: Arc<Tunnels>,
 }
 
-type Tasks = BTreeMap<String, (Way, JoinHandle<()>)>;
+type Tasks = BTreeMap<String, (Connection, JoinHandle<()>)>;
 
-/// Engages every site from now on. Returns once it is known which there are, with the server at which they dial in.
+/// Starts connecting to all sites. Waits for the initial site discovery, and returns the router
+/// that accepts tunnels from sites.
 pub async fn start(hub: &Arc<Hub>, settings: Settings) -> Router {
     let inventory = Inventory::watch(&hub.client, &settings).await;
     let sites = Arc::new(Sites {
@@ -48,84 +50,100 @@ pub async fn start(hub: &Arc<Hub>, settings: Settings) -> Router {
     });
     let app = tunnel::app(Arc::clone(&sites.tunnels));
     let mut tasks = Tasks::new();
-    sites.adjust(&mut tasks, inventory.sites()).await;
+    sites.sync_tasks(&mut tasks, inventory.sites()).await;
     tokio::spawn(async move {
         loop {
             inventory.changed().await;
-            sites.adjust(&mut tasks, inventory.sites()).await;
+            sites.sync_tasks(&mut tasks, inventory.sites()).await;
         }
     });
     app
 }
 
 impl Sites {
-    async fn adjust(self: &Arc<Self>, tasks: &mut Tasks, wanted: BTreeMap<String, Way>) {
+    async fn sync_tasks(
+        self: &Arc<Self>,
+        tasks: &mut Tasks,
+        desired: BTreeMap<String, Connection>,
+    ) {
         let outdated: Vec<_> = tasks
-            .extract_if(.., |site, (way, _)| wanted.get(site) != Some(way))
+            .extract_if(.., |site, (connection, _)| {
+                desired.get(site) != Some(connection)
+            })
             .collect();
         for (site, (_, task)) in outdated {
             task.abort();
-            // It must not write to the view after this.
+            // Wait for the task to stop, so that it cannot update the view afterwards.
             let _ = task.await;
             self.tunnels.forget(&site);
-            if !wanted.contains_key(&site) {
+            if !desired.contains_key(&site) {
                 tracing::info!(site, "removed");
                 self.hub.view.remove_site(&site);
             }
         }
-        for (site, way) in wanted {
+        for (site, connection) in desired {
             tasks.entry(site.clone()).or_insert_with(|| {
-                self.hub.view.add_site(&site, way.source());
+                self.hub.view.add_site(&site, connection.source());
                 (
-                    way.clone(),
-                    tokio::spawn(Arc::clone(self).keep_connected(site, way)),
+                    connection.clone(),
+                    tokio::spawn(Arc::clone(self).keep_connected(site, connection)),
                 )
             });
         }
     }
 
-    async fn keep_connected(self: Arc<Self>, site: String, way: Way) {
-        let mut pause = Duration::ZERO;
+    async fn keep_connected(self: Arc<Self>, site: String, connection: Connection) {
+        let mut backoff = Duration::ZERO;
         loop {
-            let mut listed = None;
-            let Err(error) = Box::pin(self.connect_once(&site, &way, &mut listed)).await;
-            if listed.is_some_and(|at| at.elapsed() >= STEADY) {
-                pause = Duration::ZERO;
+            let mut listed_at = None;
+            let Err(error) = Box::pin(self.connect_once(&site, &connection, &mut listed_at)).await;
+            if listed_at.is_some_and(|at| at.elapsed() >= STABLE_CONNECTION_AGE) {
+                backoff = Duration::ZERO;
                 continue;
             }
-            let why = error
+            let message = error
                 .downcast::<kube::Error>()
                 .map_or_else(|other| describe(&*other), |it| Failure::from(it).message);
-            tracing::warn!(site, why = backlot_core::fleet::summary::line(&why), "away");
-            self.hub.view.disconnect(&site, &why);
-            // One that dials in must find the hub waiting.
-            let longest = if matches!(way, Way::DialIn { .. }) {
+            tracing::warn!(
+                site,
+                error = backlot_core::fleet::summary::line(&message),
+                "site is unreachable"
+            );
+            self.hub.view.disconnect(&site, &message);
+            // Retry quickly, because a site can open a tunnel only while the hub is waiting for
+            // one.
+            let max_backoff = if matches!(connection, Connection::DialIn { .. }) {
                 Duration::from_secs(1)
             } else {
-                LONGEST_PAUSE
+                MAX_BACKOFF
             };
-            pause = (pause * 2 + Duration::from_secs(1)).min(longest);
-            sleep(pause.mul_f64(rand::random_range(0.5..1.0))).await;
+            backoff = (backoff * 2 + Duration::from_secs(1)).min(max_backoff);
+            sleep(backoff.mul_f64(rand::random_range(0.5..1.0))).await;
         }
     }
 
-    /// One connection, to its end; `listed` is when the site had listed its Databases.
+    /// Runs one connection until it fails. Sets `listed_at` when the initial list of Databases
+    /// completes.
     async fn connect_once(
         &self,
         site: &str,
-        way: &Way,
-        listed: &mut Option<Instant>,
+        connection: &Connection,
+        listed_at: &mut Option<Instant>,
     ) -> Result<Infallible> {
-        let (client, lifetime) = match way {
-            Way::Local => (self.hub.client.clone(), Duration::MAX),
-            Way::DialIn { token } => (self.tunnels.accept(site, token).await?, Duration::MAX),
-            Way::Kubeconfig(text) => credentials::from_kubeconfig(text, &self.settings).await?,
-            Way::ClusterProfile(offers) => {
+        let (client, lifetime) = match connection {
+            Connection::Local => (self.hub.client.clone(), Duration::MAX),
+            Connection::DialIn { token } => {
+                (self.tunnels.accept(site, token).await?, Duration::MAX)
+            }
+            Connection::Kubeconfig(text) => {
+                credentials::from_kubeconfig(text, &self.settings).await?
+            }
+            Connection::ClusterProfile(offers) => {
                 credentials::from_profile(offers, &self.settings).await?
             }
-            Way::Invalid { why, .. } => bail!("{why}"),
+            Connection::Invalid { message, .. } => bail!("{message}"),
         };
-        let followed = timeout(lifetime, follow::follow(&self.hub, site, client, listed)).await;
+        let followed = timeout(lifetime, follow::follow(&self.hub, site, client, listed_at)).await;
         followed
             .ok()
             .context("the plugin's credentials expire too soon")?

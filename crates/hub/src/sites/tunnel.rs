@@ -1,8 +1,9 @@
-//! Both ends of a site's dialling in. The site asks for an upgrade of an HTTPS request; then the roles change, and the hub
-//! sends requests over that connection by HTTP/2, which the site passes to its API server.
+//! Both ends of a reverse tunnel. The site sends an HTTPS upgrade request to the hub. The hub then
+//! sends HTTP/2 requests over that connection, and the site forwards them to its API server.
 //!
-//! Invariant: the site's credentials never leave it, so the hub may do what the site's RBAC lets the dialler do. A site has
-//! one tunnel, and a second caller does not take it over.
+//! Invariants: the site's Kubernetes credentials never leave the site, so the hub is limited to the
+//! RBAC permissions of the tunnel client. A site has at most one tunnel, and a second client cannot
+//! take it over.
 
 use std::collections::HashMap;
 use std::path::Path;
@@ -31,24 +32,28 @@ use tokio::time::{sleep, timeout};
 use tower::BoxError;
 
 const PROTOCOL: &str = "backlot-tunnel/1";
-/// How long either end waits for the other.
-const PATIENCE: Duration = Duration::from_secs(10);
-const LONGEST_REQUEST_BYTES: usize = 1 << 20;
+/// Timeout for opening a tunnel, and the keep-alive interval and timeout.
+const TUNNEL_TIMEOUT: Duration = Duration::from_secs(10);
+const MAX_REQUEST_BYTES: usize = 1 << 20;
 
-/// The sites that may dial in.
+/// The sites that may open a tunnel.
 #[derive(Default)]
 pub(super) struct Tunnels(Mutex<HashMap<String, Expected>>);
 
 struct Expected {
-    /// Of the header `Authorization`. Comparing hashes tells nothing by its time.
+    /// SHA-256 of the expected `Authorization` header. Comparing hashes prevents timing attacks.
     hash: [u8; 32],
     waiting: Option<oneshot::Sender<OnUpgrade>>,
 }
 
 impl Tunnels {
-    /// Waits for a site to dial in. The tunnel lasts as long as the client.
+    /// Waits for the site to open a tunnel. Dropping the returned client closes the tunnel.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the site does not connect in time or the HTTP/2 handshake fails.
     pub async fn accept(&self, site: &str, token: &str) -> Result<Client> {
-        let (waiting, call) = oneshot::channel();
+        let (waiting, incoming) = oneshot::channel();
         let expected = Expected {
             hash: Sha256::digest(format!("Bearer {token}")).into(),
             waiting: Some(waiting),
@@ -56,20 +61,19 @@ impl Tunnels {
         self.lock().insert(site.to_owned(), expected);
         let opened = async {
             anyhow::Ok(
-                hyper::client::conn::http2::handshake(TokioExecutor::new(), call.await?.await?)
+                hyper::client::conn::http2::handshake(TokioExecutor::new(), incoming.await?.await?)
                     .await?,
             )
         };
-        let (sender, connection) = timeout(PATIENCE, opened)
-            .await
-            .ok()
-            .context("it does not dial in; see the log of backlot-dial there")??;
-        // Aborted when it is dropped, also if the site never closes its end.
+        let (sender, connection) = timeout(TUNNEL_TIMEOUT, opened).await.ok().context(
+            "the site has not opened a tunnel; see the log of backlot-dial at the site",
+        )??;
+        // Dropping the set aborts the connection task, even if the site never closes its end.
         let mut driver = tokio::task::JoinSet::new();
         driver.spawn(connection);
         let service = tower::service_fn(move |mut request: Request<Body>| {
             let mut sender = sender.clone();
-            let _lasts = &driver;
+            let _keep_alive = &driver;
             async move {
                 *request.uri_mut() = format!("https://site{}", request.uri()).parse()?;
                 Ok::<_, BoxError>(sender.send_request(request).await?)
@@ -89,12 +93,12 @@ impl Tunnels {
 
 pub(super) fn app(tunnels: Arc<Tunnels>) -> Router {
     Router::new()
-        .route("/sites/{site}", get(answer))
+        .route("/sites/{site}", get(handle_upgrade))
         .fallback(async || refuse(StatusCode::NOT_FOUND))
         .with_state(tunnels)
 }
 
-async fn answer(
+async fn handle_upgrade(
     State(tunnels): State<Arc<Tunnels>>,
     extract::Path(site): extract::Path<String>,
     request: extract::Request,
@@ -132,24 +136,24 @@ fn refuse(code: StatusCode) -> Response {
     (code, [(CONNECTION, "close")]).into_response()
 }
 
-/// Keeps a tunnel open to the hub that the files in `folder` name.
-pub async fn keep_dialling(own: Client, folder: &Path) -> ! {
+/// Keeps a tunnel open to the hub that the files in `folder` configure, reconnecting on failure.
+pub async fn maintain(local: Client, folder: &Path) -> ! {
     loop {
         let attempt = async {
-            let (hub, site) = read(folder)?;
-            dial(&hub, &site, &own).await
+            let (hub, site) = load_config(folder)?;
+            dial(&hub, &site, &local).await
         };
         if let Err(error) = attempt.await {
             tracing::warn!(
                 error = describe(&*error),
-                "no tunnel to the hub; databases go on"
+                "the tunnel to the hub failed and will be retried; databases are not affected"
             );
         }
         sleep(Duration::from_millis(rand::random_range(1000..4000))).await;
     }
 }
 
-fn read(folder: &Path) -> Result<(Client, String)> {
+fn load_config(folder: &Path) -> Result<(Client, String)> {
     let entry = |key: &str| {
         let text = std::fs::read_to_string(folder.join(key));
         text.map(|it| it.trim().to_owned())
@@ -160,52 +164,59 @@ fn read(folder: &Path) -> Result<(Client, String)> {
         config.cluster_url.scheme_str() == Some("https"),
         "the Secret's url must begin with https://"
     );
-    let authorities = entry("ca.crt")?;
-    let authorities =
-        CertificateDer::pem_slice_iter(authorities.as_bytes()).map(|it| it.map(|it| it.to_vec()));
-    config.root_cert = Some(authorities.collect::<Result<_, _>>()?);
+    let ca_bundle = entry("ca.crt")?;
+    let ca_bundle =
+        CertificateDer::pem_slice_iter(ca_bundle.as_bytes()).map(|it| it.map(|it| it.to_vec()));
+    config.root_cert = Some(ca_bundle.collect::<Result<_, _>>()?);
     config.tls_server_name = entry("serverName").ok();
     config.auth_info.token = Some(entry("token")?.into());
     Ok((config.try_into()?, entry("site")?))
 }
 
-/// One tunnel, to its end. `hub` sends the site's token; `own` is the site's API server.
-pub async fn dial(hub: &Client, site: &str, own: &Client) -> Result<()> {
+/// Opens a tunnel and serves it until it closes. `hub` authenticates with the site's token, and
+/// `local` is a client for the site's API server.
+///
+/// # Errors
+///
+/// Fails if the hub is unreachable or rejects the tunnel, or if the connection breaks.
+pub async fn dial(hub: &Client, site: &str, local: &Client) -> Result<()> {
     let request = Request::get(format!("/sites/{site}"))
         .header(CONNECTION, "upgrade")
         .header(UPGRADE, PROTOCOL);
-    let response = timeout(PATIENCE, hub.send(request.body(Body::empty())?))
+    let response = timeout(TUNNEL_TIMEOUT, hub.send(request.body(Body::empty())?))
         .await
-        .context("the hub does not answer")??;
+        .context("the connection to the hub timed out")??;
     match response.status() {
-        StatusCode::SWITCHING_PROTOCOLS => tracing::info!("dialled in"),
+        StatusCode::SWITCHING_PROTOCOLS => tracing::info!("tunnel established"),
         StatusCode::UNAUTHORIZED => bail!("the hub has no site {site} with this token"),
         StatusCode::CONFLICT => {
-            bail!("the hub has another tunnel of {site}; if that lasts, two clusters use this name")
+            bail!(
+                "the hub has another tunnel for {site}; if this persists, check whether two clusters use this site name"
+            )
         }
-        other => bail!("the hub answers {other}"),
+        other => bail!("the hub responded with {other}"),
     }
     let tunnel = hyper::upgrade::on(response).await?;
-    let own = own.clone();
+    let local = local.clone();
     let mut server = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
     server
         .timer(TokioTimer::new())
-        .keep_alive_interval(PATIENCE)
-        .keep_alive_timeout(PATIENCE);
+        .keep_alive_interval(TUNNEL_TIMEOUT)
+        .keep_alive_timeout(TUNNEL_TIMEOUT);
     Ok(server
         .serve_connection(
             tunnel,
-            hyper::service::service_fn(move |it| pass_on(own.clone(), it)),
+            hyper::service::service_fn(move |it| forward(local.clone(), it)),
         )
         .await?)
 }
 
-async fn pass_on(
-    own: Client,
+async fn forward(
+    local: Client,
     request: Request<Incoming>,
 ) -> Result<http::Response<Body>, BoxError> {
     let (head, body) = request.into_parts();
-    let mut passed = Request::builder()
+    let mut forwarded = Request::builder()
         .method(head.method)
         .uri(head.uri.path_and_query().ok_or("no path")?.as_str());
     for (name, value) in head
@@ -213,11 +224,11 @@ async fn pass_on(
         .iter()
         .filter(|(name, _)| [ACCEPT, CONTENT_TYPE].contains(name))
     {
-        passed = passed.header(name, value);
+        forwarded = forwarded.header(name, value);
     }
-    let body = Limited::new(body, LONGEST_REQUEST_BYTES)
+    let body = Limited::new(body, MAX_REQUEST_BYTES)
         .collect()
         .await?
         .to_bytes();
-    Ok(own.send(passed.body(body.into())?).await?)
+    Ok(local.send(forwarded.body(body.into())?).await?)
 }

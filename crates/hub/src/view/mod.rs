@@ -1,7 +1,7 @@
-//! What the hub knows of all sites; in memory only.
+//! The hub's in-memory view of all sites.
 //!
-//! Invariant: a Database leaves the view when its site says that it is gone, or the site is taken out of the fleet. Silence
-//! removes nothing.
+//! Invariant: a Database is removed from the view only when its site reports the deletion or the
+//! site is removed from the fleet. An unreachable site keeps its entries.
 
 mod store;
 
@@ -24,23 +24,24 @@ pub use store::{Entry, Store};
 
 use crate::failure::Failure;
 
-/// What the hub knows.
+/// The last known state of the fleet.
 #[derive(Default)]
 pub struct View {
     /// The sites.
     pub sites: Store<FleetSite>,
-    /// Their Databases.
+    /// The Databases of all sites.
     pub databases: Store<FleetDatabase>,
-    /// What those have reserved.
+    /// Reserved resources by site, namespace and month.
     pub usages: Store<FleetUsage>,
-    /// Of the sites that are connected. Held while a site comes or goes, so that [`Self::fleet`] sees all of that or nothing.
+    /// Clients of the connected sites. The lock is held while a site connects or disconnects, so
+    /// that [`Self::fleet`] observes the change atomically.
     clients: Mutex<BTreeMap<String, Client>>,
 }
 
 impl View {
-    /// All of it at this moment.
+    /// Returns a snapshot of the sites and their Databases.
     pub(crate) fn fleet(&self) -> Fleet {
-        let _still = self.clients();
+        let _guard = self.clients();
         let connected_since = |site: &FleetSite| {
             Some(
                 site.status
@@ -69,15 +70,15 @@ impl View {
         }
     }
 
-    /// The way to a site's API server.
+    /// Returns a client for the site's API server, or 503 if the site is not connected.
     pub(crate) fn client(&self, site: &str) -> Result<Client, Failure> {
-        let away = || {
+        let not_connected = || {
             Failure::new(
                 StatusCode::SERVICE_UNAVAILABLE,
                 format!("site {site} is not connected"),
             )
         };
-        self.clients().get(site).cloned().ok_or_else(away)
+        self.clients().get(site).cloned().ok_or_else(not_connected)
     }
 
     pub(crate) fn is_connected(&self, site: &str) -> bool {
@@ -92,7 +93,7 @@ impl View {
         }
     }
 
-    /// A site is part of the fleet. What is known of it stays.
+    /// Adds a site to the fleet. A site that is already known keeps its status.
     pub(crate) fn add_site(&self, name: &str, source: Source) {
         let mut site = FleetSite::new(name, FleetSiteSpec { source });
         let known = self
@@ -101,7 +102,7 @@ impl View {
             .and_then(|it| it.status.clone());
         site.status = Some(known.unwrap_or(FleetSiteStatus {
             last_transition_time: Some(Time(now())),
-            message: Some("it has not answered yet".to_owned()),
+            message: Some("the site has not connected yet".to_owned()),
             ..FleetSiteStatus::default()
         }));
         self.sites.put(site);
@@ -114,39 +115,47 @@ impl View {
         self.databases.replace(site, []);
     }
 
-    /// A site has listed all its Databases.
+    /// Marks a site as connected and replaces its Databases with the given complete list.
     pub(crate) fn connect(&self, site: &str, client: Client, databases: Vec<FleetDatabase>) {
         let mut clients = self.clients();
         let count = databases.len();
-        self.databases
-            .replace(site, databases.into_iter().map(|it| self.dated(it)));
-        let is_back = clients.insert(site.to_owned(), client).is_none();
+        self.databases.replace(
+            site,
+            databases.into_iter().map(|it| self.with_update_time(it)),
+        );
+        let was_disconnected = clients.insert(site.to_owned(), client).is_none();
         self.edit_site(site, |it| {
             (it.connected, it.databases, it.message) = (true, Some(count), None);
-            it.last_transition_time = is_back
+            it.last_transition_time = was_disconnected
                 .then(|| Time(now()))
                 .or(it.last_transition_time.take());
         });
     }
 
-    /// A site does not answer, and why.
-    pub(crate) fn disconnect(&self, site: &str, why: &str) {
+    /// Marks a site and its Databases as unreachable.
+    pub(crate) fn disconnect(&self, site: &str, message: &str) {
         let mut clients = self.clients();
         let now = now();
-        let was_here = clients.remove(site).is_some();
-        for database in self.databases.of_site(site).iter().filter(|_| was_here) {
-            self.databases.put(self.dated(summary::away(database, now)));
+        let was_connected = clients.remove(site).is_some();
+        for database in self
+            .databases
+            .of_site(site)
+            .iter()
+            .filter(|_| was_connected)
+        {
+            self.databases
+                .put(self.with_update_time(summary::away(database, now)));
         }
         self.edit_site(site, |it| {
-            (it.connected, it.message) = (false, Some(summary::line(why)));
-            it.last_transition_time = was_here
+            (it.connected, it.message) = (false, Some(summary::line(message)));
+            it.last_transition_time = was_connected
                 .then_some(Time(now))
                 .or(it.last_transition_time.take());
         });
     }
 
     pub(crate) fn put_database(&self, database: FleetDatabase) {
-        self.databases.put(self.dated(database));
+        self.databases.put(self.with_update_time(database));
     }
 
     pub(crate) fn edit_site(&self, site: &str, edit: impl FnOnce(&mut FleetSiteStatus)) {
@@ -156,8 +165,8 @@ impl View {
         }
     }
 
-    /// With the time since which its status is known.
-    fn dated(&self, mut database: FleetDatabase) -> FleetDatabase {
+    /// Sets `last_update_time` to the time at which the entry's status last changed.
+    fn with_update_time(&self, mut database: FleetDatabase) -> FleetDatabase {
         let known = self.databases.get(&Key::of(&database));
         let status = database.status.get_or_insert_default();
         status.last_update_time = known
@@ -174,7 +183,7 @@ impl View {
     }
 }
 
-/// In whole seconds, as Kubernetes stores times: what is read back must compare equal.
+/// Returns the current time in whole seconds, so that it survives a round trip through Kubernetes.
 pub(crate) fn now() -> Timestamp {
     Timestamp::from_second(Timestamp::now().as_second()).unwrap_or_default()
 }

@@ -1,7 +1,7 @@
-//! Objects in memory that can be listed, and watched from a revision on.
+//! An in-memory object store that supports list, and watch from a revision.
 //!
-//! Invariant: revisions rise by one with each change. They begin at the clock's microseconds, so that those of an earlier
-//! process are too old, and its watchers list again.
+//! Invariant: every change increments the revision by one. The first revision is the current time
+//! in microseconds, so revisions from an earlier process are too old and their watchers list again.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -12,23 +12,23 @@ use kube::Resource;
 use serde::Serialize;
 use tokio::sync::watch;
 
-/// Changes that a watcher may be behind.
-const JOURNAL: usize = 4096;
+/// Maximum number of changes by which a watcher may fall behind.
+const JOURNAL_CAPACITY: usize = 4096;
 
 /// An object of the view.
 pub trait Entry:
     Resource<DynamicType = ()> + Clone + PartialEq + Serialize + Send + Sync + 'static
 {
-    /// The site that it tells of.
+    /// Returns the name of the site to which the object belongs.
     fn site(&self) -> &str;
 
-    /// Its namespace; empty if it has none.
+    /// Returns the namespace, or an empty string for a cluster-scoped object.
     fn namespace_or_empty(&self) -> &str {
         self.meta().namespace.as_deref().unwrap_or_default()
     }
 }
 
-/// An object that came, changed or went.
+/// The creation, update or deletion of an object.
 #[derive(Clone)]
 pub(crate) struct Change<K> {
     pub revision: u64,
@@ -57,12 +57,12 @@ impl<K> Default for Store<K> {
 }
 
 impl<K: Entry> Store<K> {
-    /// One object.
+    /// Returns the object with the given key.
     pub fn get(&self, key: &Key) -> Option<Arc<K>> {
         self.0.borrow().objects.get(key).cloned()
     }
 
-    /// All, by namespace and name.
+    /// Returns all objects, ordered by namespace and name.
     pub fn all(&self) -> Vec<Arc<K>> {
         self.list().1
     }
@@ -77,16 +77,17 @@ impl<K: Entry> Store<K> {
             .collect()
     }
 
-    /// The present revision, and all objects of it.
+    /// Returns the current revision and all objects at that revision.
     pub(crate) fn list(&self) -> (u64, Vec<Arc<K>>) {
         let state = self.0.borrow();
         (state.revision, state.objects.values().cloned().collect())
     }
 
-    /// Waits for the change after a revision; `None` if that is forgotten, or none of this process.
+    /// Waits for the first change after `revision`. Returns `None` if the revision is no longer in
+    /// the journal or was not issued by this process.
     pub(crate) async fn after(&self, revision: u64) -> Option<Change<K>> {
-        let mut news = self.0.subscribe();
-        let state = news.wait_for(|it| it.revision != revision).await.ok()?;
+        let mut receiver = self.0.subscribe();
+        let state = receiver.wait_for(|it| it.revision != revision).await.ok()?;
         let behind = usize::try_from(state.revision.checked_sub(revision)?).ok()?;
         state
             .journal
@@ -94,7 +95,7 @@ impl<K: Entry> Store<K> {
             .cloned()
     }
 
-    /// Stores an object, unless it is there just so.
+    /// Stores an object. An unchanged object does not create a revision.
     pub(crate) fn put(&self, object: K) {
         self.set(Key::of(&object), Some(object));
     }
@@ -103,14 +104,14 @@ impl<K: Entry> Store<K> {
         self.set(key, None);
     }
 
-    /// Makes these the only objects of a site.
+    /// Replaces all objects of a site.
     pub(crate) fn replace(&self, site: &str, objects: impl IntoIterator<Item = K>) {
-        let mut gone: BTreeSet<_> = self.of_site(site).iter().map(|it| Key::of(&**it)).collect();
+        let mut stale: BTreeSet<_> = self.of_site(site).iter().map(|it| Key::of(&**it)).collect();
         for object in objects {
-            gone.remove(&Key::of(&object));
+            stale.remove(&Key::of(&object));
             self.put(object);
         }
-        for key in gone {
+        for key in stale {
             self.remove(key);
         }
     }
@@ -136,7 +137,7 @@ impl<K: Entry> Store<K> {
                 Some(after) => state.objects.insert(key, Arc::clone(after)),
                 None => state.objects.remove(&key),
             };
-            if state.journal.len() == JOURNAL {
+            if state.journal.len() == JOURNAL_CAPACITY {
                 state.journal.pop_front();
             }
             state.journal.push_back(Change {

@@ -1,11 +1,11 @@
-//! The aggregated API.
+//! Tests of the aggregated API.
 
 use backlot_api::Database;
 use http::{Request, Response};
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
-use crate::world::{World, call, pass};
+use crate::world::{World, call, sleep_seconds};
 
 async fn get(world: &World, user: &str, path: &str) -> Response<String> {
     let request = Request::get(format!("/apis/fleet.backlot.dev/v1beta1/{path}"))
@@ -19,10 +19,15 @@ async fn list(world: &World, user: &str, query: &str) -> Vec<String> {
         .body()
         .parse()
         .unwrap();
-    let told = |it: &Value| {
+    let name_and_health = |it: &Value| {
         format!("{} {}", it["metadata"]["name"], it["status"]["health"]).replace('"', "")
     };
-    list["items"].as_array().unwrap().iter().map(told).collect()
+    list["items"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(name_and_health)
+        .collect()
 }
 
 async fn watch(world: &World, user: &str, query: &str) -> Vec<String> {
@@ -45,7 +50,7 @@ async fn watch(world: &World, user: &str, query: &str) -> Vec<String> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_person_sees_own_sites_and_namespaces_and_no_answer_is_no_empty_list() {
+async fn user_sees_only_authorized_entries_and_a_failed_review_is_an_error() {
     let world = World::new().await;
     assert_eq!(list(&world, "shopper", "").await, ["orders.east Ready"]);
     assert!(
@@ -71,7 +76,7 @@ async fn a_person_sees_own_sites_and_namespaces_and_no_answer_is_no_empty_list()
 }
 
 #[tokio::test(start_paused = true)]
-async fn selectors_select_or_are_refused() {
+async fn valid_selectors_filter_and_invalid_ones_are_rejected() {
     let world = World::new().await;
     for query in [
         "labelSelector=team+in+(shop,x),!y",
@@ -100,7 +105,7 @@ async fn selectors_select_or_are_refused() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_watch_goes_on_from_a_list_or_says_that_it_cannot() {
+async fn watch_resumes_from_a_list_or_reports_an_expired_version() {
     let world = World::new().await;
     let listed: Value = get(&world, "dba", "fleetdatabases")
         .await
@@ -139,7 +144,7 @@ async fn a_watch_goes_on_from_a_list_or_says_that_it_cannot() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_silent_site_is_away_and_not_empty() {
+async fn unresponsive_site_is_unreachable_and_keeps_its_entries() {
     let world = World::new().await;
     world.cut_off().await;
     world
@@ -169,22 +174,22 @@ async fn a_silent_site_is_away_and_not_empty() {
         503
     );
     world.connection.heal();
-    pass(30).await;
+    sleep_seconds(30).await;
     assert_eq!(list(&world, "dba", "").await, ["orders.east Ready"]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_expired_watch_and_an_unreadable_database_disturb_nobody() {
+async fn expired_watch_and_unreadable_database_do_not_affect_other_entries() {
     let world = World::new().await;
-    pass(20).await;
+    sleep_seconds(20).await;
     let before = world.hub.view.databases.all();
     world.server.expire_watches();
-    pass(20).await;
+    sleep_seconds(20).await;
     assert_eq!(world.hub.view.databases.all(), before);
     world.server.plant::<Database>(
         json!({"metadata": {"namespace": "shop", "name": "odd"}, "spec": {"className": 7}}),
     );
-    pass(1).await;
+    sleep_seconds(1).await;
     assert_eq!(
         list(&world, "shopper", "").await,
         ["odd.east Unknown", "orders.east Ready"]
@@ -192,12 +197,12 @@ async fn an_expired_watch_and_an_unreadable_database_disturb_nobody() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_person_cannot_take_all_watches() {
+async fn one_user_cannot_exhaust_the_watch_limit() {
     let world = World::new().await;
     let watches =
         (0..40).map(|_| get(&world, "shopper", "fleetdatabases?watch=1&timeoutSeconds=5"));
     let another = async {
-        pass(1).await;
+        sleep_seconds(1).await;
         list(&world, "dba", "").await
     };
     let (watches, listed) = tokio::join!(futures::future::join_all(watches), another);
@@ -209,7 +214,7 @@ async fn one_person_cannot_take_all_watches() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_tenants_large_databases_do_not_take_the_site_away() {
+async fn large_databases_of_one_tenant_do_not_disconnect_the_site() {
     let world = World::new().await;
     let labels: Value = (0..64)
         .map(|it| (format!("{it:0250}/{it:040}"), format!("{it:063}")))
@@ -221,7 +226,7 @@ async fn a_tenants_large_databases_do_not_take_the_site_away() {
             .server
             .plant::<Database>(json!({"metadata": metadata, "spec": {"className": "fake"}}));
     }
-    pass(30).await;
+    sleep_seconds(30).await;
     assert_eq!(list(&world, "shopper", "").await, ["orders.east Ready"]);
     assert_eq!(world.hub.view.databases.all().len(), 952);
 }

@@ -1,4 +1,5 @@
-//! Links, with a fault at every write. Sites do at once what their halves say.
+//! Tests of the link controller with a fault injected at every write. The simulated sites apply
+//! their LocalDatabaseLinks immediately.
 
 use backlot_api::labels::UNLINK;
 use backlot_api::link::{DatabaseLink, LocalDatabaseLink, Phase, Side};
@@ -9,7 +10,7 @@ use jiff::Timestamp;
 use kube::ResourceExt as _;
 use serde_json::json;
 
-use crate::world::{World, from, pass};
+use crate::world::{World, from, sleep_seconds};
 
 fn link_to(world: &World, site: &str, namespace: &str) {
     let spec = json!({"source": {"site": "east", "namespace": "shop", "name": "orders"},
@@ -34,7 +35,7 @@ fn delete(world: &World) {
     world.server.delete::<DatabaseLink>("", "it", None).unwrap();
 }
 
-/// Until `connection.heal()`.
+/// Injects `fault` into all requests that match `path`, until `connection.heal()` is called.
 fn refuse(world: &World, path: &str, fault: Fault) {
     let when = When::Matching {
         method: None,
@@ -44,17 +45,17 @@ fn refuse(world: &World, path: &str, fault: Fault) {
     world.connection.inject(when, fault);
 }
 
-/// What the halves are told, the target's first.
-fn told(world: &World) -> Vec<(u64, Phase)> {
-    let halves = world.server.list::<LocalDatabaseLink>("").into_iter();
-    halves
+/// Returns the epoch and phase of each LocalDatabaseLink, starting with the target's.
+fn sent_decisions(world: &World) -> Vec<(u64, Phase)> {
+    let local_links = world.server.list::<LocalDatabaseLink>("").into_iter();
+    local_links
         .map(|it| (it.spec.decision.epoch, it.spec.decision.phase))
         .collect()
 }
 
-/// Answers whether its Database takes writes.
-fn obey(world: &World, half: &LocalDatabaseLink) -> bool {
-    let (spec, now) = (&half.spec, Timestamp::now());
+/// Reports the LocalDatabaseLink as applied. Returns whether its Database accepts writes.
+fn apply_at_site(world: &World, local_link: &LocalDatabaseLink) -> bool {
+    let (spec, now) = (&local_link.spec, Timestamp::now());
     let role = match spec.decision.phase {
         _ if spec.decision.writer != spec.side => "Mirror",
         Phase::Switching => "Fenced",
@@ -67,40 +68,55 @@ fn obey(world: &World, half: &LocalDatabaseLink) -> bool {
     let change = |it: &mut LocalDatabaseLink| it.status = from(status);
     world
         .server
-        .edit_status(&half.namespace().unwrap(), &half.name_any(), change)
+        .edit_status(
+            &local_link.namespace().unwrap(),
+            &local_link.name_any(),
+            change,
+        )
         .unwrap();
     role == "Writer"
 }
 
-/// Lets the sites work, and a new hub follow one that has died, until the link's summary has these words; it is `gone` at last.
-async fn until(world: &mut World, words: &str) {
+/// Runs the sites, restarting the hub after a crash, until the link's summary contains `fragment`.
+/// The fragment `gone` waits for the link's removal.
+async fn wait_for(world: &mut World, fragment: &str) {
     for _ in 0..90 {
-        pass(1).await;
-        let halves = world.server.list::<LocalDatabaseLink>("");
-        assert!(halves.iter().filter(|it| obey(world, it)).count() <= 1);
+        sleep_seconds(1).await;
+        let local_links = world.server.list::<LocalDatabaseLink>("");
+        assert!(
+            local_links
+                .iter()
+                .filter(|it| apply_at_site(world, it))
+                .count()
+                <= 1
+        );
         let Some(link) = link(world) else {
-            return assert_eq!(words, "gone");
+            return assert_eq!(fragment, "gone");
         };
-        assert!(halves.is_empty() || link.finalizers() == [UNLINK]);
+        assert!(local_links.is_empty() || link.finalizers() == [UNLINK]);
         let status = link.status.unwrap_or_default();
         let recorded = status.decision.map_or(0, |it| it.epoch);
-        assert!(halves.iter().all(|it| it.spec.decision.epoch <= recorded));
+        assert!(
+            local_links
+                .iter()
+                .all(|it| it.spec.decision.epoch <= recorded)
+        );
         if world.connection.crashed() {
             *world = World::on(&world.server, Settings::default()).await;
-            // It fares no better.
+            // The restarted hub also crashes.
             world.connection.inject(When::Write(3), Fault::StopAfter);
             links::start(&world.hub);
         }
-        if status.summary.contains(words) {
+        if status.summary.contains(fragment) {
             return;
         }
     }
-    panic!("never {words}: {}", json!(link(world)));
+    panic!("timed out waiting for {fragment}: {}", json!(link(world)));
 }
 
-/// In each life every third write fails, and in each another is the first.
+/// Every third write fails, and each run starts the failures at a different write.
 #[tokio::test(start_paused = true)]
-async fn whichever_write_fails_a_link_is_made_switched_and_ended_by_the_same_decisions() {
+async fn link_lifecycle_makes_the_same_decisions_whichever_write_fails() {
     let faults = [Fault::LoseReply, Fault::Conflict, Fault::StopAfter];
     for (fault, from) in faults
         .into_iter()
@@ -113,71 +129,74 @@ async fn whichever_write_fails_a_link_is_made_switched_and_ended_by_the_same_dec
             first.inject(When::Write(write), fault);
         }
         link_to(&world, "east", "billing");
-        until(&mut world, "Replicating: east/shop/orders to").await;
-        assert_eq!(told(&world), [(3, Phase::Mirroring); 2]);
+        wait_for(&mut world, "Replicating: east/shop/orders to").await;
+        assert_eq!(sent_decisions(&world), [(3, Phase::Mirroring); 2]);
         switch_over(&world);
-        until(&mut world, "Replicating: east/billing/ledger to").await;
+        wait_for(&mut world, "Replicating: east/billing/ledger to").await;
         delete(&world);
-        until(&mut world, "gone").await;
-        assert_eq!(told(&world), [(6, Phase::Ended); 2]);
+        wait_for(&mut world, "gone").await;
+        assert_eq!(sent_decisions(&world), [(6, Phase::Ended); 2]);
         assert!(first.writes().iter().any(|it| it.fault.is_some()));
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_hub_that_cannot_record_its_decision_writes_no_half() {
+async fn hub_that_cannot_record_its_decision_writes_no_local_link() {
     let mut world = World::new().await;
     refuse(&world, "/it/status", Fault::Unavailable);
     link_to(&world, "east", "billing");
-    pass(10).await;
-    assert_eq!(told(&world), []);
+    sleep_seconds(10).await;
+    assert_eq!(sent_decisions(&world), []);
     world.connection.heal();
-    until(&mut world, "Replicating").await;
+    wait_for(&mut world, "Replicating").await;
     refuse(&world, "/it/status", Fault::Conflict);
     switch_over(&world);
-    pass(10).await;
-    assert_eq!(told(&world), [(3, Phase::Mirroring); 2]);
+    sleep_seconds(10).await;
+    assert_eq!(sent_decisions(&world), [(3, Phase::Mirroring); 2]);
     world.connection.heal();
-    until(&mut world, "Replicating: east/billing/ledger to").await;
+    wait_for(&mut world, "Replicating: east/billing/ledger to").await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_deleted_link_stays_until_both_sites_were_told() {
+async fn deleted_link_remains_until_both_sites_are_notified() {
     for fault in [Fault::Hang, Fault::Forbidden] {
         let mut world = World::new().await;
         link_to(&world, "east", "billing");
-        until(&mut world, "Replicating").await;
+        wait_for(&mut world, "Replicating").await;
         refuse(&world, "/billing/localdatabaselinks", fault);
         delete(&world);
-        pass(30).await;
-        until(&mut world, "both sites were told; east/billing/ledger").await;
-        assert_eq!(told(&world), [(3, Phase::Mirroring), (4, Phase::Ended)]);
+        sleep_seconds(30).await;
+        wait_for(&mut world, "both sites are notified; east/billing/ledger").await;
+        assert_eq!(
+            sent_decisions(&world),
+            [(3, Phase::Mirroring), (4, Phase::Ended)]
+        );
         world.connection.heal();
-        until(&mut world, "gone").await;
-        assert_eq!(told(&world), [(4, Phase::Ended); 2]);
+        wait_for(&mut world, "gone").await;
+        assert_eq!(sent_decisions(&world), [(4, Phase::Ended); 2]);
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_mistyped_site_or_namespace_is_told_and_the_link_can_be_deleted() {
-    for (site, namespace, words) in [
+async fn mistyped_site_or_namespace_is_reported_and_the_link_can_be_deleted() {
+    for (site, namespace, fragment) in [
         ("eats", "billing", "site eats is not connected"),
         ("east", "biling", r#""biling" not found"#),
     ] {
         let mut world = World::new().await;
         link_to(&world, site, namespace);
-        until(&mut world, words).await;
+        wait_for(&mut world, fragment).await;
         delete(&world);
-        until(&mut world, "gone").await;
-        assert_eq!(told(&world), [(2, Phase::Ended)]);
+        wait_for(&mut world, "gone").await;
+        assert_eq!(sent_decisions(&world), [(2, Phase::Ended)]);
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_half_that_a_site_rejects_stalls_the_link_until_it_is_accepted() {
+async fn rejected_local_link_stalls_the_link_until_it_is_accepted() {
     let mut world = World::new().await;
     link_to(&world, "east", "billing");
-    until(&mut world, "Replicating").await;
+    wait_for(&mut world, "Replicating").await;
     let updates = When::Matching {
         method: Some(http::Method::PUT),
         path: "/localdatabaselinks/".into(),
@@ -185,7 +204,7 @@ async fn a_half_that_a_site_rejects_stalls_the_link_until_it_is_accepted() {
     };
     world.connection.inject(updates, Fault::Forbidden);
     switch_over(&world);
-    pass(10).await;
+    sleep_seconds(10).await;
     let status = link(&world).unwrap().status.unwrap();
     let message = &status.condition("Stalled").unwrap().message;
     assert!(
@@ -194,6 +213,6 @@ async fn a_half_that_a_site_rejects_stalls_the_link_until_it_is_accepted() {
     );
     assert!(!status.is("Ready"));
     world.connection.heal();
-    until(&mut world, "Replicating: east/billing/ledger to").await;
+    wait_for(&mut world, "Replicating: east/billing/ledger to").await;
     assert!(!link(&world).unwrap().status.unwrap().is("Stalled"));
 }

@@ -1,4 +1,4 @@
-//! The whole hub in one process, with API servers in memory.
+//! Integration tests that run the hub in one process against in-memory API servers.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 

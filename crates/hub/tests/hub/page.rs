@@ -1,4 +1,5 @@
-//! What the page refuses. What people do with it is tested in a browser, by `make qualify ONLY=sites_are_one_fleet`.
+//! Tests of the requests that the web UI rejects. User workflows are tested in a browser by `make
+//! qualify ONLY=sites_are_one_fleet`.
 
 use axum::Router;
 use backlot_testkit::fault::{Fault, When};
@@ -20,12 +21,12 @@ fn post(path: &str, from: &str) -> Builder {
         .header("content-type", "application/x-www-form-urlencoded")
 }
 
-fn by(user: &str, request: Builder) -> Builder {
+fn as_user(user: &str, request: Builder) -> Builder {
     request.header("authorization", format!("Bearer {user}"))
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_session_shows_what_is_its_persons_and_ends() {
+async fn session_shows_only_authorized_databases_and_ends_at_sign_out() {
     let app = app(&World::new().await);
     let sign_in = |body| call(app.clone(), post("/sign-in", "same-origin"), body);
     assert_eq!(sign_in("token=guessed").await.status(), 401);
@@ -49,7 +50,7 @@ async fn a_session_shows_what_is_its_persons_and_ends() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nothing_is_written_without_the_right_from_another_site_or_against_the_plan() {
+async fn unauthorized_cross_origin_and_invalid_requests_write_nothing() {
     let world = World::new().await;
     let spec = format!("spec={}/1", world.orders().uid().unwrap());
     for (user, path, from, fields, code) in [
@@ -91,19 +92,24 @@ async fn nothing_is_written_without_the_right_from_another_site_or_against_the_p
             409,
         ),
     ] {
-        let answer = call(
+        let response = call(
             app(&world),
-            by(user, post(path, from)),
+            as_user(user, post(path, from)),
             &format!("{spec}&{fields}"),
         )
         .await;
-        assert_eq!(answer.status(), code, "{user} {fields}: {}", answer.body());
+        assert_eq!(
+            response.status(),
+            code,
+            "{user} {fields}: {}",
+            response.body()
+        );
     }
     assert!(world.connection.writes().is_empty());
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_edit_whose_reply_is_lost_is_made_once_and_has_only_the_forms_fields() {
+async fn edit_with_a_lost_reply_is_applied_once_and_only_to_form_fields() {
     let world = World::new().await;
     let form = format!(
         "spec={}/1&apply=1&/spec/members=5&/spec/stopped=true",
@@ -112,9 +118,13 @@ async fn an_edit_whose_reply_is_lost_is_made_once_and_has_only_the_forms_fields(
     world.connection.inject(When::Write(1), Fault::LoseReply);
     for code in [502, 409] {
         assert_eq!(
-            call(app(&world), by("dba", post(EDIT, "same-origin")), &form)
-                .await
-                .status(),
+            call(
+                app(&world),
+                as_user("dba", post(EDIT, "same-origin")),
+                &form
+            )
+            .await
+            .status(),
             code
         );
     }
@@ -131,19 +141,19 @@ async fn an_edit_whose_reply_is_lost_is_made_once_and_has_only_the_forms_fields(
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_plan_knows_what_others_take_of_the_quota() {
+async fn plan_includes_the_quota_usage_of_other_databases() {
     let world = World::new().await;
     world.limit("shop", 4);
-    for (form, words) in [
-        ("/spec/members=3", "other Databases have 3"),
+    for (form, fragment) in [
+        ("/spec/members=3", "other Databases use 3"),
         ("/spec/resources/limits/memory=1GB", "is not a quantity"),
         ("/spec/members=1", "Apply this plan"),
     ] {
-        let request = by(
+        let request = as_user(
             "dba",
             post("/databases/east/shop/cart/edit?new=fake", "same-origin"),
         );
         let page = call(app(&world), request, form).await.into_body();
-        assert!(page.contains(words), "{page}");
+        assert!(page.contains(fragment), "{page}");
     }
 }

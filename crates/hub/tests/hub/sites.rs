@@ -1,4 +1,4 @@
-//! The ways to a site, over real connections and with real plugins.
+//! Tests of site connections, using real sockets and credential plugins.
 
 use std::time::Duration;
 
@@ -22,19 +22,19 @@ fn add_site(world: &World, site: &str, key: &str, value: &str) {
         .unwrap();
 }
 
-async fn comes_to_say(world: &World, site: &str, words: &str) {
-    let says = || json!(world.hub.view.sites.get(&Key::global(site)).as_deref()).to_string();
+async fn wait_for_status(world: &World, site: &str, fragment: &str) {
+    let site_json = || json!(world.hub.view.sites.get(&Key::global(site)).as_deref()).to_string();
     for _ in 0..1500 {
-        if says().contains(words) {
-            return assert!(!says().contains("canary"), "{}", says());
+        if site_json().contains(fragment) {
+            return assert!(!site_json().contains("canary"), "{}", site_json());
         }
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
-    panic!("{words}: {}", says());
+    panic!("{fragment}: {}", site_json());
 }
 
 #[tokio::test]
-async fn a_site_dials_in_with_its_own_token_once_and_until_that_is_taken_away() {
+async fn site_opens_one_tunnel_with_its_token_until_the_token_is_revoked() {
     let (world, token) = (World::new().await, "0123456789".repeat(4));
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url: http::Uri = format!("http://{}", listener.local_addr().unwrap())
@@ -52,7 +52,7 @@ async fn a_site_dials_in_with_its_own_token_once_and_until_that_is_taken_away() 
         })
     };
     add_site(&world, "west", "token", &token);
-    comes_to_say(&world, "west", "DialIn").await;
+    wait_for_status(&world, "west", "DialIn").await;
     assert!(
         call("west", "guessed")
             .await
@@ -66,7 +66,7 @@ async fn a_site_dials_in_with_its_own_token_once_and_until_that_is_taken_away() 
             .contains("with this token")
     );
     let tunnel = call("west", &token);
-    comes_to_say(&world, "west", r#""databases":2"#).await;
+    wait_for_status(&world, "west", r#""databases":2"#).await;
     assert!(
         call("west", &token)
             .await
@@ -91,7 +91,7 @@ async fn a_site_dials_in_with_its_own_token_once_and_until_that_is_taken_away() 
 }
 
 #[tokio::test]
-async fn a_site_that_is_set_up_wrongly_says_why_without_its_secrets_and_slows_no_other() {
+async fn misconfigured_site_reports_the_error_without_leaking_secrets_or_blocking_others() {
     let world = World::on(
         &cluster(),
         Settings {
@@ -112,7 +112,7 @@ async fn a_site_that_is_set_up_wrongly_says_why_without_its_secrets_and_slows_no
     };
     add_site(&world, "hangs", "kubeconfig", &plugin("sleep", "60"));
     add_site(&world, "east", "kubeconfig", "a second of that name");
-    for (key, value, words) in [
+    for (key, value, fragment) in [
         ("kubeconfig", "users: canary".to_owned(), "cannot be read"),
         (
             "kubeconfig",
@@ -122,7 +122,7 @@ async fn a_site_that_is_set_up_wrongly_says_why_without_its_secrets_and_slows_no
         (
             "kubeconfig",
             file("https://127.0.0.1:1", json!({"tokenFile": "/etc/passwd"})),
-            "names files",
+            "must not reference files",
         ),
         (
             "kubeconfig",
@@ -132,13 +132,13 @@ async fn a_site_that_is_set_up_wrongly_says_why_without_its_secrets_and_slows_no
         (
             "kubeconfig",
             plugin("echo", "canary"),
-            "prints no ExecCredential",
+            "did not print an ExecCredential",
         ),
         ("kubeconfig", plugin("false", "canary"), "has failed"),
         ("token", "canary".to_owned(), "at least 32"),
     ] {
         add_site(&world, "west", key, &value);
-        comes_to_say(&world, "west", words).await;
+        wait_for_status(&world, "west", fragment).await;
     }
-    comes_to_say(&world, "east", r#""connected":true"#).await;
+    wait_for_status(&world, "east", r#""connected":true"#).await;
 }

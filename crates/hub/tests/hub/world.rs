@@ -1,6 +1,8 @@
-//! A cluster with a hub, which is the site `east`, and has `shop/orders` and `billing/ledger`.
+//! A hub cluster that is also the site `east`, with the Databases `shop/orders` and
+//! `billing/ledger`.
 //!
-//! A token is its user's name. `dba` may do everything, `shopper` read the namespace `shop`, `outsider` everything but at `east`.
+//! A token equals its user's name. `dba` has all permissions, `shopper` may read the namespace
+//! `shop`, and `outsider` has all permissions except on the site `east`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,7 +33,7 @@ pub fn from<K: serde::de::DeserializeOwned>(value: Value) -> K {
     serde_json::from_value(value).unwrap()
 }
 
-pub async fn pass(seconds: u64) {
+pub async fn sleep_seconds(seconds: u64) {
     tokio::time::sleep(Duration::from_secs(seconds)).await;
 }
 
@@ -60,7 +62,7 @@ pub fn cluster() -> ApiServer {
     server
 }
 
-/// Says of every spec that it is in force.
+/// Simulates the operator by reporting every Database as Ready at its current generation.
 pub fn operate(server: &ApiServer) {
     for database in server.list::<Database>("") {
         let ready = json!({"type": "Ready", "status": "True", "reason": "Ready", "message": "", "lastTransitionTime": "2026-01-01T00:00:00Z"});
@@ -79,7 +81,7 @@ pub fn operate(server: &ApiServer) {
 impl World {
     pub async fn new() -> Self {
         let world = Self::on(&cluster(), Settings::default()).await;
-        pass(1).await;
+        sleep_seconds(1).await;
         world
     }
 
@@ -102,7 +104,7 @@ impl World {
         }
     }
 
-    /// Until `connection.heal()`.
+    /// Makes requests to the site hang until `connection.heal()` is called.
     pub async fn cut_off(&self) {
         self.connection.inject(
             When::Matching {
@@ -112,7 +114,7 @@ impl World {
             },
             Fault::Hang,
         );
-        pass(30).await;
+        sleep_seconds(30).await;
     }
 
     pub fn limit(&self, namespace: &str, members: u32) {
@@ -125,7 +127,7 @@ impl World {
     }
 }
 
-/// The whole answer.
+/// Sends a request and returns the response with its complete body.
 pub async fn call(app: Router, request: http::request::Builder, body: &str) -> Response<String> {
     let (head, body) = app
         .oneshot(request.body(Body::from(body.to_owned())).unwrap())
@@ -138,7 +140,7 @@ pub async fn call(app: Router, request: http::request::Builder, body: &str) -> R
     )
 }
 
-/// The same client, whose server also says who somebody is, and what that person may do.
+/// Wraps a client to simulate authentication and access reviews.
 fn with_reviews(client: Client) -> Client {
     let service = tower::service_fn(move |request: Request<kube::client::Body>| {
         let client = client.clone();
@@ -152,17 +154,17 @@ fn with_reviews(client: Client) -> Client {
                 .map(|it| it.to_str().unwrap().replace("Bearer ", ""));
             let mut review: Value =
                 serde_json::from_slice(&request.into_body().collect_bytes().await?).unwrap();
-            let (user, about) = (
+            let (user, attributes) = (
                 token.as_deref().or(review["spec"]["user"].as_str()),
                 &review["spec"]["resourceAttributes"],
             );
             let allowed = match user {
                 Some("dba") => true,
                 Some("shopper") => {
-                    about["namespace"] == "shop"
-                        && (about["verb"] == "get" || about["verb"] == "list")
+                    attributes["namespace"] == "shop"
+                        && (attributes["verb"] == "get" || attributes["verb"] == "list")
                 }
-                Some("outsider") => about["name"] != "east",
+                Some("outsider") => attributes["name"] != "east",
                 _ => {
                     return Ok(Response::builder()
                         .status(if token.is_some() { 401 } else { 500 })

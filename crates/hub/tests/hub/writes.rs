@@ -1,4 +1,4 @@
-//! Rollouts and meters, with a fault at every write.
+//! Tests of rollouts and usage meters with a fault injected at every write.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use backlot_testkit::fault::{Fault, When};
 use k8s_openapi::api::core::v1::ConfigMap;
 use serde_json::{Value, json};
 
-use crate::world::{World, from, operate, pass};
+use crate::world::{World, from, operate, sleep_seconds};
 
 fn roll_out(world: &World, change: &Value) {
     let spec = json!({"selector": {"className": "fake"}, "change": change, "soak": "0s"});
@@ -20,10 +20,10 @@ fn roll_out(world: &World, change: &Value) {
     rollouts::start(&world.hub);
 }
 
-/// Lets the sites work, and a new hub follow one that has died; answers the DatabaseRollout's summary.
+/// Runs the sites, restarting the hub after a crash. Returns the DatabaseRollout's summary.
 async fn run(world: &mut World) -> String {
     for _ in 0..8 {
-        pass(8).await;
+        sleep_seconds(8).await;
         operate(&world.server);
         if world.connection.crashed() {
             *world = World::on(&world.server, Settings::default()).await;
@@ -51,18 +51,18 @@ fn generations(world: &World) -> Vec<i64> {
 #[test]
 fn whichever_write_fails_each_spec_is_edited_once_each_way() {
     for fault in [Fault::StopAfter, Fault::LoseReply, Fault::Conflict] {
-        let mut has_struck = (1..).map(|write| {
+        let mut fault_triggered = (1..).map(|write| {
             let runtime = tokio::runtime::Builder::new_current_thread()
                 .enable_all()
                 .start_paused(true)
                 .build();
-            runtime.unwrap().block_on(there_and_back(write, fault))
+            runtime.unwrap().block_on(roll_out_and_back(write, fault))
         });
-        assert!(has_struck.position(|it| !it) >= Some(9));
+        assert!(fault_triggered.position(|it| !it) >= Some(9));
     }
 }
 
-async fn there_and_back(write: u64, fault: Fault) -> bool {
+async fn roll_out_and_back(write: u64, fault: Fault) -> bool {
     let mut world = World::new().await;
     let first = world.connection.clone();
     first.inject(When::Write(write), fault);
@@ -93,7 +93,7 @@ async fn there_and_back(write: u64, fault: Fault) -> bool {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_hub_that_cannot_record_edits_nothing() {
+async fn hub_that_cannot_record_its_status_updates_no_database() {
     let world = World::new().await;
     world.connection.inject(
         When::Matching {
@@ -104,14 +104,14 @@ async fn a_hub_that_cannot_record_edits_nothing() {
         Fault::Unavailable,
     );
     roll_out(&world, &json!({"config": {"greeting": "hi"}}));
-    pass(60).await;
+    sleep_seconds(60).await;
     assert!(!world.connection.writes().is_empty());
     assert_eq!(generations(&world), [1, 1]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_a_site_would_refuse_is_not_written_nor_asked_again() {
-    for (change, words) in [
+async fn refused_change_is_neither_written_nor_retried() {
+    for (change, fragment) in [
         (
             json!({"config": {"greting": "hi"}}),
             "Did you mean greeting?",
@@ -123,11 +123,11 @@ async fn what_a_site_would_refuse_is_not_written_nor_asked_again() {
         roll_out(&world, &change);
         let summary = run(&mut world).await;
         assert!(
-            summary.starts_with("Refused: 2 are left") && summary.contains(words),
+            summary.starts_with("Refused: 2 are left") && summary.contains(fragment),
             "{summary}"
         );
         world.connection.clear_record();
-        pass(60).await;
+        sleep_seconds(60).await;
         assert!(
             world
                 .connection
@@ -140,7 +140,7 @@ async fn what_a_site_would_refuse_is_not_written_nor_asked_again() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn meters_are_written_when_a_footprint_changes_and_not_at_rest_or_by_silence() {
+async fn meters_are_written_only_when_a_footprint_changes() {
     for fault in [Fault::LoseReply, Fault::Unavailable] {
         let world = World::new().await;
         let stored = || {
@@ -152,20 +152,20 @@ async fn meters_are_written_when_a_footprint_changes_and_not_at_rest_or_by_silen
                 .unwrap()
         };
         world.connection.inject(When::Write(1), fault);
-        tokio::spawn(meters::keep(Arc::clone(&world.hub)));
-        pass(70).await;
+        tokio::spawn(meters::run(Arc::clone(&world.hub)));
+        sleep_seconds(70).await;
         assert_eq!(world.hub.view.usages.all().len(), 2);
         world.connection.clear_record();
-        pass(120).await;
+        sleep_seconds(120).await;
         world.cut_off().await;
         world
             .server
             .delete::<Database>("shop", "orders", None)
             .unwrap();
-        pass(120).await;
+        sleep_seconds(120).await;
         assert!(world.connection.writes().is_empty());
         world.connection.heal();
-        pass(120).await;
+        sleep_seconds(120).await;
         assert!(
             stored()["shop"].contains(r#""members":0"#)
                 && stored()["billing"].contains(r#""members":3"#)
@@ -174,7 +174,7 @@ async fn meters_are_written_when_a_footprint_changes_and_not_at_rest_or_by_silen
 }
 
 #[tokio::test(start_paused = true)]
-async fn dry_runs_that_hang_hold_up_no_other_database_and_none_lists_a_namespace() {
+async fn hanging_dry_runs_block_no_other_database_and_list_no_namespace() {
     let mut world = World::new().await;
     for (namespace, name) in [("shop", "a"), ("shop", "b"), ("billing", "last")] {
         let metadata = json!({"namespace": namespace, "name": name});
@@ -191,7 +191,7 @@ async fn dry_runs_that_hang_hold_up_no_other_database_and_none_lists_a_namespace
         .delete::<Database>("billing", "ledger", None)
         .unwrap();
     operate(&world.server);
-    pass(1).await;
+    sleep_seconds(1).await;
     world.connection.inject(
         When::Matching {
             method: None,

@@ -1,21 +1,22 @@
-# What this image claims. A field that is left out has its default; SPEC §3 lists them all. Claim only what the verbs keep.
+# The image's capabilities. Omitted fields use the defaults in SPEC §3.
+# Declare only what the verbs implement.
 standard: "0.2"
 engine: @NAME@
 version: 1.0.0
 components:
   - name: data
-    leader: none                        # one: a leader takes the writes (then also elections, membership.quorum)
+    leader: none                        # one: a single leader accepts writes (also set elections, membership.quorum)
     members: {min: 1, default: 3, max: 9}
     minimumMemoryBytes: 67108864        # the smallest limit with which a member works, as you measured it
-elections: none                         # engine: it elects its leader itself; agent: it cannot, and starts fenced
+elections: none                         # engine: built-in elections; agent: agents elect, and the engine starts fenced
 # durability: [{level: Quorum, confirms: flushed}]
 membership: {change: one, start: parallel, quorum: false}
 ports:
   - {name: client, port: 4500, purpose: client}
 volumes:
-  - {name: data, path: /data}           # the engine's data goes into a folder of it, e.g. /data/db
+  - {name: data, path: /data}           # keep the engine's data in a subdirectory, e.g. /data/db
 config:
-  log_level: {type: string, apply: restart, default: info, example: debug, enum: [info, debug], description: Level of the log.}
+  log_level: {type: string, apply: restart, default: info, example: debug, enum: [info, debug], description: Log level.}
 secrets:
   - {name: app}
 binding:

@@ -1,8 +1,8 @@
 //! Restic's file layout in a store, with damaged objects hidden from the library.
 //!
-//! Restic names each file after its SHA-256, so damage can be proven without a key. Backlot adds two directories
-//! that restic ignores: `spare/` has a second copy of the small files that cannot be rebuilt, and `damaged/` has
-//! a marker for each quarantined pack.
+//! Restic names each file after its SHA-256, so damage can be proven without a key. Backlot adds
+//! two directories that restic ignores: `spare/` has a second copy of the small files that cannot
+//! be rebuilt, and `damaged/` has a marker for each quarantined pack.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -68,7 +68,7 @@ impl Backend {
         })
     }
 
-    fn noted<T>(&self, result: Result<T>) -> RusticResult<T> {
+    fn record_failure<T>(&self, result: Result<T>) -> RusticResult<T> {
         result.map_err(|error| {
             lock(&self.failure).get_or_insert(error);
             RusticError::new(ErrorKind::Backend, "the store has failed")
@@ -120,7 +120,8 @@ impl Backend {
         }
     }
 
-    /// Reads the repository's configuration. The spare is preferred, because only its name is a checksum.
+    /// Reads the repository's configuration. The spare is preferred, because only its name is a
+    /// checksum.
     pub(super) fn config(&self) -> Result<Option<Bytes>> {
         let spares = self.store.below(SPARE).below(CONFIG);
         for id in list(&spares)?.keys() {
@@ -156,7 +157,8 @@ impl Backend {
         result
     }
 
-    /// Records the packs that were found damaged, so that no later backup deduplicates against them.
+    /// Records the packs that were found damaged, so that no later backup deduplicates against
+    /// them.
     pub(super) fn quarantine(&self) -> Result<()> {
         let markers = self.store.below(QUARANTINE);
         for id in self.files(FileType::Pack)?.keys() {
@@ -254,7 +256,7 @@ impl ReadBackend for Backend {
     }
 
     fn list_with_size(&self, kind: FileType) -> RusticResult<Vec<(Id, u32)>> {
-        self.noted(self.usable_files(kind))
+        self.record_failure(self.usable_files(kind))
     }
 
     fn read_full(&self, kind: FileType, id: &Id) -> RusticResult<Bytes> {
@@ -263,7 +265,7 @@ impl ReadBackend for Backend {
             _ => self.intact_copy(kind, id),
         };
         let lost = || format!("{}/{} is damaged or missing", self.store, path(kind, id));
-        self.noted(content.and_then(|content| content.with_context(lost)))
+        self.record_failure(content.and_then(|content| content.with_context(lost)))
     }
 
     fn read_partial(
@@ -278,11 +280,11 @@ impl ReadBackend for Backend {
         let range = u64::from(offset)..u64::from(offset) + u64::from(length);
         // Reading past the end of a truncated pack is not a failure of the store.
         if self.is_known_damaged(kind, id)
-            && (range.is_empty() || self.noted(self.store.size(&path))? < Some(range.end))
+            && (range.is_empty() || self.record_failure(self.store.size(&path))? < Some(range.end))
         {
             return Err(RusticError::new(ErrorKind::Backend, "a pack is truncated"));
         }
-        self.noted(self.store.read(&path, Some(range)))
+        self.record_failure(self.store.read(&path, Some(range)))
     }
 
     fn warmup_path(&self, kind: FileType, id: &Id) -> String {
@@ -300,7 +302,7 @@ impl WriteBackend for Backend {
     ) -> RusticResult<()> {
         let (path, content) = (path(kind, id), content.into_vec());
         let is_drafting = self.is_drafting.load(Ordering::SeqCst);
-        self.noted(match kind {
+        self.record_failure(match kind {
             FileType::Snapshot if is_drafting => Ok(()),
             // Repacking is exempt, because it frees space.
             FileType::Pack if is_drafting => self.store.write_within_quota(&path, content),
@@ -309,6 +311,6 @@ impl WriteBackend for Backend {
     }
 
     fn remove(&self, kind: FileType, id: &Id, _: bool) -> RusticResult<()> {
-        self.noted(self.delete(kind, id))
+        self.record_failure(self.delete(kind, id))
     }
 }

@@ -1,8 +1,10 @@
-//! The backups of one Database as a restic repository. A snapshot's files are the verb's stream, the shares of a
-//! set, and what the operator knew of the Database; its description is the [`Record`].
+//! Stores the backups of one Database in a restic repository.
 //!
-//! Invariant: a snapshot is written only after the verb has reported a complete stream, and every pack that it
-//! uses, new or reused, was read back.
+//! A restic snapshot contains the verb's stream, the shares of a backup set, and the Database's
+//! metadata. The snapshot's description is a serialized [`Record`].
+//!
+//! Invariant: a snapshot is written only after the verb has reported a complete stream, and every
+//! pack that it uses, new or reused, was read back.
 
 mod backend;
 mod reader;
@@ -25,7 +27,7 @@ use serde_json::Value;
 
 use crate::Site;
 pub use crate::drafting::Part;
-use crate::drafting::{Ends, Files};
+use crate::drafting::{Files, StreamResults};
 use crate::member::Opener;
 use backend::Backend;
 pub use reader::{Depth, Reader};
@@ -33,23 +35,23 @@ pub use reader::{Depth, Reader};
 type Open = rustic_core::Repository<OpenStatus>;
 
 const DATA: &str = "data";
-const ABOUT: &str = "database.json";
+const METADATA_FILE: &str = "database.json";
 
-/// What a snapshot says of itself.
+/// A backup's metadata, stored as JSON in the description of its snapshot.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Record {
     /// UID of the DatabaseBackup.
     pub id: String,
-    /// Its name.
+    /// Name of the DatabaseBackup.
     pub name: String,
-    /// Whether a schedule asked for it.
+    /// Whether the backup was scheduled rather than manual.
     pub is_scheduled: bool,
     /// Identity of the cluster.
     pub cluster_uid: String,
     /// Name of the engine.
     pub engine: String,
-    /// Its version.
+    /// Version of the engine.
     pub version: String,
     /// Name of the method.
     pub method: String,
@@ -70,7 +72,7 @@ pub struct Record {
     /// The generation of the cluster's log that continues the backup.
     #[serde(default)]
     pub log_generation: u32,
-    /// The rest.
+    /// The times, sizes and log position of the backup.
     pub taken: BackupResult,
 }
 
@@ -87,18 +89,18 @@ impl Record {
 /// A backup in a repository.
 #[derive(Clone, Debug)]
 pub struct Snapshot {
-    /// What it says.
+    /// The backup's metadata.
     pub record: Record,
     file: SnapshotFile,
 }
 
-/// Streams whose data is in the repository, but in no snapshot yet.
+/// Uploaded streams that no snapshot references yet.
 pub struct Draft {
-    /// Each of them.
+    /// The result of each stream.
     pub parts: Vec<Part>,
-    /// Length of all.
+    /// Total length of the streams in bytes.
     pub bytes: u64,
-    /// By how much the repository grew.
+    /// Bytes added to the repository.
     pub stored_bytes: u64,
     file: SnapshotFile,
 }
@@ -111,13 +113,20 @@ pub struct Repository {
 }
 
 impl Repository {
-    /// The repository of a site; `None` when the store has none.
+    /// Opens a cluster's repository. Returns `None` if it does not exist.
+    ///
+    /// # Errors
+    /// Fails if the store cannot be read or the password is wrong.
     pub fn open(site: &Site) -> Result<Option<Self>> {
-        let is_there = Backend::new(&site.store)?.config()?.is_some();
-        is_there.then(|| Self::reach(site, false)).transpose()
+        let exists = Backend::new(&site.store)?.config()?.is_some();
+        exists.then(|| Self::connect(site, false)).transpose()
     }
 
-    /// The same, made if there is none.
+    /// Opens a cluster's repository, and creates it if necessary.
+    ///
+    /// # Errors
+    /// Fails if the store is unavailable, the password is wrong, or snapshots exist without
+    /// `config`.
     pub fn open_or_make(site: &Site) -> Result<Self> {
         if let Some(repository) = Self::open(site)? {
             return Ok(repository);
@@ -125,23 +134,25 @@ impl Repository {
         let is_empty = site.store.below("snapshots").list()?.is_empty();
         ensure!(
             is_empty,
-            "{} has snapshots, but its file `config` is gone",
+            "{} has snapshots, but its file `config` is missing",
             site.store
         );
-        // Of a mover that died before it wrote `config`; with them the new key might not be tried.
+        // Delete keys left by a mover that died before writing `config`. They could prevent the new
+        // key from being tried.
         let keys = site.store.below("keys");
         keys.list()?
             .iter()
             .try_for_each(|(name, _)| keys.remove(name))?;
-        Self::reach(site, true)
+        Self::connect(site, true)
     }
 
-    fn reach(site: &Site, is_new: bool) -> Result<Self> {
+    fn connect(site: &Site, is_new: bool) -> Result<Self> {
         let backend = Backend::new(&site.store)?;
         let password = Credentials::password(&site.password);
         let closed = backend.closed()?;
         let open = if is_new {
-            // Packs are held in memory, and would grow with the repository.
+            // Use a fixed pack size. Packs are held in memory, and by default grow with the
+            // repository.
             let mut config = ConfigOptions::default();
             config.set_datapack_size = Some("16MiB".parse().map_err(anyhow::Error::msg)?);
             config.set_datapack_growfactor = Some(0);
@@ -176,12 +187,13 @@ impl Repository {
         })
     }
 
-    /// Loads the index. `load` drops missing packs from it, and reads the header of each pack that it lacks.
+    /// Loads the index. `load` drops missing packs from it, and reads the header of each pack that
+    /// it lacks.
     fn index<T>(&self, load: impl Fn(Open) -> RusticResult<T>) -> Result<T> {
-        self.explained(load(self.anew()?)).or_else(|_| {
+        self.explained(load(self.reload()?)).or_else(|_| {
             // The library does not report which header was unreadable.
             self.check_all_packs()?;
-            self.explained(load(self.anew()?))
+            self.explained(load(self.reload()?))
         })
     }
 
@@ -196,12 +208,15 @@ impl Repository {
         result.map_err(|error| self.backend.explain(&error))
     }
 
-    /// As the store has it now.
-    fn anew(&self) -> Result<Open> {
+    /// Opens a new handle that sees the current state of the store.
+    fn reload(&self) -> Result<Open> {
         self.explained(self.backend.closed()?.open(&self.credentials))
     }
 
-    /// Its backups, the oldest first. Snapshots that others made are left out.
+    /// Lists the backups, oldest first. Snapshots that Backlot did not create are omitted.
+    ///
+    /// # Errors
+    /// Fails if the snapshots cannot be read.
     pub fn snapshots(&self) -> Result<Vec<Snapshot>> {
         let read = |file: SnapshotFile| {
             let mut record: Record = serde_json::from_str(file.description.as_ref()?).ok()?;
@@ -214,30 +229,34 @@ impl Repository {
         Ok(all)
     }
 
-    /// Stores streams to their ends, with `about` beside them: the only one, or that of `begin` and the shares.
+    /// Uploads the streams and the metadata `about`, without writing a snapshot. For a backup set,
+    /// the first stream is that of `begin` and the others are the shares.
+    ///
+    /// # Errors
+    /// Fails if a stream or its verb fails, the store is unavailable, or the quota is exhausted.
     pub fn draft(&self, streams: Vec<Opener>, about: &Value) -> Result<Draft> {
         let indexed = self.index(Open::to_indexed_ids_checked)?;
-        let (taps, ends) = Ends::of(streams);
+        let (taps, results) = StreamResults::of(streams);
         let about = serde_json::to_vec_pretty(about)?;
-        let beside = about.len() as u64;
+        let metadata_bytes = about.len() as u64;
         let named = |(index, tap): (usize, _)| (file_name(index.checked_sub(1)), tap);
         let mut files: Vec<_> = taps.into_iter().enumerate().map(named).collect();
-        files.push((ABOUT.to_owned(), Box::new(Cursor::new(about))));
+        files.push((METADATA_FILE.to_owned(), Box::new(Cursor::new(about))));
         files.sort_by(|one, other| one.0.cmp(&other.0));
         let options = BackupOptions::default().parent_opts(ParentOptions::default().force(true));
-        // The library would write a snapshot whatever became of the streams.
+        // `rustic_core` would write a snapshot even if a stream failed.
         self.backend.is_drafting.store(true, Ordering::SeqCst);
         let source = Files(Mutex::new(files));
         let file = indexed.archive(&options, &source, SnapshotFile::default(), &[DATA.into()]);
         self.backend.is_drafting.store(false, Ordering::SeqCst);
         let file = self.explained(file)?;
         self.backend.take_failure().map_or(Ok(()), Err)?;
-        let parts = ends.parts()?;
+        let parts = results.parts()?;
         let bytes = parts.iter().map(|part| part.bytes).sum();
         let summary = file.summary.as_ref();
         let summary = summary.context("the snapshot has no summary")?;
-        let is_whole = summary.total_bytes_processed == bytes + beside;
-        ensure!(is_whole, "the store does not have all of the backup");
+        let is_complete = summary.total_bytes_processed == bytes + metadata_bytes;
+        ensure!(is_complete, "the backup was not uploaded completely");
         Ok(Draft {
             parts,
             bytes,
@@ -246,8 +265,11 @@ impl Repository {
         })
     }
 
-    /// Turns a draft into a backup if all its packs are intact. Damaged packs are quarantined, so that the next
-    /// draft uploads their data again.
+    /// Turns a draft into a backup if all its packs are intact. Damaged packs are quarantined, so
+    /// that the next draft uploads their data again.
+    ///
+    /// # Errors
+    /// Fails if a pack is damaged or missing, or the store is unavailable.
     pub fn commit(&self, draft: Draft, record: &Record) -> Result<()> {
         let mut file = draft.file;
         let mut is_intact = true;
@@ -272,7 +294,10 @@ impl Repository {
         self.explained(self.open.save_snapshots(vec![file]))
     }
 
-    /// What reads its backups; it holds the index.
+    /// Returns a reader for the backups, which holds the index in memory.
+    ///
+    /// # Errors
+    /// Fails if the index cannot be loaded.
     pub fn reader(&self) -> Result<Reader<'_>> {
         Reader::new(self)
     }
@@ -282,7 +307,8 @@ impl Repository {
         self.backend.damaged()
     }
 
-    /// Rewrites damaged metadata. Backlot reads the repository without this, but restic and pruning do not.
+    /// Rewrites damaged metadata. Backlot reads the repository without this, but restic and pruning
+    /// do not.
     pub(crate) fn repair(&self) -> Result<()> {
         self.backend.synchronize_spares()?;
         self.explained(
@@ -309,7 +335,8 @@ impl Repository {
         self.prune_with(PruneOptions::default())
     }
 
-    /// Deletes unused data immediately. Deleting whole packs first makes room for repacking the partly used ones.
+    /// Deletes unused data immediately. Deleting whole packs first makes room for repacking the
+    /// partly used ones.
     pub(crate) fn prune_now(&self) -> Result<()> {
         self.delete_unused_packs()?;
         self.repair()?;
@@ -323,7 +350,8 @@ impl Repository {
             .keys()
             .any(|it| self.backend.is_known_damaged(FileType::Pack, it));
         if has_damage || is_incomplete {
-            // The library refuses to prune while any backup is incomplete, and cannot see quarantined packs.
+            // The library refuses to prune while any backup is incomplete, and cannot see
+            // quarantined packs.
             self.delete_unused_packs()?;
             return self.repair();
         }
@@ -333,7 +361,8 @@ impl Repository {
         self.explained(self.open.prune(&options, plan))
     }
 
-    /// Immediately deletes the packs that no snapshot uses. Writes nothing, so it works on a full store.
+    /// Immediately deletes the packs that no snapshot uses. Writes nothing, so it works on a full
+    /// store.
     fn delete_unused_packs(&self) -> Result<()> {
         let mut unused = self.backend.files(FileType::Pack)?;
         let used = self.used_packs()?;

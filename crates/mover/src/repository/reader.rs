@@ -10,7 +10,7 @@ use rustic_core::{DataId, FileType, Id, IndexedFullStatus, PackedId, RusticResul
 
 use super::backend::path;
 use super::{Repository, Snapshot, file_name};
-use crate::drafting::{Sum, Summed};
+use crate::drafting::{Checksum, ChecksumWriter};
 
 type Indexed = rustic_core::Repository<IndexedFullStatus>;
 
@@ -23,7 +23,7 @@ pub enum Depth {
     Content,
 }
 
-/// Reads backups, also several streams at the same time.
+/// Reads backups. Several streams can be read concurrently.
 pub struct Reader<'a> {
     repository: &'a Repository,
     /// The index without damaged packs, followed by one that includes them if there are any.
@@ -38,7 +38,7 @@ impl<'a> Reader<'a> {
             repository,
         };
         if !backend.damaged().is_empty() {
-            let open = repository.anew()?;
+            let open = repository.reload()?;
             backend.is_salvaging.store(true, Ordering::SeqCst);
             let salvage = open.to_indexed_checked();
             backend.is_salvaging.store(false, Ordering::SeqCst);
@@ -48,8 +48,11 @@ impl<'a> Reader<'a> {
         Ok(reader)
     }
 
-    /// Writes the first stream of a backup, or a share. Fails, after the last byte at the latest, if the data
-    /// differs from what the member sent.
+    /// Writes the first stream of a backup, or the given share, to `into`.
+    ///
+    /// # Errors
+    /// Fails on an IO error, or if the data differs from what the member sent. A difference may be
+    /// detected only after the last byte was written.
     pub fn read(
         &self,
         snapshot: &Snapshot,
@@ -62,20 +65,23 @@ impl<'a> Reader<'a> {
         let file = files
             .find(|it| it.name == file_name(share))
             .with_context(damaged)?;
-        let mut summed = Summed(into, Sum::default());
+        let mut writer = ChecksumWriter(into, Checksum::default());
         if let [index] = &self.indexes[..] {
-            self.repository.explained(index.dump(&file, &mut summed))?;
+            self.repository.explained(index.dump(&file, &mut writer))?;
         } else {
             for blob in file.content.iter().flatten() {
-                summed.write_all(&self.blob(blob)?.with_context(damaged)?)?;
+                writer.write_all(&self.blob(blob)?.with_context(damaged)?)?;
             }
         }
         let sha256 = share.map_or(Some(&record.sha256), |share| record.shares.get(share));
-        ensure!(Some(&summed.1.hex()) == sha256, damaged());
+        ensure!(Some(&writer.1.hex()) == sha256, damaged());
         Ok(())
     }
 
     /// Describes why a backup cannot be restored; `None` if it can.
+    ///
+    /// # Errors
+    /// Fails if the store cannot be read reliably.
     pub fn damage(&self, snapshot: &Snapshot, depth: Depth) -> Result<Option<String>> {
         let backend = &self.repository.backend;
         let describe = |pack: Option<Id>| {

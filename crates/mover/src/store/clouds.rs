@@ -1,4 +1,4 @@
-//! Clients of stores that are reached over the network. None looks for credentials on its own.
+//! Clients for S3, Azure and GCS. They use only explicit credentials, never ambient ones.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -17,7 +17,10 @@ use object_store::{ObjectStore, RetryConfig};
 use super::federation::Federation;
 use super::http::Client;
 
-/// An entry of the store's Secret, which lies as a file in `folder`.
+/// Reads the key `name` of the store's Secret, which is mounted at `folder`.
+///
+/// # Errors
+/// Fails if the file is missing or unreadable.
 pub fn credential(folder: &Path, name: &str) -> Result<String> {
     let text = std::fs::read_to_string(folder.join(name));
     let missing = || {
@@ -40,7 +43,7 @@ pub(super) fn s3(s3: &S3, folder: &Path) -> Result<Arc<dyn ObjectStore>> {
     let mut bucket = AmazonS3Builder::new()
         .with_bucket_name(&s3.bucket)
         .with_region(&s3.region)
-        // Buckets with object lock take nothing without.
+        // Buckets with object lock reject uploads without a checksum.
         .with_checksum_algorithm(Checksum::SHA256)
         .with_disable_bulk_delete(true)
         .with_retry(retry())
@@ -88,7 +91,7 @@ pub(super) fn azure(azure: &Azure, folder: &Path) -> Result<Arc<dyn ObjectStore>
 }
 
 pub(super) fn gcs(gcs: &Gcs, folder: &Path) -> Result<Arc<dyn ObjectStore>> {
-    // Said in any case: a key may name another one.
+    // Always set the endpoint, because a service account key could specify a different one.
     let endpoint = gcs
         .endpoint
         .as_deref()
@@ -106,10 +109,10 @@ pub(super) fn gcs(gcs: &Gcs, folder: &Path) -> Result<Arc<dyn ObjectStore>> {
         None => bucket.with_service_account_key(credential(folder, SERVICE_ACCOUNT_KEY)?),
     };
     // The library's error would quote the key.
-    let unread = || {
+    let invalid_key = || {
         format!(
             "`{SERVICE_ACCOUNT_KEY}` of the store's Secret is not the JSON file of a service account's key"
         )
     };
-    Ok(Arc::new(bucket.build().ok().with_context(unread)?))
+    Ok(Arc::new(bucket.build().ok().with_context(invalid_key)?))
 }

@@ -1,5 +1,6 @@
-//! Google's workload identity federation: the pod's token is exchanged for one of the cloud's (RFC 8693, in the JSON
-//! of Google's Security Token Service). The library knows only the metadata server, which no mover may ask.
+//! Google workload identity federation: exchanges the pod's token for an access token (RFC 8693, in
+//! the JSON format of Google's Security Token Service). `object_store` supports only the metadata
+//! server, which movers must not contact.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -17,13 +18,13 @@ use tokio::sync::Mutex;
 
 use super::http::Client;
 
-/// Gives tokens, each for half of its life.
+/// Provides access tokens, and caches each for half of its lifetime.
 #[derive(Debug)]
 pub(super) struct Federation {
     identity: GcsIdentity,
     file: PathBuf,
     client: Client,
-    held: Mutex<Option<(Arc<GcpCredential>, Instant)>>,
+    cached: Mutex<Option<(Arc<GcpCredential>, Instant)>>,
 }
 
 #[derive(Deserialize)]
@@ -33,18 +34,19 @@ struct Grant {
 }
 
 impl Federation {
-    /// One whose pod has its token in `folder`.
+    /// Creates a provider that reads the pod's token from `folder`.
     pub(super) fn new(identity: &GcsIdentity, folder: &Path, client: Client) -> Self {
         Self {
             identity: identity.clone(),
             file: folder.join(TOKEN),
             client,
-            held: Mutex::default(),
+            cached: Mutex::default(),
         }
     }
 
-    /// The library repeats no request for credentials, and one failure would end a backup of hours.
-    async fn exchange_patiently(&self) -> Result<Grant> {
+    /// `object_store` does not retry credential requests, and one failure would abort a long
+    /// backup.
+    async fn exchange_with_retries(&self) -> Result<Grant> {
         for seconds in [1, 2, 4, 8] {
             if let Ok(grant) = self.exchange().await {
                 return Ok(grant);
@@ -55,7 +57,7 @@ impl Federation {
     }
 
     async fn exchange(&self) -> Result<Grant> {
-        let asked = json!({
+        let payload = json!({
             "grantType": "urn:ietf:params:oauth:grant-type:token-exchange",
             "audience": self.identity.audience(),
             "scope": "https://www.googleapis.com/auth/devstorage.read_write",
@@ -67,12 +69,12 @@ impl Federation {
         let service = service.unwrap_or("https://sts.googleapis.com");
         let request = http::Request::post(format!("{}/v1/token", service.trim_end_matches('/')))
             .header("content-type", "application/json")
-            .body(asked.to_string().into())?;
-        let answer = self.client.call(request).await?;
-        let (status, body) = (answer.status(), answer.into_body().bytes().await?);
+            .body(payload.to_string().into())?;
+        let response = self.client.call(request).await?;
+        let (status, body) = (response.status(), response.into_body().bytes().await?);
         ensure!(
             status.is_success(),
-            "spec.gcs.identity: the token service answers {status}: {}",
+            "spec.gcs.identity: the token service returned {status}: {}",
             String::from_utf8_lossy(&body)
         );
         Ok(serde_json::from_slice(&body)?)
@@ -84,21 +86,21 @@ impl CredentialProvider for Federation {
     type Credential = GcpCredential;
 
     async fn get_credential(&self) -> object_store::Result<Arc<GcpCredential>> {
-        let mut held = self.held.lock().await;
-        if let Some((token, _)) = held.as_ref().filter(|it| Instant::now() < it.1) {
+        let mut cached = self.cached.lock().await;
+        if let Some((token, _)) = cached.as_ref().filter(|it| Instant::now() < it.1) {
             return Ok(Arc::clone(token));
         }
         let grant =
-            self.exchange_patiently()
+            self.exchange_with_retries()
                 .await
                 .map_err(|error| object_store::Error::Generic {
                     store: "GCS",
                     source: error.into(),
                 })?;
-        let (bearer, life) = (grant.access_token, u64::from(grant.expires_in));
-        let until = Instant::now() + Duration::from_secs(life / 2);
+        let (bearer, lifetime) = (grant.access_token, u64::from(grant.expires_in));
+        let until = Instant::now() + Duration::from_secs(lifetime / 2);
         Ok(Arc::clone(
-            &held.insert((Arc::new(GcpCredential { bearer }), until)).0,
+            &cached.insert((Arc::new(GcpCredential { bearer }), until)).0,
         ))
     }
 }

@@ -1,5 +1,7 @@
-//! HTTP towards a store. Invariant: no redirect is followed, and no address is dialled at which a cloud
-//! tells a machine its credentials.
+//! The HTTP client for object stores.
+//!
+//! Invariant: the client follows no redirects and never connects to a cloud metadata service, which
+//! would expose the node's credentials.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -21,8 +23,8 @@ use object_store::client::{
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 
-/// Time for one request: a pack of 32 MiB at 1 Mbit/s.
-const REQUEST: Duration = Duration::from_mins(5);
+/// Timeout for one request, enough for a 32 MiB pack at 1 Mbit/s.
+const REQUEST_TIMEOUT: Duration = Duration::from_mins(5);
 
 #[derive(Clone, Debug)]
 pub(super) struct Client(
@@ -30,10 +32,10 @@ pub(super) struct Client(
 );
 
 impl Client {
-    /// One that trusts these certificates (PEM), else the public authorities.
-    pub(super) fn new(authority: Option<&str>) -> Result<Self> {
+    /// Creates a client that trusts `ca_bundle` (PEM), or else the public CAs.
+    pub(super) fn new(ca_bundle: Option<&str>) -> Result<Self> {
         let mut roots = rustls::RootCertStore::empty();
-        match authority {
+        match ca_bundle {
             Some(pem) => {
                 for certificate in CertificateDer::pem_slice_iter(pem.as_bytes()) {
                     roots.add(certificate.context("spec.s3.caBundle")?)?;
@@ -71,10 +73,11 @@ impl HttpConnector for Client {
 #[async_trait::async_trait]
 impl HttpService for Client {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        // An address in the place of a name passes no resolver.
+        // An IP address in the URL bypasses the resolver, so check it here.
         let host = request.uri().host().unwrap_or_default();
         if let Ok(address) = host.trim_matches(['[', ']']).parse() {
-            allow(address).map_err(|error| HttpError::new(HttpErrorKind::Unknown, error))?;
+            check_address(address)
+                .map_err(|error| HttpError::new(HttpErrorKind::Unknown, error))?;
         }
         let exchange = async {
             let response = self.0.request(request).await;
@@ -85,8 +88,8 @@ impl HttpService for Client {
             let body = body.map_err(|error| HttpError::new(HttpErrorKind::Interrupted, error))?;
             Ok(HttpResponse::from_parts(head, body.to_bytes().into()))
         };
-        let answer = tokio::time::timeout(REQUEST, exchange).await;
-        answer.map_err(|late| HttpError::new(HttpErrorKind::Timeout, late))?
+        let result = tokio::time::timeout(REQUEST_TIMEOUT, exchange).await;
+        result.map_err(|elapsed| HttpError::new(HttpErrorKind::Timeout, elapsed))?
     }
 }
 
@@ -105,14 +108,17 @@ impl tower::Service<connect::dns::Name> for Resolver {
     fn call(&mut self, name: connect::dns::Name) -> Self::Future {
         Box::pin(async move {
             let found: Vec<_> = tokio::net::lookup_host((name.as_str(), 0)).await?.collect();
-            found.iter().try_for_each(|address| allow(address.ip()))?;
+            found
+                .iter()
+                .try_for_each(|address| check_address(address.ip()))?;
             Ok(found.into_iter())
         })
     }
 }
 
-/// Refuses link-local addresses, and the two metadata services outside of them (Alibaba's, and Amazon's for IPv6).
-fn allow(address: IpAddr) -> io::Result<()> {
+/// Refuses link-local addresses, and the two metadata services outside of them (Alibaba's, and
+/// Amazon's for IPv6).
+fn check_address(address: IpAddr) -> io::Result<()> {
     let is_refused = match address.to_canonical() {
         IpAddr::V4(it) => it.is_link_local() || it == Ipv4Addr::new(100, 100, 100, 200),
         IpAddr::V6(it) => {
@@ -121,7 +127,7 @@ fn allow(address: IpAddr) -> io::Result<()> {
     };
     if is_refused {
         return Err(io::Error::other(format!(
-            "{address} is no address of a store"
+            "{address} is a link-local or metadata service address; change the store's endpoint"
         )));
     }
     Ok(())
@@ -132,8 +138,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_store_is_where_a_cloud_keeps_credentials() {
-        let is_allowed = |address: &str| allow(address.parse().unwrap()).is_ok();
+    fn metadata_service_addresses_are_rejected() {
+        let is_allowed = |address: &str| check_address(address.parse().unwrap()).is_ok();
         for address in [
             "169.254.169.254",
             "::ffff:169.254.0.1",

@@ -1,7 +1,8 @@
-//! Objects below one prefix of a bucket or a directory. Every call blocks.
+//! Blocking access to the objects under one prefix of a bucket or a directory.
 //!
-//! Invariant: an object is there whole and durably, or not at all; none is written twice with different
-//! content, so stores that lock their objects work.
+//! Invariants:
+//! - Writes are atomic and durable.
+//! - No object is written twice with different content, so stores with object lock work.
 
 mod clouds;
 mod federation;
@@ -30,10 +31,10 @@ pub(crate) use quota::QuotaExhausted;
 #[error("the store cannot be written")]
 pub(crate) struct WriteFailed;
 
-/// Where probes write; no namespace has this name.
+/// Prefix of probe objects. It is not a valid namespace name.
 const PROBES: &str = "_probes";
 
-/// A place in a store.
+/// A handle to one prefix of an object store.
 #[derive(Clone, Debug)]
 pub struct Store {
     runtime: Handle,
@@ -44,7 +45,7 @@ pub struct Store {
 }
 
 impl Store {
-    /// The root of these objects.
+    /// Creates a handle to the root of `objects`.
     pub fn new(runtime: &Handle, objects: Arc<dyn ObjectStore>) -> Self {
         Self {
             runtime: runtime.clone(),
@@ -54,15 +55,25 @@ impl Store {
         }
     }
 
-    /// A directory.
+    /// Opens a local directory as a store. Writes are synced to disk.
+    ///
+    /// # Errors
+    /// Fails if the directory does not exist or is inaccessible.
     pub fn directory(runtime: &Handle, path: &std::path::Path) -> Result<Self> {
         let files = LocalFileSystem::new_with_prefix(path)?.with_fsync(true);
         Ok(Self::new(runtime, Arc::new(files)))
     }
 
-    /// The root of a store. Its credentials are files in `folder`, named as in its Secret.
-    pub fn open(runtime: &Handle, place: &StoreLocation, folder: &std::path::Path) -> Result<Self> {
-        let (objects, prefix) = match place {
+    /// Opens the root of a store. `folder` contains the keys of the store's Secret as files.
+    ///
+    /// # Errors
+    /// Fails if the location is invalid, or a credential is missing or malformed.
+    pub fn open(
+        runtime: &Handle,
+        location: &StoreLocation,
+        folder: &std::path::Path,
+    ) -> Result<Self> {
+        let (objects, prefix) = match location {
             StoreLocation::S3(s3) => (clouds::s3(s3, folder)?, &s3.prefix),
             StoreLocation::Gcs(gcs) => (clouds::gcs(gcs, folder)?, &gcs.prefix),
             StoreLocation::Azure(azure) => (clouds::azure(azure, folder)?, &azure.prefix),
@@ -71,11 +82,11 @@ impl Store {
         Ok(Self::new(runtime, objects).below(prefix))
     }
 
-    /// A place within this one.
+    /// Returns a handle to `path` under this prefix.
     #[must_use]
     pub fn below(&self, path: &str) -> Self {
         Self {
-            prefix: self.at(path),
+            prefix: self.path_of(path),
             ..self.clone()
         }
     }
@@ -83,32 +94,38 @@ impl Store {
     /// Limits the size of a namespace's directory.
     #[must_use]
     pub fn with_quota(mut self, namespace: &str, quota: Option<Arc<Quota>>) -> Self {
-        self.quota = quota.map(|quota| (quota, self.at(namespace)));
+        self.quota = quota.map(|quota| (quota, self.path_of(namespace)));
         self
     }
 
-    fn at(&self, name: &str) -> Path {
+    fn path_of(&self, name: &str) -> Path {
         self.prefix
             .parts()
             .chain(Path::from(name).parts())
             .collect()
     }
 
-    /// Last parts of the names of all objects, at any depth, with their sizes in bytes; in order.
+    /// Lists all objects recursively as base names and sizes in bytes, sorted by name.
+    ///
+    /// # Errors
+    /// Fails if the store cannot be listed.
     pub fn list(&self) -> Result<Vec<(String, u64)>> {
         self.list_after("")
     }
 
-    /// The same of those whose names sort after `name`.
+    /// Like [`Self::list`], but only for objects whose paths sort after `name`.
+    ///
+    /// # Errors
+    /// Fails if the store cannot be listed.
     pub fn list_after(&self, name: &str) -> Result<Vec<(String, u64)>> {
         let objects = match name {
             "" => self.objects.list(Some(&self.prefix)),
             name => self
                 .objects
-                .list_with_offset(Some(&self.prefix), &self.at(name)),
+                .list_with_offset(Some(&self.prefix), &self.path_of(name)),
         };
-        // Not every store knows offsets.
-        let after = self.at(name);
+        // Some stores ignore the offset.
+        let after = self.path_of(name);
         let objects = objects.try_filter(|it| std::future::ready(it.location > after));
         let named = objects.map_ok(|it| (it.location.filename().unwrap_or("").to_owned(), it.size));
         let found: Result<Vec<_>, _> = self.runtime.block_on(named.try_collect());
@@ -117,7 +134,10 @@ impl Store {
         Ok(found)
     }
 
-    /// Names of the places directly within this one.
+    /// Lists the directories directly under this prefix.
+    ///
+    /// # Errors
+    /// Fails if the store cannot be listed.
     pub fn places(&self) -> Result<Vec<String>> {
         let found = self.objects.list_with_delimiter(Some(&self.prefix));
         let found = self
@@ -128,17 +148,26 @@ impl Store {
         Ok(names.map(str::to_owned).collect())
     }
 
-    /// Size of an object in bytes; `None` when the store says that there is none.
+    /// Returns the size of an object in bytes, or `None` if it does not exist.
+    ///
+    /// # Errors
+    /// Fails if the store cannot be read.
     pub fn size(&self, name: &str) -> Result<Option<u64>> {
-        match self.runtime.block_on(self.objects.head(&self.at(name))) {
+        match self
+            .runtime
+            .block_on(self.objects.head(&self.path_of(name)))
+        {
             Err(object_store::Error::NotFound { .. }) => Ok(None),
             found => Ok(Some(found.context("the store cannot be read")?.size)),
         }
     }
 
-    /// An object, or some bytes of it.
+    /// Reads an object, or a byte range of it.
+    ///
+    /// # Errors
+    /// Fails if the object is missing or the store cannot be read.
     pub fn read(&self, name: &str, range: Option<Range<u64>>) -> Result<Bytes> {
-        let path = self.at(name);
+        let path = self.path_of(name);
         let read = async {
             match range {
                 Some(range) => self.objects.get_range(&path, range).await,
@@ -151,6 +180,9 @@ impl Store {
     }
 
     /// Reads an object; `None` if the store reports that it does not exist.
+    ///
+    /// # Errors
+    /// Fails if the store cannot be read.
     pub fn read_if_exists(&self, name: &str) -> Result<Option<Bytes>> {
         match self.read(name, None) {
             Err(error)
@@ -166,55 +198,70 @@ impl Store {
     }
 
     /// Writes an object unless it exceeds the quota.
-    pub fn write_within_quota(&self, name: &str, pieces: Vec<Bytes>) -> Result<()> {
+    ///
+    /// # Errors
+    /// Fails if the quota is exhausted or the store cannot be written.
+    pub fn write_within_quota(&self, name: &str, chunks: Vec<Bytes>) -> Result<()> {
         if let Some((quota, prefix)) = self.quota.clone() {
-            let bytes = pieces.iter().map(|piece| piece.len() as u64).sum();
+            let bytes = chunks.iter().map(|chunk| chunk.len() as u64).sum();
             let namespace = Self {
                 prefix,
                 ..self.clone()
             };
             quota.reserve(&namespace, bytes).context(WriteFailed)?;
         }
-        self.write(name, pieces)
+        self.write(name, chunks)
     }
 
     /// Writes an object.
-    pub fn write(&self, name: &str, pieces: Vec<Bytes>) -> Result<()> {
-        let path = self.at(name);
-        let put = self.objects.put(&path, pieces.into_iter().collect());
+    ///
+    /// # Errors
+    /// Fails if the store cannot be written.
+    pub fn write(&self, name: &str, chunks: Vec<Bytes>) -> Result<()> {
+        let path = self.path_of(name);
+        let put = self.objects.put(&path, chunks.into_iter().collect());
         self.runtime.block_on(put).map(drop).context(WriteFailed)
     }
 
-    /// Fails unless an object of this size can be written, read and listed, within half a minute.
+    /// Checks the store by writing, reading and listing an object of size `bytes`.
+    ///
+    /// # Errors
+    /// Fails if any step fails, or after 30 seconds.
     pub fn probe(&self, bytes: usize) -> Result<()> {
-        let (store, (tell, told)) = (self.clone(), std::sync::mpsc::channel());
+        let (store, (sender, reply)) = (self.clone(), std::sync::mpsc::channel());
         std::thread::spawn(move || {
-            // Of its own: a store that locks its objects takes none twice.
+            // Use a unique name, because a store with object lock rejects overwrites.
             let name = format!("{}", jiff::Timestamp::now().as_millisecond());
             let probes = store.below(PROBES);
-            let tried = probes.write(&name, vec![vec![1; bytes].into()]);
-            let tried = tried.and_then(|()| probes.read(&name, None));
-            // As logs are listed.
-            let tried = tried.and_then(|_| probes.list_after(&name[..8]));
-            let tried = tried.and_then(|all| {
+            let result = probes.write(&name, vec![vec![1; bytes].into()]);
+            let result = result.and_then(|()| probes.read(&name, None));
+            // List with an offset, as the log archive does.
+            let result = result.and_then(|_| probes.list_after(&name[..8]));
+            let result = result.and_then(|all| {
                 all.into_iter()
                     .find(|it| it.0 == name)
-                    .context("the store does not list what it has")
+                    .context("the store's listing omits an object that was just written")
             });
-            drop(tried.is_ok().then(|| probes.remove(&name)));
-            tell.send(tried.map(drop))
+            drop(result.is_ok().then(|| probes.remove(&name)));
+            sender.send(result.map(drop))
         });
-        let told = told.recv_timeout(std::time::Duration::from_secs(30));
-        told.ok().context(
-            "the store has not answered within 30 seconds: check its endpoint, and the way there",
+        let reply = reply.recv_timeout(std::time::Duration::from_secs(30));
+        reply.ok().context(
+            "the store did not respond within 30 seconds: check its endpoint and the network",
         )?
     }
 
-    /// Removes an object, if it is there.
+    /// Deletes an object if it exists.
+    ///
+    /// # Errors
+    /// Fails if the store rejects the deletion.
     pub fn remove(&self, name: &str) -> Result<()> {
-        match self.runtime.block_on(self.objects.delete(&self.at(name))) {
+        match self
+            .runtime
+            .block_on(self.objects.delete(&self.path_of(name)))
+        {
             Err(object_store::Error::NotFound { .. }) => Ok(()),
-            done => done.context("the store does not remove"),
+            result => result.context("cannot delete from the store"),
         }
     }
 }

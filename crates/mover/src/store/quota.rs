@@ -1,7 +1,7 @@
 //! Limits how much one namespace stores.
 //!
-//! Movers do not coordinate. Each one lists the namespace's objects again after it has written a twentieth of the
-//! quota, which bounds how far concurrent movers can exceed it.
+//! Movers do not coordinate. Each one lists the namespace's objects again after it has written a
+//! twentieth of the quota, which bounds how far concurrent movers can exceed it.
 
 use std::sync::{Mutex, PoisonError};
 

@@ -1,12 +1,12 @@
-//! The mover with members that are memory, and stores that fail.
+//! Tests of the mover with in-memory members and a fault-injecting store.
 #![expect(clippy::unwrap_used, reason = "test support")]
 
 mod backups;
 mod damage;
+mod fixture;
 mod forks;
 mod gaps;
 mod logs;
 mod real_stores;
 mod sets;
 mod tenants;
-mod world;

@@ -1,4 +1,5 @@
-//! With programs of others, which `dev/test-object-stores` provides: restic, and servers that speak the protocols of S3, GCS and Azure.
+//! Tests against third-party programs, which `dev/test-object-stores` provides: restic, and S3, GCS
+//! and Azure emulators.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -17,24 +18,24 @@ use ring::hmac;
 use serde_json::json;
 use tempfile::TempDir;
 
-use crate::world::{PASSWORD, World, noise};
+use crate::fixture::{Fixture, PASSWORD, noise};
 
 #[test]
 #[ignore = "needs restic"]
-fn restic_checks_and_restores_a_repository_without_us() {
-    let (mut world, directory) = (World::new(), tempfile::tempdir().unwrap());
-    world.store = Store::directory(world.runtime.handle(), directory.path()).unwrap();
+fn restic_checks_and_restores_a_repository_without_backlot() {
+    let (mut fixture, directory) = (Fixture::new(), tempfile::tempdir().unwrap());
+    fixture.store = Store::directory(fixture.runtime.handle(), directory.path()).unwrap();
     for (name, data) in [("old", noise(1, 900_000)), ("new", noise(2, 3_000_000))] {
-        world.hold(&data);
-        world.back_up(name, 1).unwrap();
+        fixture.set_data(&data);
+        fixture.back_up(name, 1).unwrap();
     }
     // Restic must also accept a repository that a backup has repaired.
     for directory in ["data", "index", "snapshots"] {
-        for path in crate::damage::files(&world, directory) {
-            crate::damage::corrupt(&world.store, &path);
+        for path in crate::damage::files(&fixture, directory) {
+            crate::damage::corrupt(&fixture.store, &path);
         }
     }
-    world.back_up("repair", 2).unwrap();
+    fixture.back_up("repair", 2).unwrap();
     let restic = |arguments: &str| {
         let mut restic = Command::new("restic");
         restic
@@ -108,9 +109,9 @@ fn serve_s3(directory: &TempDir) -> (Server, S3) {
     (start(&mut server, address), s3)
 }
 
-/// A store with these files of a mover's pod.
+/// Opens a store with these credential files, as mounted in a mover pod.
 fn open(
-    world: &World,
+    fixture: &Fixture,
     place: &StoreLocation,
     directory: &TempDir,
     files: &[(&str, &str)],
@@ -118,57 +119,61 @@ fn open(
     for (name, content) in files {
         std::fs::write(directory.path().join(name), content).unwrap();
     }
-    Store::open(world.runtime.handle(), place, directory.path()).unwrap()
+    Store::open(fixture.runtime.handle(), place, directory.path()).unwrap()
 }
 
-fn why_not(store: &Store) -> String {
+fn list_error(store: &Store) -> String {
     backlot_mover::sentence(&store.list().unwrap_err())
 }
 
-/// Backups, the log, retention, a restore, and the list of what is there.
-fn is_a_store(world: &World) {
+/// Exercises backups, log archiving, retention, a restore and listing.
+fn exercise_store(fixture: &Fixture) {
     let data = noise(3, 2_000_000);
-    world.hold(&data);
-    world.members[0].held().leads = true;
+    fixture.set_data(&data);
+    fixture.members[0].state().is_leader = true;
     for name in ["01", "02", "03"] {
-        world.members[0].held().last = Some(name.into());
-        world.members[0]
-            .held()
+        fixture.members[0].state().last = Some(name.into());
+        fixture.members[0]
+            .state()
             .spool
             .insert(name.into(), name.into());
-        world.back_up(name, 1).unwrap();
-        archive::round(&world.site(&world.cluster()).unwrap(), None, || world.now()).unwrap();
+        fixture.back_up(name, 1).unwrap();
+        archive::round(&fixture.site(&fixture.cluster()).unwrap(), None, || {
+            fixture.now()
+        })
+        .unwrap();
     }
-    let parts = world.restore(json!({})).unwrap();
+    let parts = fixture.restore(json!({})).unwrap();
     assert!(parts[0].1 == data && parts[1].1 == b"03");
-    let snapshots = world.store.below("shop/orders/snapshots");
+    let snapshots = fixture.store.below("shop/orders/snapshots");
     assert_eq!(snapshots.list().unwrap().len(), 2);
-    assert_eq!(world.store.places().unwrap(), ["shop"]);
+    assert_eq!(fixture.store.places().unwrap(), ["shop"]);
 }
 
 #[test]
 #[ignore = "needs versitygw"]
 fn backups_and_logs_go_through_s3_over_tls() {
-    let (mut world, directory) = (World::new(), tempfile::tempdir().unwrap());
+    let (mut fixture, directory) = (Fixture::new(), tempfile::tempdir().unwrap());
     let (_server, s3) = serve_s3(&directory);
-    let store = |world: &World, s3: &S3, key| {
+    let store = |fixture: &Fixture, s3: &S3, key| {
         let keys = [("accessKeyId", "id"), ("secretAccessKey", key)];
-        open(world, &StoreLocation::S3(s3.clone()), &directory, &keys)
+        open(fixture, &StoreLocation::S3(s3.clone()), &directory, &keys)
     };
-    world.store = store(&world, &s3, "key");
-    is_a_store(&world);
-    assert!(why_not(&store(&world, &s3, "wrong")).contains("403"));
+    fixture.store = store(&fixture, &s3, "key");
+    exercise_store(&fixture);
+    assert!(list_error(&store(&fixture, &s3, "wrong")).contains("403"));
     let endpoint = Some("http://169.254.169.254".into());
     assert!(
-        why_not(&store(&world, &S3 { endpoint, ..s3 }, "key")).contains("no address of a store")
+        list_error(&store(&fixture, &S3 { endpoint, ..s3 }, "key"))
+            .contains("link-local or metadata service address")
     );
 }
 
-/// Answers one request as Amazon's STS would, with the keys of the server; returns what was asked.
-fn give_keys(listener: &TcpListener) -> String {
+/// Serves one AWS STS request with the S3 server's keys, and returns the request head.
+fn serve_sts(listener: &TcpListener) -> String {
     let (mut stream, _) = listener.accept().unwrap();
     let lines = BufReader::new(&stream).lines().map(Result::unwrap);
-    let asked = lines.take_while(|line| !line.is_empty()).collect();
+    let request = lines.take_while(|line| !line.is_empty()).collect();
     let body = "<AssumeRoleWithWebIdentityResponse><AssumeRoleWithWebIdentityResult><Credentials>\
         <AccessKeyId>id</AccessKeyId><SecretAccessKey>key</SecretAccessKey><SessionToken></SessionToken>\
         <Expiration>2999-01-01T00:00:00Z</Expiration>\
@@ -179,35 +184,35 @@ fn give_keys(listener: &TcpListener) -> String {
         "HTTP/1.1 200 OK\r\ncontent-length: {length}\r\n\r\n{body}"
     )
     .unwrap();
-    asked
+    request
 }
 
 #[test]
 #[ignore = "needs versitygw"]
 fn a_token_of_the_pod_is_exchanged_for_keys() {
-    let (world, directory) = (World::new(), tempfile::tempdir().unwrap());
+    let (fixture, directory) = (Fixture::new(), tempfile::tempdir().unwrap());
     let (_server, mut s3) = serve_s3(&directory);
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     s3.identity = Some(Identity {
         role: "keeper".into(),
         endpoint: Some(format!("http://{}", listener.local_addr().unwrap())),
     });
-    let service = std::thread::spawn(move || give_keys(&listener));
+    let service = std::thread::spawn(move || serve_sts(&listener));
     let store = open(
-        &world,
+        &fixture,
         &StoreLocation::S3(s3),
         &directory,
         &[("token", "who-i-am")],
     );
     store.write("object", vec!["content".into()]).unwrap();
-    let asked = service.join().unwrap();
+    let request = service.join().unwrap();
     assert!(
-        asked.contains("RoleArn=keeper") && asked.contains("Token=who-i-am"),
-        "{asked}"
+        request.contains("RoleArn=keeper") && request.contains("Token=who-i-am"),
+        "{request}"
     );
 }
 
-/// The library makes no containers (Azure's "Authorize with Shared Key").
+/// Creates a container with Shared Key authorization, because `object_store` cannot create one.
 fn make_container(address: SocketAddr, key: &[u8]) {
     let date = jiff::Timestamp::now().strftime("%a, %d %b %Y %T GMT");
     let headers = format!("x-ms-date:{date}\nx-ms-version:2023-11-03\n");
@@ -221,18 +226,18 @@ fn make_container(address: SocketAddr, key: &[u8]) {
          authorization: SharedKey acme:{}\n\n",
         BASE64.encode(signature)
     );
-    let (mut stream, mut answer) = (TcpStream::connect(address).unwrap(), String::new());
+    let (mut stream, mut response) = (TcpStream::connect(address).unwrap(), String::new());
     stream
         .write_all(request.replace('\n', "\r\n").as_bytes())
         .unwrap();
-    stream.read_to_string(&mut answer).unwrap();
-    assert!(answer.contains(" 201 "), "{answer}");
+    stream.read_to_string(&mut response).unwrap();
+    assert!(response.contains(" 201 "), "{response}");
 }
 
 #[test]
 #[ignore = "needs azurite"]
 fn backups_and_logs_go_through_azure() {
-    let (mut world, directory) = (World::new(), tempfile::tempdir().unwrap());
+    let (mut fixture, directory) = (Fixture::new(), tempfile::tempdir().unwrap());
     let (address, key) = (free_address(), BASE64.encode("key"));
     let mut server = Command::new("azurite-blob");
     server.env("AZURITE_ACCOUNTS", format!("acme:{key}"));
@@ -251,15 +256,15 @@ fn backups_and_logs_go_through_azure() {
         endpoint: Some(format!("http://{address}/acme")),
         identity: None,
     });
-    world.store = open(&world, &place, &directory, &[("accountKey", &key)]);
-    is_a_store(&world);
-    let wrong = open(&world, &place, &directory, &[("accountKey", "d3Jvbmc=")]);
-    assert!(why_not(&wrong).contains("403"));
+    fixture.store = open(&fixture, &place, &directory, &[("accountKey", &key)]);
+    exercise_store(&fixture);
+    let wrong = open(&fixture, &place, &directory, &[("accountKey", "d3Jvbmc=")]);
+    assert!(list_error(&wrong).contains("403"));
 }
 
-/// Stands before a store: answers each POST as a token service, and hands the rest on. Keeps all heads, and the bodies of
-/// the former.
-fn gate(store: Option<SocketAddr>, address: SocketAddr) -> Arc<Mutex<String>> {
+/// Starts a proxy that handles each POST as a token service and forwards other requests to the
+/// store. Records all request heads, and the bodies of the requests that it handles itself.
+fn token_proxy(store: Option<SocketAddr>, address: SocketAddr) -> Arc<Mutex<String>> {
     let (listener, seen) = (
         TcpListener::bind(address).unwrap(),
         Arc::<Mutex<String>>::default(),
@@ -284,24 +289,24 @@ fn gate(store: Option<SocketAddr>, address: SocketAddr) -> Arc<Mutex<String>> {
             )
             .unwrap();
         };
-        // The emulator takes an upload of the XML API only for one to a signed URL.
+        // The emulator accepts XML API uploads only to signed URLs.
         if head[0].starts_with("PUT") {
             head[0] = head[0].replace(" HTTP", "?X-Goog-Algorithm=any HTTP");
         }
         let mut store = TcpStream::connect(store).unwrap();
         write!(store, "{}\r\nconnection: close\r\n\r\n", head.join("\r\n")).unwrap();
         store.write_all(&body).unwrap();
-        let mut answer = BufReader::new(store);
+        let mut response = BufReader::new(store);
         let mut status = String::new();
-        answer.read_line(&mut status).unwrap();
-        // And it answers one without the header that Google's does.
+        response.read_line(&mut status).unwrap();
+        // Unlike GCS, the emulator returns no `etag` header for an upload.
         let tag = if head[0].starts_with("PUT") {
             "etag: 1\r\n"
         } else {
             ""
         };
         write!(stream, "{status}{tag}").unwrap();
-        drop(std::io::copy(&mut answer, &mut stream));
+        drop(std::io::copy(&mut response, &mut stream));
     };
     std::thread::spawn(move || listener.incoming().map_while(Result::ok).for_each(serve));
     seen
@@ -310,7 +315,7 @@ fn gate(store: Option<SocketAddr>, address: SocketAddr) -> Arc<Mutex<String>> {
 #[test]
 #[ignore = "needs fake-gcs-server and openssl"]
 fn backups_and_logs_go_through_gcs_with_a_key_or_a_token_of_the_pod() {
-    let (mut world, directory) = (World::new(), tempfile::tempdir().unwrap());
+    let (mut fixture, directory) = (Fixture::new(), tempfile::tempdir().unwrap());
     let (address, front) = (free_address(), free_address());
     std::fs::create_dir_all(directory.path().join("data/vault")).unwrap();
     let mut server = Command::new("fake-gcs-server");
@@ -321,7 +326,10 @@ fn backups_and_logs_go_through_gcs_with_a_key_or_a_token_of_the_pod() {
     server
         .args(arguments.split(' '))
         .arg(directory.path().join("data"));
-    let (_server, seen) = (start(&mut server, address), gate(Some(address), front));
+    let (_server, seen) = (
+        start(&mut server, address),
+        token_proxy(Some(address), front),
+    );
     let endpoint = Some(format!("http://{front}"));
     let mut gcs = Gcs {
         bucket: "vault".into(),
@@ -334,19 +342,19 @@ fn backups_and_logs_go_through_gcs_with_a_key_or_a_token_of_the_pod() {
         .output()
         .unwrap();
     let key = json!({"private_key": String::from_utf8(key.stdout).unwrap(), "private_key_id": "1", "client_email": "a@b"});
-    world.store = open(
-        &world,
+    fixture.store = open(
+        &fixture,
         &StoreLocation::Gcs(gcs.clone()),
         &directory,
         &[("serviceAccountKey", &key.to_string())],
     );
-    is_a_store(&world);
+    exercise_store(&fixture);
     assert!(seen.lock().unwrap().contains("authorization: Bearer ey"));
 
     let provider = "projects/1/pool".into();
     gcs.identity = Some(GcsIdentity { provider, endpoint });
     let store = open(
-        &world,
+        &fixture,
         &StoreLocation::Gcs(gcs),
         &directory,
         &[("token", "who-i-am")],
@@ -365,8 +373,12 @@ fn backups_and_logs_go_through_gcs_with_a_key_or_a_token_of_the_pod() {
 
 #[test]
 fn a_token_of_the_pod_is_exchanged_for_one_of_azure() {
-    let (world, directory, address) = (World::new(), tempfile::tempdir().unwrap(), free_address());
-    let (seen, endpoint) = (gate(None, address), Some(format!("http://{address}")));
+    let (fixture, directory, address) =
+        (Fixture::new(), tempfile::tempdir().unwrap(), free_address());
+    let (seen, endpoint) = (
+        token_proxy(None, address),
+        Some(format!("http://{address}")),
+    );
     let place = StoreLocation::Azure(Azure {
         account: "acme".into(),
         container: "vault".into(),
@@ -378,7 +390,7 @@ fn a_token_of_the_pod_is_exchanged_for_one_of_azure() {
             endpoint,
         }),
     });
-    let store = open(&world, &place, &directory, &[("token", "who-i-am")]);
+    let store = open(&fixture, &place, &directory, &[("token", "who-i-am")]);
     store.write("object", vec!["content".into()]).unwrap();
     let seen = seen.lock().unwrap();
     for part in [

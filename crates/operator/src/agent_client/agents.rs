@@ -1,8 +1,8 @@
-//! Members' agents as the operator sees them: one held watch to each, calls when there is something
-//! to say.
+//! The operator's client for member agents: one long-lived status watch per member, and calls on
+//! demand.
 //!
-//! Invariants: a member whose watch is not open now is [`Observed::Unknown`]; what it said before is
-//! not passed on as present. News is a report with another revision, nothing else.
+//! Invariants: a member without an open watch is [`Observed::Unknown`]; its last report is never
+//! returned as current. A report counts as a change only if its revision or boot ID differs.
 
 use std::collections::HashMap;
 use std::future::Future;
@@ -27,51 +27,60 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use crate::agent_client::calls::Calls;
-use crate::agent_client::connection::{CallError, Identity, LONGEST_REPORT, Peer};
+use crate::agent_client::connection::{CallError, Identity, MAX_REPORT_BYTES, Peer};
 use crate::security::pki;
 
-/// First pause after a watch broke; doubles up to [`LONGEST_PAUSE`].
-const FIRST_PAUSE: Duration = Duration::from_millis(250);
-/// Longest pause between two tries to watch an agent.
-const LONGEST_PAUSE: Duration = Duration::from_secs(5);
-/// Time that the members of a Database have to answer a process that has just begun to follow it.
-/// Until then a silent one is not known yet; later it is unhealthy.
-const ACQUAINTANCE: Duration = Duration::from_secs(10);
-/// How much more for each Database that is followed: a new process greets all their members at once.
-const GREETING: Duration = Duration::from_millis(5);
-/// Entries of an operation's output that decisions read (`engineId`, of `found` and `join`).
-const READ_OUTPUT: &str = "engineId";
+/// Initial delay before a broken watch is reopened. Doubles up to [`MAX_BACKOFF`].
+const INITIAL_BACKOFF: Duration = Duration::from_millis(250);
+/// Maximum delay between two attempts to watch an agent.
+const MAX_BACKOFF: Duration = Duration::from_secs(5);
+/// Time that members have to report after this process starts watching their Database. Until then,
+/// a member without a report is unknown. Afterwards it is unhealthy.
+const INITIAL_REPORT_TIMEOUT: Duration = Duration::from_secs(10);
+/// Added to [`INITIAL_REPORT_TIMEOUT`] per watched Database, because a new process connects to all
+/// members at once.
+const EXTRA_TIME_PER_DATABASE: Duration = Duration::from_millis(5);
+/// The only key of an operation's output that planning reads. `found` and `join` return it.
+const RETAINED_OUTPUT_KEY: &str = "engineId";
 
 /// How to reach the members of one cluster.
 #[derive(Clone, Debug)]
 pub struct Access {
-    /// Identity of the cluster, part of every name.
+    /// UID of the cluster, which is part of every certificate name.
     pub cluster_uid: String,
     /// The cluster's Secret, with the operator's keys.
     pub secret: Shared<Secret>,
-    /// Members and their present addresses.
+    /// Name and current IP address of each member.
     pub members: Vec<(String, String)>,
 }
 
-/// The operator's side of the agents' interface; tests put members in memory behind it.
+/// Client interface to member agents. Tests implement it with in-memory members.
 pub trait Agents: Send + Sync + 'static {
-    /// Watches these members of a Database, and no others of it.
+    /// Watches the members in `access`, and stops watching other members of the Database.
     fn follow(&self, key: &Key, access: &Access);
     /// Stops watching a Database's members.
     fn forget(&self, key: &Key);
-    /// The last report over the watch that is open now.
+    /// Returns the member's latest report from the watch that is currently open.
     fn observe(&self, key: &Key, member: &str) -> Observed<MemberStatus>;
-    /// Whether every member has been heard of since this process follows the Database, or had time
-    /// enough for it: before, silence says nothing about a member.
-    fn is_acquainted(&self, key: &Key) -> bool;
-    /// Gives a member a view.
+    /// Whether every member has reported since this process started watching the Database, or the
+    /// initial timeout has expired. Until then, a missing report does not indicate a failure.
+    fn has_initial_reports(&self, key: &Key) -> bool;
+    /// Sends a cluster view to a member.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the agent is unreachable, rejects the view, or has not responded yet.
     fn put_view(
         &self,
         key: &Key,
         member: &str,
         view: &SignedView,
     ) -> impl Future<Output = Result<(), CallError>> + Send;
-    /// Asks a member for an operation.
+    /// Requests an operation from a member.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the agent is unreachable, rejects the request, or has not responded yet.
     fn operate(
         &self,
         key: &Key,
@@ -80,28 +89,29 @@ pub trait Agents: Send + Sync + 'static {
     ) -> impl Future<Output = Result<OperationReport, CallError>> + Send;
 }
 
-type News = Arc<dyn Fn(&Key) + Send + Sync>;
+type ChangeCallback = Arc<dyn Fn(&Key) + Send + Sync>;
 
-/// Agents over the network.
+/// Implementation of [`Agents`] over the network.
 pub struct NetworkAgents {
     clusters: Mutex<HashMap<Key, Cluster>>,
-    news: News,
+    on_change: ChangeCallback,
 }
 
 struct Cluster {
-    /// The certificates that `identity` was made from: members' entries in the Secret come and go.
+    /// The certificates from which `identity` was built. Changes to other entries of the Secret do
+    /// not require new connections.
     certificate: Vec<u8>,
     identity: Identity,
     since: Instant,
-    /// Number of acts that its members were asked for.
-    acts: Arc<AtomicU64>,
+    /// Number of mutating requests sent to the members. Invalidates cached query results.
+    mutation_count: Arc<AtomicU64>,
     members: HashMap<String, Member>,
 }
 
 struct Member {
     peer: Peer,
     calls: Calls,
-    /// Those about declared objects, which may be many and slow, and must keep no view from it.
+    /// Calls for DatabaseObjects. They can be numerous and slow, and must not delay views.
     object_calls: Calls,
     /// The last report over the open watch; `None` before the first.
     status: Arc<Mutex<Option<Observed<MemberStatus>>>>,
@@ -121,11 +131,12 @@ impl Drop for Member {
 }
 
 impl NetworkAgents {
-    /// `news` is called whenever a member of a Database reports something new or is lost.
-    pub fn new(news: impl Fn(&Key) + Send + Sync + 'static) -> Self {
+    /// Creates the client. `on_change` is called when a member's status changes, its watch breaks,
+    /// or a late response arrives.
+    pub fn new(on_change: impl Fn(&Key) + Send + Sync + 'static) -> Self {
         Self {
             clusters: Mutex::default(),
-            news: Arc::new(news),
+            on_change: Arc::new(on_change),
         }
     }
 
@@ -141,44 +152,45 @@ impl NetworkAgents {
         self.clusters.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Asks a member to act or, with a `question`, for something that it only reads. What it read is
-    /// worth nothing once anybody was asked to act.
+    /// Sends a mutating request or, if `request_key` is set, a read-only query. A mutating request
+    /// to any member of the cluster invalidates the cached results of earlier queries.
     async fn call<T: DeserializeOwned>(
         &self,
         key: &Key,
         member: &str,
         (method, path): (Method, &'static str),
         body: Vec<u8>,
-        (question, is_about_object): (Option<String>, bool),
+        (request_key, is_about_object): (Option<String>, bool),
     ) -> Result<T, CallError> {
         let known = self.lock().get(key).and_then(|cluster| {
             let known = cluster.members.get(member)?;
-            let acts = Arc::clone(&cluster.acts);
+            let mutation_count = Arc::clone(&cluster.mutation_count);
             let calls = if is_about_object {
                 &known.object_calls
             } else {
                 &known.calls
             };
-            Some((known.peer.clone(), calls.clone(), acts))
+            Some((known.peer.clone(), calls.clone(), mutation_count))
         });
-        let (peer, calls, acts) = known.ok_or_else(|| CallError::Connect {
+        let (peer, calls, mutation_count) = known.ok_or_else(|| CallError::Connect {
             address: member.to_owned(),
-            why: "it has no address".to_owned(),
+            why: "the member has no IP address".to_owned(),
         })?;
-        let is_act = question.is_none();
-        let question = question.map_or_else(
+        let is_mutation = request_key.is_none();
+        let request_key = request_key.map_or_else(
             || String::from_utf8_lossy(&body).into_owned(),
-            |question| format!("{} {question}", acts.load(Ordering::Relaxed)),
+            |request_key| format!("{} {request_key}", mutation_count.load(Ordering::Relaxed)),
         );
         let call = async move {
-            acts.fetch_add(u64::from(is_act), Ordering::Relaxed);
-            peer.call::<Value>(method, path, body, LONGEST_REPORT).await
+            mutation_count.fetch_add(u64::from(is_mutation), Ordering::Relaxed);
+            peer.call::<Value>(method, path, body, MAX_REPORT_BYTES)
+                .await
         };
-        let (news, database) = (Arc::clone(&self.news), key.clone());
-        let answer = calls.ask(question, is_act, call, move || news(&database));
+        let (on_change, database) = (Arc::clone(&self.on_change), key.clone());
+        let answer = calls.send(request_key, is_mutation, call, move || on_change(&database));
         serde_json::from_value(answer.await?).map_err(|error| CallError::Lost {
             path: path.to_owned(),
-            why: format!("unreadable answer: {error}"),
+            why: format!("invalid response: {error}"),
         })
     }
 }
@@ -197,7 +209,7 @@ impl Agents for NetworkAgents {
             let identity = match Identity::of(&access.secret) {
                 Ok(identity) => identity,
                 Err(error) => {
-                    tracing::warn!(database = %key, error, "unreadable keys");
+                    tracing::warn!(database = %key, %error, "cannot load the operator's keys from the cluster Secret");
                     clusters.remove(key);
                     return;
                 }
@@ -206,7 +218,7 @@ impl Agents for NetworkAgents {
                 certificate,
                 identity,
                 since: Instant::now(),
-                acts: Arc::default(),
+                mutation_count: Arc::default(),
                 members: HashMap::new(),
             };
             clusters.insert(key.clone(), cluster);
@@ -231,7 +243,7 @@ impl Agents for NetworkAgents {
                 peer.clone(),
                 key.clone(),
                 Arc::clone(&status),
-                Arc::clone(&self.news),
+                Arc::clone(&self.on_change),
             ));
             let followed = Member {
                 peer,
@@ -259,18 +271,19 @@ impl Agents for NetworkAgents {
         })
     }
 
-    fn is_acquainted(&self, key: &Key) -> bool {
+    fn has_initial_reports(&self, key: &Key) -> bool {
         let clusters = self.lock();
-        let crowd = u32::try_from(clusters.len()).unwrap_or(u32::MAX);
-        let patience = ACQUAINTANCE + GREETING.saturating_mul(crowd);
+        let database_count = u32::try_from(clusters.len()).unwrap_or(u32::MAX);
+        let timeout =
+            INITIAL_REPORT_TIMEOUT + EXTRA_TIME_PER_DATABASE.saturating_mul(database_count);
         clusters.get(key).is_none_or(|cluster| {
-            let has_answered = |member: &Member| {
+            let has_reported = |member: &Member| {
                 let status = member.status();
                 status
                     .as_ref()
                     .is_some_and(|status| status.known().is_some())
             };
-            cluster.since.elapsed() >= patience || cluster.members.values().all(has_answered)
+            cluster.since.elapsed() >= timeout || cluster.members.values().all(has_reported)
         })
     }
 
@@ -288,8 +301,8 @@ impl Agents for NetworkAgents {
         request: &OperationRequest,
     ) -> Result<OperationReport, CallError> {
         let body = serde_json::to_vec(request).unwrap_or_default();
-        // Each question has an id of its own.
-        let question = (request.reason == CallReason::Poll)
+        // Every query has a unique ID, so repeated queries are matched by action and parameters.
+        let request_key = (request.reason == CallReason::Poll)
             .then(|| format!("{:?} {:?}", request.act, request.params));
         let to = (Method::POST, "/v1/operations");
         self.call(
@@ -297,7 +310,7 @@ impl Agents for NetworkAgents {
             member,
             to,
             body,
-            (question, request.act == Act::Verb(Verb::Object)),
+            (request_key, request.act == Act::Verb(Verb::Object)),
         )
         .await
     }
@@ -313,9 +326,9 @@ pub fn endpoint(address: &str) -> String {
     }
 }
 
-/// Whether `next` says something that decisions may depend on. Agents repeat their report every
-/// minute, and raise its revision with every change that matters.
-fn is_news(present: Option<&Observed<MemberStatus>>, next: &Observed<MemberStatus>) -> bool {
+/// Whether `next` differs in a way that can affect planning. Agents repeat their report every
+/// minute, and increment its revision on every relevant change.
+fn has_changed(present: Option<&Observed<MemberStatus>>, next: &Observed<MemberStatus>) -> bool {
     let version = |status: &MemberStatus| (status.boot_id.clone(), status.revision);
     match present {
         Some(present) => present.known().map(version) != next.known().map(version),
@@ -323,12 +336,13 @@ fn is_news(present: Option<&Observed<MemberStatus>>, next: &Observed<MemberStatu
     }
 }
 
-/// Drops of a report what no decision reads: a member may say a lot.
-fn slim(mut report: MemberStatus) -> MemberStatus {
+/// Removes the operation output that planning does not read, because it can be large.
+fn strip_output(mut report: MemberStatus) -> MemberStatus {
     for operation in &mut report.operations {
         let output = operation.result.output.take();
-        let read = output.and_then(|mut output| output.get_mut(READ_OUTPUT).map(Value::take));
-        operation.result.output = read.map(|value| serde_json::json!({READ_OUTPUT: value}));
+        let read =
+            output.and_then(|mut output| output.get_mut(RETAINED_OUTPUT_KEY).map(Value::take));
+        operation.result.output = read.map(|value| serde_json::json!({RETAINED_OUTPUT_KEY: value}));
     }
     report
 }
@@ -337,29 +351,29 @@ async fn watch(
     peer: Peer,
     key: Key,
     status: Arc<Mutex<Option<Observed<MemberStatus>>>>,
-    news: News,
+    on_change: ChangeCallback,
 ) {
     let put = |value| {
         let mut present = status.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_news = is_news(present.as_ref(), &value);
+        let has_changed = has_changed(present.as_ref(), &value);
         *present = Some(value);
         drop(present);
-        if is_news {
-            news(&key);
+        if has_changed {
+            on_change(&key);
         }
     };
-    let mut pause = FIRST_PAUSE;
+    let mut backoff = INITIAL_BACKOFF;
     loop {
         let error = peer
             .watch("/v1/watch", |report| {
-                pause = FIRST_PAUSE;
-                put(Observed::Known(slim(report)));
+                backoff = INITIAL_BACKOFF;
+                put(Observed::Known(strip_output(report)));
             })
             .await;
         tracing::debug!(database = %key, peer = %peer.name, %error, "watch ended");
         put(Observed::Unknown(error.to_string()));
-        tokio::time::sleep(pause).await;
-        pause = (pause * 2).min(LONGEST_PAUSE);
+        tokio::time::sleep(backoff).await;
+        backoff = (backoff * 2).min(MAX_BACKOFF);
     }
 }
 
@@ -382,20 +396,24 @@ mod tests {
     }
 
     #[test]
-    fn a_repeated_report_is_no_news_however_far_its_engine_has_written() {
+    fn a_report_with_the_same_revision_is_not_a_change() {
         let first = Observed::Known(report(1, 100));
-        assert!(is_news(None, &first));
-        assert!(!is_news(Some(&first), &Observed::Known(report(1, 200))));
-        assert!(is_news(Some(&first), &Observed::Known(report(2, 100))));
+        assert!(has_changed(None, &first));
+        assert!(!has_changed(Some(&first), &Observed::Known(report(1, 200))));
+        assert!(has_changed(Some(&first), &Observed::Known(report(2, 100))));
         let lost = Observed::Unknown("closed".to_owned());
-        assert!(is_news(Some(&first), &lost));
+        assert!(has_changed(Some(&first), &lost));
         let refused = Observed::Unknown("refused".to_owned());
-        assert!(!is_news(Some(&lost), &refused));
+        assert!(!has_changed(Some(&lost), &refused));
     }
 
     #[test]
-    fn of_an_operations_output_only_what_decisions_read_is_kept() {
-        let kept = slim(report(1, 100)).operations.remove(0).result.output;
+    fn unused_operation_output_is_removed() {
+        let kept = strip_output(report(1, 100))
+            .operations
+            .remove(0)
+            .result
+            .output;
         assert_eq!(kept, Some(json!({"engineId": "7"})));
     }
 
@@ -428,9 +446,9 @@ mod tests {
     #[tokio::test]
     async fn a_member_that_hangs_is_not_waited_for() {
         let (key, agents) = (Key::global("orders"), NetworkAgents::new(|_| {}));
-        // Takes connections and never says a word.
+        // Accepts connections and never responds.
         let address = "127.0.71.1";
-        let _door = std::net::TcpListener::bind(endpoint(address)).unwrap();
+        let _listener = std::net::TcpListener::bind(endpoint(address)).unwrap();
         agents.follow(&key, &access(address));
         let view = SignedView {
             payload: String::new(),
@@ -447,8 +465,8 @@ mod tests {
         let key = Key::global("orders");
         let agents = NetworkAgents::new(|_| {});
         agents.follow(&key, &access("127.0.0.1"));
-        assert!(!agents.is_acquainted(&key));
-        tokio::time::sleep(ACQUAINTANCE + GREETING).await;
-        assert!(agents.is_acquainted(&key));
+        assert!(!agents.has_initial_reports(&key));
+        tokio::time::sleep(INITIAL_REPORT_TIMEOUT + EXTRA_TIME_PER_DATABASE).await;
+        assert!(agents.has_initial_reports(&key));
     }
 }

@@ -1,5 +1,5 @@
-//! Calls of one member. A member that is slow or hangs holds up nobody who works on other databases:
-//! a reconcile goes on without its answer, and the next one has it.
+//! Tracks slow calls to one member, so that an unresponsive member does not block a worker. A
+//! reconcile continues without the response, and a later reconcile picks it up.
 
 use std::collections::HashMap;
 use std::future::Future;
@@ -11,23 +11,23 @@ use tokio::time::{Instant, timeout};
 
 use crate::agent_client::connection::CallError;
 
-/// Time that a reconcile waits for an answer.
-const PATIENCE: Duration = Duration::from_millis(100);
-/// Time for which a late answer is kept for who asks the same again.
-const KEPT: Duration = Duration::from_secs(10);
+/// How long a reconcile waits for a response.
+const RESPONSE_WAIT: Duration = Duration::from_millis(100);
+/// How long a late response is cached for a repetition of the same request.
+const LATE_RESPONSE_TTL: Duration = Duration::from_secs(10);
 
-type Answer = Result<Value, CallError>;
+type Response = Result<Value, CallError>;
 
-/// A call that took too long.
+/// A call that exceeded [`RESPONSE_WAIT`].
 enum LateCall {
-    UnderWay,
-    Answered { at: Instant, answer: Answer },
+    InFlight,
+    Completed { at: Instant, response: Response },
 }
 
-/// By what was asked.
+/// Late calls by request key.
 type Late = HashMap<String, LateCall>;
 
-/// Calls of one member that took too long.
+/// The calls to one member that exceeded [`RESPONSE_WAIT`].
 #[derive(Clone, Default)]
 pub(crate) struct Calls(Arc<Mutex<Late>>);
 
@@ -36,45 +36,48 @@ impl Calls {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The answer to `question`, if it is there soon; `news` is called when a late one has come, which is
-    /// given `once` or for a while. A member that owes an answer is asked for nothing else.
-    pub(crate) async fn ask(
+    /// Returns the cached response for `request_key`, or runs `call`.
+    ///
+    /// A slow call returns [`CallError::Late`] and continues in the background. No other request is
+    /// sent until it completes. Then `notify` is called, and the response is cached for
+    /// [`LATE_RESPONSE_TTL`]. With `is_single_use`, it is returned only once.
+    pub(crate) async fn send(
         &self,
-        question: String,
-        once: bool,
-        call: impl Future<Output = Answer> + Send + 'static,
-        news: impl FnOnce() + Send + 'static,
-    ) -> Answer {
+        request_key: String,
+        is_single_use: bool,
+        call: impl Future<Output = Response> + Send + 'static,
+        notify: impl FnOnce() + Send + 'static,
+    ) -> Response {
         {
             let mut late = self.lock();
             late.retain(|_, call| match call {
-                LateCall::UnderWay => true,
-                LateCall::Answered { at, .. } => at.elapsed() < KEPT,
+                LateCall::InFlight => true,
+                LateCall::Completed { at, .. } => at.elapsed() < LATE_RESPONSE_TTL,
             });
-            if let Some(LateCall::Answered { answer, .. }) = late.get(&question) {
-                let answer = answer.clone();
-                if once {
-                    late.remove(&question);
+            if let Some(LateCall::Completed { response, .. }) = late.get(&request_key) {
+                let response = response.clone();
+                if is_single_use {
+                    late.remove(&request_key);
                 }
-                return answer;
+                return response;
             }
-            if late.values().any(|call| matches!(call, LateCall::UnderWay)) {
+            if late.values().any(|call| matches!(call, LateCall::InFlight)) {
                 return Err(CallError::Late);
             }
         }
         let mut call = Box::pin(call);
-        if let Ok(answer) = timeout(PATIENCE, &mut call).await {
-            return answer;
+        if let Ok(response) = timeout(RESPONSE_WAIT, &mut call).await {
+            return response;
         }
-        self.lock().insert(question.clone(), LateCall::UnderWay);
+        self.lock().insert(request_key.clone(), LateCall::InFlight);
         let calls = self.clone();
         tokio::spawn(async move {
-            let answer = call.await;
+            let response = call.await;
             let at = Instant::now();
             calls
                 .lock()
-                .insert(question, LateCall::Answered { at, answer });
-            news();
+                .insert(request_key, LateCall::Completed { at, response });
+            notify();
         });
         Err(CallError::Late)
     }
@@ -87,33 +90,39 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_late_answer_holds_nobody_up_and_is_there_for_the_next() {
-        let (calls, news) = (Calls::default(), Arc::new(AtomicUsize::new(0)));
-        let ask = async |question: &str, once, seconds| {
-            let (began, told) = (Instant::now(), Arc::clone(&news));
-            let answer = question.to_uppercase();
+    async fn a_late_response_does_not_block_and_is_returned_on_retry() {
+        let (calls, notify) = (Calls::default(), Arc::new(AtomicUsize::new(0)));
+        let send = async |request_key: &str, is_single_use, seconds| {
+            let (began, notifications) = (Instant::now(), Arc::clone(&notify));
+            let response = request_key.to_uppercase();
             let call = async move {
                 tokio::time::sleep(Duration::from_secs(seconds)).await;
-                Ok(Value::from(answer))
+                Ok(Value::from(response))
             };
-            let tell = move || {
-                told.fetch_add(1, Ordering::Relaxed);
+            let on_response = move || {
+                notifications.fetch_add(1, Ordering::Relaxed);
             };
-            let answer = calls.ask(question.to_owned(), once, call, tell).await;
-            assert!(began.elapsed() <= PATIENCE);
-            answer.ok()
+            let response = calls
+                .send(request_key.to_owned(), is_single_use, call, on_response)
+                .await;
+            assert!(began.elapsed() <= RESPONSE_WAIT);
+            response.ok()
         };
-        assert_eq!(ask("a", false, 0).await, Some("A".into()));
-        for once in [false, true] {
-            assert_eq!(ask("a", once, 5).await, None);
-            assert_eq!(ask("b", once, 0).await, None, "it owes an answer");
+        assert_eq!(send("a", false, 0).await, Some("A".into()));
+        for is_single_use in [false, true] {
+            assert_eq!(send("a", is_single_use, 5).await, None);
+            assert_eq!(
+                send("b", is_single_use, 0).await,
+                None,
+                "a call is still in flight"
+            );
             tokio::time::sleep(Duration::from_secs(5)).await;
-            assert_eq!(ask("a", once, 5).await, Some("A".into()));
-            assert_eq!(ask("b", once, 0).await, Some("B".into()));
-            let again = ask("a", once, 5).await;
-            assert_eq!(again.is_none(), once);
-            tokio::time::sleep(KEPT).await;
+            assert_eq!(send("a", is_single_use, 5).await, Some("A".into()));
+            assert_eq!(send("b", is_single_use, 0).await, Some("B".into()));
+            let again = send("a", is_single_use, 5).await;
+            assert_eq!(again.is_none(), is_single_use);
+            tokio::time::sleep(LATE_RESPONSE_TTL).await;
         }
-        assert_eq!(news.load(Ordering::Relaxed), 3);
+        assert_eq!(notify.load(Ordering::Relaxed), 3);
     }
 }

@@ -1,9 +1,8 @@
-//! A connection to one agent: HTTP/1.1 over mutual TLS 1.3. Who answers is decided by the name in
-//! its certificate, never by the address. Every call has a deadline; a call that fails changes
-//! nothing here.
+//! Connections to one agent: HTTP/1.1 over mutual TLS 1.3. The agent is identified by the name in
+//! its certificate, never by its address. Every call has a timeout.
 //!
-//! A node that loses power says nothing: the kernel asks silent peers whether they live, so that a
-//! watch breaks [`PEER_SILENCE`] after the last sign of life, without a byte of ours.
+//! A node that loses power does not close its connections. TCP keepalive detects this without
+//! application traffic, and ends a watch [`DEAD_PEER_TIMEOUT`] after the last packet.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,28 +28,28 @@ use tokio_rustls::client::TlsStream;
 
 use crate::security::pki;
 
-/// Deadline of a connection's TCP handshake, and again of its TLS handshake.
-const CONNECT: Duration = Duration::from_secs(3);
-/// TLS handshakes at the same time. All of a new process's at once would take longer than each of them
-/// has, fail together, and begin again.
+/// Timeout for the TCP handshake and, separately, for the TLS handshake.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// Limits concurrent TLS handshakes. Without a limit, the handshakes of a new process would all
+/// time out and be retried together.
 static HANDSHAKES: Semaphore = Semaphore::const_new(256);
-/// Deadline of a call.
-const CALL: Duration = Duration::from_secs(10);
-/// Time for which the connection of a call is kept for others: what members are told comes in bursts.
-const KEPT: Duration = Duration::from_secs(5);
-/// Longest answer of a member and longest line of its watch that are read, in bytes: a report is a few
-/// KiB, and as values it takes sixteen times the memory of its text.
-pub const LONGEST_REPORT: usize = 256 << 10;
-/// Longest answer with a manifest, which may have 1 MiB of YAML.
-pub const LONGEST_MANIFEST: usize = 4 << 20;
-/// What is read of a watch at once, in bytes.
+/// Timeout for the response headers and, separately, for the response body.
+const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a connection is kept for reuse. Calls to a member come in bursts.
+const CONNECTION_TTL: Duration = Duration::from_secs(5);
+/// Maximum size of a response or a watch line, in bytes. A report is usually a few KiB, and takes
+/// sixteen times as much memory once parsed.
+pub const MAX_REPORT_BYTES: usize = 256 << 10;
+/// Maximum size of a manifest response, in bytes. A manifest may contain 1 MiB of YAML.
+pub const MAX_MANIFEST_BYTES: usize = 4 << 20;
+/// Size of a watch's read buffer, in bytes.
 const WATCH_BUFFER: usize = 1 << 10;
-/// Time after which a peer whose kernel does not answer counts as gone. This is how soon the death
-/// of a node is noticed.
-pub const PEER_SILENCE: Duration = Duration::from_secs(6);
-/// Silence of an agent whose kernel answers, after which its watch is given up; agents send a line a
-/// minute.
-const WATCH_SILENCE: Duration = Duration::from_secs(90);
+/// Time after which a peer that acknowledges no packets is disconnected. Determines how quickly a
+/// node failure is detected.
+pub const DEAD_PEER_TIMEOUT: Duration = Duration::from_secs(6);
+/// Time without a report after which a watch is closed even though TCP is healthy. Agents send a
+/// line every minute.
+const WATCH_IDLE_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Why a call failed.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -60,36 +59,37 @@ pub enum CallError {
     Connect {
         /// Address and port.
         address: String,
-        /// Why.
+        /// Cause of the failure.
         why: String,
     },
-    /// The call broke off or took too long: whether it was carried out is unknown.
-    #[error("no answer to {path}: {why}")]
+    /// The call was interrupted or timed out. The agent may or may not have executed it.
+    #[error("no response to {path}: {why}")]
     Lost {
         /// Path of the call.
         path: String,
-        /// Why.
+        /// Cause of the failure.
         why: String,
     },
-    /// The answer takes longer than anybody waits for it; it is there later.
-    #[error("it has not answered yet")]
+    /// A call is still in progress. Repeat the request later to get the response.
+    #[error("the agent has not responded yet")]
     Late,
-    /// The agent refused.
+    /// The agent rejected the request.
     #[error("{path} refused ({status}): {message}")]
     Refused {
         /// Path of the call.
         path: String,
         /// HTTP status.
         status: u16,
-        /// What the agent says.
+        /// The agent's error message.
         message: String,
-        /// The highest epoch of an operator that it has seen, when that is why.
+        /// The highest operator epoch that the agent has seen, if it rejected a stale epoch.
         seen_epoch: Option<u64>,
     },
 }
 
 impl CallError {
-    /// The highest epoch that the agent has seen, when it refused because of that; else 0.
+    /// The highest operator epoch that the agent has seen if it rejected a stale epoch, otherwise
+    /// 0.
     pub fn seen_epoch(&self) -> u64 {
         match self {
             Self::Refused { seen_epoch, .. } => seen_epoch.unwrap_or(0),
@@ -97,8 +97,8 @@ impl CallError {
         }
     }
 
-    /// The agent's own words, when it refused and will refuse again: 503 is an agent that is being
-    /// replaced.
+    /// The agent's error message if the rejection is permanent. Status 503 is temporary: the agent
+    /// is being replaced.
     pub fn refusal(self) -> Option<String> {
         match self {
             Self::Refused { status: 503, .. }
@@ -110,7 +110,7 @@ impl CallError {
     }
 }
 
-/// What an agent says when it refuses.
+/// Body of an agent's error response.
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct Refusal {
@@ -118,19 +118,37 @@ struct Refusal {
     seen_epoch: Option<u64>,
 }
 
-/// TLS identity towards the agents of one cluster.
+/// Why the operator's TLS identity could not be loaded from a Secret.
+#[derive(Debug, thiserror::Error)]
+pub enum IdentityError {
+    /// The Secret has no entry with this key.
+    #[error("entry {0} is missing")]
+    MissingEntry(String),
+    /// An entry is not valid PEM.
+    #[error(transparent)]
+    Pem(#[from] rustls::pki_types::pem::Error),
+    /// A certificate or key is not usable for TLS.
+    #[error(transparent)]
+    Tls(#[from] rustls::Error),
+}
+
+/// TLS client configuration for the agents of one cluster.
 #[derive(Clone, Debug)]
 pub struct Identity {
     config: Arc<rustls::ClientConfig>,
 }
 
 impl Identity {
-    /// The operator's identity in a cluster's Secret.
-    pub fn of(secret: &Secret) -> Result<Self, String> {
+    /// Loads the operator's identity from a cluster's Secret.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the CA certificate, the operator certificate or its key is missing or invalid.
+    pub fn of(secret: &Secret) -> Result<Self, IdentityError> {
         let entry = |key: &str| {
             let data = secret.data.as_ref().and_then(|data| data.get(key));
             data.map(|value| value.0.as_slice())
-                .ok_or_else(|| format!("entry {key} is missing"))
+                .ok_or_else(|| IdentityError::MissingEntry(key.to_owned()))
         };
         Self::new(
             entry(pki::CA_CERTIFICATE)?,
@@ -140,31 +158,26 @@ impl Identity {
         )
     }
 
-    /// Makes an identity from PEM: CA, own certificate, own key. It reaches only agents in `namespace`.
+    /// Builds an identity from PEM data. Only agents in `namespace` accept its connections.
     fn new(
         ca: &[u8],
         certificate: &[u8],
         key: &[u8],
         namespace: Option<&str>,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, IdentityError> {
         let mut roots = rustls::RootCertStore::empty();
         for ca in CertificateDer::pem_slice_iter(ca) {
-            roots
-                .add(ca.map_err(|error| error.to_string())?)
-                .map_err(|error| error.to_string())?;
+            roots.add(ca?)?;
         }
-        let chain: Vec<_> = CertificateDer::pem_slice_iter(certificate)
-            .collect::<Result<_, _>>()
-            .map_err(|error| error.to_string())?;
-        let key = PrivateKeyDer::from_pem_slice(key).map_err(|error| error.to_string())?;
+        let chain: Vec<_> =
+            CertificateDer::pem_slice_iter(certificate).collect::<Result<_, _>>()?;
+        let key = PrivateKeyDer::from_pem_slice(key)?;
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let mut config = rustls::ClientConfig::builder_with_provider(provider)
-            .with_protocol_versions(&[&rustls::version::TLS13])
-            .map_err(|error| error.to_string())?
+            .with_protocol_versions(&[&rustls::version::TLS13])?
             .with_root_certificates(roots)
-            .with_client_auth_cert(chain, key)
-            .map_err(|error| error.to_string())?;
-        // What it would remember of each member takes more memory than the member's watch.
+            .with_client_auth_cert(chain, key)?;
+        // A cached TLS session would use more memory than the member's watch.
         config.resumption = rustls::client::Resumption::disabled();
         config
             .alpn_protocols
@@ -175,38 +188,38 @@ impl Identity {
     }
 }
 
-/// Where an agent is and who it must be.
+/// The address and expected identity of an agent.
 #[derive(Clone, Debug)]
 pub struct Peer {
     /// `address:port`, bracketed for IPv6.
     pub address: String,
-    /// Name that its certificate must carry.
+    /// Name that the agent's certificate must contain.
     pub name: String,
     identity: Identity,
-    /// The connection of the last call, which the next one uses again.
-    kept: Arc<Mutex<Option<Sender>>>,
+    /// The connection of the previous call, for reuse.
+    cached_sender: Arc<Mutex<Option<Sender>>>,
 }
 
 type Sender = http1::SendRequest<Full<Bytes>>;
 
-/// Has the kernel end the connection after [`PEER_SILENCE`]: two questions go unanswered, or what
-/// was sent is not acknowledged.
-fn notice_silence(stream: &TcpStream) -> std::io::Result<()> {
-    let pause = PEER_SILENCE / 3;
+/// Makes the kernel close the connection after [`DEAD_PEER_TIMEOUT`] if two keepalive probes or
+/// sent data remain unacknowledged.
+fn enable_keepalive(stream: &TcpStream) -> std::io::Result<()> {
+    let pause = DEAD_PEER_TIMEOUT / 3;
     let keepalive = TcpKeepalive::new().with_time(pause).with_interval(pause);
     let socket = SockRef::from(stream);
     socket.set_tcp_keepalive(&keepalive.with_retries(2))?;
-    socket.set_tcp_user_timeout(Some(PEER_SILENCE))
+    socket.set_tcp_user_timeout(Some(DEAD_PEER_TIMEOUT))
 }
 
 impl Peer {
-    /// A peer that nobody has called yet.
+    /// Creates a peer without connecting to it.
     pub fn new(address: String, name: String, identity: Identity) -> Self {
         Self {
             address,
             name,
             identity,
-            kept: Arc::default(),
+            cached_sender: Arc::default(),
         }
     }
 
@@ -223,9 +236,9 @@ impl Peer {
         let stream = stream.await?;
         let ready = stream
             .set_nodelay(true)
-            .and_then(|()| notice_silence(&stream));
+            .and_then(|()| enable_keepalive(&stream));
         ready.map_err(|error| self.failed(&error))?;
-        let _turn = HANDSHAKES.acquire().await;
+        let _permit = HANDSHAKES.acquire().await;
         let connector = tokio_rustls::TlsConnector::from(Arc::clone(&self.identity.config));
         self.within_deadline(connector.connect(name, stream)).await
     }
@@ -234,15 +247,16 @@ impl Peer {
         &self,
         step: impl Future<Output = std::io::Result<T>>,
     ) -> Result<T, CallError> {
-        let outcome = timeout(CONNECT, step).await;
+        let outcome = timeout(CONNECT_TIMEOUT, step).await;
         let outcome = outcome.map_err(|_| self.failed(&"timed out"))?;
         outcome.map_err(|error| self.failed(&error))
     }
 
-    /// The connection of the last call while it is open, else a new one that is kept for a while.
+    /// Reuses `last` if it is still open, or opens a connection that expires after
+    /// [`CONNECTION_TTL`].
     async fn sender(&self, last: Option<Sender>) -> Result<Sender, CallError> {
         if let Some(mut sender) = last
-            && let Ok(Ok(())) = timeout(CONNECT, sender.ready()).await
+            && let Ok(Ok(())) = timeout(CONNECT_TIMEOUT, sender.ready()).await
         {
             return Ok(sender);
         }
@@ -252,22 +266,27 @@ impl Peer {
             .map_err(|error| self.failed(&error))?;
         // The caller sees a broken connection in its own call.
         tokio::spawn(async move { drop(connection.await) });
-        let kept = Arc::clone(&self.kept);
+        let cached_sender = Arc::clone(&self.cached_sender);
         tokio::spawn(async move {
-            sleep(KEPT).await;
-            // Who calls just now holds the lock.
-            drop(kept.lock().await.take());
+            sleep(CONNECTION_TTL).await;
+            // A call in progress holds the lock, so it is not interrupted.
+            drop(cached_sender.lock().await.take());
         });
         Ok(sender)
     }
 
-    /// A call with a JSON answer of at most `longest` bytes.
+    /// Sends a request and parses a JSON response of at most `max_bytes`.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`CallError::Connect`] if the agent is unreachable, [`CallError::Refused`] for an
+    /// error status, and [`CallError::Lost`] for a missing, oversized or malformed response.
     pub async fn call<T: DeserializeOwned>(
         &self,
         method: Method,
         path: &str,
         body: Vec<u8>,
-        longest: usize,
+        max_bytes: usize,
     ) -> Result<T, CallError> {
         let lost = |why: String| CallError::Lost {
             path: path.to_owned(),
@@ -280,39 +299,41 @@ impl Peer {
             .header("content-type", "application/json")
             .body(Full::new(Bytes::from(body)))
             .map_err(|error| lost(error.to_string()))?;
-        let mut kept = self.kept.lock().await;
-        let mut sender = self.sender(kept.take()).await?;
-        let response = timeout(CALL, sender.send_request(request))
+        let mut cached_sender = self.cached_sender.lock().await;
+        let mut sender = self.sender(cached_sender.take()).await?;
+        let response = timeout(CALL_TIMEOUT, sender.send_request(request))
             .await
             .map_err(|_| lost("timed out".into()))?
             .map_err(|error| lost(error.to_string()))?;
         let status = response.status();
-        let body = timeout(CALL, Limited::new(response.into_body(), longest).collect())
-            .await
-            .map_err(|_| lost("timed out".into()))?
-            .map_err(|error| lost(error.to_string()))?
-            .to_bytes();
-        *kept = Some(sender);
-        drop(kept);
+        let body = timeout(
+            CALL_TIMEOUT,
+            Limited::new(response.into_body(), max_bytes).collect(),
+        )
+        .await
+        .map_err(|_| lost("timed out".into()))?
+        .map_err(|error| lost(error.to_string()))?
+        .to_bytes();
+        *cached_sender = Some(sender);
+        drop(cached_sender);
         if status.is_success() {
             return serde_json::from_slice(&body)
-                .map_err(|error| lost(format!("unreadable answer: {error}")));
+                .map_err(|error| lost(format!("invalid response: {error}")));
         }
-        let said: Refusal = serde_json::from_slice(&body).unwrap_or_default();
+        let refusal: Refusal = serde_json::from_slice(&body).unwrap_or_default();
         let text = || String::from_utf8_lossy(&body).chars().take(300).collect();
         Err(CallError::Refused {
             path: path.to_owned(),
             status: status.as_u16(),
-            message: said.error.unwrap_or_else(text),
-            seen_epoch: said.seen_epoch,
+            message: refusal.error.unwrap_or_else(text),
+            seen_epoch: refusal.seen_epoch,
         })
     }
 
-    /// Reads JSON lines from `path` until the connection ends or falls silent; calls `take` for
-    /// each.
+    /// Passes each JSON line from `path` to `take`, and returns the error that ends the watch.
     ///
-    /// Asked in HTTP/1.0, whose answer ends with the connection: nothing but lines is to be read, and
-    /// a watch that rests holds next to no memory. There is one for each member.
+    /// The request uses HTTP/1.0, so the response is not chunked and needs no HTTP client. An idle
+    /// watch then uses very little memory, which matters because every member has one.
     pub async fn watch<T: DeserializeOwned>(
         &self,
         path: &str,
@@ -330,14 +351,14 @@ impl Peer {
         if let Err(error) = stream.write_all(request.as_bytes()).await {
             return lost(error.to_string());
         }
-        match timeout(CALL, skip_head(&mut stream)).await {
+        match timeout(CALL_TIMEOUT, skip_headers(&mut stream)).await {
             Err(_) => return lost("timed out".into()),
             Ok(Err(why)) => return lost(why),
             Ok(Ok(())) => {}
         }
         loop {
-            let line = match timeout(WATCH_SILENCE, next_line(&mut stream)).await {
-                Err(_) => return lost("silent for too long".into()),
+            let line = match timeout(WATCH_IDLE_TIMEOUT, next_line(&mut stream)).await {
+                Err(_) => return lost("no report within the idle timeout".into()),
                 Ok(Err(why)) => return lost(why),
                 Ok(Ok(line)) => line,
             };
@@ -349,8 +370,8 @@ impl Peer {
     }
 }
 
-/// Reads the head of an answer; fails when it is no success.
-async fn skip_head(stream: &mut (impl AsyncBufRead + Unpin)) -> Result<(), String> {
+/// Consumes the status line and headers. Fails unless the status is 200.
+async fn skip_headers(stream: &mut (impl AsyncBufRead + Unpin)) -> Result<(), String> {
     let status = String::from_utf8_lossy(&next_line(stream).await?).into_owned();
     if status.split(' ').nth(1) != Some("200") {
         return Err(format!("status {}", status.trim()));
@@ -359,13 +380,13 @@ async fn skip_head(stream: &mut (impl AsyncBufRead + Unpin)) -> Result<(), Strin
     Ok(())
 }
 
-/// The next line, with its end.
+/// Reads the next line, including its terminator.
 async fn next_line(stream: &mut (impl AsyncBufRead + Unpin)) -> Result<Vec<u8>, String> {
     let mut line = vec![];
-    let mut limited = stream.take(LONGEST_REPORT as u64);
+    let mut limited = stream.take(MAX_REPORT_BYTES as u64);
     let read = limited.read_until(b'\n', &mut line).await;
     match read {
-        // Whoever is killed says no goodbye.
+        // A killed agent sends no TLS `close_notify`, so an unexpected EOF counts as a close.
         Err(error) if error.kind() != std::io::ErrorKind::UnexpectedEof => Err(error.to_string()),
         _ if line.ends_with(b"\n") => Ok(line),
         _ if limited.limit() == 0 => Err("a line is too long".to_owned()),
@@ -378,17 +399,17 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_silent_peer_is_given_up_by_the_kernel_after_the_time_that_is_stated() {
+    async fn keepalive_settings_match_the_dead_peer_timeout() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let stream = TcpStream::connect(address).await.unwrap();
-        notice_silence(&stream).unwrap();
+        enable_keepalive(&stream).unwrap();
         let socket = SockRef::from(&stream);
         assert!(socket.keepalive().unwrap());
-        let questions = socket.tcp_keepalive_retries().unwrap();
-        let pauses = socket.tcp_keepalive_interval().unwrap() * questions;
+        let probes = socket.tcp_keepalive_retries().unwrap();
+        let pauses = socket.tcp_keepalive_interval().unwrap() * probes;
         let silence = socket.tcp_keepalive_time().unwrap() + pauses;
-        assert_eq!(silence, PEER_SILENCE);
-        assert_eq!(socket.tcp_user_timeout().unwrap(), Some(PEER_SILENCE));
+        assert_eq!(silence, DEAD_PEER_TIMEOUT);
+        assert_eq!(socket.tcp_user_timeout().unwrap(), Some(DEAD_PEER_TIMEOUT));
     }
 }

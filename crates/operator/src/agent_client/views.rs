@@ -1,9 +1,9 @@
-//! Cluster views as they are given out: numbered and fingerprinted. A member is given a view only
-//! when it holds another content, so that a new operator rewrites no volume.
+//! Assigns generations and digests to cluster views. A view is sent only when needed, so that an
+//! operator restart does not cause a write to every member's volume.
 //!
-//! Numbers are kept in memory only. They rise across restarts and leaders, because the epoch in
-//! their upper half does, and one process never uses a number twice. All members of a Database hold
-//! the same number once one of them was given a new one: what they report can be compared.
+//! Generations are kept in memory only. They increase across restarts and leader changes because
+//! their upper 32 bits are the operator epoch, and a process never reuses one. A new generation is
+//! sent to all members of a Database, so that their reports are comparable.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -16,21 +16,21 @@ use backlot_standard::status::{EnginePhase, MemberStatus};
 use backlot_standard::view::{ClusterView, ComponentView};
 use sha2::{Digest, Sha256};
 
-/// What members of one Database were last told, and who refused it.
+/// The latest view of one Database, and the members that rejected it.
 #[derive(Default)]
 pub(crate) struct Views {
     digest: String,
     number: u64,
     components: BTreeMap<String, ComponentView>,
     durability: Option<DurabilityLevel>,
-    /// Whether members may still have to take up settings of the present view.
+    /// Whether some members may not have applied the settings of the current view yet.
     are_settings_new: bool,
-    /// Members that refused their last view, and what they said.
+    /// The error message of each member that rejected its last view.
     refused: BTreeMap<String, String>,
 }
 
-/// Fingerprint of what a view says. Addresses are left out: members find each other by name, and a
-/// pod's new address would otherwise be news to all of them.
+/// Digest of a view's content. It excludes addresses: members resolve each other by name, so a new
+/// pod IP does not require a new view.
 fn digest(view: &ClusterView) -> String {
     let mut content = view.clone();
     (content.generation, content.operator_epoch) = (0, 0);
@@ -52,14 +52,15 @@ pub(crate) fn known(snapshot: &Snapshot) -> impl Iterator<Item = (&String, &Memb
 }
 
 impl Views {
-    /// The view with fingerprint and number: the last number while epoch and content are the same,
-    /// else a new one from `numbers`.
+    /// Sets the view's digest and generation. Draws a new generation from `numbers` if the content
+    /// or the operator epoch has changed.
     pub(crate) fn number(&mut self, mut view: ClusterView, numbers: &AtomicU64) -> ClusterView {
         let digest = digest(&view);
         if self.digest != digest || self.number >> 32 != view.operator_epoch {
             let count = numbers.fetch_add(1, Ordering::Relaxed) + 1;
             self.number = (view.operator_epoch << 32) | count;
-            // A process that has just started does not know whether the settings are: it looks.
+            // After an operator restart, settings count as new until members report them as
+            // applied.
             self.are_settings_new |=
                 self.components != view.components || self.durability != view.durability;
             self.components.clone_from(&view.components);
@@ -71,28 +72,26 @@ impl Views {
         view
     }
 
-    /// What keeps the view from being in force everywhere: members that refuse it, that still take
-    /// up its settings, or cannot.
+    /// Reports members that reject the view, fail to apply its settings, or are still applying
+    /// them.
     pub(crate) fn activity(&mut self, snapshot: &Snapshot, view: &ClusterView) -> Option<Activity> {
-        let holds_it = |member: &Observed<MemberStatus>| {
+        let has_view = |member: &Observed<MemberStatus>| {
             let status = member.known();
             status.is_some_and(|status| holds(status, view))
         };
         self.refused.retain(|member, _| {
             let member = snapshot.agents.get(member);
-            member.is_some_and(|member| !holds_it(member))
+            member.is_some_and(|member| !has_view(member))
         });
         if let Some((member, why)) = self.refused.first_key_value() {
             return Some(stuck(
                 Reason::ViewRefused,
-                format!(
-                    "{member} refuses the member list and settings that the operator sent: {why}"
-                ),
+                format!("{member} rejected the member list and settings from the operator: {why}"),
             ));
         }
         let failed = |(member, status): (&String, &MemberStatus)| {
             let error = status.config.error.as_ref()?;
-            Some(format!("{member} does not take up its settings: {error}"))
+            Some(format!("{member} failed to apply its settings: {error}"))
         };
         if let Some(message) = running(snapshot).find_map(failed) {
             return Some(stuck(Reason::SettingsNotApplied, message));
@@ -108,17 +107,17 @@ impl Views {
             working(
                 Reason::ApplyingSettings,
                 format!(
-                    "{late} of {} members take up the settings",
+                    "{late} of {} members are applying the settings",
                     running(snapshot).count()
                 ),
             )
         })
     }
 
-    /// A member took its view, or refused it with these words.
-    pub(crate) fn note(&mut self, member: &str, refusal: Option<String>) {
+    /// Records that a member accepted its view, or the message with which it rejected it.
+    pub(crate) fn record_response(&mut self, member: &str, refusal: Option<String>) {
         match refusal {
-            Some(words) => drop(self.refused.insert(member.to_owned(), words)),
+            Some(message) => drop(self.refused.insert(member.to_owned(), message)),
             None => drop(self.refused.remove(member)),
         }
     }
@@ -129,17 +128,21 @@ fn holds(status: &MemberStatus, view: &ClusterView) -> bool {
         || status.view_digest.as_ref() == Some(&view.digest)
 }
 
-/// The number under which every member that is heard of holds the view; `None` when some must be
-/// given it. With `acts`, operations come next: then members must know of this operator's epoch, so
-/// that they refuse a former one that is still at work.
-pub(crate) fn held_number(snapshot: &Snapshot, view: &ClusterView, acts: bool) -> Option<u64> {
+/// The generation under which all reachable members store the view, or `None` if the view must be
+/// sent. With `has_operations`, the generation must be from this operator's epoch, so that members
+/// reject a previous operator that is still running.
+pub(crate) fn stored_generation(
+    snapshot: &Snapshot,
+    view: &ClusterView,
+    has_operations: bool,
+) -> Option<u64> {
     let number = known(snapshot)
         .next()
         .map_or(Some(view.generation), |(_, status)| status.view_generation)?;
     let is_held = known(snapshot)
         .all(|(_, status)| holds(status, view) && status.view_generation == Some(number));
     let is_ours = number >> 32 == view.operator_epoch;
-    (is_held && (is_ours || !acts)).then_some(number)
+    (is_held && (is_ours || !has_operations)).then_some(number)
 }
 
 /// The highest epoch of an operator that members are known to have seen.

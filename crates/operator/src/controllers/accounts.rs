@@ -1,6 +1,7 @@
-//! Looks after the Accounts of each Database; what is to be done is decided in `backlot_core::accounts`.
+//! Reconciles the DatabaseAccounts of each Database, as planned by `backlot_core::accounts`.
 //!
-//! Members are told by the Database's own reconcile, which finds the ledger in the cluster's Secret.
+//! The Database controller reads the resulting ledger from the cluster's Secret and sends it to the
+//! members.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,20 +25,24 @@ use serde_json::json;
 
 use crate::agent_client::agents::Agents;
 use crate::controllers::database::apply::Writer;
-use crate::controllers::database::reconcile::{Failure, until};
+use crate::controllers::database::reconcile::{ReconcileError, until};
 use crate::runtime::context::Operator;
 use crate::runtime::status;
 use crate::security::pki;
 
-/// Pause while the Accounts of a namespace are not known.
-const UNKNOWN: Duration = Duration::from_secs(10);
+/// Retry delay while the DatabaseAccounts of a namespace have not been listed.
+const CACHE_RETRY_DELAY: Duration = Duration::from_secs(10);
 
-/// The controller of Accounts; its keys are those of Databases.
-pub struct Accounts<A>(pub Arc<Operator<A>>);
+/// The DatabaseAccount controller. Its queue is keyed by Database.
+pub struct AccountController<A>(pub Arc<Operator<A>>);
 
-impl<A: Agents> Accounts<A> {
+impl<A: Agents> AccountController<A> {
     /// Writes the Secrets of a step. Returns each failure with the name of its Secret.
-    async fn write_secrets(&self, database: &Database, step: &Step) -> Vec<(String, Failure)> {
+    async fn write_secrets(
+        &self,
+        database: &Database,
+        step: &Step,
+    ) -> Vec<(String, ReconcileError)> {
         let writer = Writer::new(self.0.client.clone(), self.0.platform());
         let mut failures = vec![];
         for write in &step.writes {
@@ -57,7 +62,7 @@ impl<A: Agents> Accounts<A> {
         failures
     }
 
-    /// Writes the finalizers or the status of one Account, if the step changes them.
+    /// Writes the finalizers or the status of one DatabaseAccount, if the step changes them.
     async fn write_account(&self, stored: &DatabaseAccount, step: &Step) -> kube::Result<()> {
         let (client, key) = (&self.0.client, Key::of(stored));
         let is_this = |it: &&DatabaseAccount| it.name_any() == key.name;
@@ -74,12 +79,12 @@ impl<A: Agents> Accounts<A> {
         Ok(())
     }
 
-    /// Updates one Account, and reports on it the failed writes of the Secrets that it depends on.
+    /// Updates one DatabaseAccount, and reports failed writes of its Secrets in its status.
     async fn update(
         &self,
         account: &DatabaseAccount,
         step: &Step,
-        failures: &[(String, Failure)],
+        failures: &[(String, ReconcileError)],
     ) -> kube::Result<()> {
         let name = account.name_any();
         let written = self.write_account(account, step).await;
@@ -97,15 +102,15 @@ impl<A: Agents> Accounts<A> {
     }
 }
 
-impl<A: Agents> Controller for Accounts<A> {
+impl<A: Agents> Controller for AccountController<A> {
     const NAME: &'static str = "account";
     const LEADER_ONLY: bool = true;
-    type Error = Failure;
+    type Error = ReconcileError;
 
-    async fn reconcile(&self, key: &Key, epoch: u64) -> Result<Option<Duration>, Failure> {
+    async fn reconcile(&self, key: &Key, epoch: u64) -> Result<Option<Duration>, ReconcileError> {
         let (operator, caches) = (&self.0, &self.0.caches);
-        // Asked before they are read: those that are not listed yet would be locked.
-        let are_known = caches.know_accounts(&key.namespace);
+        // Check before reading the cache: an account that is not listed yet would be locked.
+        let is_synced = caches.has_synced_accounts(&key.namespace);
         let accounts: Vec<Shared<DatabaseAccount>> = caches
             .accounts
             .group(key)
@@ -124,17 +129,19 @@ impl<A: Agents> Controller for Accounts<A> {
         if accounts.is_empty() && Ledger::of(secret.map(|it| &**it)).is_empty() {
             return Ok(None);
         }
-        if !are_known {
-            return Ok(Some(UNKNOWN));
+        if !is_synced {
+            return Ok(Some(CACHE_RETRY_DELAY));
         }
         let snapshot = operator.snapshot(key, epoch);
-        let wanted = snapshot.as_ref().and_then(validate::routed);
-        let lent = accounts.iter().flat_map(|it| caches.lent_to(it));
+        let desired = snapshot.as_ref().and_then(validate::routed);
+        let lent = accounts
+            .iter()
+            .flat_map(|it| caches.secrets_for_account(it));
         let lent: Vec<_> = lent.map(Shared::from).collect();
         let step = accounts::step(&Facts {
             now: Timestamp::now(),
             snapshot: snapshot.as_ref(),
-            wanted: wanted.as_ref(),
+            wanted: desired.as_ref(),
             accounts: &accounts,
             secrets: &secrets,
             lent: &lent,

@@ -1,5 +1,5 @@
-//! Reconciles one DatabaseClass: each image runs once in a short-lived pod with the agent, which
-//! serves its manifest. The operator never talks to a registry; pull secrets, mirrors and
+//! Reconciles one DatabaseClass. Each image runs once in a short-lived inspection pod, where the
+//! agent serves its manifest. The operator never contacts a registry, so pull secrets, mirrors and
 //! air-gapped sites work as for any pod.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,42 +28,44 @@ use sha2::{Digest, Sha256};
 use tokio::sync::watch;
 
 use crate::agent_client::agents::endpoint;
-use crate::agent_client::connection::{CallError, Identity, LONGEST_MANIFEST, Peer};
+use crate::agent_client::connection::{
+    CallError, Identity, IdentityError, MAX_MANIFEST_BYTES, Peer,
+};
 use crate::runtime::caches::Caches;
 use crate::runtime::context::LostImages;
 use crate::runtime::status;
 use crate::security::pki;
 
-/// Secret with the keys of inspections, in the operator's namespace.
+/// Name of the Secret with the TLS keys for inspections, in the operator's namespace.
 const IDENTITY: &str = "backlot-inspection";
 /// Name in inspection certificates.
 const UID: &str = "inspection";
-/// Pause while an inspection runs.
-const SOON: Duration = Duration::from_millis(700);
-/// Pause before a failed inspection is tried again.
-const LATER: Duration = Duration::from_secs(30);
+/// Poll interval while an inspection is running.
+const POLL_INTERVAL: Duration = Duration::from_millis(700);
+/// Delay before a failed inspection is retried.
+const RETRY_DELAY: Duration = Duration::from_secs(30);
 
 /// Why a class could not be reconciled.
 #[derive(Debug, thiserror::Error)]
 pub enum ClassError {
-    /// The API server refused or did not answer.
+    /// A Kubernetes API request failed.
     #[error(transparent)]
     Api(#[from] kube::Error),
-    /// Keys could not be made.
+    /// Key generation failed.
     #[error(transparent)]
     Pki(#[from] pki::PkiError),
-    /// The pod could not be put into words.
+    /// The generated JSON is not a valid pod.
     #[error("pod: {0}")]
     Object(#[from] serde_json::Error),
     /// The inspection Secret is unusable.
-    #[error("Secret {IDENTITY}: {0}. Delete it; it is made anew")]
-    Identity(String),
+    #[error("Secret {IDENTITY}: {0}. Delete the Secret so that the operator recreates it")]
+    Identity(IdentityError),
 }
 
-/// What inspections need.
+/// Configuration for inspection pods.
 #[derive(Clone)]
 pub struct Inspector {
-    /// Kubernetes.
+    /// Kubernetes client.
     pub client: Client,
     /// The operator's namespace.
     pub namespace: String,
@@ -82,21 +84,21 @@ struct Inspected {
 
 enum Outcome {
     Pending(String, Duration),
-    Judged(Box<InspectedVersion>, Option<Box<DatabaseImage>>),
+    Complete(Box<InspectedVersion>, Option<Box<DatabaseImage>>),
 }
 
-/// The controller of `DatabaseClasses`.
-pub struct Classes {
-    /// Where the classes are.
+/// The DatabaseClass controller.
+pub struct ClassController {
+    /// Source of the classes and inspected images.
     pub caches: Caches,
-    /// What inspections need.
+    /// Configuration for inspection pods.
     pub inspector: Inspector,
-    /// Images that databases run and nobody knows any more.
+    /// Images that are in use but have no DatabaseImage.
     pub lost_images: watch::Receiver<LostImages>,
 }
 
-impl Classes {
-    /// Images of a class's databases that are still to be looked at again.
+impl ClassController {
+    /// Images that Databases of `class` use and that must be inspected again.
     fn lost_images(&self, class: &str) -> Vec<String> {
         let lost = self.lost_images.borrow();
         let own = lost.values().filter(|(of, _)| of == class);
@@ -108,7 +110,7 @@ impl Classes {
     }
 }
 
-impl Controller for Classes {
+impl Controller for ClassController {
     const NAME: &'static str = "class";
     const LEADER_ONLY: bool = true;
     type Error = ClassError;
@@ -127,8 +129,13 @@ impl Controller for Classes {
     }
 }
 
-/// Has what is not inspected yet inspected, and `lost` images once more; answers after which time to look
-/// again.
+/// Inspects the class's new versions and the `lost` images. Returns the time until the next
+/// reconcile.
+///
+/// # Errors
+///
+/// Fails if a Kubernetes request fails, or if the inspection pod or its keys cannot be built. A
+/// rejected image is reported in the status instead.
 pub async fn reconcile(
     inspector: &Inspector,
     class: &DatabaseClass,
@@ -143,16 +150,16 @@ pub async fn reconcile(
         .find_condition("Ready")
         .and_then(|ready| ready.observed_generation);
     if observed != class.metadata.generation {
-        // An edited class is the moment to try refused images again.
+        // Retry rejected images whenever the class is edited.
         versions.retain(|version| version.error.is_none());
     }
     versions.retain(|version| !class::needs_reinspection(version));
-    versions = still_kept(inspector, versions).await?;
+    versions = without_deleted_images(inspector, versions).await?;
     let mut class = class.clone();
     if let Some(status) = class.status.as_mut() {
         status.versions.clone_from(&versions);
     }
-    let (mut pending, mut again) = (vec![], None::<Duration>);
+    let (mut pending, mut requeue_after) = (vec![], None::<Duration>);
     let lost = lost.iter().map(|image| ClassVersion {
         version: "in use".to_owned(),
         image: image.clone(),
@@ -160,18 +167,19 @@ pub async fn reconcile(
     });
     for version in class::to_inspect(&class).into_iter().chain(lost) {
         match inspect(inspector, &class, &version).await? {
-            Outcome::Judged(inspected, image) => {
+            Outcome::Complete(inspected, image) => {
                 if let Some(image) = image {
-                    keep(inspector, &image).await?;
+                    create_image(inspector, &image).await?;
                 }
                 versions.retain(|known| {
                     known.version != inspected.version || known.image != inspected.image
                 });
                 versions.push(*inspected);
             }
-            Outcome::Pending(message, pause) => {
+            Outcome::Pending(message, delay) => {
                 pending.push(message);
-                again = Some(again.map_or(pause, |again| again.min(pause)));
+                requeue_after =
+                    Some(requeue_after.map_or(delay, |requeue_after| requeue_after.min(delay)));
             }
         }
     }
@@ -191,11 +199,11 @@ pub async fn reconcile(
         ..live.clone()
     };
     status::write_if_changed(&inspector.client, &live, decided).await?;
-    Ok(again)
+    Ok(requeue_after)
 }
 
-/// Versions whose image need not be looked at again: what it said of itself is still there.
-async fn still_kept(
+/// Removes the versions whose DatabaseImage is missing, so that they are inspected again.
+async fn without_deleted_images(
     inspector: &Inspector,
     versions: Vec<InspectedVersion>,
 ) -> Result<Vec<InspectedVersion>, ClassError> {
@@ -210,8 +218,8 @@ async fn still_kept(
     Ok(kept)
 }
 
-/// Keeps what an image says of itself, for as long as members run it.
-async fn keep(inspector: &Inspector, image: &DatabaseImage) -> Result<(), ClassError> {
+/// Creates the DatabaseImage that stores an inspection result, unless it exists.
+async fn create_image(inspector: &Inspector, image: &DatabaseImage) -> Result<(), ClassError> {
     let api: Api<DatabaseImage> = Api::all(inspector.client.clone());
     match api.create(&PostParams::default(), image).await {
         Err(kube::Error::Api(status)) if status.code == 409 => Ok(()),
@@ -219,9 +227,9 @@ async fn keep(inspector: &Inspector, image: &DatabaseImage) -> Result<(), ClassE
     }
 }
 
-fn pending(version: &ClassVersion, why: &str, pause: Duration) -> Outcome {
-    let said = format!("{}: image {}: {why}", version.version, version.image);
-    Outcome::Pending(said, pause)
+fn pending(version: &ClassVersion, why: &str, delay: Duration) -> Outcome {
+    let message = format!("{}: image {}: {why}", version.version, version.image);
+    Outcome::Pending(message, delay)
 }
 
 async fn inspect(
@@ -248,20 +256,20 @@ async fn inspect(
             Err(kube::Error::Api(status)) if status.code == 409 => {}
             other => drop(other?),
         }
-        return Ok(pending(version, "it is being inspected", SOON));
+        return Ok(pending(version, "inspection is in progress", POLL_INTERVAL));
     };
     let status = pod.status.clone().unwrap_or_default();
     let phase = status.phase.clone().unwrap_or_default();
     if !has_agent(&pod, &inspector.agent_image) || !inspector.platform.is_applied_to(&pod, pull) {
         remove(&pods, &pod).await?;
-        return Ok(pending(version, "it is being inspected", SOON));
+        return Ok(pending(version, "inspection is in progress", POLL_INTERVAL));
     }
     let has_exited = pods::termination(&pod, pods::ENGINE_CONTAINER).is_some();
     if has_exited || matches!(phase.as_str(), "Failed" | "Succeeded") {
         let why = exit_message(&pod);
         remove(&pods, &pod).await?;
-        let why = format!("it could not be inspected: {why}. It is tried again");
-        return Ok(pending(version, &why, LATER));
+        let why = format!("inspection failed: {why}. The operator will retry");
+        return Ok(pending(version, &why, RETRY_DELAY));
     }
     let engine = status
         .container_statuses
@@ -272,17 +280,17 @@ async fn inspect(
         .and_then(|engine| engine.state.as_ref()?.running.as_ref())
         .is_some();
     let (Some(address), Some(engine), true) = (status.pod_ip.clone(), engine, is_running) else {
-        let waits = pods::trouble(&pod).unwrap_or_else(|| format!("pod {name} is starting"));
-        return Ok(pending(version, &waits, SOON));
+        let wait_reason = pods::trouble(&pod).unwrap_or_else(|| format!("pod {name} is starting"));
+        return Ok(pending(version, &wait_reason, POLL_INTERVAL));
     };
-    let outcome = ask(
+    let outcome = fetch_manifest(
         inspector,
         (class, version),
         &address,
         pin(&version.image, &engine.image_id),
     )
     .await?;
-    if matches!(outcome, Outcome::Judged(..)) {
+    if matches!(outcome, Outcome::Complete(..)) {
         remove(&pods, &pod).await?;
     }
     Ok(outcome)
@@ -293,14 +301,15 @@ fn pod_name(class: &DatabaseClass, version: &ClassVersion) -> String {
     format!("backlot-inspect-{}", &format!("{hash:x}")[..12])
 }
 
-/// The agent of an earlier operator leaves out of a manifest what it does not know.
+/// Whether the pod uses this agent image. An older agent omits manifest fields that it does not
+/// know.
 fn has_agent(pod: &Pod, image: &str) -> bool {
     pod.annotations()
         .get(AGENT)
         .is_some_and(|agent| agent == image)
 }
 
-async fn ask(
+async fn fetch_manifest(
     inspector: &Inspector,
     (class, version): (&DatabaseClass, &ClassVersion),
     address: &str,
@@ -309,23 +318,24 @@ async fn ask(
     let name = names::member(UID, UID);
     let peer = Peer::new(endpoint(address), name, identity(inspector).await?);
     let outcome = match peer
-        .call::<Inspected>(Method::GET, "/v1/manifest", vec![], LONGEST_MANIFEST)
+        .call::<Inspected>(Method::GET, "/v1/manifest", vec![], MAX_MANIFEST_BYTES)
         .await
     {
-        Ok(answer) => {
+        Ok(response) => {
             let (inspected, image) =
-                class::judge(class, version, pinned, &answer.manifest, answer.verbs);
-            Outcome::Judged(Box::new(inspected), image.map(Box::new))
+                class::judge(class, version, pinned, &response.manifest, response.verbs);
+            Outcome::Complete(Box::new(inspected), image.map(Box::new))
         }
         Err(CallError::Refused { message, .. }) => {
-            Outcome::Judged(Box::new(class::refused(version, message)), None)
+            Outcome::Complete(Box::new(class::refused(version, message)), None)
         }
-        Err(error) => pending(version, &error.to_string(), SOON),
+        Err(error) => pending(version, &error.to_string(), POLL_INTERVAL),
     };
     Ok(outcome)
 }
 
-/// The reference that members run: the class's own digest, or else the one that the kubelet reports.
+/// The reference that members run: the class's own digest, or else the one that the kubelet
+/// reports.
 ///
 /// A node that holds the same image from several repositories may report any of their digests.
 fn pin(image: &str, image_id: &str) -> String {
@@ -368,7 +378,7 @@ fn exit_message(pod: &Pod) -> String {
                 .message
                 .clone()
                 .or(status.reason.clone())
-                .unwrap_or_else(|| "the pod ended".to_owned())
+                .unwrap_or_else(|| "the pod terminated".to_owned())
         },
         |ended| {
             format!(
@@ -382,7 +392,7 @@ fn exit_message(pod: &Pod) -> String {
     )
 }
 
-/// The identity of inspections; its Secret is made once.
+/// Loads the TLS identity for inspections, and creates its Secret on first use.
 async fn identity(inspector: &Inspector) -> Result<Identity, ClassError> {
     let secrets: Api<Secret> = Api::namespaced(inspector.client.clone(), &inspector.namespace);
     let order = SecretOrder {
@@ -396,7 +406,7 @@ async fn identity(inspector: &Inspector) -> Result<Identity, ClassError> {
         passwords: BTreeMap::new(),
     };
     let entries = || pki::fill(&order, &BTreeMap::new());
-    let secret = crate::security::own_secrets::get_or_make::<ClassError>(
+    let secret = crate::security::own_secrets::get_or_create::<ClassError>(
         secrets,
         IDENTITY,
         &inspector.platform,

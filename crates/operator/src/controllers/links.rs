@@ -1,6 +1,7 @@
-//! Looks after the link of each Database; what is to be done is decided in `backlot_core::link::site`.
+//! Reconciles the link of each Database, as planned by `backlot_core::link::site`.
 //!
-//! Members are told by the Database's own reconcile, which finds the record in the cluster's Secret.
+//! The Database controller reads the resulting record from the cluster's Secret and sends it to the
+//! members.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,13 +28,13 @@ use crate::agent_client::agents::Agents;
 use crate::runtime::context::Operator;
 use crate::runtime::status;
 
-/// Pause between two looks at a link of which nobody tells news.
-const AGAIN: Option<Duration> = Some(Duration::from_secs(15));
+/// Interval at which a link is reconciled when no event arrives.
+const RESYNC_INTERVAL: Option<Duration> = Some(Duration::from_secs(15));
 
-/// The controller of halves; its keys are those of Databases.
-pub struct Links<A>(pub Arc<Operator<A>>);
+/// The LocalDatabaseLink controller. Its queue is keyed by Database.
+pub struct LinkController<A>(pub Arc<Operator<A>>);
 
-impl<A: Agents> Controller for Links<A> {
+impl<A: Agents> Controller for LinkController<A> {
     const NAME: &'static str = "link";
     const LEADER_ONLY: bool = true;
     type Error = kube::Error;
@@ -42,8 +43,14 @@ impl<A: Agents> Controller for Links<A> {
         let result = Box::pin(self.advance(key, epoch)).await;
         let (client, caches) = (&self.0.client, &self.0.caches);
         let mut outcome = WriteOutcome::of(&result);
-        if let Some(half) = caches.link_halves.get(key) {
-            status::report(client, &*half, Source::Main, &std::mem::take(&mut outcome)).await?;
+        if let Some(local_link) = caches.local_links.get(key) {
+            status::report(
+                client,
+                &*local_link,
+                Source::Main,
+                &std::mem::take(&mut outcome),
+            )
+            .await?;
         }
         // The Database reports a LocalDatabaseLink that cannot be created.
         if let Some(database) = caches.databases.get(key) {
@@ -53,13 +60,13 @@ impl<A: Agents> Controller for Links<A> {
     }
 }
 
-impl<A: Agents> Links<A> {
+impl<A: Agents> LinkController<A> {
     /// Takes the next step, and returns the time until the next reconcile.
     async fn advance(&self, key: &Key, epoch: u64) -> kube::Result<Option<Duration>> {
         let (operator, caches) = (&self.0, &self.0.caches);
         let name = names::cluster_secret(&key.name);
-        // Asked before they are read: a grant that is not listed yet would look withdrawn.
-        let are_known = caches.know_links(&key.namespace);
+        // Check before reading the cache: a grant that is not listed yet would appear revoked.
+        let is_synced = caches.has_synced_links(&key.namespace);
         let secret = caches
             .secrets
             .group(key)
@@ -69,11 +76,11 @@ impl<A: Agents> Links<A> {
         let is_linked = recorded.is_some();
         let recorded = recorded.filter(|_| caches.databases.get(key).is_some());
         let api = Api::<LocalDatabaseLink>::namespaced(operator.client.clone(), &key.namespace);
-        let half = match (caches.link_halves.get(key), recorded) {
+        let local_link = match (caches.local_links.get(key), recorded) {
             (None, None) => return Ok(None),
-            _ if !are_known => return Ok(AGAIN),
-            (Some(half), _) => half,
-            // The grant counts also while a half is missing, or cannot be read.
+            _ if !is_synced => return Ok(RESYNC_INTERVAL),
+            (Some(local_link), _) => local_link,
+            // The grant is enforced even while the LocalDatabaseLink is missing or unreadable.
             (None, Some(record)) => Arc::new(new_half(&key.namespace, &key.name, record.half)),
         };
         let snapshot = operator
@@ -83,12 +90,12 @@ impl<A: Agents> Links<A> {
         let end = secret
             .and(snapshot.as_ref())
             .and_then(|it| Some(End::of(it, &validate::routed(it)?)));
-        let is_given_up = snapshot.is_none() && half.metadata.deletion_timestamp.is_some();
+        let is_abandoned = snapshot.is_none() && local_link.metadata.deletion_timestamp.is_some();
         let grants = caches.link_grants.group(key);
         match site::step(&Facts {
             now: Timestamp::now(),
-            half: &half,
-            grant: site::select_grant(grants.iter().map(Arc::as_ref), &half, end.as_ref()),
+            half: &local_link,
+            grant: site::select_grant(grants.iter().map(Arc::as_ref), &local_link, end.as_ref()),
             end: end.as_ref(),
             random: rand::random(),
         }) {
@@ -99,26 +106,29 @@ impl<A: Agents> Links<A> {
                 }
                 tracing::info!(database = %key, link = record.half.link_name, epoch = record.view.link.epoch, role = ?record.role(), "link recorded");
             }
-            // Its absence releases nobody, and people need it to do that.
-            _ if half.resource_version().is_none() => {
-                api.create(&PostParams::default(), &half).await?;
+            // Recreate a missing LocalDatabaseLink. Its absence does not end the link, and users
+            // need the resource to unlink the Database.
+            _ if local_link.resource_version().is_none() => {
+                api.create(&PostParams::default(), &local_link).await?;
             }
             Step::Tell(status) => {
-                let told = LocalDatabaseLink {
+                let updated = LocalDatabaseLink {
                     status: Some(*status),
-                    ..LocalDatabaseLink::clone(&half)
+                    ..LocalDatabaseLink::clone(&local_link)
                 };
-                caches
-                    .link_halves
-                    .advance(&half, status::write(&operator.client, &told).await?);
+                caches.local_links.advance(
+                    &local_link,
+                    status::write(&operator.client, &updated).await?,
+                );
             }
-            // Volumes that were retained must hear of the end when they are taken back.
-            Step::Remove if end.is_some() || !is_linked || is_given_up => {
-                remove(&api, &half).await?;
+            // Otherwise keep the resource: a Database that adopts the retained volumes must learn
+            // that the link has ended.
+            Step::Remove if end.is_some() || !is_linked || is_abandoned => {
+                remove(&api, &local_link).await?;
             }
             Step::Remove | Step::Rest => {}
         }
-        Ok(AGAIN)
+        Ok(RESYNC_INTERVAL)
     }
 }
 
@@ -133,25 +143,26 @@ async fn store(api: &Api<Secret>, secret: &Secret, record: &LinkRecord) -> kube:
         .await
 }
 
-/// The finalizer goes first, so that this is never taken for a person's deletion.
-async fn remove(api: &Api<LocalDatabaseLink>, half: &LocalDatabaseLink) -> kube::Result<()> {
-    let (name, resource_version) = (half.name_any(), half.resource_version());
-    let others: Vec<_> = half
+/// Deletes a LocalDatabaseLink. The finalizer is removed first, so that the deletion is never
+/// mistaken for a user's request to unlink.
+async fn remove(api: &Api<LocalDatabaseLink>, local_link: &LocalDatabaseLink) -> kube::Result<()> {
+    let (name, resource_version) = (local_link.name_any(), local_link.resource_version());
+    let others: Vec<_> = local_link
         .finalizers()
         .iter()
         .filter(|it| *it != UNLINK)
         .collect();
-    if others.len() < half.finalizers().len() {
+    if others.len() < local_link.finalizers().len() {
         let patch =
             json!({"metadata": {"resourceVersion": resource_version, "finalizers": others}});
         api.patch(&name, &PatchParams::default(), &Patch::Merge(patch))
             .await?;
-    } else if half.metadata.deletion_timestamp.is_none() {
-        let this_one = Preconditions {
-            uid: half.uid(),
+    } else if local_link.metadata.deletion_timestamp.is_none() {
+        let preconditions = Preconditions {
+            uid: local_link.uid(),
             resource_version,
         };
-        api.delete(&name, &DeleteParams::default().preconditions(this_one))
+        api.delete(&name, &DeleteParams::default().preconditions(preconditions))
             .await?;
     }
     Ok(())

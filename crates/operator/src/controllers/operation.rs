@@ -1,6 +1,6 @@
-//! Carries out what people ask for by a [`DatabaseOperation`]; what comes next is decided in `backlot_core::operation`.
+//! Executes each [`DatabaseOperation`], as planned by `backlot_core::operation`.
 //!
-//! Invariant: its status is written before members are asked.
+//! Invariant: the operation's status is written before any request is sent to a member.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -25,36 +25,47 @@ use crate::controllers::database::queries;
 use crate::runtime::context::Operator;
 use crate::runtime::status;
 
-/// Pause before an act that is not over is looked at again.
-const AGAIN: Duration = Duration::from_secs(1);
-/// The same while the API server is asked for a proof each time: a person may take an hour to give it.
-const PROOF: Duration = Duration::from_secs(5);
-/// Rounds of questions for one step.
-const ROUNDS: usize = 3;
+/// Poll interval for an unfinished operation.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Poll interval while each reconcile queries the API server for a precondition, which a user may
+/// take an hour to meet.
+const QUERY_POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// Maximum number of query rounds for one step.
+const MAX_QUERY_ROUNDS: usize = 3;
 
-/// Whether this controller has work to do for an Operation. Restores are the work of `protection`.
+/// Whether this controller has work to do for an operation. The backup controller handles restores.
 fn is_open(operation: &DatabaseOperation) -> bool {
     !operation.is_over() && operation.spec.restore.is_none() && !receipt::awaits_status(operation)
 }
 
-/// The controller of Operations.
-pub struct Acts<A> {
+/// The DatabaseOperation controller.
+pub struct OperationController<A> {
     operator: Arc<Operator<A>>,
-    /// What members answered last, when they did not do it.
-    troubles: Mutex<BTreeMap<Key, String>>,
+    /// The last error that a member returned, by operation.
+    member_errors: Mutex<BTreeMap<Key, String>>,
 }
 
-impl<A: Agents> Acts<A> {
-    /// The controller.
+impl<A: Agents> OperationController<A> {
+    /// Creates the controller.
     pub fn new(operator: Arc<Operator<A>>) -> Self {
-        let troubles = Mutex::default();
-        Self { operator, troubles }
+        let member_errors = Mutex::default();
+        Self {
+            operator,
+            member_errors,
+        }
     }
 
-    fn trouble(&self, key: &Key, news: impl FnOnce(&mut BTreeMap<Key, String>)) -> Option<String> {
-        let mut troubles = self.troubles.lock().unwrap_or_else(PoisonError::into_inner);
-        news(&mut troubles);
-        troubles.get(key).cloned()
+    fn update_member_error(
+        &self,
+        key: &Key,
+        update: impl FnOnce(&mut BTreeMap<Key, String>),
+    ) -> Option<String> {
+        let mut member_errors = self
+            .member_errors
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        update(&mut member_errors);
+        member_errors.get(key).cloned()
     }
 
     async fn record(
@@ -68,8 +79,8 @@ impl<A: Agents> Acts<A> {
         Ok(())
     }
 
-    /// Guarded by the Database's version, as every write of its status.
-    async fn order(
+    /// Writes the requested change to the Database's status, guarded by its resourceVersion.
+    async fn update_database_status(
         &self,
         database: &Database,
         status: DatabaseStatus,
@@ -80,17 +91,22 @@ impl<A: Agents> Acts<A> {
         Ok(())
     }
 
-    /// Asks all members; answers why the first that refuses does.
-    async fn ask(&self, key: &Key, snapshot: &Snapshot, requests: &[Request]) -> Option<String> {
-        let asked = requests
+    /// Sends all requests concurrently, and returns the first failure message.
+    async fn send_requests(
+        &self,
+        key: &Key,
+        snapshot: &Snapshot,
+        requests: &[Request],
+    ) -> Option<String> {
+        let calls = requests
             .iter()
             .map(|request| queries::request(&self.operator, key, snapshot, request));
-        let answers = futures::future::join_all(asked).await;
+        let answers = futures::future::join_all(calls).await;
         answers.into_iter().flatten().find_map(Result::err)
     }
 }
 
-impl<A: Agents> Controller for Acts<A> {
+impl<A: Agents> Controller for OperationController<A> {
     const NAME: &'static str = "operation";
     const LEADER_ONLY: bool = true;
     type Error = Box<kube::Error>;
@@ -99,7 +115,7 @@ impl<A: Agents> Controller for Acts<A> {
         if let Some(operation) = self.operator.caches.operations.get(key)
             && Box::pin(receipts::sync(&self.operator.client, &*operation)).await?
         {
-            return Ok(Some(AGAIN));
+            return Ok(Some(POLL_INTERVAL));
         }
         let result = Box::pin(self.advance(key, epoch)).await;
         let operation = self.operator.caches.operations.get(key);
@@ -111,32 +127,32 @@ impl<A: Agents> Controller for Acts<A> {
     }
 }
 
-impl<A: Agents> Acts<A> {
+impl<A: Agents> OperationController<A> {
     /// Takes the next step, and returns the time until the next reconcile.
     async fn advance(&self, key: &Key, epoch: u64) -> Result<Option<Duration>, Box<kube::Error>> {
         let operator = &self.operator;
         let operation = operator.caches.operations.get(key);
         let Some(operation) = operation.filter(|it| is_open(it)) else {
-            self.trouble(key, |troubles| drop(troubles.remove(key)));
+            self.update_member_error(key, |member_errors| drop(member_errors.remove(key)));
             return Ok(None);
         };
-        if !operator.caches.know(&key.namespace) {
-            return Ok(Some(AGAIN));
+        if !operator.caches.has_synced(&key.namespace) {
+            return Ok(Some(POLL_INTERVAL));
         }
-        let of = Key {
+        let database_key = Key {
             namespace: key.namespace.clone(),
             name: operation.spec.database_name.clone(),
         };
-        let mut snapshot = operator.snapshot(&of, epoch);
-        let wanted = snapshot.as_ref().and_then(validate::routed);
-        let trouble = self.trouble(key, |_| {});
+        let mut snapshot = operator.snapshot(&database_key, epoch);
+        let desired = snapshot.as_ref().and_then(validate::routed);
+        let trouble = self.update_member_error(key, |_| {});
         let all = operator.caches.operations.all();
         let others = all.iter().map(|it| &**it);
         let others: Vec<_> = others
             .filter(|it| it.metadata.namespace == operation.metadata.namespace)
             .collect();
         let decide = |snapshot: Option<&Snapshot>| {
-            let database = snapshot.map(|snapshot| (snapshot, wanted.as_ref()));
+            let database = snapshot.map(|snapshot| (snapshot, desired.as_ref()));
             let (others, trouble, now) = (&others[..], trouble.as_deref(), Timestamp::now());
             operation::step(
                 Facts {
@@ -149,18 +165,20 @@ impl<A: Agents> Acts<A> {
             )
         };
         let mut step = decide(snapshot.as_ref());
-        let rest = if step.questions.is_empty() {
-            AGAIN
+        let delay = if step.questions.is_empty() {
+            POLL_INTERVAL
         } else {
-            PROOF
+            QUERY_POLL_INTERVAL
         };
-        for _ in 0..ROUNDS {
+        for _ in 0..MAX_QUERY_ROUNDS {
             let Some(snapshot) = snapshot.as_mut().filter(|_| !step.questions.is_empty()) else {
                 break;
             };
             for question in &step.questions {
-                // A person has decided already that lost nodes are gone.
-                queries::ask(operator, &of, snapshot, question, Duration::ZERO).await;
+                // Do not wait for lost nodes: the user has already decided that they will not
+                // return.
+                queries::run_query(operator, &database_key, snapshot, question, Duration::ZERO)
+                    .await;
             }
             step = decide(Some(snapshot));
         }
@@ -168,17 +186,20 @@ impl<A: Agents> Acts<A> {
             self.record(&operation, step.status).await?;
         }
         if let Some((snapshot, order)) = snapshot.as_ref().zip(step.order) {
-            self.order(&snapshot.database, order).await?;
+            self.update_database_status(&snapshot.database, order)
+                .await?;
         }
         if let Some(snapshot) =
             snapshot.filter(|_| !step.requests.is_empty() || operation.spec.maintain.is_some())
         {
-            let why = self.ask(&of, &snapshot, &step.requests).await;
-            self.trouble(key, |troubles| match why {
-                Some(why) => drop(troubles.insert(key.clone(), why)),
-                None => drop(troubles.remove(key)),
+            let why = self
+                .send_requests(&database_key, &snapshot, &step.requests)
+                .await;
+            self.update_member_error(key, |member_errors| match why {
+                Some(why) => drop(member_errors.insert(key.clone(), why)),
+                None => drop(member_errors.remove(key)),
             });
         }
-        Ok(Some(rest))
+        Ok(Some(delay))
     }
 }

@@ -20,14 +20,14 @@ const CACHE_RETRY_DELAY: Duration = Duration::from_secs(1);
 const RESYNC_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The controller that writes the status of a DatabaseQuota.
-pub struct Quotas {
+pub struct QuotaController {
     /// Client for status updates.
     pub client: Client,
     /// Source of the quotas and Databases.
     pub caches: Caches,
 }
 
-impl Quotas {
+impl QuotaController {
     fn usage(&self, namespace: &str) -> QuotaUsage {
         let databases = self.caches.databases.in_namespace(namespace);
         let total: Footprint = databases
@@ -42,7 +42,7 @@ impl Quotas {
     }
 }
 
-impl Controller for Quotas {
+impl Controller for QuotaController {
     const NAME: &'static str = "quota";
     const LEADER_ONLY: bool = true;
     type Error = Box<kube::Error>;
@@ -51,7 +51,7 @@ impl Controller for Quotas {
         let Some(quota) = self.caches.quotas.get(key) else {
             return Ok(None);
         };
-        if !self.caches.know(&key.namespace) {
+        if !self.caches.has_synced(&key.namespace) {
             return Ok(Some(CACHE_RETRY_DELAY));
         }
         let status = Some(DatabaseQuotaStatus {

@@ -1,6 +1,6 @@
-//! Routes of databases with a leader, written by every operator replica, so that they do not wait
-//! for the operator's own leader. The guard is in `backlot_core::network::routes`: lineage and epoch on the
-//! slice, only ever upwards.
+//! Updates the endpoint slices of databases that have a leader. Every operator replica does this,
+//! so routing does not depend on the operator's leader election. `backlot_core::network::routes`
+//! prevents stale writes: the lineage and epoch on a slice only move forward.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -18,28 +18,29 @@ use backlot_standard::manifest::Leadership;
 use crate::agent_client::agents::Agents;
 use crate::controllers::database::apply::ApplyError;
 use crate::controllers::database::apply::Writer;
-use crate::controllers::database::reconcile::Failure;
+use crate::controllers::database::reconcile::ReconcileError;
 use crate::runtime::context::Operator;
 use crate::runtime::status;
 
-/// Pause before routes are looked at again without news, to find drift that no watch told.
-const AGAIN: Duration = Duration::from_mins(10);
+/// Requeue interval, to detect drift that no watch reported.
+const RESYNC_INTERVAL: Duration = Duration::from_mins(10);
 
-/// Pause while a reported rejection cannot be checked yet.
-const SOON: Duration = Duration::from_secs(5);
+/// Retry delay while a reported rejection cannot be checked yet.
+const RECHECK_DELAY: Duration = Duration::from_secs(5);
 
 /// How long the removal of an endpoint waits for a new leader. See [`routes::can_wait_for_leader`].
 const LEADER_WAIT: Duration = Duration::from_millis(1500);
-/// Poll interval during that time. Members' reports are rate-limited and could arrive too late.
+/// Poll interval during [`LEADER_WAIT`]. Members' reports are rate-limited and could arrive too
+/// late.
 const LEADER_POLL: Duration = Duration::from_millis(20);
 
 /// The controller of routes.
-pub struct Routes<A> {
+pub struct RouteController<A> {
     operator: Arc<Operator<A>>,
     waiting_since: Mutex<HashMap<Key, Instant>>,
 }
 
-impl<A> Routes<A> {
+impl<A> RouteController<A> {
     /// Creates the controller.
     pub fn new(operator: Arc<Operator<A>>) -> Self {
         Self {
@@ -49,12 +50,12 @@ impl<A> Routes<A> {
     }
 }
 
-impl<A: Agents> Controller for Routes<A> {
+impl<A: Agents> Controller for RouteController<A> {
     const NAME: &'static str = "routes";
     const LEADER_ONLY: bool = false;
-    type Error = Failure;
+    type Error = ReconcileError;
 
-    async fn reconcile(&self, key: &Key, epoch: u64) -> Result<Option<Duration>, Failure> {
+    async fn reconcile(&self, key: &Key, epoch: u64) -> Result<Option<Duration>, ReconcileError> {
         let operator = &self.operator;
         let waiting = || {
             self.waiting_since
@@ -71,7 +72,7 @@ impl<A: Agents> Controller for Routes<A> {
         if epoch > 0
             && let Some(database) = operator.caches.databases.get(key)
         {
-            if result.is_err() || operator.agents.is_acquainted(key) {
+            if result.is_err() || operator.agents.has_initial_reports(key) {
                 let outcome = WriteOutcome::of(&result);
                 status::report(&operator.client, &*database, Source::Routes, &outcome)
                     .await
@@ -80,28 +81,32 @@ impl<A: Agents> Controller for Routes<A> {
                 .find_condition(Source::Routes.condition_type())
                 .is_some()
             {
-                return Ok(Some(SOON));
+                return Ok(Some(RECHECK_DELAY));
             }
         }
         Ok(result?)
     }
 }
 
-/// Brings one Database's routes to what its members report. With `may_wait`, it postpones changes that
-/// precede a new leader.
+/// Updates one Database's routes to match its members' reports. With `may_wait`, postpones changes
+/// that precede a new leader. Returns the time until the next reconcile.
+///
+/// # Errors
+///
+/// Returns the first failed write. Conflicts and a terminating namespace are not errors.
 pub async fn reconcile<A: Agents>(
     operator: &Operator<A>,
     key: &Key,
     may_wait: bool,
 ) -> Result<Option<Duration>, ApplyError> {
     let Some(database) = operator.caches.databases.get(key) else {
-        // Also on a standby, where nobody else does it.
+        // On a standby replica, no other controller stops the watches.
         operator.agents.forget(key);
         return Ok(None);
     };
-    if !operator.caches.know(&key.namespace) {
-        // The list that is missing touches it.
-        return Ok(Some(AGAIN));
+    if !operator.caches.has_synced(&key.namespace) {
+        // The Database is enqueued again when the pending list arrives.
+        return Ok(Some(RESYNC_INTERVAL));
     }
     let in_use = Recorded::of(&database, None).images;
     let mut known = in_use.iter().filter_map(|used| operator.caches.image(used));
@@ -115,22 +120,22 @@ pub async fn reconcile<A: Agents>(
     let Some(snapshot) = operator.snapshot(key, 0) else {
         return Ok(None);
     };
-    // Also with a refused spec: its leader may move all the same.
-    let Some(wanted) = validate::routed(&snapshot) else {
-        return Ok(Some(AGAIN));
+    // Routes are updated even if the spec is rejected, because the leader can still change.
+    let Some(desired) = validate::routed(&snapshot) else {
+        return Ok(Some(RESYNC_INTERVAL));
     };
     if snapshot.objects.services.is_empty() {
-        return Ok(Some(AGAIN));
+        return Ok(Some(RESYNC_INTERVAL));
     }
-    let changes = routes::routes(&snapshot, &wanted);
-    if may_wait && !changes.is_empty() && routes::can_wait_for_leader(&snapshot, &wanted) {
+    let changes = routes::routes(&snapshot, &desired);
+    if may_wait && !changes.is_empty() && routes::can_wait_for_leader(&snapshot, &desired) {
         return Ok(Some(LEADER_POLL));
     }
     let writer = Writer::new(operator.client.clone(), operator.platform());
-    let mut result = Ok(Some(AGAIN));
+    let mut result = Ok(Some(RESYNC_INTERVAL));
     for write in changes {
         match writer.write(&snapshot.database, &write).await {
-            // Another replica was quicker; its write comes back as news.
+            // Another replica wrote first. Its write triggers another reconcile.
             Err(ApplyError::Stale { .. }) | Ok(()) => {}
             Err(error) if error.is_terminating() => return Ok(None),
             // A failure on one slice must not leave the other one outdated.

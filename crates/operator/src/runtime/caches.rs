@@ -1,5 +1,5 @@
-//! What the operator watches, and what of it decisions read. The rest is dropped before it is kept:
-//! every replica holds the objects of every Database.
+//! The operator's watch caches. Fields that planning does not read are removed before an object is
+//! cached, because every replica holds the objects of every Database.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -39,15 +39,15 @@ pub struct Caches {
     pub pods: Arc<Cache<Pod>>,
     /// Claims.
     pub claims: Arc<Cache<PersistentVolumeClaim>>,
-    /// Volumes of the whole cluster, without all but their policy and claim.
+    /// All persistent volumes, reduced to their reclaim policy, claim and Backlot metadata.
     pub volumes: Arc<Cache<PersistentVolume>>,
-    /// Secrets of Backlot, never others.
+    /// Secrets that Backlot manages.
     pub secrets: Arc<Cache<Secret>>,
     /// Services.
     pub services: Arc<Cache<Service>>,
-    /// Routes of a Gateway; they are watched once `tls_routes_needed` was told.
+    /// Gateway API TLS routes. The watch starts when `tls_routes_needed` is notified.
     pub tls_routes: Arc<Cache<TlsRoute>>,
-    /// Told when a Service has one.
+    /// Notified when a Service is exposed through a Gateway.
     pub tls_routes_needed: Arc<tokio::sync::Notify>,
     /// Endpoint slices.
     pub slices: Arc<Cache<EndpointSlice>>,
@@ -57,25 +57,26 @@ pub struct Caches {
     pub policies: Arc<Cache<NetworkPolicy>>,
     /// Inspected images.
     pub images: Arc<Cache<DatabaseImage>>,
-    /// One-shot acts. Databases do not wait for them.
+    /// DatabaseOperations. The Database controller does not wait for this cache or those below to
+    /// sync.
     pub operations: Arc<Cache<DatabaseOperation>>,
-    /// Accounts, by Database, which does not wait for them either.
+    /// DatabaseAccounts, grouped by Database.
     pub accounts: Arc<Cache<DatabaseAccount>>,
-    /// Objects that people declare within Databases.
-    pub declared: Arc<Cache<DatabaseObject>>,
-    /// Halves of links, named like their Databases.
-    pub link_halves: Arc<Cache<LocalDatabaseLink>>,
+    /// DatabaseObjects.
+    pub database_objects: Arc<Cache<DatabaseObject>>,
+    /// LocalDatabaseLinks, which have the same names as their Databases.
+    pub local_links: Arc<Cache<LocalDatabaseLink>>,
     /// Link grants, by Database.
     pub link_grants: Arc<Cache<LinkGrant>>,
-    /// Secrets of others that are lent to Accounts, by the Account's name.
-    pub lent: Arc<Cache<Secret>>,
-    /// Backups, by Database. Databases do not wait for them either, nor for what follows.
+    /// User-owned Secrets that are labeled for a DatabaseAccount, grouped by account name.
+    pub account_secrets: Arc<Cache<Secret>>,
+    /// DatabaseBackups, grouped by Database.
     pub backups: Arc<Cache<DatabaseBackup>>,
-    /// VolumeSnapshots that Backlot made; they are watched once `snapshots_needed` was told.
+    /// VolumeSnapshots that Backlot created. The watch starts when `snapshots_needed` is notified.
     pub volume_snapshots: Arc<Cache<VolumeSnapshot>>,
-    /// Told when a Database has to do with volume snapshots.
+    /// Notified when a Database uses volume snapshots.
     pub snapshots_needed: Arc<tokio::sync::Notify>,
-    /// Stores of backups.
+    /// Backup stores.
     pub stores: Arc<Cache<BackupStore>>,
     /// Namespaces, for their labels.
     pub namespaces: Arc<Cache<Namespace>>,
@@ -88,7 +89,7 @@ impl Default for Caches {
         let ours = Grouping::Label(labels::DATABASE);
         let databases = Cache::new(Rules {
             slim: keep_own_annotations,
-            is_same: is_same_to_decisions,
+            is_same: is_equal_for_planning,
             ..Rules::whole(Grouping::Own)
         });
         let known = Arc::clone(&databases);
@@ -96,27 +97,28 @@ impl Default for Caches {
             databases,
             quotas: Cache::new(Rules::whole(Grouping::Own).slimmed(keep_own_annotations)),
             classes: Cache::new(Rules::whole(Grouping::Own).slimmed(keep_own_annotations)),
-            pods: Cache::new(Rules::whole(ours).slimmed(slim_pod)),
+            pods: Cache::new(Rules::whole(ours).slimmed(strip_pod)),
             claims: Cache::new(Rules::whole(ours).slimmed(keep_own_annotations)),
-            volumes: Cache::new(Rules::whole(Grouping::Own).slimmed(slim_volume)),
-            // Keys and passwords exist nowhere else: who deletes them while a replica runs loses nothing.
+            volumes: Cache::new(Rules::whole(Grouping::Own).slimmed(strip_volume)),
+            // Retain deleted cluster Secrets, so that a running replica can restore their keys and
+            // passwords.
             secrets: Cache::new(Rules {
                 remembers: Some(Box::new(move |secret| is_cluster_secret(&known, secret))),
-                ..Rules::whole(ours).slimmed(slim_secret)
+                ..Rules::whole(ours).slimmed(strip_secret)
             }),
-            services: Cache::new(Rules::whole(ours).slimmed(slim_service)),
+            services: Cache::new(Rules::whole(ours).slimmed(strip_service)),
             tls_routes: Cache::new(Rules::whole(ours).slimmed(keep_own_annotations)),
             tls_routes_needed: Arc::default(),
-            slices: Cache::new(Rules::whole(ours).slimmed(slim_slice)),
-            budgets: Cache::new(Rules::whole(ours).slimmed(slim_budget)),
+            slices: Cache::new(Rules::whole(ours).slimmed(strip_slice)),
+            budgets: Cache::new(Rules::whole(ours).slimmed(strip_budget)),
             policies: Cache::new(Rules::whole(ours).slimmed(keep_own_annotations)),
             images: Cache::new(Rules::whole(Grouping::Own).slimmed(keep_own_annotations)),
             operations: Cache::new(Rules::whole(Grouping::Own).slimmed(keep_own_annotations)),
             accounts: Cache::new(Rules::whole(ours).slimmed(label_account)),
-            declared: Cache::new(Rules::whole(Grouping::Own).slimmed(keep_own_annotations)),
-            link_halves: Cache::new(Rules::whole(Grouping::Own).slimmed(keep_own_annotations)),
+            database_objects: Cache::new(Rules::whole(Grouping::Own).slimmed(keep_own_annotations)),
+            local_links: Cache::new(Rules::whole(Grouping::Own).slimmed(keep_own_annotations)),
             link_grants: Cache::new(Rules::whole(ours).slimmed(label_grant)),
-            lent: Cache::new(
+            account_secrets: Cache::new(
                 Rules::whole(Grouping::Label(labels::ACCOUNT)).slimmed(accounts::slim_lent),
             ),
             backups: Cache::new(Rules::whole(ours).slimmed(label_backup)),
@@ -124,14 +126,14 @@ impl Default for Caches {
             snapshots_needed: Arc::default(),
             stores: Cache::new(Rules::whole(Grouping::Own).slimmed(keep_own_annotations)),
             namespaces: Cache::new(Rules::whole(Grouping::Own).slimmed(keep_own_annotations)),
-            movers: Cache::new(Rules::whole(Grouping::Own).slimmed(slim_pod_spec)),
+            movers: Cache::new(Rules::whole(Grouping::Own).slimmed(strip_pod_spec)),
         }
     }
 }
 
 impl Caches {
-    /// Whether work can begin: of every scope (a namespace, or nothing for all) it is known whether it can be
-    /// read, and one can be.
+    /// Whether controllers can start: cluster-scoped kinds are listed, every scope is either listed
+    /// or forbidden, and at least one is listed. An empty scope means all namespaces.
     pub fn are_ready(&self, scopes: &BTreeSet<String>) -> bool {
         let global = [
             self.images.first_list(""),
@@ -146,33 +148,36 @@ impl Caches {
             && scopes.iter().any(|scope| self.has_listed(scope))
     }
 
-    /// Whether all is known of the objects in a namespace; nothing is decided about one before.
-    pub fn know(&self, namespace: &str) -> bool {
+    /// Whether Databases and their objects have been listed for a namespace. Nothing in the
+    /// namespace is reconciled until then.
+    pub fn has_synced(&self, namespace: &str) -> bool {
         self.has_listed("") || self.has_listed(namespace)
     }
 
-    /// Whether all is known of the Accounts in a namespace, too.
-    pub fn know_accounts(&self, namespace: &str) -> bool {
-        let has = |scope| {
-            [self.accounts.first_list(scope), self.lent.first_list(scope)]
-                == [FirstList::Arrived; 2]
-        };
-        self.know(namespace) && (has("") || has(namespace))
-    }
-
-    /// Whether all is known of the links in a namespace, too.
-    pub fn know_links(&self, namespace: &str) -> bool {
+    /// Like [`Self::has_synced`], but also requires DatabaseAccounts and their Secrets.
+    pub fn has_synced_accounts(&self, namespace: &str) -> bool {
         let has = |scope| {
             [
-                self.link_halves.first_list(scope),
+                self.accounts.first_list(scope),
+                self.account_secrets.first_list(scope),
+            ] == [FirstList::Arrived; 2]
+        };
+        self.has_synced(namespace) && (has("") || has(namespace))
+    }
+
+    /// Like [`Self::has_synced`], but also requires LocalDatabaseLinks and LinkGrants.
+    pub fn has_synced_links(&self, namespace: &str) -> bool {
+        let has = |scope| {
+            [
+                self.local_links.first_list(scope),
                 self.link_grants.first_list(scope),
             ] == [FirstList::Arrived; 2]
         };
-        self.know(namespace) && (has("") || has(namespace))
+        self.has_synced(namespace) && (has("") || has(namespace))
     }
 
-    /// Databases of the Accounts of this name that may be lent Secrets in this namespace.
-    pub fn borrowers(&self, to: &Key) -> Vec<Key> {
+    /// The Databases of the accounts named `to.name` that may use Secrets in `to.namespace`.
+    pub fn databases_of_accounts(&self, to: &Key) -> Vec<Key> {
         let database = |account: Arc<DatabaseAccount>| {
             let namespace = account
                 .metadata
@@ -192,8 +197,9 @@ impl Caches {
             .collect()
     }
 
-    /// Secrets that may be lent to an Account.
-    pub fn lent_to(&self, account: &DatabaseAccount) -> Vec<Arc<Secret>> {
+    /// The user-owned Secrets labeled for an account, in its own namespace and its binding
+    /// namespaces.
+    pub fn secrets_for_account(&self, account: &DatabaseAccount) -> Vec<Arc<Secret>> {
         let others = account.spec.binding_namespaces.iter().cloned();
         let key = |namespace| Key {
             namespace,
@@ -201,12 +207,13 @@ impl Caches {
         };
         let namespaces = account.namespace().into_iter().chain(others);
         namespaces
-            .flat_map(|it| self.lent.group(&key(it)))
+            .flat_map(|it| self.account_secrets.group(&key(it)))
             .collect()
     }
 
-    /// Whether all is known of the backups in a namespace, too; `own` is the operator's.
-    pub fn know_backups(&self, namespace: &str, own: &str) -> bool {
+    /// Like [`Self::has_synced`], but also requires the resources for backups. `own` is the
+    /// operator's namespace.
+    pub fn has_synced_backups(&self, namespace: &str, own: &str) -> bool {
         let has = |list| list == FirstList::Arrived;
         let others = [
             self.stores.first_list(""),
@@ -214,10 +221,10 @@ impl Caches {
             self.movers.first_list(own),
         ];
         let backups = ["", namespace].map(|scope| self.backups.first_list(scope));
-        self.know(namespace) && backups.into_iter().any(has) && others.into_iter().all(has)
+        self.has_synced(namespace) && backups.into_iter().any(has) && others.into_iter().all(has)
     }
 
-    /// The VolumeSnapshots of a namespace, once they are known.
+    /// The VolumeSnapshots of a namespace, or `None` until they have been listed.
     pub fn volume_snapshots_in(&self, namespace: &str) -> Option<Vec<Arc<VolumeSnapshot>>> {
         let lists = ["", namespace].map(|scope| self.volume_snapshots.first_list(scope));
         let mut all = lists
@@ -229,7 +236,7 @@ impl Caches {
 
     fn has_listed(&self, scope: &str) -> bool {
         let mut lists = self.first_lists(scope).into_iter();
-        // Where the definition of quotas is not installed, there are none.
+        // A failed list counts as empty, because the DatabaseQuota CRD may not be installed.
         lists.all(|list| list == FirstList::Arrived)
             && self.quotas.first_list(scope) != FirstList::Awaited
     }
@@ -247,7 +254,7 @@ impl Caches {
         ]
     }
 
-    /// The cluster's Secret of a Database as it was before somebody deleted it.
+    /// The last cached state of a Database's cluster Secret, if it was deleted.
     pub fn deleted_secret(&self, key: &Key) -> Option<Arc<Secret>> {
         self.secrets.deleted(&Key {
             name: names::cluster_secret(&key.name),
@@ -255,7 +262,8 @@ impl Caches {
         })
     }
 
-    /// Claims of a Database's members. Anybody can put its labels on another one.
+    /// The claims of a Database's members. Names are checked too, because any claim can carry the
+    /// labels.
     pub fn claims_of(&self, key: &Key) -> Vec<Arc<PersistentVolumeClaim>> {
         let database = self.databases.get(key);
         let prefix = database.as_deref().and_then(staging::target);
@@ -273,12 +281,13 @@ impl Caches {
         claims
     }
 
-    /// What is kept of an image. The oldest object counts: no later one takes over who runs it.
+    /// The DatabaseImage for a pinned reference. The oldest match wins, so that a newer object
+    /// cannot replace the manifest of running databases.
     pub fn image(&self, pinned: &str) -> Option<Arc<DatabaseImage>> {
         let mut images = self.images.all();
         images.retain(|image| class::is_kept(image, pinned));
-        let made = |image: &Arc<DatabaseImage>| image.creation_timestamp().map(|time| time.0);
-        images.into_iter().min_by_key(made)
+        let created_at = |image: &Arc<DatabaseImage>| image.creation_timestamp().map(|time| time.0);
+        images.into_iter().min_by_key(created_at)
     }
 
     /// The class that a Database names.
@@ -287,7 +296,7 @@ impl Caches {
     }
 }
 
-/// Whether a Secret holds the keys of a Database that exists, by what its status says.
+/// Whether a Secret is the cluster Secret of an existing Database, according to its status.
 fn is_cluster_secret(databases: &Cache<Database>, secret: &Secret) -> bool {
     let name = label(secret, labels::DATABASE).unwrap_or_default();
     let database = databases.get(&Key {
@@ -300,7 +309,7 @@ fn is_cluster_secret(databases: &Cache<Database>, secret: &Secret) -> bool {
         && cluster.is_some_and(|cluster| belongs_to(secret, cluster))
 }
 
-/// Drops annotations of others, e.g. the copy of the whole object that `kubectl apply` leaves.
+/// Removes annotations that Backlot does not manage, such as the object copy from `kubectl apply`.
 fn keep_own_annotations<K: Resource>(object: &mut K) {
     let inherited = platform::last_inherited(object.meta()).annotations;
     if let Some(annotations) = object.meta_mut().annotations.as_mut() {
@@ -308,7 +317,7 @@ fn keep_own_annotations<K: Resource>(object: &mut K) {
     }
 }
 
-/// A DatabaseBackup is kept with the Database that its spec names, whatever its labels say.
+/// Groups a DatabaseBackup under the Database in its spec, regardless of its labels.
 fn label_backup(backup: &mut DatabaseBackup) {
     keep_own_annotations(backup);
     let database = backup.spec.database_name.clone();
@@ -317,7 +326,7 @@ fn label_backup(backup: &mut DatabaseBackup) {
         .insert(labels::DATABASE.to_owned(), database);
 }
 
-/// So is an Account.
+/// Groups a DatabaseAccount under the Database in its spec, regardless of its labels.
 fn label_account(account: &mut DatabaseAccount) {
     keep_own_annotations(account);
     let database = account.spec.database_name.clone();
@@ -335,9 +344,9 @@ fn label_grant(grant: &mut LinkGrant) {
         .insert(labels::DATABASE.to_owned(), database);
 }
 
-/// Whether a change of a Database is only in the texts that the operator writes into its status. Whether
-/// clients are let in hangs on the condition `Restored`.
-pub(crate) fn is_same_to_decisions(before: &Database, after: &Database) -> bool {
+/// Whether two versions of a Database differ only in informational status fields. Write rejections
+/// and the `Restored` condition, which gates client access, are not informational.
+pub(crate) fn is_equal_for_planning(before: &Database, after: &Database) -> bool {
     let rejections = |it: &Database| it.conditions().iter().filter(|it| is_rejection(it)).count();
     if origin::told(before) != origin::told(after) || rejections(before) != rejections(after) {
         return false;
@@ -352,27 +361,27 @@ pub(crate) fn is_same_to_decisions(before: &Database, after: &Database) -> bool 
     is_same_but_version(&before, after)
 }
 
-/// Of a pod, decisions read labels, node, phase and address, whether it is ready or nowhere to go, and what
-/// its containers wait for. Everything else would be news that means nothing.
-fn slim_pod(pod: &mut Pod) {
+/// Keeps a pod's labels, node, phase, addresses, readiness, scheduling state and container states.
+/// Changes to other fields would trigger needless reconciles.
+fn strip_pod(pod: &mut Pod) {
     keep_own_annotations(pod);
     if pods::revision(pod) == pods::BETWEEN_REVISIONS {
-        // While it is resized its resources are read, too.
+        // During an in-place resize, planning also reads the pod's resources.
         return;
     }
-    slim_pod_spec(pod);
+    strip_pod_spec(pod);
     pod.status = pod.status.take().map(|status| PodStatus {
         phase: status.phase,
         pod_ip: status.pod_ip,
         pod_ips: status.pod_ips.filter(|all| all.len() > 1),
-        conditions: status.conditions.map(slim_conditions),
-        container_statuses: status.container_statuses.map(slim_containers),
-        init_container_statuses: status.init_container_statuses.map(slim_containers),
+        conditions: status.conditions.map(strip_conditions),
+        container_statuses: status.container_statuses.map(strip_containers),
+        init_container_statuses: status.init_container_statuses.map(strip_containers),
         ..PodStatus::default()
     });
 }
 
-fn slim_pod_spec(pod: &mut Pod) {
+fn strip_pod_spec(pod: &mut Pod) {
     pod.spec = pod.spec.take().map(|spec| PodSpec {
         scheduler_name: spec.scheduler_name.filter(|_| spec.node_name.is_none()),
         node_name: spec.node_name,
@@ -381,7 +390,7 @@ fn slim_pod_spec(pod: &mut Pod) {
     });
 }
 
-fn slim_conditions(conditions: Vec<PodCondition>) -> Vec<PodCondition> {
+fn strip_conditions(conditions: Vec<PodCondition>) -> Vec<PodCondition> {
     let is_read = |condition: &PodCondition| ["Ready", "PodScheduled"].contains(&&*condition.type_);
     let slim = |condition: PodCondition| PodCondition {
         type_: condition.type_,
@@ -393,7 +402,7 @@ fn slim_conditions(conditions: Vec<PodCondition>) -> Vec<PodCondition> {
     conditions.into_iter().filter(is_read).map(slim).collect()
 }
 
-fn slim_containers(containers: Vec<ContainerStatus>) -> Vec<ContainerStatus> {
+fn strip_containers(containers: Vec<ContainerStatus>) -> Vec<ContainerStatus> {
     let state = |state: ContainerState| ContainerState {
         waiting: state.waiting,
         running: state.running.map(|_| ContainerStateRunning::default()),
@@ -410,8 +419,8 @@ fn slim_containers(containers: Vec<ContainerStatus>) -> Vec<ContainerStatus> {
     containers.into_iter().map(slim).collect()
 }
 
-/// Of a volume, decisions read the reclaim policy, why it is so, whose it is, and whether it says so.
-fn slim_volume(volume: &mut PersistentVolume) {
+/// Keeps a volume's reclaim policy, claim UID and Backlot metadata, except the escrow annotation.
+fn strip_volume(volume: &mut PersistentVolume) {
     keep_own_annotations(volume);
     volume
         .labels_mut()
@@ -428,8 +437,9 @@ fn slim_volume(volume: &mut PersistentVolume) {
     });
 }
 
-/// Entries are read of a Database's own two Secrets. Others may carry our labels and a megabyte.
-fn slim_secret(secret: &mut Secret) {
+/// Keeps the full data only for a Database's cluster and binding Secrets. Any other Secret can
+/// carry Backlot's labels and hold up to 1 MiB.
+fn strip_secret(secret: &mut Secret) {
     keep_own_annotations(secret);
     let database = secret.labels().get(labels::DATABASE).cloned();
     let name = secret.name_any();
@@ -443,7 +453,7 @@ fn slim_secret(secret: &mut Secret) {
     }
 }
 
-fn slim_service(service: &mut Service) {
+fn strip_service(service: &mut Service) {
     let ours = service.annotations().get(labels::EXPOSED).cloned();
     let is_ours = |key: &str| ours.iter().flat_map(|it| it.split(',')).any(|it| it == key);
     let inherited = platform::last_inherited(&service.metadata).annotations;
@@ -461,9 +471,9 @@ fn slim_service(service: &mut Service) {
     }
 }
 
-/// Kubernetes makes slices of its own for Services with a selector; what is in them is nothing to
-/// the operator.
-fn slim_slice(slice: &mut EndpointSlice) {
+/// Removes endpoints and ports from the slices that Kubernetes manages for Services with a
+/// selector.
+fn strip_slice(slice: &mut EndpointSlice) {
     keep_own_annotations(slice);
     if !slice.annotations().contains_key(labels::ROUTE_EPOCH) {
         slice.endpoints.clear();
@@ -471,7 +481,7 @@ fn slim_slice(slice: &mut EndpointSlice) {
     }
 }
 
-fn slim_budget(budget: &mut PodDisruptionBudget) {
+fn strip_budget(budget: &mut PodDisruptionBudget) {
     keep_own_annotations(budget);
     budget.status = None;
 }
@@ -484,7 +494,7 @@ mod tests {
     fn a_pending_pod_keeps_its_scheduler() {
         let pod = serde_json::json!({"spec": {"containers": [], "schedulerName": "custom"}});
         let mut pod = serde_json::from_value(pod).unwrap();
-        slim_pod(&mut pod);
+        strip_pod(&mut pod);
         assert_eq!(pod.spec.unwrap().scheduler_name.unwrap(), "custom");
     }
 }

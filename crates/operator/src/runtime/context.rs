@@ -1,4 +1,4 @@
-//! What reconciles share.
+//! State shared by all controllers.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::atomic::AtomicU64;
@@ -18,34 +18,34 @@ use crate::runtime::caches::Caches;
 use crate::runtime::memory::Memory;
 use crate::runtime::reservations::Reservations;
 
-/// By Database: its class, and images that its members run and nobody knows any more.
+/// For each Database, its class name and the images in use that have no DatabaseImage.
 pub type LostImages = BTreeMap<Key, (String, BTreeSet<String>)>;
 
-/// What reconciles share.
+/// The clients, caches and in-memory state shared by all controllers.
 pub struct Operator<A> {
-    /// Kubernetes.
+    /// Kubernetes client.
     pub client: Client,
     /// Watch caches.
     pub caches: Caches,
-    /// Members' agents.
+    /// Client for member agents.
     pub agents: A,
-    /// The highest epoch that members have seen.
+    /// The highest operator epoch that members have reported.
     pub seen_epoch: SeenEpoch,
-    /// Images that classes are to look at again.
+    /// Images that the class controller must inspect again.
     pub lost_images: watch::Sender<LostImages>,
-    /// How long a volume waits for a node that is gone for good.
+    /// How long a local volume may have no usable node before it counts as lost.
     pub replace_after: Duration,
     facts: OperatorFacts,
     pub(crate) events: Events,
-    /// Numbers of views are never used twice by one process, also not for a Database that was
-    /// deleted and made again.
-    pub(crate) view_numbers: AtomicU64,
+    /// Counter for view generations. It is process-wide, so that a recreated Database never reuses
+    /// one.
+    pub(crate) view_generations: AtomicU64,
     pub(crate) reservations: Reservations,
     memories: Mutex<HashMap<Key, Memory>>,
 }
 
 impl<A> Operator<A> {
-    /// An operator.
+    /// Creates the shared state. `replace_after` defaults to five minutes.
     pub fn new(client: Client, caches: Caches, agents: A, facts: OperatorFacts) -> Self {
         Self {
             events: Events::new(client.clone(), "operator"),
@@ -56,13 +56,13 @@ impl<A> Operator<A> {
             seen_epoch: SeenEpoch::default(),
             lost_images: watch::Sender::default(),
             replace_after: Duration::from_mins(5),
-            view_numbers: AtomicU64::new(0),
+            view_generations: AtomicU64::new(0),
             reservations: Reservations::default(),
             memories: Mutex::default(),
         }
     }
 
-    /// The operator's facts in one epoch of its leadership.
+    /// The operator's configuration, with the given leadership epoch.
     pub fn facts(&self, epoch: u64) -> OperatorFacts {
         OperatorFacts {
             epoch,
@@ -75,7 +75,8 @@ impl<A> Operator<A> {
         self.facts.platform.clone()
     }
 
-    /// A copy of a new object with the metadata that it inherits. `database` names a Database in its namespace.
+    /// A copy of a new object with the metadata that it inherits. `database` names a Database in
+    /// its namespace.
     pub(crate) fn with_metadata<K>(&self, object: &K, database: Option<&String>) -> K
     where
         K: Resource<DynamicType = ()> + Clone,
@@ -97,7 +98,7 @@ impl<A> Operator<A> {
         work(memories.entry(key.clone()).or_default())
     }
 
-    /// Forgets a Database; whether it was known.
+    /// Discards the in-memory state of a Database. Returns whether there was any.
     pub(crate) fn forget(&self, key: &Key) -> bool {
         self.reservations.release(key);
         self.lost_images

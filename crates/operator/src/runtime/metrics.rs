@@ -1,4 +1,4 @@
-//! Prometheus metrics: what answers "how many, how long, why not".
+//! The operator's Prometheus metrics.
 
 use std::sync::Mutex;
 use std::sync::atomic::AtomicI64;
@@ -23,20 +23,21 @@ pub struct DatabaseLabels {
     pub ready: String,
 }
 
-/// Labels of the gauge of protection.
+/// Labels of the `databases_protected` gauge.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub struct ProtectionLabels {
     /// Reason of the Protected condition; `NoSettings` without one.
     pub reason: String,
 }
 
-/// Labels of what is told of one Database: `database` is `namespace/name`, as Prometheus has a `namespace` of its own.
-pub type OwnLabels = [(&'static str, String); 2];
+/// Labels of a per-Database metric. `database` is `namespace/name`, because Prometheus sets its own
+/// `namespace` label.
+pub type PerDatabaseLabels = [(&'static str, String); 2];
 
-/// Labels of the pass counter.
+/// Labels of the reconcile counter.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-pub struct PassLabels {
-    /// `database`, `class` or `routes`.
+pub struct ReconcileLabels {
+    /// Name of the controller, such as `database`, `class` or `routes`.
     pub kind: String,
     /// `ok` or `error`.
     pub outcome: String,
@@ -47,7 +48,7 @@ pub struct PassLabels {
 pub struct RequestLabels {
     /// HTTP method.
     pub method: String,
-    /// Whether it opens a watch.
+    /// Whether the request opens a watch.
     pub watch: String,
 }
 
@@ -56,23 +57,23 @@ pub struct Metrics {
     registry: Mutex<Registry>,
     /// Databases by class and Ready.
     pub databases: Family<DatabaseLabels, Gauge>,
-    /// Databases by how they are protected.
+    /// Databases by the reason of their Protected condition.
     pub protection: Family<ProtectionLabels, Gauge>,
-    /// Databases whose backups are not as they want them, by reason.
-    pub unprotected: Family<OwnLabels, Gauge>,
+    /// Databases whose configured backups are not working, by reason.
+    pub unprotected: Family<PerDatabaseLabels, Gauge>,
     /// Unix seconds of `status.backup` of each Database, by field.
-    pub backup_times: Family<OwnLabels, Gauge>,
-    /// Databases in which nobody can write, by reason.
-    pub unavailable: Family<OwnLabels, Gauge>,
+    pub backup_times: Family<PerDatabaseLabels, Gauge>,
+    /// Databases that cannot accept writes, by reason.
+    pub unavailable: Family<PerDatabaseLabels, Gauge>,
     /// Databases that are not ready, by reason.
-    pub unready: Family<OwnLabels, Gauge>,
-    /// Unix seconds at which the certificate of each Database ends, with its mode.
-    pub certificate_ends: Family<OwnLabels, Gauge>,
-    /// Passes by kind and outcome.
-    pub passes: Family<PassLabels, Counter>,
+    pub unready: Family<PerDatabaseLabels, Gauge>,
+    /// Certificate expiry of each Database in Unix seconds, labeled with the TLS mode.
+    pub certificate_expiry: Family<PerDatabaseLabels, Gauge>,
+    /// Reconciles by controller and outcome.
+    pub passes: Family<ReconcileLabels, Counter>,
     /// Requests to the Kubernetes API.
     pub requests: Family<RequestLabels, Counter>,
-    /// Seconds of passes over Databases.
+    /// Duration of Database reconciles, in seconds.
     pub pass_seconds: Histogram,
     /// Epoch while this replica leads, 0 otherwise.
     pub epoch: Gauge<i64, AtomicI64>,
@@ -90,7 +91,7 @@ impl Default for Metrics {
             backup_times: Family::default(),
             unavailable: Family::default(),
             unready: Family::default(),
-            certificate_ends: Family::default(),
+            certificate_expiry: Family::default(),
             passes: Family::default(),
             requests: Family::default(),
             pass_seconds: Histogram::new(exponential_buckets(0.001, 4.0, 8)),
@@ -105,15 +106,15 @@ impl Default for Metrics {
         );
         registry.register(
             "databases_protected",
-            "Databases by the reason of their Protected condition; all is well with BackedUp",
+            "Databases by the reason of their Protected condition; BackedUp means healthy",
             metrics.protection.clone(),
         );
-        for (name, help, family) in metrics.of_each_database() {
+        for (name, help, family) in metrics.per_database_gauges() {
             registry.register(name, help, family.clone());
         }
         registry.register(
             "passes",
-            "Passes by kind and outcome",
+            "Reconciles by controller and outcome",
             metrics.passes.clone(),
         );
         registry.register(
@@ -123,7 +124,7 @@ impl Default for Metrics {
         );
         registry.register(
             "database_pass_seconds",
-            "Seconds of passes over Databases",
+            "Duration of Database reconciles in seconds",
             metrics.pass_seconds.clone(),
         );
         registry.register(
@@ -144,8 +145,14 @@ impl Default for Metrics {
 }
 
 impl Metrics {
-    /// What is told of single Databases: name, help, and the numbers.
-    pub fn of_each_database(&self) -> [(&'static str, &'static str, &Family<OwnLabels, Gauge>); 5] {
+    /// The name, help text and metric family of each per-Database gauge.
+    pub fn per_database_gauges(
+        &self,
+    ) -> [(
+        &'static str,
+        &'static str,
+        &Family<PerDatabaseLabels, Gauge>,
+    ); 5] {
         [
             (
                 "database_unready",
@@ -169,8 +176,8 @@ impl Metrics {
             ),
             (
                 "database_certificate_expiration_timestamp_seconds",
-                "When the certificate ends that a Database serves",
-                &self.certificate_ends,
+                "Expiry time of the server certificate of each Database",
+                &self.certificate_expiry,
             ),
         ]
     }
@@ -188,7 +195,7 @@ impl Metrics {
     /// Counts a reconcile.
     pub fn count(&self, done: Outcome) {
         let outcome = if done.is_ok { "ok" } else { "error" };
-        let labels = PassLabels {
+        let labels = ReconcileLabels {
             kind: done.controller.to_owned(),
             outcome: outcome.to_owned(),
         };
@@ -198,7 +205,7 @@ impl Metrics {
         }
     }
 
-    /// The text for Prometheus.
+    /// Encodes all metrics in the Prometheus text format.
     pub fn text(&self) -> String {
         let mut text = String::new();
         let registry = self
@@ -206,7 +213,7 @@ impl Metrics {
             .lock()
             .unwrap_or_else(std::sync::PoisonError::into_inner);
         if let Err(error) = text::encode(&mut text, &registry) {
-            tracing::warn!(%error, "metrics not written");
+            tracing::warn!(%error, "failed to encode metrics");
         }
         text
     }

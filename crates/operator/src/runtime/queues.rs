@@ -1,4 +1,4 @@
-//! A queue for each controller, and who goes first.
+//! The work queue of each controller, and the priority of Databases.
 
 use std::sync::Arc;
 
@@ -11,10 +11,10 @@ use jiff::{SignedDuration, Timestamp};
 
 use crate::runtime::caches::Caches;
 
-/// For so long after a decision about their link, members are heard at once.
-const DECISION: SignedDuration = SignedDuration::from_secs(30);
+/// Time after a link decision during which member reports bypass rate limiting.
+const LINK_DECISION_WINDOW: SignedDuration = SignedDuration::from_secs(30);
 
-/// The queues that news go to.
+/// The work queues of all controllers.
 #[derive(Clone)]
 pub struct Queues {
     pub(crate) databases: Arc<Queue>,
@@ -22,29 +22,29 @@ pub struct Queues {
     pub(crate) routes: Arc<Queue>,
     pub(crate) operations: Arc<Queue>,
     pub(crate) accounts: Arc<Queue>,
-    pub(crate) declared: Arc<Queue>,
+    pub(crate) database_objects: Arc<Queue>,
     pub(crate) links: Arc<Queue>,
-    pub(crate) protection: Arc<Queue>,
+    pub(crate) backups: Arc<Queue>,
     pub(crate) stores: Arc<Queue>,
     pub(crate) quotas: Arc<Queue>,
-    halves: Arc<Cache<LocalDatabaseLink>>,
+    local_links: Arc<Cache<LocalDatabaseLink>>,
 }
 
 impl Queues {
-    /// Queues of what is in `caches`.
+    /// Creates empty queues. Priorities are computed from `caches`.
     pub fn new(caches: &Caches) -> Self {
         let databases = Arc::clone(&caches.databases);
-        let rank = move |key: &Key| rank(databases.get(key).as_deref());
+        let priority = move |key: &Key| priority(databases.get(key).as_deref());
         Self {
-            databases: Arc::new(Queue::new(rank)),
+            databases: Arc::new(Queue::new(priority)),
             classes: Arc::new(Queue::new(|_| Rank::Urgent)),
             routes: Arc::new(Queue::new(|_| Rank::Urgent)),
             operations: Arc::new(Queue::new(|_| Rank::Urgent)),
             accounts: Arc::new(Queue::new(|_| Rank::Urgent)),
-            declared: Arc::new(Queue::new(|_| Rank::Urgent)),
+            database_objects: Arc::new(Queue::new(|_| Rank::Urgent)),
             links: Arc::new(Queue::new(|_| Rank::Urgent)),
-            protection: Arc::new(Queue::new(|_| Rank::Urgent)),
-            halves: Arc::clone(&caches.link_halves),
+            backups: Arc::new(Queue::new(|_| Rank::Urgent)),
+            local_links: Arc::clone(&caches.local_links),
             quotas: Arc::new(Queue::new(|_| Rank::Urgent)),
             stores: Arc::new(Queue::new(|_| Rank::Urgent)),
         }
@@ -56,19 +56,20 @@ impl Queues {
         self.accounts.touch(key);
     }
 
-    /// A member reports something: it may do so as often as it likes.
-    pub(crate) fn hear(&self, key: &Key) {
+    /// Enqueues a Database after a member report. Rate-limited, because members can report at any
+    /// rate.
+    pub(crate) fn enqueue_for_member_report(&self, key: &Key) {
         self.databases.touch_paced(key);
         self.routes.touch_paced(key);
         self.accounts.touch_paced(key);
-        let Some(half) = self.halves.get(key) else {
+        let Some(local_link) = self.local_links.get(key) else {
             return;
         };
-        // Writes stand still until the hub hears it, and clients until their route is written.
+        // Writes are paused until the report reaches the hub and the clients' route is updated.
         if Timestamp::now()
-            .duration_since(half.spec.decision.start_time.0)
+            .duration_since(local_link.spec.decision.start_time.0)
             .abs()
-            < DECISION
+            < LINK_DECISION_WINDOW
         {
             self.links.touch(key);
             self.routes.touch(key);
@@ -78,19 +79,20 @@ impl Queues {
     }
 }
 
-/// Edits go first: somebody waits. Then databases that serve, and those that were begun, so that of
-/// many that are made at the same time the first are soon finished.
-fn rank(database: Option<&Database>) -> Rank {
+/// Edited Databases come first, because a user is waiting. Serving Databases come next, then those
+/// being created, then those not yet started. In a large batch, the first ones thus finish early.
+fn priority(database: Option<&Database>) -> Rank {
     let Some(database) = database else {
         return Rank::Usual;
     };
     let status = database.status.as_ref();
-    let judged = status.and_then(|status| status.observed_generation);
+    let observed_generation = status.and_then(|status| status.observed_generation);
     let groups = status.map_or(&[][..], |status| &status.groups);
-    let is_founded = groups.iter().any(|group| group.bootstrapped);
+    let is_bootstrapped = groups.iter().any(|group| group.bootstrapped);
     let mut members = groups.iter().flat_map(|group| &group.members);
-    let serves = is_founded && members.all(|member| member.state == MemberState::Joined);
-    let is_edited = judged.is_some_and(|it| it >= 0) && judged != database.metadata.generation;
+    let serves = is_bootstrapped && members.all(|member| member.state == MemberState::Joined);
+    let is_edited = observed_generation.is_some_and(|it| it >= 0)
+        && observed_generation != database.metadata.generation;
     if is_edited {
         Rank::Urgent
     } else if serves {
@@ -119,19 +121,19 @@ mod tests {
     }
 
     #[test]
-    fn who_serves_or_was_edited_goes_before_who_is_made() {
-        let group = |founded, state| {
+    fn edited_and_serving_databases_precede_new_ones() {
+        let group = |bootstrapped, state| {
             let member = json!({"name": "orders-0", "ordinal": 0, "state": state});
-            json!([{"component": "data", "shard": 0, "bootstrapped": founded, "epoch": 0, "members": [member]}])
+            json!([{"component": "data", "shard": 0, "bootstrapped": bootstrapped, "epoch": 0, "members": [member]}])
         };
-        assert_eq!(rank(Some(&database(1, &json!({})))), Rank::Patient);
+        assert_eq!(priority(Some(&database(1, &json!({})))), Rank::Patient);
         let begun = json!({"observedGeneration": 1, "groups": group(false, "New")});
-        assert_eq!(rank(Some(&database(1, &begun))), Rank::Usual);
-        let founded = json!({"observedGeneration": 1, "groups": group(true, "Joining")});
-        assert_eq!(rank(Some(&database(1, &founded))), Rank::Usual);
-        assert_eq!(rank(Some(&database(2, &founded))), Rank::Urgent);
+        assert_eq!(priority(Some(&database(1, &begun))), Rank::Usual);
+        let bootstrapped = json!({"observedGeneration": 1, "groups": group(true, "Joining")});
+        assert_eq!(priority(Some(&database(1, &bootstrapped))), Rank::Usual);
+        assert_eq!(priority(Some(&database(2, &bootstrapped))), Rank::Urgent);
         let serving = json!({"observedGeneration": 1, "groups": group(true, "Joined")});
-        assert_eq!(rank(Some(&database(1, &serving))), Rank::Serving);
-        assert_eq!(rank(Some(&database(2, &serving))), Rank::Urgent);
+        assert_eq!(priority(Some(&database(1, &serving))), Rank::Serving);
+        assert_eq!(priority(Some(&database(2, &serving))), Rank::Urgent);
     }
 }

@@ -1,7 +1,8 @@
-//! What Databases take of their namespace's quotas, from the moment at which a spec is accepted.
+//! Reserves a Database's quota usage as soon as its spec is accepted.
 //!
-//! Invariant: specs are judged against a quota one at a time, each with what was granted before, also if no watch has
-//! shown that yet. So ten Databases that are made at once cannot all get the last place.
+//! Invariant: specs are checked against a quota one at a time, including earlier reservations that
+//! no watch has delivered yet. Databases that are created concurrently therefore cannot exceed the
+//! quota together.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -14,12 +15,13 @@ use backlot_kubeio::cache::Key;
 
 use crate::runtime::caches::Caches;
 
-/// The footprint that each Database was granted last, where there are quotas.
+/// The latest reserved footprint of each Database in a namespace with quotas.
 #[derive(Default)]
 pub(crate) struct Reservations(Mutex<HashMap<Key, Footprint>>);
 
 impl Reservations {
-    /// Adds the quotas to a snapshot, and reserves what will be accepted by it.
+    /// Adds the quotas to `snapshot`, and reserves the footprint of the spec that validation
+    /// accepts.
     pub(crate) fn reserve(&self, caches: &Caches, key: &Key, snapshot: &mut Snapshot) {
         let quotas = caches.quotas.in_namespace(&key.namespace);
         let mut granted = self.lock();
@@ -27,7 +29,7 @@ impl Reservations {
         if quotas.is_empty() {
             return;
         }
-        let takes = |database: &Database| {
+        let usage = |database: &Database| {
             let stored = database
                 .status
                 .as_ref()
@@ -39,7 +41,7 @@ impl Reservations {
         };
         let mut others = caches.databases.in_namespace(&key.namespace);
         others.retain(|it| it.metadata.name.as_ref() != Some(&key.name));
-        snapshot.objects.taken_by_others = others.iter().map(|it| takes(it)).sum();
+        snapshot.objects.taken_by_others = others.iter().map(|it| usage(it)).sum();
         snapshot.objects.quotas = quotas.into_iter().map(Shared::from).collect();
         granted.extend(
             validate(snapshot)

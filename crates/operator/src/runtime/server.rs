@@ -1,5 +1,5 @@
-//! `/healthz`, `/readyz`, `/leader` and `/metrics` of the operator. They tell counts and reasons, never a name
-//! of a user's object.
+//! The operator's HTTP endpoints: `/healthz`, `/readyz`, `/leader` and `/metrics`. They are not
+//! authenticated. Per-Database metrics include the namespace and name of the Database.
 
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -17,62 +17,59 @@ use kube::ResourceExt as _;
 use tokio::net::TcpListener;
 
 use crate::runtime::caches::Caches;
-use crate::runtime::metrics::{DatabaseLabels, Metrics, OwnLabels, ProtectionLabels};
+use crate::runtime::metrics::{DatabaseLabels, Metrics, PerDatabaseLabels, ProtectionLabels};
 
-/// What the server tells about.
+/// State shared by the HTTP handlers.
 #[derive(Clone)]
-pub struct Observed {
+pub struct ServerState {
     /// Metrics.
     pub metrics: Arc<Metrics>,
     /// Caches.
     pub caches: Caches,
     /// Namespaces that are watched, or one empty name for all.
     pub scopes: Arc<BTreeSet<String>>,
-    /// This process's part in leadership.
+    /// This replica's leader election state.
     pub leadership: Arc<Leadership>,
 }
 
-/// The routes.
-pub fn app(observed: Observed) -> Router {
+/// Builds the HTTP router.
+pub fn app(state: ServerState) -> Router {
     Router::new()
         .route("/healthz", get(|| async { "ok" }))
         .route("/readyz", get(ready))
         .route("/leader/{challenge}", get(leader))
         .route("/metrics", get(metrics))
-        .with_state(observed)
+        .with_state(state)
 }
 
-async fn ready(State(observed): State<Observed>) -> (StatusCode, &'static str) {
-    if observed.caches.are_ready(&observed.scopes) {
+async fn ready(State(state): State<ServerState>) -> (StatusCode, &'static str) {
+    if state.caches.are_ready(&state.scopes) {
         (StatusCode::OK, "ok")
     } else {
-        (
-            StatusCode::SERVICE_UNAVAILABLE,
-            "first lists are not complete",
-        )
+        (StatusCode::SERVICE_UNAVAILABLE, "caches have not synced")
     }
 }
 
-/// Proves to another replica that this process leads now.
+/// Proves to another replica that this process is the current leader.
 async fn leader(
-    State(observed): State<Observed>,
+    State(state): State<ServerState>,
     Path(challenge): Path<String>,
 ) -> Result<String, StatusCode> {
-    let proof = observed.leadership.prove(&challenge);
+    let proof = state.leadership.prove(&challenge);
     proof.ok_or(StatusCode::SERVICE_UNAVAILABLE)
 }
 
-async fn metrics(State(observed): State<Observed>) -> String {
-    text(&observed.metrics, &observed.caches.databases.all())
+async fn metrics(State(state): State<ServerState>) -> String {
+    text(&state.metrics, &state.caches.databases.all())
 }
 
 fn text(metrics: &Metrics, databases: &[Arc<Database>]) -> String {
-    // Two readers at once would see each other's halves, and an alert would begin anew.
-    static ONE: Mutex<()> = Mutex::new(());
-    let _one = ONE.lock();
+    // A concurrent scrape would see partially rebuilt gauges, which would reset pending alerts.
+    static SCRAPE_LOCK: Mutex<()> = Mutex::new(());
+    let _guard = SCRAPE_LOCK.lock();
     metrics.databases.clear();
     metrics.protection.clear();
-    for (_, _, family) in metrics.of_each_database() {
+    for (_, _, family) in metrics.per_database_gauges() {
         family.clear();
     }
     for database in databases {
@@ -83,7 +80,7 @@ fn text(metrics: &Metrics, databases: &[Arc<Database>]) -> String {
     metrics.text()
 }
 
-fn own(database: &Database, label: &'static str, value: &str) -> OwnLabels {
+fn labels_for(database: &Database, label: &'static str, value: &str) -> PerDatabaseLabels {
     let name = format!(
         "{}/{}",
         database.namespace().unwrap_or_default(),
@@ -92,27 +89,28 @@ fn own(database: &Database, label: &'static str, value: &str) -> OwnLabels {
     [("database", name), (label, value.to_owned())]
 }
 
-/// Whether clients are served, and for how long yet. One that is stopped or being deleted is missed by nobody.
+/// Sets the availability, readiness and certificate expiry gauges. Skips a Database that is stopped
+/// or being deleted, so that it raises no alert.
 fn count_service(metrics: &Metrics, database: &Database) {
-    let is_wanted = !database.spec.stopped && database.metadata.deletion_timestamp.is_none();
-    let Some(status) = database.status.as_ref().filter(|_| is_wanted) else {
+    let should_run = !database.spec.stopped && database.metadata.deletion_timestamp.is_none();
+    let Some(status) = database.status.as_ref().filter(|_| should_run) else {
         return;
     };
-    let is_founded = status.groups.iter().any(|group| group.bootstrapped);
+    let is_bootstrapped = status.groups.iter().any(|group| group.bootstrapped);
     let mut conditions = status.conditions.iter();
     if let Some(it) =
-        conditions.find(|it| it.type_ == "Available" && it.status == "False" && is_founded)
+        conditions.find(|it| it.type_ == "Available" && it.status == "False" && is_bootstrapped)
     {
         metrics
             .unavailable
-            .get_or_create(&own(database, "reason", &it.reason))
+            .get_or_create(&labels_for(database, "reason", &it.reason))
             .set(1);
     }
     let ready = labels(database);
     if ready.ready != "True" {
         metrics
             .unready
-            .get_or_create(&own(database, "reason", &ready.reason))
+            .get_or_create(&labels_for(database, "reason", &ready.reason))
             .set(1);
     }
     if let Some((mode, end)) = status
@@ -120,21 +118,21 @@ fn count_service(metrics: &Metrics, database: &Database) {
         .as_ref()
         .and_then(|it| Some((it.mode, it.not_after.as_ref()?)))
     {
-        let labels = own(database, "mode", &format!("{mode:?}"));
+        let labels = labels_for(database, "mode", &format!("{mode:?}"));
         metrics
-            .certificate_ends
+            .certificate_expiry
             .get_or_create(&labels)
             .set(end.0.as_second());
     }
 }
 
 fn count_protection(metrics: &Metrics, database: &Database) {
-    let own = |label, value: &str| own(database, label, value);
+    let labels_for = |label, value: &str| labels_for(database, label, value);
     let mut conditions = database.status.iter().flat_map(|status| &status.conditions);
     let protected = conditions
         .clone()
         .find(|condition| condition.type_ == PROTECTED);
-    // Where the operator looks at no member, no backup is made and the condition is as it was.
+    // While the operator does not observe the members, no backups run and Protected is stale.
     let is_frozen = conditions.any(|it| it.reason == Reason::NotObserved);
     let reason = protected.map_or("NoSettings", |it| {
         if is_frozen {
@@ -147,7 +145,7 @@ fn count_protection(metrics: &Metrics, database: &Database) {
     if protected.is_some_and(|it| it.status != "True" || is_frozen) {
         metrics
             .unprotected
-            .get_or_create(&own("reason", &reason))
+            .get_or_create(&labels_for("reason", &reason))
             .set(1);
     }
     metrics
@@ -166,7 +164,7 @@ fn count_protection(metrics: &Metrics, database: &Database) {
     for (field, time) in times.filter_map(|(field, time)| Some((field, time.as_ref()?.0))) {
         metrics
             .backup_times
-            .get_or_create(&own("field", field))
+            .get_or_create(&labels_for("field", field))
             .set(time.as_second());
     }
 }
@@ -202,7 +200,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_database_that_is_not_protected_is_told_by_name_until_it_is_gone() {
+    fn per_database_metrics_are_exported_until_the_database_is_deleted() {
         let time = "2026-01-01T00:00:00Z";
         let database = json!({
             "metadata": {"namespace": "shop", "name": "orders"}, "spec": {"className": "acme"},
@@ -214,7 +212,7 @@ mod tests {
             ]},
         });
         let metrics = Metrics::default();
-        let told = text(
+        let output = text(
             &metrics,
             &[Arc::new(serde_json::from_value(database).unwrap())],
         );
@@ -225,7 +223,7 @@ mod tests {
             r#"backlot_database_unprotected{database="shop/orders",reason="LogArchiveLagging"} 1"#,
             r#"backlot_database_backup_timestamp_seconds{database="shop/orders",field="lastBackupTime"} 1767225600"#,
         ] {
-            assert!(told.contains(line), "{told}");
+            assert!(output.contains(line), "{output}");
         }
         assert!(!text(&metrics, &[]).contains("orders"));
     }

@@ -1,4 +1,4 @@
-//! Watches of what lives in namespaces: in one of them, or in all for an empty `scope`.
+//! Watches of namespaced resources. An empty `scope` means all namespaces.
 
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -11,13 +11,13 @@ use kube::runtime::watcher::Config;
 use kube::{Api, Client, Resource};
 use serde::de::DeserializeOwned;
 
-/// Keeps a cache current, and tells of each key that changes.
+/// Spawns a watch that updates `cache` and calls `on_change` for each changed key.
 pub(crate) fn watch_kind<K>(
     client: &Client,
     scope: &str,
     config: Config,
     cache: &Arc<Cache<K>>,
-    touched: impl Fn(Key) + Send + Sync + 'static,
+    on_change: impl Fn(Key) + Send + Sync + 'static,
 ) where
     K: Resource<Scope = NamespaceResourceScope, DynamicType = ()>
         + Clone
@@ -34,11 +34,11 @@ pub(crate) fn watch_kind<K>(
         Api::namespaced(client.clone(), scope)
     };
     let cache = Arc::clone(cache);
-    tokio::spawn(cache::keep(api, scope.to_owned(), config, cache, touched));
+    tokio::spawn(cache::keep(api, scope.to_owned(), config, cache, on_change));
 }
 
-/// What puts a key into each of these queues.
-pub(crate) fn touching(queues: &[&Arc<Queue>]) -> impl Fn(Key) + use<> {
+/// Returns a callback that adds a key to each of `queues`.
+pub(crate) fn enqueue_into(queues: &[&Arc<Queue>]) -> impl Fn(Key) + use<> {
     let queues: Vec<_> = queues.iter().copied().cloned().collect();
     move |key| queues.iter().for_each(|queue| queue.touch(&key))
 }

@@ -1,7 +1,7 @@
-//! Has an issuer of cert-manager sign a certificate, by a `CertificateRequest` (ADR 23): the key stays in the cluster's Secret, and
-//! when to renew and whom to trust is decided as for the operator's own authority.
+//! Obtains a certificate from a cert-manager issuer through a `CertificateRequest` (ADR 23). The
+//! private key stays in the cluster's Secret. Renewal and trust work as with the operator's own CA.
 //!
-//! Invariant: only a certificate for our key and all our names is taken.
+//! Invariant: a certificate is accepted only if it matches the key and all requested names.
 
 use backlot_api::database::IssuerRef;
 use backlot_api::{Database, labels};
@@ -31,10 +31,10 @@ pub enum IssuerError {
     Api(#[source] Box<kube::Error>),
 }
 
-/// So long an issuer may take before anybody is told.
-const PATIENCE: SignedDuration = SignedDuration::from_secs(30);
-/// cert-manager answers a request once; one that it has refused is made anew after this time.
-const AGAIN: SignedDuration = SignedDuration::from_mins(10);
+/// Time after which a pending request is reported as an error.
+const ISSUE_TIMEOUT: SignedDuration = SignedDuration::from_secs(30);
+/// Age at which a failed request is recreated. cert-manager never retries a failed request.
+const RETRY_DELAY: SignedDuration = SignedDuration::from_mins(10);
 
 /// A request for one key and one set of terms.
 pub(crate) struct Request<'a> {
@@ -48,14 +48,15 @@ pub(crate) struct Request<'a> {
 }
 
 impl<'a> Request<'a> {
-    /// The request that these are for; `key` is in PEM.
+    /// Builds the request without sending it. `key` is in PEM format.
     pub(crate) fn new(
         client: Client,
         database: &'a Database,
         issuer: &'a IssuerRef,
         (key, terms): (&str, &Terms),
     ) -> Result<Self, rcgen::Error> {
-        // Others trust an issuer, too: the Database `bank` in the namespace `com` must not get it to sign `bank.com`.
+        // Other clients trust the issuer too, so Database `bank` in namespace `com` must not obtain
+        // a certificate for `bank.com`.
         let mut names = terms.names.clone();
         names.retain(|it| it.matches('.').count() > 1);
         let (key, mut params) = (
@@ -63,7 +64,8 @@ impl<'a> Request<'a> {
             CertificateParams::new(names.clone())?,
         );
         params.distinguished_name = DistinguishedName::new();
-        // Issuers want one of the names there, and it has 64 characters at most (RFC 5280, A.1).
+        // Issuers require one of the DNS names as common name, which is limited to 64 characters
+        // (RFC 5280, A.1).
         if let Some(name) = names
             .iter()
             .find(|it| it.len() <= 64 && !it.starts_with('*'))
@@ -92,48 +94,54 @@ impl<'a> Request<'a> {
         })
     }
 
-    /// The certificate, once it is there; asks for it if nobody has. An error says what is wrong and what to do.
-    pub(crate) async fn answer(&self, platform: &Platform) -> Result<Option<Signed>, IssuerError> {
-        let live = self.api.get_opt(&self.name).await.map_err(unusable)?;
+    /// Returns the issued certificate, or `None` while it is pending. Creates the request if it is
+    /// missing.
+    pub(crate) async fn poll(&self, platform: &Platform) -> Result<Option<Signed>, IssuerError> {
+        let live = self.api.get_opt(&self.name).await.map_err(api_error)?;
         let Some(live) = live else {
-            return self.make(platform).await.map(|()| None).map_err(unusable);
+            return self
+                .create(platform)
+                .await
+                .map(|()| None)
+                .map_err(api_error);
         };
         let (status, issuer, name) = (&live.data["status"], self.issuer, &self.name);
-        let made = live.creation_timestamp();
-        let age = made
+        let created_at = live.creation_timestamp();
+        let age = created_at
             .map(|it| Timestamp::now().duration_since(it.0))
             .unwrap_or_default();
         let mut conditions = status["conditions"].as_array().into_iter().flatten();
-        let said = conditions
+        let ready = conditions
             .find(|it| it["type"] == "Ready")
             .unwrap_or(&Value::Null);
-        let words = said["message"].as_str();
-        let why = match said["reason"].as_str() {
+        let message = ready["message"].as_str();
+        let why = match ready["reason"].as_str() {
             _ if live.data["spec"]["issuerRef"] != self.spec["issuerRef"] => {
-                "somebody has made this request for another issuer".to_owned()
+                "the existing request names a different issuer".to_owned()
             }
             Some("Issued") => match self.read(status) {
                 Ok(signed) => return Ok(Some(signed)),
                 Err(why) => why,
             },
-            Some("Failed" | "Denied") => words.unwrap_or_default().to_owned(),
-            _ if age < PATIENCE => return Ok(None),
+            Some("Failed" | "Denied") => message.unwrap_or_default().to_owned(),
+            _ if age < ISSUE_TIMEOUT => return Ok(None),
             _ => {
-                let why = words.unwrap_or("nobody has approved it, or cert-manager does not run");
+                let why = message
+                    .unwrap_or("the request is not approved, or cert-manager is not running");
                 return Err(IssuerError::NotSigned(format!(
                     "{issuer} has not signed CertificateRequest {name}: {why}"
                 )));
             }
         };
-        if age > AGAIN {
-            self.withdraw().await?;
+        if age > RETRY_DELAY {
+            self.delete().await?;
         }
         Err(IssuerError::NotSigned(format!(
-            "{issuer} gives no certificate: {why}. It is asked again within ten minutes, or when you delete CertificateRequest {name}"
+            "{issuer} did not issue a usable certificate: {why}. The request is retried within ten minutes, or when you delete CertificateRequest {name}"
         )))
     }
 
-    async fn make(&self, platform: &Platform) -> kube::Result<()> {
+    async fn create(&self, platform: &Platform) -> kube::Result<()> {
         let metadata = json!({
             "name": self.name,
             "labels": {labels::MANAGED_BY: labels::MANAGED_BY_VALUE, labels::DATABASE: self.database.name_any()},
@@ -153,11 +161,12 @@ impl<'a> Request<'a> {
             .map(drop)
     }
 
-    /// Removes it. One that stays harms nobody, and goes with the Database.
-    pub(crate) async fn withdraw(&self) -> Result<(), IssuerError> {
+    /// Deletes the request. A leftover request is harmless and is garbage-collected with the
+    /// Database.
+    pub(crate) async fn delete(&self) -> Result<(), IssuerError> {
         match self.api.delete(&self.name, &DeleteParams::default()).await {
             Err(kube::Error::Api(status)) if status.code == 404 => Ok(()),
-            deleted => deleted.map(drop).map_err(unusable),
+            deleted => deleted.map(drop).map_err(api_error),
         }
     }
 
@@ -168,15 +177,16 @@ impl<'a> Request<'a> {
                 .contains(&text.len())
                 .then(|| format!("{}\n", text.trim()))
         };
-        let root = text("ca").ok_or("it does not name its authority, which clients must trust")?;
+        let root =
+            text("ca").ok_or("the response has no CA certificate, which clients must trust")?;
         let chain = text("certificate").unwrap_or_default();
         let unreadable =
-            |error: &dyn std::fmt::Display| format!("its answer cannot be read ({error})");
+            |error: &dyn std::fmt::Display| format!("the certificate cannot be parsed ({error})");
         let (_, first) =
             x509_parser::pem::parse_x509_pem(chain.as_bytes()).map_err(|it| unreadable(&it))?;
         let certificate = first.parse_x509().map_err(|it| unreadable(&it))?;
         if *certificate.public_key().subject_public_key.data != *self.key.der_bytes() {
-            return Err("its answer is for another key".to_owned());
+            return Err("the certificate is for another key".to_owned());
         }
         let listed = certificate.subject_alternative_name().ok().flatten();
         let has = |name: &str| {
@@ -185,15 +195,15 @@ impl<'a> Request<'a> {
                 .any(|it| it.value.general_names.contains(&GeneralName::DNSName(name)))
         };
         if let Some(name) = self.names.iter().find(|it| !has(it)) {
-            return Err(format!("its answer lacks the name {name}"));
+            return Err(format!("the certificate lacks the name {name}"));
         }
-        // An issuer may sign for longer than its own authority holds.
+        // A certificate can outlast the CA that issued it, so use the earlier expiry.
         let ends = ends(&chain)
             .into_iter()
             .min()
             .min(ends(&root).into_iter().max());
         let ends = ends.filter(|it| *it > Timestamp::now());
-        let ends = ends.ok_or("its certificate or its authority has ended, or cannot be read")?;
+        let ends = ends.ok_or("the certificate or its CA has expired or cannot be parsed")?;
         let pair = |named: &[u8], certificate: &str, key| Pair {
             fingerprint: format!("{:x}", Sha256::digest(named)),
             certificate: certificate.to_owned(),
@@ -207,7 +217,7 @@ impl<'a> Request<'a> {
     }
 }
 
-/// When each certificate of a text in PEM ends.
+/// The expiry time of each certificate in a PEM bundle.
 fn ends(text: &str) -> Vec<Timestamp> {
     let end = |pem: Pem| {
         Timestamp::from_second(pem.parse_x509().ok()?.validity().not_after.timestamp()).ok()
@@ -218,7 +228,7 @@ fn ends(text: &str) -> Vec<Timestamp> {
         .collect()
 }
 
-fn unusable(error: kube::Error) -> IssuerError {
+fn api_error(error: kube::Error) -> IssuerError {
     IssuerError::Api(Box::new(error))
 }
 
@@ -246,7 +256,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn only_a_certificate_for_our_key_and_names_is_taken_and_no_longer_than_its_authority() {
+    async fn a_certificate_must_match_key_and_names_and_expires_with_its_ca() {
         let database = serde_json::from_value(
             json!({"metadata": {"name": "bank"}, "spec": {"className": "acme"}}),
         )
@@ -255,7 +265,7 @@ mod tests {
         let terms = Terms {
             names: ["bank.com.svc", "bank.com"].map(str::to_owned).into(),
             since: Timestamp::now(),
-            duration: AGAIN,
+            duration: RETRY_DELAY,
         };
         let [ours, other] = [(); 2].map(|()| KeyPair::generate().unwrap());
         let request = Request::new(
@@ -281,7 +291,7 @@ mod tests {
                 .map_or_else(|why| why, |it| it.ends.to_string())
         };
         assert_eq!(answer(&ours, "bank.com.svc", 3000), "3000-01-01T00:00:00Z");
-        assert!(answer(&ours, "bank.com.svc", 2000).contains("has ended"));
+        assert!(answer(&ours, "bank.com.svc", 2000).contains("has expired"));
         assert!(answer(&other, "bank.com.svc", 3000).contains("another key"));
         assert!(answer(&ours, "shop.com.svc", 3000).contains("lacks the name"));
     }

@@ -1,6 +1,7 @@
-//! Makes the keys and certificates of engines; which and when is decided in `backlot-core`.
+//! Generates TLS keys and certificates for engines. `backlot-core` decides when they are needed.
 //!
-//! They are ECDSA P-256, which every client takes, and have an authority of their own: that of agents (`pki`) is not for clients.
+//! Keys are ECDSA P-256, which all clients support. Their CA is separate from the agents' CA
+//! (`pki`), which is not meant for clients.
 
 use backlot_core::records::keyring::{Keymaker, Pair, Terms};
 use jiff::{SignedDuration, Timestamp};
@@ -12,14 +13,14 @@ use sha2::{Digest as _, Sha256};
 
 use crate::security::pki::PkiError;
 
-/// Certificates begin so much earlier, for clocks that are behind.
-const SKEW: SignedDuration = SignedDuration::from_hours(1);
-const ROOT: SignedDuration = SignedDuration::from_hours(24 * 3650);
+/// Certificates are backdated by this duration, to tolerate clocks that are behind.
+const CLOCK_SKEW: SignedDuration = SignedDuration::from_hours(1);
+const CA_VALIDITY: SignedDuration = SignedDuration::from_hours(24 * 3650);
 
-/// The keymaker for the cluster with this name, `namespace/name`.
-pub struct Own(pub String);
+/// Generates the CA and certificates of one Database, identified as `namespace/name`.
+pub struct BuiltInIssuer(pub String);
 
-impl Own {
+impl BuiltInIssuer {
     fn params(
         &self,
         role: &str,
@@ -32,13 +33,14 @@ impl Own {
             let seconds = u64::try_from(since.as_second() + after.as_secs()).unwrap_or(0);
             date_time_ymd(1970, 1, 1) + std::time::Duration::from_secs(seconds)
         };
-        (params.not_before, params.not_after) = (moment(-SKEW), moment(duration));
+        (params.not_before, params.not_after) = (moment(-CLOCK_SKEW), moment(duration));
         params.distinguished_name = DistinguishedName::new();
-        // A common name has 64 characters at most (RFC 5280, A.1); clients tell two authorities apart by it.
-        let own: String = self.0.chars().take(40).collect();
+        // Clients distinguish CAs by common name, which is limited to 64 characters (RFC 5280,
+        // A.1).
+        let prefix: String = self.0.chars().take(40).collect();
         params.distinguished_name.push(
             DnType::CommonName,
-            format!("{own} {role} {:08x}", rand::random::<u32>()),
+            format!("{prefix} {role} {:08x}", rand::random::<u32>()),
         );
         params.use_authority_key_identifier_extension = true;
         params.is_ca = IsCa::ExplicitNoCa;
@@ -60,15 +62,15 @@ fn pair(certificate: &Certificate, key: &KeyPair) -> Pair {
     }
 }
 
-impl Keymaker for Own {
+impl Keymaker for BuiltInIssuer {
     type Error = PkiError;
 
     fn authority(&self, terms: &Terms) -> Result<(Pair, Pair), PkiError> {
-        let mut root = self.params("authority", &[], terms.since, ROOT)?;
+        let mut root = self.params("authority", &[], terms.since, CA_VALIDITY)?;
         root.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         root.key_usages = vec![KeyUsagePurpose::KeyCertSign];
         let members = terms.names.get(..1).unwrap_or_default();
-        let peer = self.params("members", members, terms.since, ROOT * 10)?;
+        let peer = self.params("members", members, terms.since, CA_VALIDITY * 10)?;
         let (root_key, peer_key) = (KeyPair::generate()?, KeyPair::generate()?);
         Ok((
             pair(&root.self_signed(&root_key)?, &root_key),

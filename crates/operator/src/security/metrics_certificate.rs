@@ -6,16 +6,18 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 use sha2::{Digest as _, Sha256};
 
-use crate::security::own_secrets::get_or_make;
+use crate::security::own_secrets::get_or_create;
 use crate::settings::Settings;
 
 const SECRET: &str = "backlot-monitor";
 const CERTIFICATE: &str = "tls.crt";
 
-/// Its SHA-256 in lower case hex, if metrics are to be served. A Secret without one stops metrics, and not the operator.
+/// The certificate's SHA-256 fingerprint in lowercase hex, or `None` if monitoring is disabled. A
+/// Secret without a certificate blocks scraping but does not stop the operator.
 ///
 /// # Errors
-/// When the Secret can be neither read nor made.
+///
+/// Fails if the Secret cannot be read or created.
 pub(crate) async fn fingerprint(
     client: &Client,
     settings: &Settings,
@@ -24,23 +26,25 @@ pub(crate) async fn fingerprint(
         return Ok(None);
     }
     let entries = || {
-        let made = rcgen::generate_simple_self_signed([SECRET.to_owned()])?;
+        let generated = rcgen::generate_simple_self_signed([SECRET.to_owned()])?;
         let entries = [
-            (CERTIFICATE, made.cert.pem()),
-            ("tls.key", made.signing_key.serialize_pem()),
+            (CERTIFICATE, generated.cert.pem()),
+            ("tls.key", generated.signing_key.serialize_pem()),
         ];
         Ok(entries
             .map(|(key, value)| (key.to_owned(), value.into_bytes()))
             .into())
     };
     let secrets: Api<Secret> = Api::namespaced(client.clone(), &settings.operator_namespace);
-    let secret = get_or_make::<anyhow::Error>(secrets, SECRET, &settings.platform, entries).await?;
+    let secret =
+        get_or_create::<anyhow::Error>(secrets, SECRET, &settings.platform, entries).await?;
     let pem = secret.data.as_ref().and_then(|it| it.get(CERTIFICATE));
     let Some(certificate) = pem.and_then(|it| CertificateDer::from_pem_slice(&it.0).ok()) else {
         tracing::error!(
-            "Secret {SECRET} has no {CERTIFICATE}, so nobody can read members' metrics. Delete it, and restart the operator"
+            "Secret {SECRET} has no {CERTIFICATE}, so member metrics cannot be scraped. Delete the Secret and restart the operator"
         );
-        // That of no certificate; without any, the engines' own ports would be opened.
+        // An empty fingerprint matches no certificate. `None` would open the engines' own metrics
+        // ports.
         return Ok(Some(String::new()));
     };
     Ok(Some(format!("{:x}", Sha256::digest(certificate))))

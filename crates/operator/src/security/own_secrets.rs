@@ -1,4 +1,4 @@
-//! Secrets in the operator's own namespace, which are made once by the replica that needs them first.
+//! Secrets in the operator's namespace. The first replica that needs one creates it.
 
 use std::collections::BTreeMap;
 
@@ -10,8 +10,8 @@ use kube::api::{Api, ObjectMeta, PostParams};
 
 use crate::security::pki::PkiError;
 
-/// The Secret of this name; if there is none, it is made with `entries`.
-pub(crate) async fn get_or_make<E: From<kube::Error> + From<PkiError>>(
+/// Returns the named Secret, and creates it from `entries` if it does not exist.
+pub(crate) async fn get_or_create<E: From<kube::Error> + From<PkiError>>(
     secrets: Api<Secret>,
     name: &str,
     platform: &Platform,

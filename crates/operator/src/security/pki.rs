@@ -1,7 +1,7 @@
 //! Keys, certificates, passwords and signatures of a cluster.
 //!
-//! Each Database has a CA of its own. Certificates carry wide dates on purpose: trust is the CA and
-//! the name in the certificate, and an expired date must never depose every leader at once.
+//! Each Database has its own CA. Certificates are deliberately valid for a century: trust rests on
+//! the CA and the certificate's name, and an expiry must never demote all leaders at once (ADR 4).
 
 use std::collections::BTreeMap;
 
@@ -21,19 +21,19 @@ use rcgen::{
     Issuer, KeyPair, KeyUsagePurpose, PKCS_ED25519, SigningKey as _, date_time_ymd,
 };
 
-/// Keys of the entries in the cluster's Secret.
+/// Key of the CA certificate in the cluster's Secret.
 pub const CA_CERTIFICATE: &str = "ca.crt";
 /// Private key of the CA; never mounted into a pod.
 pub const CA_KEY: &str = "ca.key";
-/// The operator's own certificate towards the cluster's agents.
+/// The operator's client certificate for the cluster's agents.
 pub const OPERATOR_CERTIFICATE: &str = "operator.crt";
-/// Its private key.
+/// Private key of the operator's client certificate.
 pub const OPERATOR_KEY: &str = "operator.key";
 
-/// Why keys could not be made or used.
+/// Why keys could not be generated or used.
 #[derive(Debug, thiserror::Error)]
 pub enum PkiError {
-    /// The library refused.
+    /// Generating, parsing or signing failed.
     #[error("certificate: {0}")]
     Certificate(#[from] rcgen::Error),
     /// An entry of the Secret is missing or unreadable.
@@ -50,7 +50,7 @@ fn params(name: &str, dns: &[String]) -> Result<CertificateParams, PkiError> {
     Ok(params)
 }
 
-/// A CA: certificate and key in PEM.
+/// Generates a CA. Returns its certificate and key in PEM format.
 fn new_ca(cluster_uid: &str) -> Result<(String, String), PkiError> {
     let key = KeyPair::generate_for(&PKCS_ED25519)?;
     let mut params = params(&format!("backlot {cluster_uid}"), &[])?;
@@ -74,7 +74,8 @@ fn issue(ca_certificate: &str, ca_key: &str, name: &str) -> Result<(String, Stri
     Ok((params.signed_by(&key, &issuer)?.pem(), key.serialize_pem()))
 }
 
-/// Keys for members by the authority whose entries begin with `prefix`; one that is new comes with the operator's.
+/// Issues member certificates from the CA whose entries start with `prefix`. With `is_new`, also
+/// generates that CA and the operator's certificate.
 fn keys(
     order: &SecretOrder,
     prefix: &str,
@@ -108,7 +109,12 @@ fn keys(
     Ok(entries)
 }
 
-/// Generates what `order` asks for; `present` holds the Secret's entries. Answers only new entries.
+/// Generates the entries that `order` requests, and returns only those. `present` contains the
+/// Secret's existing entries.
+///
+/// # Errors
+///
+/// Fails if an existing Secret has no usable CA, or if key generation fails.
 pub fn fill(
     order: &SecretOrder,
     present: &BTreeMap<String, Vec<u8>>,
@@ -140,7 +146,7 @@ fn text(entries: &BTreeMap<String, Vec<u8>>, key: &str) -> Result<String, PkiErr
         .ok_or_else(|| PkiError::Entry(key.to_owned()))
 }
 
-/// A new credential.
+/// Generates a random credential in the requested format.
 pub(crate) fn password(generate: Generate) -> String {
     let mut rng = rand::rng();
     match generate.format {
@@ -151,7 +157,7 @@ pub(crate) fn password(generate: Generate) -> String {
     }
 }
 
-/// A UUID of version 4 (RFC 9562, §5.4) around 122 of these random bits.
+/// Formats a version 4 UUID (RFC 9562, §5.4) from 122 bits of `random`.
 fn uuid(random: u128) -> String {
     let version_and_variant = 0x4000_8000_0000_0000_0000;
     let bits = (random & !0xf000_c000_0000_0000_0000) | version_and_variant;
@@ -160,8 +166,13 @@ fn uuid(random: u128) -> String {
     parts.join("-")
 }
 
-/// What a mover needs for one cluster: a certificate towards its agents, and the password of a repository, which
-/// is HMAC-SHA-256 of the repository's name under the store's password, in hex.
+/// Generates a mover's credentials for one cluster: a client certificate for the agents, and the
+/// repository password. The password is the hex HMAC-SHA-256 of the repository name, keyed with the
+/// store's password.
+///
+/// # Errors
+///
+/// Fails if the Secret has no usable CA, or if key generation fails.
 pub fn mover_keys(
     secret: &Secret,
     cluster: &Cluster,
@@ -185,7 +196,11 @@ pub fn mover_keys(
     })
 }
 
-/// Signs a view with the cluster's key.
+/// Signs a view with the cluster's CA key.
+///
+/// # Errors
+///
+/// Fails if `ca_key` is not a valid PEM private key, or if signing fails.
 pub fn sign(payload: String, ca_key: &str) -> Result<SignedView, PkiError> {
     let signature = KeyPair::from_pem(ca_key)?.sign(payload.as_bytes())?;
     Ok(SignedView {
@@ -203,11 +218,11 @@ mod tests {
     }
 
     #[test]
-    fn a_uuid_says_that_it_is_random() {
+    fn a_uuid_is_random_and_has_version_4() {
         assert_eq!(uuid(0), "00000000-0000-4000-8000-000000000000");
         assert_eq!(uuid(u128::MAX), "ffffffff-ffff-4fff-bfff-ffffffffffff");
-        let made = || password(generate(SecretFormat::Uuid));
-        assert_ne!(made(), made());
+        let new_uuid = || password(generate(SecretFormat::Uuid));
+        assert_ne!(new_uuid(), new_uuid());
     }
 
     #[test]
@@ -253,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn everybody_gets_a_second_key_for_a_rotation_also_who_comes_amid_it() {
+    fn members_get_an_alternate_key_even_when_added_during_a_rotation() {
         let order = |is_new, other_keys, members: &[&str]| SecretOrder {
             is_new,
             other_keys,

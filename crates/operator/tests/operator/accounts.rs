@@ -1,4 +1,5 @@
-//! Whichever write fails in the life of an Account, its bindings have a password that the engine was told, and no password is made in vain.
+//! Injects a fault at each write in the lifecycle of a DatabaseAccount. Bindings must always
+//! contain a password that was sent to the engine, and no unused password may be generated.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -8,7 +9,7 @@ use backlot_api::{DatabaseAccount, labels};
 use backlot_core::records::ledger::Ledger;
 use backlot_kubeio::cache::Key;
 use backlot_kubeio::controller::Controller as _;
-use backlot_operator::controllers::accounts::Accounts;
+use backlot_operator::controllers::accounts::AccountController;
 use backlot_standard::manifest::Elections;
 use backlot_standard::verb::Verb;
 use backlot_testkit::fake_agent::FakeImage;
@@ -19,16 +20,16 @@ use serde_json::{Value, json};
 
 use crate::world::{NAME, NAMESPACE, World, database, from};
 
-struct Life {
+struct Fixture {
     world: World,
     /// Every password that the ledger has had.
-    made: BTreeSet<String>,
-    /// Writes of the Accounts' controller so far, and which of them meets which fault.
+    generated: BTreeSet<String>,
+    /// Number of writes by the account controller so far. `fault` selects the write that fails.
     writes: u64,
     fault: (u64, Fault),
 }
 
-impl Life {
+impl Fixture {
     async fn new(fault: (u64, Fault)) -> Self {
         let mut image = FakeImage::new(Elections::Engine).unwrap();
         image.manifest.standard = from(json!("0.6"));
@@ -57,7 +58,7 @@ impl Life {
         world.server.create(&account).unwrap();
         Self {
             world,
-            made: BTreeSet::new(),
+            generated: BTreeSet::new(),
             writes: 0,
             fault,
         }
@@ -73,7 +74,7 @@ impl Life {
         json!(Ledger::of(secret.as_ref()))
     }
 
-    fn says(&self, words: &str) -> bool {
+    fn is_ready_with(&self, fragment: &str) -> bool {
         let account = self.world.server.get::<DatabaseAccount>(NAMESPACE, "web");
         let conditions = account
             .and_then(|it| it.status)
@@ -81,7 +82,7 @@ impl Life {
             .conditions;
         conditions
             .iter()
-            .any(|it| it.type_ == "Ready" && it.status == "True" && it.message.contains(words))
+            .any(|it| it.type_ == "Ready" && it.status == "True" && it.message.contains(fragment))
     }
 
     async fn step(&mut self) {
@@ -98,7 +99,7 @@ impl Life {
             name: NAME.to_owned(),
         };
         tokio::time::sleep(Duration::from_millis(1)).await;
-        let controller = Accounts(Arc::clone(&world.operator));
+        let controller = AccountController(Arc::clone(&world.operator));
         let outcome = controller.reconcile(&key, world.epoch).await;
         self.writes += world.connection.writes().len() as u64 - before;
         world.connection.heal();
@@ -116,11 +117,15 @@ impl Life {
                     .filter_map(|it| Some(entry[it]["value"].as_str()?.to_owned()))
                     .collect()
             };
-            let told = passwords(&["current", "previous"]);
+            let accepted = passwords(&["current", "previous"]);
             for bound in [NAMESPACE, "shop"].iter().filter_map(|it| self.bound(it)) {
-                assert!(entry.is_null() || told.contains(&bound), "{:?}", self.fault);
+                assert!(
+                    entry.is_null() || accepted.contains(&bound),
+                    "{:?}",
+                    self.fault
+                );
             }
-            self.made.extend(passwords(&["current", "next"]));
+            self.generated.extend(passwords(&["current", "next"]));
             if is_done(self) {
                 return;
             }
@@ -129,9 +134,9 @@ impl Life {
         panic!("{:?}: {account:?} {:?}", self.fault, self.world.errors);
     }
 
-    /// Answers how many writes it took.
+    /// Creates, rotates and deletes the account. Returns the number of writes.
     async fn run(mut self) -> u64 {
-        self.until(|it| it.says("can connect")).await;
+        self.until(|it| it.is_ready_with("can connect")).await;
         let first = self.bound("shop").unwrap();
         let rotate = |it: &mut DatabaseAccount| it.spec.rotation.request_id = Some("1".to_owned());
         self.world
@@ -139,7 +144,8 @@ impl Life {
             .edit(NAMESPACE, "web", rotate)
             .unwrap()
             .unwrap();
-        self.until(|it| it.says("has a new password")).await;
+        self.until(|it| it.is_ready_with("has a new password"))
+            .await;
         assert_ne!(self.bound("shop"), Some(first));
         assert_eq!(self.bound("shop"), self.bound(NAMESPACE));
         self.world
@@ -154,18 +160,18 @@ impl Life {
         })
         .await;
         assert_eq!(self.ledger(), json!({}), "{:?}", self.fault);
-        assert_eq!(self.made.len(), 2, "{:?}", self.fault);
+        assert_eq!(self.generated.len(), 2, "{:?}", self.fault);
         self.writes
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_account_is_made_copied_rotated_and_dropped_whichever_write_fails() {
-    let writes = Life::new((0, Fault::Conflict)).await.run().await;
+async fn an_account_lifecycle_survives_a_fault_at_any_write() {
+    let writes = Fixture::new((0, Fault::Conflict)).await.run().await;
     assert!(writes > 10, "{writes}");
     for write in sample(1..=writes) {
         for fault in [Fault::CrashAfter, Fault::Conflict] {
-            Life::new((write, fault)).await.run().await;
+            Fixture::new((write, fault)).await.run().await;
         }
     }
 }

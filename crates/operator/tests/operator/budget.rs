@@ -1,4 +1,4 @@
-//! What a Database costs: objects, writes, and nothing at all while it rests.
+//! Limits on the objects and writes per Database. A settled Database causes no requests.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::ResourceExt;
 use serde_json::json;
 
-use crate::world::{NAME, NAMESPACE, World, database, laws};
+use crate::world::{NAME, NAMESPACE, World, database, invariants};
 
 async fn create_database(elections: Elections) -> World {
     let mut world = World::new(elections);
@@ -20,12 +20,12 @@ async fn create_database(elections: Elections) -> World {
         .create(&database(NAME, json!({"members": 3})))
         .unwrap();
     world.settle().await;
-    world.must_be_ready();
+    world.assert_ready();
     world
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_three_member_database_is_made_with_few_objects_and_writes() {
+async fn a_three_member_database_needs_few_objects_and_writes() {
     for elections in [Elections::Engine, Elections::Agent] {
         let world = create_database(elections).await;
         let writes: Vec<_> = world
@@ -35,19 +35,19 @@ async fn a_three_member_database_is_made_with_few_objects_and_writes() {
             .filter(|write| write.changed)
             .collect();
         let is_status = |path: &str| path.ends_with("/status");
-        let mut made: BTreeMap<String, usize> = BTreeMap::new();
+        let mut created: BTreeMap<String, usize> = BTreeMap::new();
         for write in writes.iter().filter(|write| write.method == Method::POST) {
-            *made.entry(laws::target(write).0).or_default() += 1;
+            *created.entry(invariants::target(write).0).or_default() += 1;
         }
-        let events = made.remove("events").unwrap_or_default();
+        let events = created.remove("events").unwrap_or_default();
         // Kubernetes makes one slice for each Service with a selector.
         let slices: Vec<EndpointSlice> = world.server.list(NAMESPACE);
         let by_kubernetes = slices
             .iter()
             .filter(|slice| slice.name_any().ends_with("-simulated"))
             .count();
-        let objects: usize = made.values().sum();
-        let others = objects - made["pods"] - made["persistentvolumeclaims"] + by_kubernetes;
+        let objects: usize = created.values().sum();
+        let others = objects - created["pods"] - created["persistentvolumeclaims"] + by_kubernetes;
         let status = writes.iter().filter(|write| is_status(&write.path)).count();
         let event_writes = writes
             .iter()
@@ -59,7 +59,7 @@ async fn a_three_member_database_is_made_with_few_objects_and_writes() {
             .count();
         let rest = writes.len() - status - event_writes - policies;
         println!(
-            "elections {elections:?}: {objects} objects {made:?} and {by_kubernetes} made by \
+            "elections {elections:?}: {objects} objects {created:?} and {by_kubernetes} made by \
              Kubernetes; {} writes: {rest} to these objects, {policies} to their volumes, \
              {status} to status, {event_writes} for {events} events; {} requests; {} \
              calls of agents",
@@ -67,22 +67,22 @@ async fn a_three_member_database_is_made_with_few_objects_and_writes() {
             world.connection.recorded().len(),
             world.agents.calls(),
         );
-        assert_eq!((made["pods"], made["persistentvolumeclaims"]), (3, 3));
+        assert_eq!((created["pods"], created["persistentvolumeclaims"]), (3, 3));
         assert!(
             others <= 10,
-            "{others} others: {made:?} and {by_kubernetes} by Kubernetes"
+            "{others} others: {created:?} and {by_kubernetes} by Kubernetes"
         );
         assert_eq!(policies, 9, "per volume: policy, first and final escrow");
-        // The founding record on the Secret names the founder, and then each member that joins: what it
-        // does not name is not known to hold data when the Database is made again.
-        let records = made["pods"];
+        // The bootstrap record on the Secret is written for the bootstrap member and for each
+        // member that joins. A recreated Database uses it to find the members that hold data.
+        let records = created["pods"];
         let routes = 1;
         assert_eq!(
             rest,
             objects + records + routes,
             "writes for {objects} objects"
         );
-        // Of these, two tell of pods that wait for their volumes, and one of data that is spread.
+        // Two of these writes report pods waiting for volumes, and one reports rebalancing.
         assert!(status <= 9, "{status} writes of status");
         assert!(event_writes <= 4, "{event_writes} writes of events");
         let calls = world.agents.calls();
@@ -91,18 +91,18 @@ async fn a_three_member_database_is_made_with_few_objects_and_writes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nothing_is_made_twice_that_the_watch_has_not_shown_yet() {
+async fn stale_caches_cause_no_duplicate_creates() {
     let mut world = World::new(Elections::Engine);
     let database = database(NAME, json!({"members": 3}));
     world.server.create(&database).unwrap();
-    world.is_behind = true;
+    world.has_stale_caches = true;
     for _ in 0..8 {
         world.pass().await;
     }
-    let made = world.connection.writes().into_iter();
-    let made = made.filter(|write| write.method == Method::POST);
-    let (made, refused): (Vec<_>, Vec<_>) = made.partition(|write| write.changed);
-    assert!(made.len() > 10, "{made:?}");
+    let created = world.connection.writes().into_iter();
+    let created = created.filter(|write| write.method == Method::POST);
+    let (created, refused): (Vec<_>, Vec<_>) = created.partition(|write| write.changed);
+    assert!(created.len() > 10, "{created:?}");
     assert_eq!(refused, vec![]);
 }
 

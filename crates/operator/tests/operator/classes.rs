@@ -1,5 +1,4 @@
-//! Inspection of a class's images: one pod for each, which serves the manifest over TLS with the
-//! inspection's keys.
+//! Image inspection: one pod per image serves the manifest over TLS with the inspection keys.
 
 use std::sync::Arc;
 
@@ -20,13 +19,13 @@ use tokio::net::TcpListener;
 use crate::world::{NAMESPACE, from};
 
 /// A class `fake` with one image, and an operator that inspects.
-struct Bench {
+struct Fixture {
     server: ApiServer,
     connection: Connection,
     inspector: Inspector,
 }
 
-impl Bench {
+impl Fixture {
     fn new() -> Self {
         let server = ApiServer::new();
         for definition in backlot_api::definitions() {
@@ -73,7 +72,7 @@ impl Bench {
             .unwrap();
     }
 
-    /// The kubelet reports on the only pod.
+    /// Sets the status of the only pod, as the kubelet would.
     fn report(&self, status: Value) {
         let name = self.pods()[0].name_any();
         self.server
@@ -81,8 +80,8 @@ impl Bench {
             .unwrap();
     }
 
-    /// The pod runs at this loopback address and answers there.
-    async fn serve(&self, address: &str, status: u16, answer: Value) {
+    /// Marks the pod as running at a loopback address, and serves `response` there.
+    async fn serve(&self, address: &str, status: u16, response: Value) {
         let secret: Secret = self.server.get(NAMESPACE, "backlot-inspection").unwrap();
         let entry = |key: &str| secret.data.as_ref().unwrap()[key].0.clone();
         let chain: Vec<_> = CertificateDer::pem_slice_iter(&entry("inspection.crt"))
@@ -103,14 +102,14 @@ impl Bench {
                 let Ok(mut stream) = acceptor.accept(stream).await else {
                     continue;
                 };
-                let _asked = stream.read(&mut [0; 4096]).await;
-                let body = answer.to_string();
+                let _request = stream.read(&mut [0; 4096]).await;
+                let body = response.to_string();
                 let head = format!(
                     "HTTP/1.1 {status} X\r\ncontent-length: {}\r\nconnection: close\r\n\r\n",
                     body.len()
                 );
-                let _gone = stream.write_all(format!("{head}{body}").as_bytes()).await;
-                let _gone = stream.shutdown().await;
+                let _ignored = stream.write_all(format!("{head}{body}").as_bytes()).await;
+                let _ignored = stream.shutdown().await;
             }
         });
         self.report(json!({
@@ -124,26 +123,26 @@ impl Bench {
         }));
     }
 
-    /// Inspects an image that answers this; the class's Ready condition after it.
-    async fn judged(address: &str, status: u16, answer: Value) -> (String, String, String) {
-        let bench = Self::new();
-        bench.pass().await;
-        bench.serve(address, status, answer).await;
-        bench.pass().await;
+    /// Inspects an image that returns `response`. Returns the class's Ready condition.
+    async fn inspect(address: &str, status: u16, response: Value) -> (String, String, String) {
+        let fixture = Self::new();
+        fixture.pass().await;
+        fixture.serve(address, status, response).await;
+        fixture.pass().await;
         assert_eq!(
-            bench.pods().len(),
+            fixture.pods().len(),
             0,
             "the pod is removed: {:?}",
-            bench.ready()
+            fixture.ready()
         );
-        bench.connection.clear_record();
-        bench.pass().await;
+        fixture.connection.clear_record();
+        fixture.pass().await;
         assert_eq!(
-            bench.connection.writes(),
+            fixture.connection.writes(),
             vec![],
-            "what is judged is not looked at again"
+            "an inspected image is not inspected again"
         );
-        bench.ready()
+        fixture.ready()
     }
 }
 
@@ -152,41 +151,41 @@ fn manifest() -> Value {
 }
 
 #[tokio::test]
-async fn an_image_is_inspected_by_one_pod_that_goes_when_it_has_told() {
-    let bench = Bench::new();
-    bench.pass().await;
-    bench.pass().await;
-    assert_eq!(bench.pods().len(), 1, "one pod");
-    let ready = bench.ready();
+async fn an_image_is_inspected_by_one_pod_that_is_then_deleted() {
+    let fixture = Fixture::new();
+    fixture.pass().await;
+    fixture.pass().await;
+    assert_eq!(fixture.pods().len(), 1, "one pod");
+    let ready = fixture.ready();
     assert_eq!(
         (ready.0.as_str(), ready.1.as_str()),
         ("False", "Inspecting"),
         "{ready:?}"
     );
-    bench
+    fixture
         .serve(
             "127.0.71.1",
             200,
             json!({"manifest": manifest(), "verbs": ["render", "health", "role", "join"]}),
         )
         .await;
-    bench.pass().await;
-    assert_eq!(bench.pods().len(), 0);
-    let status = bench.class().status.unwrap();
+    fixture.pass().await;
+    assert_eq!(fixture.pods().len(), 0);
+    let status = fixture.class().status.unwrap();
     assert_eq!(status.engine.as_deref(), Some("fake"));
     assert_eq!(status.versions.len(), 1);
     let pinned = format!("registry.example/fake@sha256:{}", "a".repeat(64));
     assert_eq!(status.versions[0].pinned_image.as_ref(), Some(&pinned));
-    assert_eq!(bench.ready().0, "True", "{:?}", bench.ready());
-    bench.connection.clear_record();
-    bench.pass().await;
-    assert_eq!(bench.connection.writes(), vec![]);
+    assert_eq!(fixture.ready().0, "True", "{:?}", fixture.ready());
+    fixture.connection.clear_record();
+    fixture.pass().await;
+    assert_eq!(fixture.connection.writes(), vec![]);
 }
 
 #[tokio::test]
-async fn an_image_without_a_readable_manifest_is_refused_in_its_own_words() {
-    let answer = json!({"error": "/db/manifest.yaml: line 3: ports: expected a list"});
-    let ready = Bench::judged("127.0.71.2", 422, answer).await;
+async fn an_unreadable_manifest_is_rejected_with_the_agents_error() {
+    let response = json!({"error": "/db/manifest.yaml: line 3: ports: expected a list"});
+    let ready = Fixture::inspect("127.0.71.2", 422, response).await;
     assert_eq!(ready.1, "ImageRefused");
     assert!(ready.2.contains("line 3"), "{ready:?}");
 }
@@ -195,7 +194,7 @@ async fn an_image_without_a_readable_manifest_is_refused_in_its_own_words() {
 async fn an_image_of_another_standard_is_refused_with_both_versions() {
     let mut other = manifest();
     other["standard"] = json!("7.0");
-    let ready = Bench::judged(
+    let ready = Fixture::inspect(
         "127.0.71.3",
         200,
         json!({"manifest": other, "verbs": ["render", "health", "role"]}),
@@ -209,8 +208,8 @@ async fn an_image_of_another_standard_is_refused_with_both_versions() {
 }
 
 #[tokio::test]
-async fn an_image_without_the_verbs_that_all_must_have_is_refused() {
-    let ready = Bench::judged(
+async fn an_image_without_the_required_verbs_is_rejected() {
+    let ready = Fixture::inspect(
         "127.0.71.4",
         200,
         json!({"manifest": manifest(), "verbs": ["render"]}),
@@ -224,82 +223,82 @@ async fn an_image_without_the_verbs_that_all_must_have_is_refused() {
 }
 
 #[tokio::test]
-async fn a_manifest_that_is_none_is_refused() {
-    let answer = json!({"manifest": {"standard": "0.1", "engine": 7}, "verbs": ["render", "health", "role"]});
-    let ready = Bench::judged("127.0.71.5", 200, answer).await;
+async fn an_invalid_manifest_is_rejected() {
+    let response = json!({"manifest": {"standard": "0.1", "engine": 7}, "verbs": ["render", "health", "role"]});
+    let ready = Fixture::inspect("127.0.71.5", 200, response).await;
     assert_eq!(ready.1, "ImageRefused");
     assert!(ready.2.contains("not valid"), "{ready:?}");
 }
 
 #[tokio::test]
-async fn a_pod_that_ends_is_told_and_made_again_later() {
-    let bench = Bench::new();
-    bench.pass().await;
+async fn a_failed_inspection_pod_is_reported_and_recreated() {
+    let fixture = Fixture::new();
+    fixture.pass().await;
     let ended =
         json!({"terminated": {"exitCode": 127, "reason": "StartError", "message": "no such file"}});
-    bench.report(json!({
+    fixture.report(json!({
         "phase": "Failed",
         "containerStatuses": [{"name": "engine", "image": "x", "imageID": "x", "ready": false, "restartCount": 0, "state": ended}],
     }));
-    bench.pass().await;
-    let ready = bench.ready();
+    fixture.pass().await;
+    let ready = fixture.ready();
     assert!(
         ready.2.contains("127") && ready.2.contains("no such file"),
         "{ready:?}"
     );
-    assert_eq!(bench.pods().len(), 0);
-    bench.pass().await;
-    assert_eq!(bench.pods().len(), 1, "tried again");
+    assert_eq!(fixture.pods().len(), 0);
+    fixture.pass().await;
+    assert_eq!(fixture.pods().len(), 1, "tried again");
 }
 
 #[tokio::test]
-async fn an_image_that_cannot_be_pulled_is_told() {
-    let bench = Bench::new();
-    bench.pass().await;
+async fn an_image_pull_failure_is_reported() {
+    let fixture = Fixture::new();
+    fixture.pass().await;
     let waiting = json!({"waiting": {"reason": "ImagePullBackOff", "message": "not found"}});
-    bench.report(json!({
+    fixture.report(json!({
         "phase": "Pending",
         "containerStatuses": [{"name": "engine", "image": "x", "imageID": "", "ready": false, "restartCount": 0, "state": waiting}],
     }));
-    bench.pass().await;
-    let ready = bench.ready();
+    fixture.pass().await;
+    let ready = fixture.ready();
     assert!(ready.2.contains("ImagePullBackOff: not found"), "{ready:?}");
-    assert_eq!(bench.pods().len(), 1);
+    assert_eq!(fixture.pods().len(), 1);
 }
 
 #[tokio::test]
-async fn nothing_that_an_earlier_operator_began_or_refused_for_its_standard_counts() {
-    let mut bench = Bench::new();
-    bench.pass().await;
-    bench.inspector.agent_image = "registry.example/agent:2".to_owned();
-    bench.pass().await;
-    assert_eq!(bench.pods(), []);
+async fn an_operator_upgrade_repeats_pending_and_version_rejected_inspections() {
+    let mut fixture = Fixture::new();
+    fixture.pass().await;
+    fixture.inspector.agent_image = "registry.example/agent:2".to_owned();
+    fixture.pass().await;
+    assert_eq!(fixture.pods(), []);
     let error = "standard `0.2` needed, this operator speaks 0.1. Upgrade the operator";
     let refused = json!([{"version": "1", "image": "registry.example/fake:1", "error": error}]);
     let refuse =
         |class: &mut DatabaseClass| class.status.as_mut().unwrap().versions = from(refused);
-    bench.server.edit_status("", "fake", refuse).unwrap();
-    bench.pass().await;
-    assert!(json!(bench.pods()).to_string().contains("agent:2"));
+    fixture.server.edit_status("", "fake", refuse).unwrap();
+    fixture.pass().await;
+    assert!(json!(fixture.pods()).to_string().contains("agent:2"));
 }
 
 #[tokio::test]
 async fn an_inspection_pod_is_replaced_when_pull_secrets_change() {
-    let mut bench = Bench::new();
-    bench.pass().await;
-    bench.inspector.platform = from(json!({"imagePullSecrets": ["regcred"]}));
-    bench.pass().await;
-    assert_eq!(bench.pods(), []);
-    bench.pass().await;
+    let mut fixture = Fixture::new();
+    fixture.pass().await;
+    fixture.inspector.platform = from(json!({"imagePullSecrets": ["regcred"]}));
+    fixture.pass().await;
+    assert_eq!(fixture.pods(), []);
+    fixture.pass().await;
     let edit = |class: &mut DatabaseClass| {
         class.spec.image_pull_secrets = from(json!([{"name": "own"}]));
     };
-    bench.server.edit("", "fake", edit).unwrap();
+    fixture.server.edit("", "fake", edit).unwrap();
     for _ in 0..3 {
-        bench.pass().await;
+        fixture.pass().await;
     }
     assert_eq!(
-        json!(bench.pods())[0]["spec"]["imagePullSecrets"],
+        json!(fixture.pods())[0]["spec"]["imagePullSecrets"],
         json!([{"name": "own"}, {"name": "regcred"}])
     );
 }

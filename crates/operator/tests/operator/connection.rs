@@ -21,7 +21,8 @@ use serde_json::Value;
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
 
-/// An agent that answers each call with the number of its connection, and a watch with two lines.
+/// Starts a fake agent that responds to a call with the connection's number, and to a watch with
+/// two lines.
 async fn agent() -> Peer {
     let order = SecretOrder {
         name: "orders-cluster".into(),
@@ -47,12 +48,12 @@ async fn agent() -> Peer {
         .unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
-    let door = TlsAcceptor::from(Arc::new(config));
+    let acceptor = TlsAcceptor::from(Arc::new(config));
     tokio::spawn(async move {
         for number in 1.. {
             let (stream, _) = listener.accept().await.unwrap();
-            let stream = door.accept(stream).await.unwrap();
-            let answer = move |request: Request<Incoming>| async move {
+            let stream = acceptor.accept(stream).await.unwrap();
+            let respond = move |request: Request<Incoming>| async move {
                 let lines = if request.uri() == "/watch" {
                     "1\n2\n"
                 } else {
@@ -65,7 +66,7 @@ async fn agent() -> Peer {
                 };
                 Ok::<_, Infallible>(Response::new(text))
             };
-            let service = service_fn(answer);
+            let service = service_fn(respond);
             let server = http1::Builder::new();
             tokio::spawn(server.serve_connection(TokioIo::new(stream), service));
         }

@@ -1,5 +1,5 @@
-//! An operator that dies after any single write or call, or whose request fails in any way, changes
-//! nothing about where a Database ends.
+//! A Database must reach the same final state if the operator crashes after any write or agent
+//! call, or if any request fails.
 
 use backlot_api::database::DeletionPolicy;
 use backlot_api::{BackupStore, Database, DatabaseImage, DatabaseOperation};
@@ -12,17 +12,17 @@ use serde_json::{Value, json};
 
 use crate::world::{NAME, NAMESPACE, World, database, from};
 
-/// Something that happens to a world.
+/// A change to test under injected faults.
 struct Scenario {
     elections: Elections,
-    /// The Database before it happens; none when it is made by it.
+    /// The initial Database spec, or `None` if the action creates the Database.
     start: Option<Value>,
-    /// What goes before, once all is well.
+    /// Additional setup, run once the initial Database is ready.
     before: Option<fn(&mut World)>,
-    happens: fn(&mut World),
-    /// The way back to the state before, where there is one that is shorter than a new world.
-    back: Option<fn(&mut World)>,
-    /// What must be true in the end.
+    action: fn(&mut World),
+    /// Restores the initial state, if that is faster than building a new world.
+    undo: Option<fn(&mut World)>,
+    /// Assertions on the final state.
     end: fn(&World),
 }
 
@@ -33,13 +33,13 @@ fn delete_database(world: &mut World) {
         .unwrap();
 }
 
-fn ready_with(world: &World, members: usize) {
-    world.must_be_ready();
+fn assert_ready_with(world: &World, members: usize) {
+    world.assert_ready();
     assert_eq!(world.members.joined(&world.cluster_uid()).len(), members);
 }
 
-fn keeps_data(world: &World, members: usize) {
-    ready_with(world, members);
+fn assert_data_intact(world: &World, members: usize) {
+    assert_ready_with(world, members);
     for pod in world.server.list::<Pod>(NAMESPACE) {
         let name = pod.name_any();
         assert_eq!(
@@ -68,10 +68,10 @@ impl Scenario {
         world
     }
 
-    /// Lets it happen in `world` while `fail` happens to the operator; answers how often the
-    /// operator died, and the end.
+    /// Runs the action with the fault that `fail` injects. Returns the number of operator crashes
+    /// and the final state.
     async fn run(&self, world: &mut World, fail: impl FnOnce(&mut World)) -> (u32, Vec<String>) {
-        (self.happens)(world);
+        (self.action)(world);
         fail(world);
         let crashes = world.crashes;
         world.settle().await;
@@ -79,23 +79,23 @@ impl Scenario {
         (world.crashes - crashes, world.summary())
     }
 
-    /// The world for the next run: this one after the way back, or a new one.
-    async fn again(&self, mut world: World) -> World {
-        let Some(back) = self.back else {
+    /// Returns a world in the initial state, by undoing the action or by building a new one.
+    async fn reset(&self, mut world: World) -> World {
+        let Some(undo) = self.undo else {
             return self.world().await;
         };
-        back(&mut world);
-        world.is_behind = false;
+        undo(&mut world);
+        world.has_stale_caches = false;
         world.settle().await;
         world.restart_operator();
         world
     }
 
-    /// The run without failure, then one with each.
-    async fn survives(&self) {
+    /// Runs the scenario without faults, then once per fault, and compares the final states.
+    async fn assert_survives_faults(&self) {
         let mut world = self.world().await;
         let (connection, agents) = (world.connection.clone(), world.agents.clone());
-        let (_, wanted) = self.run(&mut world, |_| {}).await;
+        let (_, expected) = self.run(&mut world, |_| {}).await;
         let (requests, writes) = (
             connection.recorded().len() as u64,
             connection.writes().len() as u64,
@@ -106,47 +106,49 @@ impl Scenario {
         let (mut tried, mut reached) = (0, 0);
         for write in sample(1..=writes) {
             println!("crash after write {write} of {writes}");
-            world = self.again(world).await;
+            world = self.reset(world).await;
             let crash = |world: &mut World| {
                 world
                     .connection
                     .inject(When::Write(write), Fault::StopAfter);
             };
             let (crashes, end) = self.run(&mut world, crash).await;
-            assert_eq!(end, wanted);
+            assert_eq!(end, expected);
             tried += 1;
             reached += u64::from(crashes);
         }
-        // The way there again may be one write shorter, when an event is told another time.
+        // A repeated run can need one write less if it repeats an event.
         assert!(reached + 2 > tried, "{reached} crashes at {tried} writes");
-        // Neighbours are alike: each third call, and each third request, which fail in all ways in
-        // turn.
+        // Adjacent requests are similar, so test every third call and request, cycling through the
+        // faults.
         for call in sample((1..=calls).step_by(3)) {
             println!("crash after call {call} of {calls}");
-            world = self.again(world).await;
+            world = self.reset(world).await;
             assert_eq!(
                 self.run(&mut world, |world| world.agents.crash_after(call))
                     .await
                     .1,
-                wanted
+                expected
             );
         }
         for (request, fault) in sample((1..=requests).step_by(3).zip(FAULTS.iter().cycle())) {
             println!("{fault:?} at request {request} of {requests}");
-            world = self.again(world).await;
+            world = self.reset(world).await;
             let fail = |world: &mut World| world.connection.inject(When::Request(request), *fault);
-            assert_eq!(self.run(&mut world, fail).await.1, wanted);
+            assert_eq!(self.run(&mut world, fail).await.1, expected);
         }
         println!("caches that are behind");
-        world = self.again(world).await;
+        world = self.reset(world).await;
         assert_eq!(
-            self.run(&mut world, |world| world.is_behind = true).await.1,
-            wanted
+            self.run(&mut world, |world| world.has_stale_caches = true)
+                .await
+                .1,
+            expected
         );
     }
 }
 
-/// How a request fails when the operator lives on.
+/// Request failures that do not crash the operator.
 const FAULTS: [Fault; 4] = [
     Fault::LoseReply,
     Fault::Conflict,
@@ -160,7 +162,7 @@ async fn create() {
         elections: Elections::Engine,
         start: None,
         before: None,
-        happens: |world| {
+        action: |world| {
             drop(
                 world
                     .server
@@ -168,10 +170,10 @@ async fn create() {
                     .unwrap(),
             );
         },
-        back: None,
-        end: |world| ready_with(world, 3),
+        undo: None,
+        end: |world| assert_ready_with(world, 3),
     };
-    create.survives().await;
+    create.assert_survives_faults().await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -180,7 +182,7 @@ async fn create_where_agents_elect() {
         elections: Elections::Agent,
         start: None,
         before: None,
-        happens: |world| {
+        action: |world| {
             drop(
                 world
                     .server
@@ -191,10 +193,10 @@ async fn create_where_agents_elect() {
                     .unwrap(),
             );
         },
-        back: None,
-        end: |world| ready_with(world, 2),
+        undo: None,
+        end: |world| assert_ready_with(world, 2),
     };
-    create.survives().await;
+    create.assert_survives_faults().await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -203,11 +205,11 @@ async fn grow() {
         elections: Elections::Engine,
         start: Some(json!({"members": 1, "deletionPolicy": "Delete"})),
         before: None,
-        happens: |world| world.edit(|database| database.spec.members = Some(3)),
-        back: Some(|world| world.edit(|database| database.spec.members = Some(1))),
-        end: |world| keeps_data(world, 3),
+        action: |world| world.edit(|database| database.spec.members = Some(3)),
+        undo: Some(|world| world.edit(|database| database.spec.members = Some(1))),
+        end: |world| assert_data_intact(world, 3),
     };
-    grow.survives().await;
+    grow.assert_survives_faults().await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -216,11 +218,11 @@ async fn shrink_and_keep_the_volumes() {
         elections: Elections::Engine,
         start: Some(json!({"members": 2})),
         before: None,
-        happens: |world| world.edit(|database| database.spec.members = Some(1)),
-        back: None,
-        end: |world| keeps_data(world, 1),
+        action: |world| world.edit(|database| database.spec.members = Some(1)),
+        undo: None,
+        end: |world| assert_data_intact(world, 1),
     };
-    shrink.survives().await;
+    shrink.assert_survives_faults().await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -229,11 +231,11 @@ async fn shrink_and_delete_the_volumes() {
         elections: Elections::Engine,
         start: Some(json!({"members": 3, "deletionPolicy": "Delete"})),
         before: None,
-        happens: |world| world.edit(|database| database.spec.members = Some(1)),
-        back: Some(|world| world.edit(|database| database.spec.members = Some(3))),
-        end: |world| keeps_data(world, 1),
+        action: |world| world.edit(|database| database.spec.members = Some(1)),
+        undo: Some(|world| world.edit(|database| database.spec.members = Some(3))),
+        end: |world| assert_data_intact(world, 1),
     };
-    shrink.survives().await;
+    shrink.assert_survives_faults().await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -242,7 +244,7 @@ async fn reconfigure_live() {
         elections: Elections::Engine,
         start: Some(json!({"members": 3})),
         before: None,
-        happens: |world| {
+        action: |world| {
             world.edit(|database| {
                 drop(
                     database
@@ -252,9 +254,9 @@ async fn reconfigure_live() {
                 );
             });
         },
-        back: Some(|world| world.edit(|database| database.spec.config.clear())),
+        undo: Some(|world| world.edit(|database| database.spec.config.clear())),
         end: |world| {
-            keeps_data(world, 3);
+            assert_data_intact(world, 3);
             assert_eq!(
                 world.members.count("", "reconfigure") % 3,
                 0,
@@ -263,7 +265,7 @@ async fn reconfigure_live() {
             assert_eq!(world.members.count("", "restart"), 0);
         },
     };
-    reconfigure.survives().await;
+    reconfigure.assert_survives_faults().await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -272,7 +274,7 @@ async fn reconfigure_with_restarts() {
         elections: Elections::Engine,
         start: Some(json!({"members": 3})),
         before: None,
-        happens: |world| {
+        action: |world| {
             world.edit(|database| {
                 drop(
                     database
@@ -282,9 +284,9 @@ async fn reconfigure_with_restarts() {
                 );
             });
         },
-        back: Some(|world| world.edit(|database| database.spec.config.clear())),
+        undo: Some(|world| world.edit(|database| database.spec.config.clear())),
         end: |world| {
-            keeps_data(world, 3);
+            assert_data_intact(world, 3);
             assert_eq!(
                 world.members.count("", "restart") % 3,
                 0,
@@ -292,7 +294,7 @@ async fn reconfigure_with_restarts() {
             );
         },
     };
-    reconfigure.survives().await;
+    reconfigure.assert_survives_faults().await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -301,16 +303,16 @@ async fn pod_lost() {
         elections: Elections::Engine,
         start: Some(json!({"members": 3})),
         before: None,
-        happens: |world| {
+        action: |world| {
             world
                 .server
                 .delete::<Pod>(NAMESPACE, "orders-1", Some(0))
                 .unwrap();
         },
-        back: Some(|_| {}),
-        end: |world| keeps_data(world, 3),
+        undo: Some(|_| {}),
+        end: |world| assert_data_intact(world, 3),
     };
-    lost.survives().await;
+    lost.assert_survives_faults().await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -319,11 +321,11 @@ async fn delete_with_the_volumes() {
         elections: Elections::Engine,
         start: Some(json!({"members": 3, "deletionPolicy": "Delete"})),
         before: None,
-        happens: delete_database,
-        back: None,
+        action: delete_database,
+        undo: None,
         end: |world| assert_eq!(world.summary(), ["volumes {}"]),
     };
-    delete.survives().await;
+    delete.assert_survives_faults().await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -332,12 +334,12 @@ async fn delete_and_keep_the_volumes() {
         elections: Elections::Engine,
         start: Some(json!({"members": 3, "deletionPolicy": "Delete"})),
         before: None,
-        // The policy turns with the last edit.
-        happens: |world| {
+        // The deletion policy changes immediately before the deletion.
+        action: |world| {
             world.edit(|database| database.spec.deletion_policy = DeletionPolicy::Retain);
             delete_database(world);
         },
-        back: None,
+        undo: None,
         end: |world| {
             assert!(world.server.get::<Database>(NAMESPACE, NAME).is_none());
             assert_eq!(
@@ -359,30 +361,34 @@ async fn delete_and_keep_the_volumes() {
             );
         },
     };
-    delete.survives().await;
+    delete.assert_survives_faults().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn take_back_retained_volumes() {
+async fn adopt_retained_volumes() {
     let adopt = Scenario {
         elections: Elections::Engine,
         start: Some(json!({"members": 3})),
         before: Some(delete_database),
-        happens: |world| {
+        action: |world| {
             // All members come back at the same time.
-            world.most_down = 3;
+            world.max_down = 3;
             world
                 .server
                 .create(&database(NAME, json!({"members": 3})))
                 .unwrap();
         },
-        back: Some(delete_database),
+        undo: Some(delete_database),
         end: |world| {
-            keeps_data(world, 3);
-            assert_eq!(world.members.count("", "found"), 1, "founded once in all");
+            assert_data_intact(world, 3);
+            assert_eq!(
+                world.members.count("", "found"),
+                1,
+                "bootstrapped exactly once"
+            );
         },
     };
-    adopt.survives().await;
+    adopt.assert_survives_faults().await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -396,8 +402,8 @@ async fn restore_in_place() {
             let add_backups = |it: &mut DatabaseImage| it.spec.manifest.backup = from(methods);
             world.server.edit("", &image, add_backups).unwrap().unwrap();
         }),
-        happens: |world| {
-            (world.mover_namespace, world.most_down) = (Some("backlot-system"), 2);
+        action: |world| {
+            (world.mover_namespace, world.max_down) = (Some("backlot-system"), 2);
             // The Operation's timeouts are measured against the real clock.
             world
                 .server
@@ -416,12 +422,12 @@ async fn restore_in_place() {
                 .create(&from::<DatabaseOperation>(operation))
                 .unwrap();
         },
-        back: None,
+        undo: None,
         end: |world| {
             let operation: DatabaseOperation = world.server.get(NAMESPACE, "back").unwrap();
             let complete = &operation.status.unwrap().conditions[0];
             assert_eq!(complete.status, "True", "{complete:?}");
-            ready_with(world, 2);
+            assert_ready_with(world, 2);
             let uid = world.cluster_uid();
             let secret = |name: &str| {
                 world
@@ -442,7 +448,7 @@ async fn restore_in_place() {
             assert_eq!(world.server.list::<Database>(NAMESPACE).len(), 1);
         },
     };
-    restore.survives().await;
+    restore.assert_survives_faults().await;
 
     let mut world = restore.world().await;
     restore.run(&mut world, |_| {}).await;
@@ -457,7 +463,7 @@ async fn restore_in_place() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn open_and_close_the_way_from_outside() {
+async fn enable_and_disable_external_access() {
     fn open(world: &mut World) {
         world.edit(|it| it.spec.exposure = from(json!({"type": "PodAddress", "perMember": true})));
     }
@@ -465,7 +471,7 @@ async fn open_and_close_the_way_from_outside() {
         world.edit(|it| it.spec.exposure = None);
     }
     fn named<const NAMES: usize>(world: &World) {
-        ready_with(world, 1);
+        assert_ready_with(world, 1);
         let services = world.server.list::<Service>(NAMESPACE);
         assert_eq!(
             services
@@ -479,17 +485,17 @@ async fn open_and_close_the_way_from_outside() {
         elections: Elections::Engine,
         start: Some(json!({"members": 1, "tls": {"mode": "Disabled"}})),
         before: None,
-        happens: open,
-        back: Some(close),
+        action: open,
+        undo: Some(close),
         end: named::<2>,
     };
-    opening.survives().await;
+    opening.assert_survives_faults().await;
     let closing = Scenario {
         before: Some(open),
-        happens: close,
-        back: Some(open),
+        action: close,
+        undo: Some(open),
         end: named::<0>,
         ..opening
     };
-    closing.survives().await;
+    closing.assert_survives_faults().await;
 }

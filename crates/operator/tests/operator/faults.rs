@@ -1,4 +1,4 @@
-//! One test for each promise about what goes wrong around the operator.
+//! The operator's behavior when agents, volumes or the API server fail, or specs are invalid.
 
 use std::collections::BTreeSet;
 
@@ -21,7 +21,7 @@ pub fn pod_uids(world: &World) -> BTreeSet<String> {
         .collect()
 }
 
-/// Requests that changed something, by method and path, status and events aside.
+/// Method and path of each request that changed an object, excluding status and events.
 pub fn changes(world: &World) -> Vec<(Method, String)> {
     let writes = world
         .connection
@@ -34,7 +34,7 @@ pub fn changes(world: &World) -> Vec<(Method, String)> {
         .collect()
 }
 
-pub async fn three(spec: Value) -> World {
+pub async fn three_members(spec: Value) -> World {
     let mut body = json!({"members": 3});
     body.as_object_mut()
         .unwrap()
@@ -46,7 +46,7 @@ pub async fn three(spec: Value) -> World {
 
 #[tokio::test(start_paused = true)]
 async fn agents_that_cannot_be_reached_for_long_change_nothing() {
-    let mut world = three(json!({})).await;
+    let mut world = three_members(json!({})).await;
     let pods = pod_uids(&world);
     for name in ["orders-0", "orders-1", "orders-2"] {
         world.members.cut_off(NAMESPACE, name);
@@ -61,13 +61,13 @@ async fn agents_that_cannot_be_reached_for_long_change_nothing() {
         world.members.reconnect(NAMESPACE, name);
     }
     world.settle().await;
-    world.must_be_ready();
+    world.assert_ready();
     assert_eq!(pod_uids(&world), pods);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_shrink_while_agents_cannot_be_reached_removes_nobody() {
-    let mut world = three(json!({})).await;
+async fn scaling_in_removes_no_member_while_agents_are_unreachable() {
+    let mut world = three_members(json!({})).await;
     for name in ["orders-0", "orders-1", "orders-2"] {
         world.members.cut_off(NAMESPACE, name);
     }
@@ -78,9 +78,9 @@ async fn a_shrink_while_agents_cannot_be_reached_removes_nobody() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn odd_databases_do_not_stop_others() {
+async fn invalid_databases_do_not_block_others() {
     let mut world = World::new(Elections::Engine);
-    let odd = [
+    let invalid = [
         ("a-class", json!({"className": "nowhere"})),
         ("a-version", json!({"version": "99"})),
         ("a-setting", json!({"config": {"noSuchKey": "1"}})),
@@ -94,7 +94,7 @@ async fn odd_databases_do_not_stop_others() {
             json!({"components": [{"name": "nobody", "members": 3}]}),
         ),
     ];
-    for (name, spec) in &odd {
+    for (name, spec) in &invalid {
         world
             .server
             .create(&world::database(name, spec.clone()))
@@ -126,8 +126,8 @@ async fn odd_databases_do_not_stop_others() {
         .create(&world::database(NAME, json!({"members": 3})))
         .unwrap();
     world.steps(25).await;
-    world.must_be_ready();
-    for name in odd.iter().map(|(name, _)| *name).chain(["a-secret"]) {
+    world.assert_ready();
+    for name in invalid.iter().map(|(name, _)| *name).chain(["a-secret"]) {
         let degraded = world.condition(name, "Degraded");
         assert_eq!(degraded.0, "True", "{name}: {degraded:?}");
         assert!(degraded.2.len() > 20, "{name}: {degraded:?}");
@@ -168,16 +168,16 @@ async fn revoked_permissions_crash_nothing_and_heal() {
     assert_eq!(
         world.server.list::<PersistentVolumeClaim>(NAMESPACE).len(),
         3,
-        "what is permitted goes on"
+        "permitted writes continue"
     );
     world.connection.heal();
     world.settle().await;
-    world.must_be_ready();
+    world.assert_ready();
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_database_goes_on_while_status_cannot_be_written() {
-    let mut world = three(json!({})).await;
+async fn changes_wait_until_the_status_can_be_written() {
+    let mut world = three_members(json!({})).await;
     let path = "/databases/orders/status".to_owned();
     world.connection.inject(
         When::Matching {
@@ -196,7 +196,7 @@ async fn a_database_goes_on_while_status_cannot_be_written() {
     );
     world.connection.heal();
     world.settle().await;
-    world.must_be_ready();
+    world.assert_ready();
     assert_eq!(world.server.list::<Pod>(NAMESPACE).len(), 5);
 }
 
@@ -211,7 +211,7 @@ async fn an_exhausted_quota_stops_one_member_and_not_the_others() {
         .server
         .create(&world::database("second", json!({"members": 1})))
         .unwrap();
-    // Pods are created by POST on the collection: the third of them and all later ones.
+    // Pods are created by a POST to the collection. Reject one such request in each of three steps.
     world.step().await;
     let path = format!("/namespaces/{NAMESPACE}/pods");
     let quota = || When::Matching {
@@ -231,31 +231,31 @@ async fn an_exhausted_quota_stops_one_member_and_not_the_others() {
             .all(|pod| pod.metadata.deletion_timestamp.is_none())
     );
     world.settle().await;
-    world.must_be_ready();
+    world.assert_ready();
     assert_eq!(world.condition("second", "Ready").0, "True");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_database_deleted_and_made_again_fast_is_another_one() {
-    let mut world = three(json!({"deletionPolicy": "Delete"})).await;
+async fn a_quickly_recreated_database_is_a_new_cluster() {
+    let mut world = three_members(json!({"deletionPolicy": "Delete"})).await;
     let first = world.cluster_uid();
     world
         .server
         .delete::<Database>(NAMESPACE, NAME, None)
         .unwrap();
-    let again = world::database(NAME, json!({"members": 3, "deletionPolicy": "Delete"}));
-    let mut made = false;
+    let recreated = world::database(NAME, json!({"members": 3, "deletionPolicy": "Delete"}));
+    let mut is_created = false;
     for _ in 0..30 {
-        if !made {
-            made = world.server.create(&again).is_ok();
+        if !is_created {
+            is_created = world.server.create(&recreated).is_ok();
         }
-        world.is_behind = !world.is_behind;
+        world.has_stale_caches = !world.has_stale_caches;
         world.step().await;
     }
-    world.is_behind = false;
+    world.has_stale_caches = false;
     world.settle().await;
-    assert!(made);
-    world.must_be_ready();
+    assert!(is_created);
+    world.assert_ready();
     let second = world.cluster_uid();
     assert_ne!(first, second);
     for pod in world.server.list::<Pod>(NAMESPACE) {
@@ -270,7 +270,7 @@ async fn a_database_deleted_and_made_again_fast_is_another_one() {
 
 #[tokio::test(start_paused = true)]
 async fn a_retaining_database_leaves_volumes_and_secret() {
-    let mut world = three(json!({"deletionPolicy": "Retain"})).await;
+    let mut world = three_members(json!({"deletionPolicy": "Retain"})).await;
     world
         .server
         .delete::<Database>(NAMESPACE, NAME, None)
@@ -303,7 +303,7 @@ async fn a_retaining_database_leaves_volumes_and_secret() {
 
 #[tokio::test(start_paused = true)]
 async fn retained_volumes_of_another_class_are_refused() {
-    let mut world = three(json!({})).await;
+    let mut world = three_members(json!({})).await;
     world
         .server
         .delete::<Database>(NAMESPACE, NAME, None)
@@ -329,7 +329,7 @@ async fn retained_volumes_of_another_class_are_refused() {
 
 #[tokio::test(start_paused = true)]
 async fn a_refused_edit_touches_nothing_and_reverting_it_recovers() {
-    let mut world = three(json!({})).await;
+    let mut world = three_members(json!({})).await;
     world.edit(|database| {
         drop(
             database
@@ -346,15 +346,15 @@ async fn a_refused_edit_touches_nothing_and_reverting_it_recovers() {
         "{degraded:?}"
     );
     assert_eq!(changes(&world), vec![]);
-    // A pod that is lost while the spec is refused stays lost until then.
+    // Revert the rejected edit.
     world.edit(|database| database.spec.config.clear());
     world.settle().await;
-    world.must_be_ready();
+    world.assert_ready();
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_api_server_that_is_away_for_an_hour_restarts_nothing() {
-    let mut world = three(json!({})).await;
+async fn an_api_server_outage_of_an_hour_restarts_nothing() {
+    let mut world = three_members(json!({})).await;
     let (pods, starts) = (pod_uids(&world), world.members.count("", "start"));
     let all = When::Matching {
         method: None,
@@ -377,13 +377,13 @@ async fn an_api_server_that_is_away_for_an_hour_restarts_nothing() {
     );
     world.connection.heal();
     world.steps(3).await;
-    world.must_be_ready();
+    world.assert_ready();
     assert_eq!(world.members.count("", "reconfigure"), 3);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_retained_volume_that_lost_its_data_is_told_and_the_others_go_on() {
-    let mut world = three(json!({})).await;
+async fn an_emptied_retained_volume_is_reported_and_other_members_serve() {
+    let mut world = three_members(json!({})).await;
     let claim: PersistentVolumeClaim = world.server.get(NAMESPACE, "orders-2").unwrap();
     world
         .server
@@ -394,7 +394,7 @@ async fn a_retained_volume_that_lost_its_data_is_told_and_the_others_go_on() {
         .members
         .wipe_volume(&claim.spec.unwrap().volume_name.unwrap());
     // All members come back at the same time.
-    world.most_down = 3;
+    world.max_down = 3;
     world
         .server
         .create(&world::database(NAME, json!({"members": 3})))
@@ -403,7 +403,7 @@ async fn a_retained_volume_that_lost_its_data_is_told_and_the_others_go_on() {
     assert_eq!(
         world.members.count("", "found"),
         1,
-        "nothing is founded again"
+        "the cluster is not bootstrapped again"
     );
     let degraded = world.condition(NAME, "Degraded");
     assert_eq!(degraded.0, "True");
@@ -422,8 +422,8 @@ async fn a_retained_volume_that_lost_its_data_is_told_and_the_others_go_on() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_empty_volume_under_a_running_cluster_founds_nothing() {
-    let mut world = three(json!({})).await;
+async fn an_empty_volume_does_not_bootstrap_a_second_cluster() {
+    let mut world = three_members(json!({})).await;
     let claim: PersistentVolumeClaim = world.server.get(NAMESPACE, "orders-0").unwrap();
     world
         .members
@@ -436,7 +436,7 @@ async fn an_empty_volume_under_a_running_cluster_founds_nothing() {
     assert_eq!(
         world.members.count("", "found"),
         1,
-        "the founder with an empty volume founds no second cluster"
+        "an empty bootstrap member must not create a second cluster"
     );
     let degraded = world.condition(NAME, "Degraded");
     assert!(degraded.2.contains("orders-0"), "{degraded:?}");
@@ -457,11 +457,11 @@ async fn an_operation_that_is_done_and_no_longer_reported_is_not_waited_for() {
         json!({"members": 1, "deletionPolicy": "Delete"}),
     )
     .await;
-    // Each size spreads data once more; a member's report shows only some of its operations.
+    // Each resize adds a rebalance operation, and a member reports only its recent operations.
     for members in [3, 1].into_iter().cycle().take(12) {
         world.edit(|database| database.spec.members = Some(members));
         world.settle().await;
-        world.must_be_ready();
+        world.assert_ready();
         assert_eq!(
             world.condition(NAME, "Progressing").1,
             "Settled",

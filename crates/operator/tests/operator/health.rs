@@ -68,7 +68,7 @@ fn cases() -> Vec<Case> {
     let of_database = json!({"databaseName": "db", "type": "topic", "grants": []});
     let end = json!({"site": "east", "namespace": "shop", "name": "db"});
     let decision = json!({"epoch": 1, "writer": "Source", "phase": "Proposed", "startTime": "2020-01-01T00:00:00Z"});
-    let half = json!({"linkName": "it", "linkUid": "1", "topology": "Mirror", "side": "Target", "peer": end, "decision": decision});
+    let local_link = json!({"linkName": "it", "linkUid": "1", "topology": "Mirror", "side": "Target", "peer": end, "decision": decision});
     let failed = "Complete/False/Broken Failed/True/Broken";
     let kinds = [
         states::<DatabaseAccount>(&of_database, "Ready/False/InvalidAccount"),
@@ -87,7 +87,7 @@ fn cases() -> Vec<Case> {
             "Ready/False/NeedsReseed",
         ),
         states::<DatabaseObject>(&of_database, "Ready/False/InvalidObject"),
-        states::<LocalDatabaseLink>(&half, "Applied/False/NotEmpty"),
+        states::<LocalDatabaseLink>(&local_link, "Applied/False/NotEmpty"),
         states::<DatabaseOperation>(&of_database, failed),
         states::<DatabaseRollout>(
             &json!({"selector": {"className": "a"}, "change": {}}),

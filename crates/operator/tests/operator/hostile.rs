@@ -1,4 +1,4 @@
-//! One object never harms another's database, whatever is in it and whoever made it.
+//! Malformed or malicious objects must not affect other databases.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -18,13 +18,13 @@ use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::ResourceExt;
 use serde_json::{Value, json};
 
-use crate::faults::three;
+use crate::faults::three_members;
 use crate::world::{NAME, NAMESPACE, World, database, from};
 
-/// Stores an object of one kind past all checks.
+/// Stores an object of one kind, bypassing validation.
 type Plant = fn(&ApiServer, Value);
 
-/// Every kind that the operator watches, with what an object of it needs.
+/// The watched kinds under test, each with a minimal object.
 fn kinds() -> [(Plant, Value); 11] {
     let claim = json!({"spec": {"accessModes": ["ReadWriteOnce"], "volumeName": "x"}});
     let pod = json!({"spec": {"containers": [{"name": "x", "image": "x"}]}});
@@ -58,12 +58,12 @@ fn kinds() -> [(Plant, Value); 11] {
     ]
 }
 
-/// Deeper than a parser of JSON goes that calls itself.
+/// JSON that is nested more deeply than a recursive parser allows.
 fn deep() -> Value {
     (0..1000).fold(json!({}), |inner, _| json!({"f:a": inner}))
 }
 
-/// Objects with the labels of a database, from one that is only foreign to ones that nobody can read.
+/// Foreign objects with a database's labels, ranging from valid to unparsable.
 fn intruders(name: &str, cluster: &str, body: &Value) -> Vec<Value> {
     let changes: [fn(&mut Value); 7] = [
         |_| {},
@@ -90,7 +90,7 @@ fn intruders(name: &str, cluster: &str, body: &Value) -> Vec<Value> {
 
 #[tokio::test(start_paused = true)]
 async fn no_object_of_a_watched_kind_stops_a_healthy_database() {
-    let mut world = three(json!({})).await;
+    let mut world = three_members(json!({})).await;
     world.watch();
     for (turn, (plant, body)) in kinds().into_iter().enumerate() {
         for (name, cluster) in [("a", &*world.cluster_uid()), ("b", "another")] {
@@ -104,7 +104,7 @@ async fn no_object_of_a_watched_kind_stops_a_healthy_database() {
             database.spec.config.extend([greeting]);
         });
         world.steps(10).await;
-        world.must_be_ready();
+        world.assert_ready();
         let database = world.database();
         let observed = database.status.unwrap().observed_generation;
         assert_eq!(observed, database.metadata.generation, "{turn}");
@@ -117,8 +117,8 @@ async fn no_object_of_a_watched_kind_stops_a_healthy_database() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_second_object_about_an_image_takes_over_nobody() {
-    let mut world = three(json!({})).await;
+async fn a_duplicate_database_image_does_not_affect_running_databases() {
+    let mut world = three_members(json!({})).await;
     let kept = world.server.list::<DatabaseImage>("").remove(0);
     for (name, engine) in [("a", "fake"), ("a-1-000000000000", "a")] {
         let mut foreign = DatabaseImage::new(name, kept.spec.clone());
@@ -131,12 +131,12 @@ async fn a_second_object_about_an_image_takes_over_nobody() {
     assert_eq!(image, 3);
     world.edit(|database| database.spec.members = Some(5));
     world.settle().await;
-    world.must_be_ready();
+    world.assert_ready();
     assert_eq!(world.members.joined(&world.cluster_uid()).len(), 5);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_foreign_claim_with_a_databases_labels_stops_nobody() {
+async fn a_foreign_claim_with_a_databases_labels_is_ignored() {
     let mut world = World::new(Elections::Engine);
     let claim: PersistentVolumeClaim = from(json!({
         "metadata": {"name": "orders-0-backup", "namespace": NAMESPACE, "labels": {
@@ -147,12 +147,12 @@ async fn a_foreign_claim_with_a_databases_labels_stops_nobody() {
     let orders = database(NAME, json!({"members": 3}));
     world.server.create(&orders).unwrap();
     world.settle().await;
-    world.must_be_ready();
+    world.assert_ready();
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_record_on_a_secret_has_no_foreign_image_inspected() {
-    let mut world = three(json!({})).await;
+async fn a_forged_secret_record_does_not_trigger_an_inspection() {
+    let mut world = three_members(json!({})).await;
     let record = |world: &World, image: &str| {
         let record = json!({"groups": [], "image": image}).to_string();
         let change = |secret: &mut Secret| {
@@ -172,7 +172,7 @@ async fn a_record_on_a_secret_has_no_foreign_image_inspected() {
     record(&world, "evil.example/miner@sha256:1");
     world.pass().await;
     assert_eq!(lost(&world), Vec::<String>::new());
-    // One that may have been the class's once.
+    // An image from the class's repository is trusted.
     record(&world, "registry.example/fake@sha256:1");
     world.pass().await;
     assert_eq!(lost(&world), ["registry.example/fake@sha256:1"]);
@@ -185,8 +185,8 @@ async fn a_record_on_a_secret_has_no_foreign_image_inspected() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn secrets_that_others_delete_push_no_remembered_one_out() {
-    let mut world = three(json!({})).await;
+async fn unrelated_deletions_do_not_evict_a_cached_deleted_secret() {
+    let mut world = three_members(json!({})).await;
     let secret: Secret = world.server.get(NAMESPACE, "orders-cluster").unwrap();
     let delete = |world: &World, name: &str| {
         let deleted = world.server.delete::<Secret>(NAMESPACE, name, None);
@@ -213,10 +213,10 @@ async fn secrets_that_others_delete_push_no_remembered_one_out() {
 
 #[tokio::test(start_paused = true)]
 async fn a_namespace_that_is_deleted_gives_no_errors() {
-    let mut world = three(json!({})).await;
+    let mut world = three_members(json!({})).await;
     let server = world.server.clone();
     server.delete::<Namespace>("", NAMESPACE, None).unwrap();
-    // Kubernetes deletes what is in it one after the other.
+    // Kubernetes deletes the objects of a namespace one by one.
     server
         .delete::<Pod>(NAMESPACE, "orders-1", Some(0))
         .unwrap();
@@ -228,7 +228,7 @@ async fn a_namespace_that_is_deleted_gives_no_errors() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_namespace_that_may_not_be_read_holds_up_no_other() {
+async fn a_forbidden_namespace_does_not_block_others() {
     let world = World::new(Elections::Engine);
     let connection = world.server.connect();
     let gone = When::Matching {
@@ -240,21 +240,21 @@ async fn a_namespace_that_may_not_be_read_holds_up_no_other() {
     let scopes = BTreeSet::from([NAMESPACE.to_owned(), "gone".to_owned()]);
     let caches = Caches::default();
     let (client, queues) = (connection.client(), Queues::new(&caches));
-    backlot_operator::keep(&client, &scopes, &caches, &queues);
+    backlot_operator::start_watches(&client, &scopes, &caches, &queues);
     assert!(!caches.are_ready(&scopes));
     tokio::time::sleep(Duration::from_secs(5)).await;
     assert!(caches.are_ready(&scopes));
-    assert!(caches.know(NAMESPACE) && !caches.know("gone"));
-    // Whoever permits it again needs no restart.
+    assert!(caches.has_synced(NAMESPACE) && !caches.has_synced("gone"));
+    // Restoring the permission takes effect without an operator restart.
     connection.heal();
     tokio::time::sleep(Duration::from_mins(5)).await;
-    assert!(caches.know("gone"));
+    assert!(caches.has_synced("gone"));
 }
 
 #[tokio::test(start_paused = true)]
-async fn answers_that_always_come_late_are_taken_up_and_are_no_trouble() {
+async fn late_responses_are_used_and_do_not_degrade_the_database() {
     let mut world = World::new(Elections::Engine);
-    world.agents.are_late(true);
+    world.agents.delay_responses(true);
     let orders = database(NAME, json!({"members": 3}));
     world.server.create(&orders).unwrap();
     world.settle().await;
@@ -268,7 +268,7 @@ async fn answers_that_always_come_late_are_taken_up_and_are_no_trouble() {
         assert_eq!(world.condition(NAME, "Progressing").0, "True");
         assert_eq!(world.condition(NAME, "Degraded").0, "False");
         world.settle().await;
-        world.must_be_ready();
+        world.assert_ready();
         let joined = world.members.joined(&world.cluster_uid()).len();
         assert_eq!(joined, usize::try_from(members).unwrap());
     }

@@ -6,7 +6,7 @@ use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
-use crate::faults::three;
+use crate::faults::three_members;
 use crate::world::{NAME, NAMESPACE, World, from};
 
 fn objects(world: &World) -> Vec<Value> {
@@ -24,7 +24,7 @@ fn objects(world: &World) -> Vec<Value> {
 
 #[tokio::test(start_paused = true)]
 async fn metadata_is_added_updated_and_removed_in_place() {
-    let mut world = three(json!({})).await;
+    let mut world = three_members(json!({})).await;
     let annotate = |service: &mut Service| {
         service
             .annotations_mut()

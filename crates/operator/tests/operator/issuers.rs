@@ -1,4 +1,4 @@
-//! Whichever request fails on the way to a certificate of cert-manager, the one that is stored is for the key that is stored.
+//! The stored cert-manager certificate must match the stored key, whichever request fails.
 
 use backlot_core::planning::build::Kind;
 use backlot_core::planning::plan::{Target, Write};
@@ -35,7 +35,7 @@ fn server() -> ApiServer {
     server
 }
 
-/// Signs what is asked; answers how many requests there are.
+/// Signs all certificate requests and returns their number.
 fn sign(server: &ApiServer, issuer: &CertifiedIssuer<'_, KeyPair>) -> usize {
     let (_, all) = server.request(Method::GET, REQUESTS, "application/json", &Value::Null);
     let all = all["items"].as_array().unwrap();
@@ -43,9 +43,9 @@ fn sign(server: &ApiServer, issuer: &CertifiedIssuer<'_, KeyPair>) -> usize {
         let text = BASE64
             .decode(request["spec"]["request"].as_str().unwrap())
             .unwrap();
-        let asked = CertificateSigningRequestParams::from_pem(str::from_utf8(&text).unwrap());
+        let csr = CertificateSigningRequestParams::from_pem(str::from_utf8(&text).unwrap());
         let status = json!({
-            "certificate": BASE64.encode(asked.unwrap().signed_by(issuer).unwrap().pem()),
+            "certificate": BASE64.encode(csr.unwrap().signed_by(issuer).unwrap().pem()),
             "ca": BASE64.encode(issuer.pem()), "conditions": [{"type": "Ready", "reason": "Issued"}],
         });
         let path = format!(
@@ -87,11 +87,12 @@ fn write(secret: &Secret) -> Write {
 }
 
 #[tokio::test]
-async fn one_key_and_one_request_come_to_a_certificate() {
+async fn issuance_uses_one_key_and_one_request_despite_faults() {
     let issuer =
         CertifiedIssuer::self_signed(CertificateParams::default(), KeyPair::generate().unwrap())
             .unwrap();
-    // The key is stored; the request is looked for, made, and read; the answer is stored; the request goes.
+    // The six requests: store the key; get, create and reread the CertificateRequest; store the
+    // certificate; delete the CertificateRequest.
     for request in 1..=6 {
         for fault in [Fault::LoseReply, Fault::Conflict, Fault::InternalError] {
             let (server, mut first) = (server(), None);

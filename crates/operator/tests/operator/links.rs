@@ -1,4 +1,5 @@
-//! Whichever write fails in the life of a link, it has one key, and its mirror takes writes only when a person says so.
+//! Injects faults throughout the lifecycle of a link. The link must keep a single key, and its
+//! mirror may accept writes only after a user confirms the promotion.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,7 +12,7 @@ use backlot_core::model::names;
 use backlot_core::records::link_record::LinkRecord;
 use backlot_kubeio::cache::Key;
 use backlot_kubeio::controller::Controller as _;
-use backlot_operator::controllers::links::Links;
+use backlot_operator::controllers::links::LinkController;
 use backlot_standard::manifest::Elections;
 use backlot_standard::verb::Verb;
 use backlot_testkit::fake_agent::FakeImage;
@@ -27,13 +28,13 @@ const GRANT: &str = "to-west";
 
 struct Site {
     world: World,
-    family: Family,
-    knows_grants: bool,
-    reads_halves: bool,
+    topology: Family,
+    lists_grants: bool,
+    lists_local_links: bool,
     /// Every public key that the present link has had.
     keys: BTreeSet<String>,
-    /// Whether neither record nor member may leave the link.
-    is_held: bool,
+    /// If set, every step asserts that the record and the member are still linked.
+    must_stay_linked: bool,
 }
 
 fn decision(epoch: u64, phase: &str) -> Value {
@@ -41,19 +42,19 @@ fn decision(epoch: u64, phase: &str) -> Value {
 }
 
 impl Site {
-    async fn new(family: Family) -> Self {
+    async fn new(topology: Family) -> Self {
         let mut image = FakeImage::new(Elections::Engine).unwrap();
         image.manifest.standard = from(json!("0.11"));
-        let mut how = json!({"mechanism": "log", "port": 4000, "lagUnit": "bytes"});
+        let mut link_spec = json!({"mechanism": "log", "port": 4000, "lagUnit": "bytes"});
         image
             .manifest
             .binding
             .extra
             .insert("site".into(), "home".into());
-        if family == Family::Stretch {
-            how["guestBinding"] = json!({"site": "at-{link}"});
+        if topology == Family::Stretch {
+            link_spec["guestBinding"] = json!({"site": "at-{link}"});
         }
-        image.manifest.links = from(json!({format!("{family:?}").to_lowercase(): how}));
+        image.manifest.links = from(json!({format!("{topology:?}").to_lowercase(): link_spec}));
         image
             .verbs
             .extend([Verb::LinkApply, Verb::LinkSeed, Verb::LinkStatus]);
@@ -63,22 +64,22 @@ impl Site {
             .create(&database(NAME, json!({"members": 1})))
             .unwrap();
         world.settle().await;
-        world.must_be_ready();
+        world.assert_ready();
         Self {
             world,
-            family,
-            knows_grants: true,
-            reads_halves: true,
+            topology,
+            lists_grants: true,
+            lists_local_links: true,
             keys: BTreeSet::new(),
-            is_held: false,
+            must_stay_linked: false,
         }
     }
 
-    fn half(&self) -> Option<LocalDatabaseLink> {
+    fn local_link(&self) -> Option<LocalDatabaseLink> {
         self.world.server.get(NAMESPACE, NAME)
     }
 
-    fn edit_half(&self, change: impl FnOnce(&mut LocalDatabaseLink)) {
+    fn edit_local_link(&self, change: impl FnOnce(&mut LocalDatabaseLink)) {
         self.world
             .server
             .edit(NAMESPACE, NAME, change)
@@ -86,7 +87,7 @@ impl Site {
             .unwrap();
     }
 
-    fn delete_half(&self) {
+    fn delete_local_link(&self) {
         self.world
             .server
             .delete::<LocalDatabaseLink>(NAMESPACE, NAME, None)
@@ -94,29 +95,32 @@ impl Site {
     }
 
     fn confirm_promotion(&self) {
-        let link_uid = self.half().unwrap().spec.link_uid;
+        let link_uid = self.local_link().unwrap().spec.link_uid;
         let annotate = |it: &mut Database| {
             it.annotations_mut().insert(PROMOTE.to_owned(), link_uid);
         };
         self.world.server.edit(NAMESPACE, NAME, annotate).unwrap();
     }
 
-    fn says(&self, words: &str) -> bool {
-        let status = self.half().and_then(|it| it.status).unwrap_or_default();
-        status.confirmed && status.conditions[0].message.contains(words)
+    fn reports(&self, fragment: &str) -> bool {
+        let status = self
+            .local_link()
+            .and_then(|it| it.status)
+            .unwrap_or_default();
+        status.confirmed && status.conditions[0].message.contains(fragment)
     }
 
     fn record(&self) -> Option<LinkRecord> {
         LinkRecord::of(self.world.server.get(NAMESPACE, "orders-cluster").as_ref())
     }
 
-    /// What the member's view says.
+    /// The link role in the member's view.
     fn role(&self) -> LinkRole {
         let status = self.world.members.status(NAMESPACE, "orders-0").unwrap();
         status.link.unwrap().link.role
     }
 
-    fn has_door(&self) -> bool {
+    fn has_endpoint(&self) -> bool {
         self.world
             .server
             .get::<Service>(NAMESPACE, &names::door(NAME))
@@ -128,17 +132,19 @@ impl Site {
         self.world.step().await;
         let (world, caches) = (&self.world, &self.world.operator.caches);
         fill(
-            &caches.link_halves,
-            self.half().filter(|_| self.reads_halves).as_slice(),
+            &caches.local_links,
+            self.local_link()
+                .filter(|_| self.lists_local_links)
+                .as_slice(),
         );
-        if self.knows_grants {
+        if self.lists_grants {
             fill(&caches.link_grants, &world.server.list(""));
         }
         let key = Key {
             namespace: NAMESPACE.to_owned(),
             name: NAME.to_owned(),
         };
-        let controller = Links(Arc::clone(&world.operator));
+        let controller = LinkController(Arc::clone(&world.operator));
         tokio::select! {
             _ = Box::pin(controller.reconcile(&key, world.epoch)) => {}
             () = world.connection.crash() => {}
@@ -147,7 +153,7 @@ impl Site {
             self.world.restart_operator();
         }
         if self.world.epoch != epoch {
-            // Who follows one that died fares no better.
+            // Make the restarted operator crash as well.
             self.world
                 .connection
                 .inject(When::Write(3), Fault::StopAfter);
@@ -155,7 +161,7 @@ impl Site {
         let record = self.record();
         self.keys
             .extend(json!(record)["keys"]["public"].as_str().map(str::to_owned));
-        if self.is_held {
+        if self.must_stay_linked {
             assert!(!record.unwrap().role().stands_alone() && !self.role().stands_alone());
         }
     }
@@ -169,7 +175,7 @@ impl Site {
         }
         panic!(
             "never {what}: {} {:?}",
-            json!(self.half()),
+            json!(self.local_link()),
             self.world.errors
         );
     }
@@ -183,57 +189,64 @@ impl Site {
                 json!({"metadata": {"namespace": NAMESPACE, "name": GRANT}, "spec": spec}),
             ))
             .unwrap();
-        let spec = json!({"linkName": "it", "linkUid": server.revision().to_string(), "topology": self.family, "side": "Target",
+        let spec = json!({"linkName": "it", "linkUid": server.revision().to_string(), "topology": self.topology, "side": "Target",
             "peer": peer, "decision": decision(1, "Proposed")});
         server
             .create(&new_half(NAMESPACE, NAME, from(spec)))
             .unwrap();
-        self.until("fit", |it| it.says("it is empty")).await;
-        assert_eq!((self.role(), self.has_door()), (LinkRole::Writer, true));
-        let (phase, role) = match self.family {
+        self.until("fit", |it| it.reports("the Database is empty"))
+            .await;
+        assert_eq!((self.role(), self.has_endpoint()), (LinkRole::Writer, true));
+        let (phase, role) = match self.topology {
             Family::Mirror => ("Seeding", LinkRole::Mirror),
             _ => ("Joined", LinkRole::Guest),
         };
-        self.edit_half(|it| {
+        self.edit_local_link(|it| {
             it.spec.decision = from(decision(2, phase));
             it.spec.peer_identity =
                 from(json!({"clusterUid": "west", "publicKey": format!("{:A<43}=", "CQ")}));
         });
-        self.until("joined", |it| it.says(&format!("it is {role:?}")))
-            .await;
+        self.until("joined", |it| {
+            it.reports(&format!("the link role is {role:?}"))
+        })
+        .await;
         assert_eq!(self.role(), role);
-        self.is_held = true;
+        self.must_stay_linked = true;
     }
 
-    /// From no link to no link.
-    async fn live(&mut self) {
+    /// Creates a link, disrupts it and removes it.
+    async fn run_lifecycle(&mut self) {
         self.join().await;
-        let (before, id) = (self.half().unwrap(), self.record().unwrap().view.link.id);
-        self.edit_half(|it| it.metadata.finalizers = None);
-        self.delete_half();
-        assert_eq!(self.half(), None);
-        self.until("made again", |it| it.half().is_some()).await;
-        assert_eq!(self.half().unwrap().spec, before.spec);
+        let (before, id) = (
+            self.local_link().unwrap(),
+            self.record().unwrap().view.link.id,
+        );
+        self.edit_local_link(|it| it.metadata.finalizers = None);
+        self.delete_local_link();
+        assert_eq!(self.local_link(), None);
+        self.until("recreated", |it| it.local_link().is_some())
+            .await;
+        assert_eq!(self.local_link().unwrap().spec, before.spec);
 
         self.world
             .server
             .delete::<LinkGrant>(NAMESPACE, GRANT, None)
             .unwrap();
-        self.until("closed", |it| it.says("LinkGrant") && !it.has_door())
+        self.until("closed", |it| it.reports("LinkGrant") && !it.has_endpoint())
             .await;
-        let (role, site) = match self.family {
+        let (role, site) = match self.topology {
             Family::Mirror => (LinkRole::Fenced, "home".to_owned()),
             _ => (LinkRole::Guest, format!("at-{id}")),
         };
         assert_eq!(self.role(), role);
 
-        self.delete_half();
-        self.until("blocked", |it| it.says(PROMOTE)).await;
-        self.is_held = false;
+        self.delete_local_link();
+        self.until("blocked", |it| it.reports(PROMOTE)).await;
+        self.must_stay_linked = false;
         self.confirm_promotion();
         self.until("released", |it| {
             // Ready may date from before the release if the reconcile after it has failed.
-            it.half().is_none()
+            it.local_link().is_none()
                 && it.role() == LinkRole::Unlinked
                 && it.world.condition(NAME, "Ready").0 == "True"
         })
@@ -248,28 +261,31 @@ impl Site {
             .get(NAMESPACE, &names::binding_secret(NAME))
             .unwrap();
         assert_eq!(binding.data.unwrap()["site"].0, site.as_bytes());
-        let told = before.status.unwrap().identity.unwrap().public_key;
-        assert_eq!(std::mem::take(&mut self.keys), BTreeSet::from([told]));
+        let published_key = before.status.unwrap().identity.unwrap().public_key;
+        assert_eq!(
+            std::mem::take(&mut self.keys),
+            BTreeSet::from([published_key])
+        );
     }
 }
 
-/// In each life every third write fails, and in each another is the first.
+/// Fails every third write of a lifecycle, once for each of the three offsets.
 async fn survives(fault: Fault) {
-    for family in [Family::Mirror, Family::Stretch] {
-        lives(Site::new(family).await, fault).await;
+    for topology in [Family::Mirror, Family::Stretch] {
+        run_lifecycles(Site::new(topology).await, fault).await;
     }
 }
 
-async fn lives(mut site: Site, fault: Fault) {
+async fn run_lifecycles(mut site: Site, fault: Fault) {
     for first in 1..=3 {
         site.world.restart_operator();
         let (connection, epoch) = (site.world.connection.clone(), site.world.epoch);
         for write in (first..200).step_by(3) {
             connection.inject(When::Write(write), fault);
         }
-        site.live().await;
-        let struck = connection.writes().iter().filter_map(|it| it.fault).count();
-        assert!(struck > 5 || site.world.epoch > epoch + 5);
+        site.run_lifecycle().await;
+        let injected = connection.writes().iter().filter_map(|it| it.fault).count();
+        assert!(injected > 5 || site.world.epoch > epoch + 5);
     }
 }
 
@@ -293,22 +309,22 @@ async fn a_grant_that_is_not_listed_yet_is_not_withdrawn() {
     let mut site = Site::new(Family::Mirror).await;
     site.join().await;
     site.world.restart_operator();
-    site.knows_grants = false;
+    site.lists_grants = false;
     for _ in 0..4 {
         site.step().await;
     }
-    assert_eq!((site.role(), site.has_door()), (LinkRole::Mirror, true));
+    assert_eq!((site.role(), site.has_endpoint()), (LinkRole::Mirror, true));
     fill(&site.world.operator.caches.link_grants, &[]);
     site.until("fenced", |it| it.role() == LinkRole::Fenced)
         .await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_record_that_cannot_be_read_closes_no_door() {
+async fn an_unreadable_record_does_not_close_the_endpoint() {
     let mut site = Site::new(Family::Mirror).await;
     site.join().await;
-    site.is_held = false;
-    let spoil = |it: &mut Secret| {
+    site.must_stay_linked = false;
+    let corrupt = |it: &mut Secret| {
         it.data
             .as_mut()
             .unwrap()
@@ -319,41 +335,41 @@ async fn a_record_that_cannot_be_read_closes_no_door() {
     };
     site.world
         .server
-        .edit(NAMESPACE, "orders-cluster", spoil)
+        .edit(NAMESPACE, "orders-cluster", corrupt)
         .unwrap();
     for _ in 0..4 {
         site.step().await;
     }
     assert_eq!(
-        site.half().unwrap().status.unwrap().conditions[0].reason,
+        site.local_link().unwrap().status.unwrap().conditions[0].reason,
         "SecretUnreadable"
     );
-    assert_eq!((site.role(), site.has_door()), (LinkRole::Mirror, true));
+    assert_eq!((site.role(), site.has_endpoint()), (LinkRole::Mirror, true));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_half_that_cannot_be_read_outlasts_no_grant() {
+async fn a_revoked_grant_is_enforced_while_the_local_link_is_unreadable() {
     let mut site = Site::new(Family::Stretch).await;
     site.join().await;
-    site.reads_halves = false;
+    site.lists_local_links = false;
     site.world
         .server
         .delete::<LinkGrant>(NAMESPACE, GRANT, None)
         .unwrap();
-    site.until("closed", |it| !it.has_door()).await;
+    site.until("closed", |it| !it.has_endpoint()).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn deleting_the_database_unblocks_the_deletion_of_its_local_link() {
     let mut site = Site::new(Family::Mirror).await;
     site.join().await;
-    site.delete_half();
-    site.until("blocked", |it| it.says(PROMOTE)).await;
-    site.is_held = false;
+    site.delete_local_link();
+    site.until("blocked", |it| it.reports(PROMOTE)).await;
+    site.must_stay_linked = false;
     site.world
         .server
         .delete::<Database>(NAMESPACE, NAME, None)
         .unwrap();
-    site.until("deleted", |it| it.half().is_none()).await;
+    site.until("deleted", |it| it.local_link().is_none()).await;
     assert!(site.record().is_none_or(|it| !it.role().stands_alone()));
 }

@@ -1,21 +1,21 @@
-//! The operator's own code against an API server, a cluster and members in memory.
+//! Runs the operator against an in-memory API server, cluster and members.
 
-#![expect(clippy::unwrap_used, reason = "a test fails by it")]
+#![expect(clippy::unwrap_used, reason = "a panic fails the test")]
 
 mod accounts;
-mod acts;
 mod budget;
 mod classes;
 mod connection;
 mod crash_after_every_write;
 mod faults;
+mod foreign_objects;
 mod health;
 mod hostile;
 mod inheritance;
 mod issuers;
 mod links;
 mod nodes;
-mod other_hands;
+mod operations;
 mod quotas;
 mod rejected_writes;
 mod repairs;

@@ -3,12 +3,12 @@
 use backlot_api::{Database, DatabaseQuota};
 use backlot_kubeio::cache::Key;
 use backlot_kubeio::controller::Controller as _;
-use backlot_operator::controllers::quota_status::Quotas;
+use backlot_operator::controllers::quota_status::QuotaController;
 use backlot_operator::runtime::caches::Caches;
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::{Value, json};
 
-use crate::faults::three;
+use crate::faults::three_members;
 use crate::world::{Listing, NAME, NAMESPACE, World, database, from};
 
 fn limit(world: &World, spec: &Value) {
@@ -18,9 +18,8 @@ fn limit(world: &World, spec: &Value) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn of_many_that_come_at_once_one_gets_the_last_place_also_by_stale_caches_and_a_new_operator()
-{
-    let mut world = three(json!({})).await;
+async fn concurrent_creates_respect_the_quota_despite_stale_caches_and_restarts() {
+    let mut world = three_members(json!({})).await;
     limit(&world, &json!({"members": 4}));
     for name in ["a", "b", "c"] {
         world
@@ -28,7 +27,7 @@ async fn of_many_that_come_at_once_one_gets_the_last_place_also_by_stale_caches_
             .create(&database(name, json!({"members": 1})))
             .unwrap();
     }
-    world.is_behind = true;
+    world.has_stale_caches = true;
     for _ in 0..2 {
         world.steps(15).await;
         assert_eq!(world.server.list::<Pod>(NAMESPACE).len(), 4);
@@ -47,24 +46,24 @@ async fn of_many_that_come_at_once_one_gets_the_last_place_also_by_stale_caches_
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lower_quota_takes_nothing_away_and_refuses_only_more() {
-    let mut world = three(json!({})).await;
+async fn a_lowered_quota_only_rejects_growth() {
+    let mut world = three_members(json!({})).await;
     limit(
         &world,
         &json!({"members": 1, "memory": "1Mi", "storage": "1Gi", "classNames": ["other"]}),
     );
     world.steps(3).await;
-    world.must_be_ready();
+    world.assert_ready();
     world.edit(|it| it.spec.members = Some(5));
     world.server.create(&database("new", json!({}))).unwrap();
     world.steps(5).await;
-    let told = world.condition(NAME, "Ready").2;
-    for words in [
+    let message = world.condition(NAME, "Ready").2;
+    for fragment in [
         "spec.members: 5 in all",
         "spec.resources.limits.memory",
-        "spec.storage: 5Gi in all refused: DatabaseQuota team allows 1Gi",
+        "spec.storage: a total of 5Gi refused: DatabaseQuota team allows 1Gi",
     ] {
-        assert!(told.contains(words), "{told}");
+        assert!(message.contains(fragment), "{message}");
     }
     assert!(
         world
@@ -77,7 +76,7 @@ async fn a_lower_quota_takes_nothing_away_and_refuses_only_more() {
 
 #[tokio::test(start_paused = true)]
 async fn members_count_until_they_have_left() {
-    let mut world = three(json!({})).await;
+    let mut world = three_members(json!({})).await;
     for (is_paused, members) in [(true, 3), (false, 1)] {
         world.edit(|it| (it.spec.members, it.spec.paused) = (Some(1), is_paused));
         world.steps(40).await;
@@ -92,7 +91,7 @@ async fn members_count_until_they_have_left() {
 /// Reconciles the quota. Returns its status and the number of API requests made.
 async fn reconcile_quota(world: &World) -> (Value, usize) {
     let connection = world.server.connect();
-    let controller = Quotas {
+    let controller = QuotaController {
         client: connection.client(),
         caches: Caches::default(),
     };
@@ -104,7 +103,7 @@ async fn reconcile_quota(world: &World) -> (Value, usize) {
 
 #[tokio::test(start_paused = true)]
 async fn usage_is_written_only_when_it_or_the_generation_changes() {
-    let mut world = three(json!({})).await;
+    let mut world = three_members(json!({})).await;
     let footprint = world.database().status.unwrap().footprint.unwrap();
     let status = |generation: i64, members: u64| {
         let memory =
@@ -116,7 +115,7 @@ async fn usage_is_written_only_when_it_or_the_generation_changes() {
     assert_eq!(reconcile_quota(&world).await, (status(1, 3), 1));
     assert_eq!(reconcile_quota(&world).await, (status(1, 3), 0));
 
-    // The second one exceeds the quota and reserves nothing.
+    // The second Database exceeds the quota and reserves nothing.
     for name in ["a", "b"] {
         let single = database(name, json!({"members": 1}));
         world.server.create(&single).unwrap();

@@ -10,13 +10,13 @@ use backlot_api::{
 use backlot_core::link::hub::new_half;
 use backlot_kubeio::cache::Key;
 use backlot_kubeio::controller::Controller;
-use backlot_operator::controllers::accounts::Accounts;
-use backlot_operator::controllers::backup::{Protection, Stores};
-use backlot_operator::controllers::class::{Classes, Inspector};
-use backlot_operator::controllers::database_object::Declared;
-use backlot_operator::controllers::links::Links;
-use backlot_operator::controllers::operation::Acts;
-use backlot_operator::controllers::routes::Routes;
+use backlot_operator::controllers::accounts::AccountController;
+use backlot_operator::controllers::backup::{BackupController, StoreController};
+use backlot_operator::controllers::class::{ClassController, Inspector};
+use backlot_operator::controllers::database_object::ObjectController;
+use backlot_operator::controllers::links::LinkController;
+use backlot_operator::controllers::operation::OperationController;
+use backlot_operator::controllers::routes::RouteController;
 use backlot_standard::manifest::Elections;
 use backlot_standard::verb::Verb;
 use backlot_testkit::fake_agent::FakeImage;
@@ -41,13 +41,13 @@ const BACKUP: &str = "namespaces/default/databasebackups/it";
 const CAUSE: &str = "the permission was revoked";
 
 /// A world in which every controller runs.
-struct Bench {
+struct Fixture {
     world: World,
-    protection: Protection<MemoryAgents>,
-    stores: Stores<MemoryAgents>,
+    backups: BackupController<MemoryAgents>,
+    stores: StoreController<MemoryAgents>,
 }
 
-impl Bench {
+impl Fixture {
     fn new() -> Self {
         let mut image = FakeImage::new(Elections::Engine).unwrap();
         let manifest = &mut image.manifest;
@@ -81,8 +81,8 @@ impl Bench {
             .create(&database(NAME, json!({"members": 1})))
             .unwrap();
         Self {
-            protection: Protection::new(Arc::clone(&world.operator)),
-            stores: Stores::new(Arc::clone(&world.operator)),
+            backups: BackupController::new(Arc::clone(&world.operator)),
+            stores: StoreController::new(Arc::clone(&world.operator)),
             world,
         }
     }
@@ -91,11 +91,11 @@ impl Bench {
         let (server, caches) = (&self.world.server, &self.world.operator.caches);
         fill(&caches.databases, &server.list(""));
         fill(&caches.accounts, &server.list(""));
-        fill(&caches.lent, &[]);
+        fill(&caches.account_secrets, &[]);
         fill(&caches.backups, &server.list(""));
-        fill(&caches.declared, &server.list(""));
+        fill(&caches.database_objects, &server.list(""));
         fill(&caches.link_grants, &server.list(""));
-        fill(&caches.link_halves, &server.list(""));
+        fill(&caches.local_links, &server.list(""));
         fill(&caches.namespaces, &server.list(""));
         fill(&caches.operations, &server.list(""));
         fill(&caches.stores, &server.list(""));
@@ -120,14 +120,18 @@ impl Bench {
         for _ in 0..steps {
             self.world.step().await;
             let operator = || Arc::clone(&self.world.operator);
-            self.run(&Routes::new(operator()), NAMESPACE, NAME).await;
-            self.run(&Accounts(operator()), NAMESPACE, NAME).await;
-            self.run(&Links(operator()), NAMESPACE, NAME).await;
-            self.run(&Acts::new(operator()), NAMESPACE, "it").await;
-            self.run(&Declared(operator()), NAMESPACE, "it").await;
-            self.run(&self.protection, NAMESPACE, NAME).await;
+            self.run(&RouteController::new(operator()), NAMESPACE, NAME)
+                .await;
+            self.run(&AccountController(operator()), NAMESPACE, NAME)
+                .await;
+            self.run(&LinkController(operator()), NAMESPACE, NAME).await;
+            self.run(&OperationController::new(operator()), NAMESPACE, "it")
+                .await;
+            self.run(&ObjectController(operator()), NAMESPACE, "it")
+                .await;
+            self.run(&self.backups, NAMESPACE, NAME).await;
             self.run(&self.stores, "", "").await;
-            let classes = Classes {
+            let classes = ClassController {
                 caches: operator().caches.clone(),
                 lost_images: operator().lost_images.subscribe(),
                 inspector: Inspector {
@@ -201,7 +205,7 @@ impl Bench {
         self.steps(10).await;
         let status = self.get(owner)["status"].take();
         assert!(!status.to_string().contains(CAUSE), "{request}: {status}");
-        self.world.must_be_ready();
+        self.world.assert_ready();
     }
 }
 
@@ -326,27 +330,27 @@ fn add_schedule(world: &World) {
 /// The rejected request, the change that causes it, and the object that must report it.
 type Case = (&'static str, fn(&World), &'static str);
 
-async fn ready_bench() -> Bench {
-    let mut bench = Bench::new();
+async fn ready_fixture() -> Fixture {
+    let mut fixture = Fixture::new();
     // Backups and Operations expire by the real clock.
-    let server = &bench.world.server;
+    let server = &fixture.world.server;
     server.advance(jiff::Timestamp::now().duration_since(server.now()));
-    bench.world.settle().await;
-    bench.world.must_be_ready();
-    bench.world.replaces_pods = true;
-    bench
+    fixture.world.settle().await;
+    fixture.world.assert_ready();
+    fixture.world.replaces_pods = true;
+    fixture
 }
 
 async fn check(cases: &[Case]) {
     for (request, change, owner) in cases {
-        let mut bench = ready_bench().await;
-        change(&bench.world);
-        bench.check_reported_and_recovered(request, owner).await;
+        let mut fixture = ready_fixture().await;
+        change(&fixture.world);
+        fixture.check_reported_and_recovered(request, owner).await;
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn of_a_new_database() {
+async fn reported_for_a_new_database() {
     for request in [
         "POST /secrets",
         "POST /services",
@@ -356,14 +360,14 @@ async fn of_a_new_database() {
         "POST /networkpolicies",
         "POST /endpointslices",
     ] {
-        Bench::new()
+        Fixture::new()
             .check_reported_and_recovered(request, DATABASE)
             .await;
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn of_a_running_database() {
+async fn reported_for_a_running_database() {
     check(&[
         ("DELETE /pods", change_memory, DATABASE),
         ("PATCH /services", change_service, DATABASE),
@@ -373,7 +377,7 @@ async fn of_a_running_database() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn of_accounts() {
+async fn reported_for_accounts() {
     check(&[
         ("PATCH /databaseaccounts/", add_account, ACCOUNT),
         ("PATCH /secrets/orders-cluster", add_account, ACCOUNT),
@@ -383,7 +387,7 @@ async fn of_accounts() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn of_backups() {
+async fn reported_for_backups() {
     check(&[
         ("POST /backlot-system/pods", add_store, "backupstores/it"),
         ("POST /backlot-system/pods", add_backup, BACKUP),
@@ -396,7 +400,7 @@ async fn of_backups() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn of_other_kinds() {
+async fn reported_for_other_kinds() {
     check(&[
         ("POST /pods", add_class, "databaseclasses/it"),
         ("POST /secrets", add_class, "databaseclasses/it"),
@@ -421,48 +425,48 @@ async fn of_other_kinds() {
 
 #[tokio::test(start_paused = true)]
 async fn a_rejected_status_is_reported_as_an_event() {
-    let mut bench = Bench::new();
-    bench.reject("PUT /status");
-    bench.steps(2).await;
-    assert!(bench.has_event(&bench.get(DATABASE)));
+    let mut fixture = Fixture::new();
+    fixture.reject("PUT /status");
+    fixture.steps(2).await;
+    assert!(fixture.has_event(&fixture.get(DATABASE)));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_rejection_survives_a_restart_and_blocks_neither_routes_nor_backups() {
-    let mut bench = Bench::new();
-    bench.world.edit(|it| it.spec.members = Some(3));
-    bench.reject("POST /poddisruptionbudgets");
-    bench.steps(20).await;
-    empty_slice(&bench.world);
-    add_schedule(&bench.world);
-    bench.steps(4).await;
-    let slice: EndpointSlice = bench.world.server.get(NAMESPACE, NAME).unwrap();
+    let mut fixture = Fixture::new();
+    fixture.world.edit(|it| it.spec.members = Some(3));
+    fixture.reject("POST /poddisruptionbudgets");
+    fixture.steps(20).await;
+    empty_slice(&fixture.world);
+    add_schedule(&fixture.world);
+    fixture.steps(4).await;
+    let slice: EndpointSlice = fixture.world.server.get(NAMESPACE, NAME).unwrap();
     assert_eq!(slice.endpoints.len(), 1);
     assert!(
-        !bench
+        !fixture
             .world
             .server
             .list::<DatabaseBackup>(NAMESPACE)
             .is_empty()
     );
 
-    bench.world.restart_operator();
-    bench.reject("POST /poddisruptionbudgets");
-    bench.world.steps(3).await;
-    for write in bench.world.connection.writes() {
+    fixture.world.restart_operator();
+    fixture.reject("POST /poddisruptionbudgets");
+    fixture.world.steps(3).await;
+    for write in fixture.world.connection.writes() {
         assert_ne!(
             condition(&write.body.unwrap_or_default(), "Ready")["status"],
             "True"
         );
     }
     assert!(
-        bench
+        fixture
             .world
             .condition(NAME, "Stalled")
             .2
             .contains("PodDisruptionBudget")
     );
-    bench.world.connection.heal();
-    bench.world.settle().await;
-    bench.world.must_be_ready();
+    fixture.world.connection.heal();
+    fixture.world.settle().await;
+    fixture.world.assert_ready();
 }

@@ -1,4 +1,4 @@
-//! What others change or delete around a database is put right, and is news to nobody else.
+//! The operator repairs changed or deleted objects without disturbing other members.
 
 use std::time::Duration;
 
@@ -8,16 +8,16 @@ use k8s_openapi::api::core::v1::{Pod, Secret, Service};
 use kube::ResourceExt;
 use serde_json::json;
 
-use crate::faults::three;
+use crate::faults::three_members;
 use crate::world::{Listing, NAME, NAMESPACE, World};
 
 #[tokio::test(start_paused = true)]
-async fn a_secret_that_was_deleted_before_the_operator_led_is_put_back() {
-    let mut world = three(json!({})).await;
+async fn a_secret_deleted_while_on_standby_is_restored() {
+    let mut world = three_members(json!({})).await;
     let secret = |world: &World| world.server.get::<Secret>(NAMESPACE, "orders-cluster");
     let before = secret(&world).unwrap();
     world.restart_operator();
-    // As a standby, which watches and decides nothing.
+    // Fill the caches without reconciling, as a standby replica does.
     Listing::of(&world.server).fill(&world.operator.caches);
     world
         .server
@@ -27,12 +27,12 @@ async fn a_secret_that_was_deleted_before_the_operator_led_is_put_back() {
     let after = secret(&world).unwrap();
     assert_eq!(after.data, before.data);
     assert_eq!(after.annotations(), before.annotations());
-    world.must_be_ready();
+    world.assert_ready();
 }
 
 #[tokio::test(start_paused = true)]
-async fn lists_and_selectors_that_were_changed_by_hand_are_put_right() {
-    let mut world = three(json!({})).await;
+async fn manual_changes_to_ports_and_selectors_are_reverted() {
+    let mut world = three_members(json!({})).await;
     let services = |world: &World| {
         let services = world.server.list::<Service>(NAMESPACE).into_iter();
         let specs = services.map(|service| (service.name_any(), service.spec.unwrap()));
@@ -55,29 +55,29 @@ async fn lists_and_selectors_that_were_changed_by_hand_are_put_right() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn while_a_member_is_missing_somebody_looks_without_news() {
-    let world = three(json!({})).await;
+async fn a_database_is_polled_while_a_member_is_missing() {
+    let world = three_members(json!({})).await;
     let key = Key {
         namespace: NAMESPACE.into(),
         name: NAME.into(),
     };
-    let pause = async || {
+    let requeue_delay = async || {
         Listing::of(&world.server).fill(&world.operator.caches);
-        let again = reconcile(&world.operator, &key, world.epoch).await;
-        again.unwrap().unwrap()
+        let result = reconcile(&world.operator, &key, world.epoch).await;
+        result.unwrap().unwrap()
     };
-    assert!(pause().await > Duration::from_mins(1));
+    assert!(requeue_delay().await > Duration::from_mins(1));
     let pods = &world.server;
     pods.delete::<Pod>(NAMESPACE, "orders-2", None).unwrap();
-    // The pod is made again, and no node takes it.
+    // The pod is recreated but never scheduled.
     for _ in 0..4 {
-        assert!(pause().await <= Duration::from_secs(5));
+        assert!(requeue_delay().await <= Duration::from_secs(5));
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_new_address_of_a_lost_pod_is_no_news_to_the_others() {
-    let mut world = three(json!({})).await;
+async fn a_new_pod_address_causes_no_view_update() {
+    let mut world = three_members(json!({})).await;
     let address = |world: &World| {
         let pod: Pod = world.server.get(NAMESPACE, "orders-1").unwrap();
         pod.status.unwrap().pod_ip
@@ -88,7 +88,7 @@ async fn the_new_address_of_a_lost_pod_is_no_news_to_the_others() {
         .delete::<Pod>(NAMESPACE, "orders-1", Some(0))
         .unwrap();
     world.settle().await;
-    world.must_be_ready();
+    world.assert_ready();
     assert_ne!(address(&world), before);
     assert_eq!(world.agents.calls(), calls, "{NAME}");
 }

@@ -1,5 +1,5 @@
-//! One operator takes over from another: it rewrites nothing that holds, believes nobody dead whom it
-//! has not heard of, and is obeyed where its predecessor is not.
+//! Operator failover. The new leader makes no needless writes and does not treat members as failed
+//! before they could report. Agents reject the previous leader.
 
 use std::collections::BTreeSet;
 use std::pin::pin;
@@ -13,22 +13,22 @@ use backlot_testkit::fault::Recorded;
 use kube::ResourceExt;
 use serde_json::json;
 
-use crate::faults::three;
-use crate::world::{self, NAME, NAMESPACE, World, from, laws};
+use crate::faults::three_members;
+use crate::world::{self, NAME, NAMESPACE, World, from, invariants};
 
 #[tokio::test(start_paused = true)]
 async fn agents_refuse_an_operator_of_an_older_epoch() {
-    let mut world = three(json!({})).await;
+    let mut world = three_members(json!({})).await;
     let agents = world.agents.clone();
     let former = world.new_operator();
     let calls = agents.calls();
-    // The new leader's first act gives every member its epoch.
+    // The new leader's first change sends its epoch to every member.
     world.edit(|database| {
         let greeting = ("greeting".into(), from(json!("hi")));
         database.spec.config.extend([greeting]);
     });
     world.settle().await;
-    let held = |world: &World| {
+    let stored_epoch = |world: &World| {
         world
             .members
             .status(NAMESPACE, "orders-0")
@@ -37,9 +37,8 @@ async fn agents_refuse_an_operator_of_an_older_epoch() {
             .unwrap()
             >> 32
     };
-    assert_eq!(held(&world), world.epoch);
-    // The former leader was stopped for a while and goes on, with an edit that it saw and wants to
-    // carry out.
+    assert_eq!(stored_epoch(&world), world.epoch);
+    // The previous leader resumes after a pause and tries to apply an edit.
     world.edit(|database| {
         drop(
             database
@@ -59,11 +58,15 @@ async fn agents_refuse_an_operator_of_an_older_epoch() {
         world.cluster.step().unwrap();
         world::Listing::of(&world.server).fill(&former.caches);
     }
-    assert!(agents.calls() > calls, "it tried");
-    assert_eq!(world.members.deeds().len(), deeds, "nobody obeyed");
-    assert_eq!(held(&world), world.epoch);
+    assert!(agents.calls() > calls, "the previous leader sent requests");
+    assert_eq!(
+        world.members.deeds().len(),
+        deeds,
+        "no member executed a stale request"
+    );
+    assert_eq!(stored_epoch(&world), world.epoch);
     world.settle().await;
-    world.must_be_ready();
+    world.assert_ready();
     assert_eq!(
         world.members.count("", "restart"),
         3,
@@ -72,8 +75,8 @@ async fn agents_refuse_an_operator_of_an_older_epoch() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_operator_that_members_have_overtaken_says_so_and_asks_for_a_higher_epoch() {
-    let mut world = three(json!({})).await;
+async fn an_operator_with_a_stale_epoch_reports_it_and_requests_a_higher_one() {
+    let mut world = three_members(json!({})).await;
     world.epoch = 50;
     world.edit(|database| database.spec.members = Some(5));
     world.settle().await;
@@ -88,35 +91,35 @@ async fn an_operator_that_members_have_overtaken_says_so_and_asks_for_a_higher_e
     assert_eq!(degraded.1, "ViewRefused", "{degraded:?}");
     assert_eq!(world.operator.seen_epoch.get(), 50);
     world.epoch = 51;
-    // What they take counts, however late they say so.
-    world.agents.are_late(true);
+    // An accepted view clears the rejection even if the response is late.
+    world.agents.delay_responses(true);
     world.settle().await;
-    world.must_be_ready();
+    world.assert_ready();
     assert_eq!(world.members.count("", "reconfigure"), 5);
 }
 
 #[tokio::test(start_paused = true)]
-async fn members_that_a_new_operator_has_not_heard_of_yet_are_not_unhealthy() {
-    let mut world = three(json!({})).await;
+async fn members_are_not_unhealthy_before_their_initial_report() {
+    let mut world = three_members(json!({})).await;
     world.restart_operator();
-    world.agents.are_strangers(true);
+    world.agents.withhold_reports(true);
     world.steps(3).await;
     assert_eq!(world.connection.recorded(), vec![]);
-    world.must_be_ready();
-    world.agents.are_strangers(false);
+    world.assert_ready();
+    world.agents.withhold_reports(false);
     world.steps(3).await;
     assert_eq!(world.connection.recorded(), vec![]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_edit_is_settled_when_every_member_has_taken_it_up_whoever_leads() {
+async fn an_edit_settles_once_all_members_apply_it_even_across_a_takeover() {
     let edits = [
         json!({"className": "fake", "members": 3, "config": {"greeting": "hi"}}),
         json!({"className": "fake", "members": 3, "durability": "Async"}),
     ];
     for edit in edits {
         for takes_over in [false, true] {
-            let mut world = three(json!({})).await;
+            let mut world = three_members(json!({})).await;
             let offer = |image: &mut DatabaseImage| {
                 let claims = &mut image.spec.manifest.durability;
                 let mut other = claims[0].clone();
@@ -127,7 +130,7 @@ async fn an_edit_is_settled_when_every_member_has_taken_it_up_whoever_leads() {
             world.server.edit("", &image.name_any(), offer).unwrap();
             world.edit(|database| database.spec = from(edit.clone()));
             if takes_over {
-                // Another operator sees it first, and knows nothing of what members were told.
+                // A new operator, with no record of earlier views, is the first to see the edit.
                 world.restart_operator();
             }
             world.pass().await;
@@ -139,9 +142,9 @@ async fn an_edit_is_settled_when_every_member_has_taken_it_up_whoever_leads() {
     }
 }
 
-/// The operator stands still before it hears the answer to its request of this number. Another one takes
-/// over and brings the Database to `spec`; then the first goes on. Its requests from then on; `None`: it
-/// had been done before.
+/// Suspends the operator before it receives the response to request number `request`. A second
+/// operator takes over and applies `spec`, and then the first resumes. Returns its remaining
+/// requests, or `None` if it finished before that request.
 async fn replace_at(
     world: &mut World,
     request: usize,
@@ -156,14 +159,14 @@ async fn replace_at(
         name: NAME.into(),
     };
     let mut late = pin!(reconcile(&former, &key, epoch));
-    let stands_still = async {
+    let suspended = async {
         while connection.recorded().len() < request {
             tokio::task::yield_now().await;
         }
     };
     tokio::select! {
         biased;
-        () = stands_still => {}
+        () = suspended => {}
         _ = &mut late => return None,
     }
     world.edit(|database| database.spec = spec.clone());
@@ -171,30 +174,30 @@ async fn replace_at(
     let before = world::Listing::of(&world.server);
     connection.clear_record();
     let _refused = late.await;
-    let (after, asked) = (world::Listing::of(&world.server), connection.recorded());
-    laws::check_writes(&before, &after, &asked, &world.members);
-    Some(asked)
+    let (after, requests) = (world::Listing::of(&world.server), connection.recorded());
+    invariants::check_writes(&before, &after, &requests, &world.members);
+    Some(requests)
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_a_replaced_operator_still_writes_harms_no_member() {
-    let mut world = three(json!({"deletionPolicy": "Delete"})).await;
+async fn late_writes_of_a_replaced_operator_harm_no_member() {
+    let mut world = three_members(json!({"deletionPolicy": "Delete"})).await;
     let spec = world.database().spec;
     let mut tried = BTreeSet::new();
-    // It is about to delete a pod, then its claim; to make claims, then their pods.
+    // The operator is about to delete a pod, delete its claim, create claims, or create pods.
     for (members, steps) in [(1, 1), (1, 2), (5, 0), (5, 1)] {
         for request in 0.. {
             world.edit(|database| database.spec.members = Some(members));
             world.steps(steps).await;
-            let Some(asked) = Box::pin(replace_at(&mut world, request, &spec)).await else {
+            let Some(requests) = Box::pin(replace_at(&mut world, request, &spec)).await else {
                 world.edit(|database| database.spec = spec.clone());
                 world.settle().await;
                 break;
             };
-            let writes = asked.iter().filter(|it| it.is_write());
-            tried.extend(writes.map(|it| format!("{} {}", it.method, laws::target(it).0)));
+            let writes = requests.iter().filter(|it| it.is_write());
+            tried.extend(writes.map(|it| format!("{} {}", it.method, invariants::target(it).0)));
             world.settle().await;
-            world.must_be_ready();
+            world.assert_ready();
             let joined = world.members.joined(&world.cluster_uid());
             assert_eq!(joined.len(), 3);
             for member in joined {

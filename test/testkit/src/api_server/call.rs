@@ -1,4 +1,4 @@
-//! An HTTP request taken apart into what it asks for.
+//! Parses an HTTP request into its resource, name and options.
 //!
 //! Invariant: parsing looks only at the request and the registry, never at stored objects.
 
@@ -9,7 +9,7 @@ use bytes::Bytes;
 use http::Method;
 use serde_json::Value;
 
-use super::error::Refusal;
+use super::error::ApiError;
 use super::resource::{Registry, ResourceType};
 
 /// A request for a resource.
@@ -27,7 +27,7 @@ pub(crate) struct Call {
     pub(crate) content_type: String,
     /// The client asks for metadata only.
     pub(crate) metadata_only: bool,
-    /// First part of the User-Agent: the field manager of requests that name none.
+    /// First part of the User-Agent header, used as the default field manager.
     pub(crate) agent: String,
     pub(crate) body: Bytes,
 }
@@ -75,12 +75,12 @@ fn decode(text: &str) -> String {
 }
 
 impl Call {
-    /// Takes a request apart.
+    /// Parses a request and resolves its resource in `registry`.
     pub(crate) fn parse(
         registry: &Registry,
         parts: &http::request::Parts,
         body: Bytes,
-    ) -> Result<Self, Refusal> {
+    ) -> Result<Self, ApiError> {
         let header = |name: http::HeaderName| {
             parts
                 .headers
@@ -100,7 +100,7 @@ impl Call {
         let (group, version, rest) = match segments.as_slice() {
             ["api", version, rest @ ..] => ("", *version, rest),
             ["apis", group, version, rest @ ..] => (*group, *version, rest),
-            _ => return Err(Refusal::no_such_path()),
+            _ => return Err(ApiError::no_such_path()),
         };
         let (namespace, rest) = match rest {
             ["namespaces", namespace, rest @ ..]
@@ -114,16 +114,16 @@ impl Call {
             [plural] => (*plural, "", ""),
             [plural, name] => (*plural, *name, ""),
             [plural, name, subresource] => (*plural, *name, *subresource),
-            _ => return Err(Refusal::no_such_path()),
+            _ => return Err(ApiError::no_such_path()),
         };
         let resource = registry
             .get(group, version, plural)
-            .ok_or_else(Refusal::no_such_path)?;
+            .ok_or_else(ApiError::no_such_path)?;
         if resource.namespaced
             && namespace.is_empty()
             && !(name.is_empty() && parts.method == Method::GET)
         {
-            return Err(Refusal::no_such_path());
+            return Err(ApiError::no_such_path());
         }
         Ok(Self {
             method: parts.method.clone(),
@@ -148,9 +148,9 @@ impl Call {
     }
 
     /// The body as an object of the resource's kind.
-    pub(crate) fn object(&self) -> Result<Value, Refusal> {
+    pub(crate) fn object(&self) -> Result<Value, ApiError> {
         let mut object: Value = serde_json::from_slice(&self.body)
-            .map_err(|error| Refusal::bad_request(format!("the body is not JSON: {error}")))?;
+            .map_err(|error| ApiError::bad_request(format!("the body is not JSON: {error}")))?;
         self.check_type(&object)?;
         object["kind"] = Value::String(self.resource.kind.clone());
         object["apiVersion"] = Value::String(self.resource.api_version());
@@ -158,14 +158,17 @@ impl Call {
         Ok(object)
     }
 
-    fn check_type(&self, object: &Value) -> Result<(), Refusal> {
+    fn check_type(&self, object: &Value) -> Result<(), ApiError> {
         if !object.is_object() {
-            return Err(Refusal::bad_request("the body is not an object"));
+            return Err(ApiError::bad_request("the body is not an object"));
         }
-        let wrong =
-            |field: &str, wanted: &str| object[field].as_str().is_some_and(|given| given != wanted);
+        let wrong = |field: &str, expected: &str| {
+            object[field]
+                .as_str()
+                .is_some_and(|given| given != expected)
+        };
         if wrong("kind", &self.resource.kind) || wrong("apiVersion", &self.resource.api_version()) {
-            return Err(Refusal::bad_request(format!(
+            return Err(ApiError::bad_request(format!(
                 "{} in version {:?} cannot be handled as a {}: the kinds or versions differ",
                 object["kind"].as_str().unwrap_or_default(),
                 object["apiVersion"].as_str().unwrap_or_default(),
@@ -175,7 +178,7 @@ impl Call {
         Ok(())
     }
 
-    /// The field manager that writes.
+    /// The field manager of this request.
     pub(crate) fn manager(&self) -> String {
         let named = self.query.get("fieldManager");
         match (named, self.agent.as_str()) {
@@ -185,7 +188,7 @@ impl Call {
         }
     }
 
-    /// Whether nothing is to be stored.
+    /// Whether the request is a dry run.
     pub(crate) fn dry_run(&self) -> bool {
         self.query.get("dryRun") == "All"
     }

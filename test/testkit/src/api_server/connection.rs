@@ -1,6 +1,6 @@
-//! A client's connection: its faults, its frozen cache, its record.
+//! A client connection with its own injected faults, cache staleness and request log.
 //!
-//! Invariant: what happens to one connection changes nothing for another but the objects stored.
+//! Invariant: connections affect each other only through the stored objects.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -38,7 +38,7 @@ impl Connection {
         }
     }
 
-    /// A client that speaks over this connection. Must be called within a tokio runtime.
+    /// Returns a client that uses this connection. Must be called within a tokio runtime.
     pub fn client(&self) -> kube::Client {
         kube::Client::new(self.clone(), "default")
     }
@@ -48,12 +48,12 @@ impl Connection {
         &self.server
     }
 
-    /// Plans a fault.
+    /// Schedules `fault` for the requests that `when` selects.
     pub fn inject(&self, when: When, fault: Fault) {
         self.shared().plan.add(when, fault);
     }
 
-    /// Forgets every planned fault and revives a crashed connection.
+    /// Removes all scheduled faults and reopens a crashed connection.
     pub fn heal(&self) {
         let mut shared = self.shared();
         shared.plan.clear();
@@ -61,8 +61,8 @@ impl Connection {
         self.crash.send_replace(false);
     }
 
-    /// From now on this connection sees cached reads (`resourceVersion=0`) and watches as of now.
-    /// Fresh reads stay fresh.
+    /// Pins cached reads (`resourceVersion=0`) and watches on this connection to the current
+    /// revision. Consistent reads are not affected.
     pub fn freeze_cache(&self) {
         let revision = self.server.state().store.revision();
         self.shared().frozen = Some(revision);
@@ -74,7 +74,7 @@ impl Connection {
         self.server.signal(|signals| signals.changes += 1);
     }
 
-    /// Everything asked over this connection so far.
+    /// The requests recorded on this connection.
     pub fn recorded(&self) -> Vec<Recorded> {
         self.shared().record.clone()
     }
@@ -87,21 +87,21 @@ impl Connection {
             .collect()
     }
 
-    /// Forgets the record; counts for faults go on.
+    /// Clears the request log. The counters that trigger faults are not reset.
     pub fn clear_record(&self) {
         self.shared().record.clear();
     }
 
-    /// Whether the client is dead by [`Fault::CrashAfter`] or [`Fault::StopAfter`].
+    /// Whether [`Fault::CrashAfter`] or [`Fault::StopAfter`] has crashed the client.
     pub fn crashed(&self) -> bool {
         self.shared().dead.is_some()
     }
 
-    /// Waits until the client is dead.
+    /// Waits until an injected fault crashes the client.
     pub async fn crash(&self) {
-        let mut news = self.crash.subscribe();
+        let mut receiver = self.crash.subscribe();
         // The sender lives as long as `self`.
-        let _ = news.wait_for(|crashed| *crashed).await;
+        let _ = receiver.wait_for(|crashed| *crashed).await;
     }
 
     pub(super) fn visible_revision(&self) -> Option<u64> {
@@ -112,7 +112,7 @@ impl Connection {
         self.shared.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Records the request and says what is to happen to it: its number and the fault.
+    /// Records the request and returns its sequence number and the fault to inject, if any.
     pub(super) fn admit(
         &self,
         parts: &http::request::Parts,
@@ -150,7 +150,7 @@ impl Connection {
         Ok((number, fault))
     }
 
-    pub(super) fn note(&self, number: u64, note: impl FnOnce(&mut Recorded)) {
+    pub(super) fn update_record(&self, number: u64, note: impl FnOnce(&mut Recorded)) {
         if let Some(recorded) = self
             .shared()
             .record
@@ -161,14 +161,14 @@ impl Connection {
         }
     }
 
-    pub(super) fn die(&self, how: Fault) {
+    pub(super) fn mark_crashed(&self, how: Fault) {
         self.shared().dead = Some(how);
         self.crash.send_replace(true);
         self.server.signal(|signals| signals.changes += 1);
     }
 }
 
-/// A deletion says it in its body, when it has one.
+/// Whether the request is a dry run. A DELETE with a body carries the option in that body.
 fn is_dry_run(method: &Method, query: &str, body: &Bytes) -> bool {
     let options: Value = serde_json::from_slice(body).unwrap_or_default();
     if *method == Method::DELETE && !body.is_empty() {

@@ -1,7 +1,7 @@
-//! Deleting: preconditions, finalizers, graceful periods of pods, eviction.
+//! Deletion: preconditions, finalizers, pod grace periods and eviction.
 //!
-//! Invariant: an object with finalizers or a running grace period is only marked; it goes when both
-//! are over.
+//! Invariant: an object with finalizers or a grace period is only marked for deletion. It is
+//! removed when neither remains.
 
 use std::sync::Arc;
 
@@ -9,14 +9,14 @@ use http::StatusCode;
 use serde_json::{Value, json};
 
 use super::call::Call;
-use super::error::Refusal;
+use super::error::ApiError;
 use super::kinds;
-use super::read::shape;
+use super::read::format_object;
 use super::selector::{Selector, label_selector_matches};
-use super::state::{Answer, State};
+use super::state::{ApiResult, State};
 use super::store::key;
 
-/// What a client says with a deletion.
+/// The `DeleteOptions` of a request.
 #[derive(Clone, Debug, Default)]
 struct Options {
     grace_seconds: Option<i64>,
@@ -27,12 +27,12 @@ struct Options {
 }
 
 impl Options {
-    fn of(call: &Call) -> Result<Self, Refusal> {
+    fn of(call: &Call) -> Result<Self, ApiError> {
         let body: Value = if call.body.is_empty() {
             json!({})
         } else {
             serde_json::from_slice(&call.body)
-                .map_err(|error| Refusal::bad_request(error.to_string()))?
+                .map_err(|error| ApiError::bad_request(error.to_string()))?
         };
         let text = |value: &Value| value.as_str().map(str::to_owned);
         let mut options = Self {
@@ -44,7 +44,7 @@ impl Options {
                 .as_array()
                 .is_some_and(|values| !values.is_empty()),
         };
-        // A body is read instead of the query, not beside it.
+        // The query parameters are ignored if the request has a body.
         if call.body.is_empty() {
             options.grace_seconds = call.query.get("gracePeriodSeconds").parse().ok();
             call.query
@@ -57,12 +57,12 @@ impl Options {
 }
 
 /// DELETE of an object.
-pub(crate) fn one(state: &mut State, call: &Call) -> Answer {
+pub(crate) fn one(state: &mut State, call: &Call) -> ApiResult {
     delete(state, call, &Options::of(call)?)
 }
 
 /// DELETE of a collection.
-pub(crate) fn collection(state: &mut State, call: &Call) -> Answer {
+pub(crate) fn collection(state: &mut State, call: &Call) -> ApiResult {
     let options = Options::of(call)?;
     let selector = Selector::parse(
         &call.resource,
@@ -83,7 +83,7 @@ pub(crate) fn collection(state: &mut State, call: &Call) -> Answer {
             ..call.clone()
         };
         delete(state, &call, &options)?;
-        items.push(shape(&call, &object));
+        items.push(format_object(&call, &object));
     }
     let metadata = json!({ "resourceVersion": state.store.revision().to_string() });
     let kind = format!("{}List", call.resource.kind);
@@ -93,11 +93,11 @@ pub(crate) fn collection(state: &mut State, call: &Call) -> Answer {
     ))
 }
 
-fn delete(state: &mut State, call: &Call, options: &Options) -> Answer {
+fn delete(state: &mut State, call: &Call, options: &Options) -> ApiResult {
     let resource = call.resource.clone();
     let key = key(&resource, &call.namespace, &call.name);
     let Some(old) = state.store.get(&key) else {
-        return Err(Refusal::not_found(&resource, &call.name));
+        return Err(ApiError::not_found(&resource, &call.name));
     };
     check_preconditions(call, &old, options)?;
     let grace = kinds::grace_seconds(&resource, &old, options.grace_seconds);
@@ -121,13 +121,13 @@ fn delete(state: &mut State, call: &Call, options: &Options) -> Answer {
         StatusCode::OK
     };
     if options.dry_run || *old == new {
-        return Ok((code, shape(call, &new)));
+        return Ok((code, format_object(call, &new)));
     }
     let stored = state.store.put(key, new);
-    Ok((code, shape(call, &stored)))
+    Ok((code, format_object(call, &stored)))
 }
 
-fn check_preconditions(call: &Call, old: &Value, options: &Options) -> Result<(), Refusal> {
+fn check_preconditions(call: &Call, old: &Value, options: &Options) -> Result<(), ApiError> {
     let metadata = &old["metadata"];
     let now = |field: &str| metadata[field].as_str().unwrap_or_default().to_owned();
     if let Some(uid) = options.uid.as_ref().filter(|uid| **uid != now("uid")) {
@@ -136,7 +136,11 @@ fn check_preconditions(call: &Call, old: &Value, options: &Options) -> Result<()
              object might have been deleted and then recreated",
             now("uid")
         );
-        return Err(Refusal::deletion_conflict(&call.resource, &call.name, &why));
+        return Err(ApiError::deletion_conflict(
+            &call.resource,
+            &call.name,
+            &why,
+        ));
     }
     if let Some(revision) = options
         .resource_version
@@ -148,7 +152,11 @@ fn check_preconditions(call: &Call, old: &Value, options: &Options) -> Result<()
              ResourceVersion in record ({}). The object might have been modified",
             now("resourceVersion")
         );
-        return Err(Refusal::deletion_conflict(&call.resource, &call.name, &why));
+        return Err(ApiError::deletion_conflict(
+            &call.resource,
+            &call.name,
+            &why,
+        ));
     }
     Ok(())
 }
@@ -167,7 +175,7 @@ fn add_propagation_finalizer(object: &mut Value, propagation: &str) {
     }
 }
 
-/// Sets the time at which the object may go. A repeated deletion can only shorten it.
+/// Sets the deletion timestamp. A repeated deletion can only shorten the grace period.
 fn mark(state: &State, new: &mut Value, old: &Value, grace: i64) {
     let metadata = &old["metadata"];
     let before = metadata["deletionGracePeriodSeconds"].as_i64();
@@ -183,7 +191,7 @@ fn mark(state: &State, new: &mut Value, old: &Value, grace: i64) {
     new["metadata"]["deletionGracePeriodSeconds"] = json!(grace);
 }
 
-fn remove(state: &mut State, call: &Call, last: Value, options: &Options) -> Answer {
+fn remove(state: &mut State, call: &Call, last: Value, options: &Options) -> ApiResult {
     let resource = call.resource.clone();
     let last = if options.dry_run {
         Arc::new(last)
@@ -191,12 +199,12 @@ fn remove(state: &mut State, call: &Call, last: Value, options: &Options) -> Ans
         let removed = state
             .store
             .remove(&key(&resource, &call.namespace, &call.name), Some(last));
-        let last = removed.ok_or_else(|| Refusal::not_found(&resource, &call.name))?;
+        let last = removed.ok_or_else(|| ApiError::not_found(&resource, &call.name))?;
         kinds::removed(state, &resource, &last);
         last
     };
     if resource.returns_deleted {
-        return Ok((StatusCode::OK, shape(call, &last)));
+        return Ok((StatusCode::OK, format_object(call, &last)));
     }
     let mut details = resource.details(&call.name);
     details["uid"] = last["metadata"]["uid"].clone();
@@ -207,15 +215,15 @@ fn remove(state: &mut State, call: &Call, last: Value, options: &Options) -> Ans
 }
 
 /// POST of `pods/<name>/eviction`: a deletion that the pod's disruption budgets permit.
-pub(crate) fn evict(state: &mut State, call: &Call) -> Answer {
+pub(crate) fn evict(state: &mut State, call: &Call) -> ApiResult {
     let Some(pod) = state
         .store
         .get(&key(&call.resource, &call.namespace, &call.name))
     else {
-        return Err(Refusal::not_found(&call.resource, &call.name));
+        return Err(ApiError::not_found(&call.resource, &call.name));
     };
     let body: Value = serde_json::from_slice(&call.body)
-        .map_err(|error| Refusal::bad_request(error.to_string()))?;
+        .map_err(|error| ApiError::bad_request(error.to_string()))?;
     if let Some(budgets) = state.registry.get("policy", "v1", "poddisruptionbudgets") {
         let covers = |budget: &Value| {
             label_selector_matches(&budget["spec"]["selector"], &pod["metadata"]["labels"])
@@ -227,7 +235,7 @@ pub(crate) fn evict(state: &mut State, call: &Call) -> Answer {
                 .as_i64()
                 .unwrap_or_default();
             if allowed <= 0 {
-                return Err(Refusal::too_many_requests(
+                return Err(ApiError::too_many_requests(
                     "Cannot evict pod as it would violate the pod's disruption budget.",
                 ));
             }

@@ -1,7 +1,7 @@
-//! Direct access for tests and simulated controllers: typed, synchronous, without faults and
-//! without a record.
+//! Typed, synchronous access for tests and simulated controllers. These requests bypass fault
+//! injection and are not recorded.
 //!
-//! Invariant: everything goes through the same pipeline as requests of clients.
+//! Invariant: writes use the same pipeline as client requests, except for unchecked inserts.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use super::error::Refusal;
+use super::error::ApiError;
 use super::resource::ResourceType;
 use super::store;
 use super::{ApiServer, Reply};
@@ -40,8 +40,8 @@ impl std::fmt::Display for Refused {
 
 impl std::error::Error for Refused {}
 
-impl From<Refusal> for Refused {
-    fn from(refusal: Refusal) -> Self {
+impl From<ApiError> for Refused {
+    fn from(refusal: ApiError) -> Self {
         Self {
             status: refusal.code(),
             body: *refusal.0,
@@ -49,7 +49,7 @@ impl From<Refusal> for Refused {
     }
 }
 
-/// An object of any kind, with the path of its requests.
+/// An object of any kind, with its URL path.
 #[derive(Clone, Debug)]
 pub(crate) struct Stored {
     pub(crate) path: String,
@@ -78,11 +78,11 @@ impl ApiServer {
         resources.iter().flat_map(stored).collect()
     }
 
-    /// The same server; direct writes through this handle are those of another field manager.
+    /// Returns a handle to the same server whose direct writes use the field manager `manager`.
     #[must_use]
     pub fn acting_as(&self, manager: &'static str) -> Self {
         Self {
-            actor: manager,
+            field_manager: manager,
             ..self.clone()
         }
     }
@@ -106,7 +106,7 @@ impl ApiServer {
             .header("content-type", content_type)
             .body(());
         let Ok(request) = request else {
-            let refusal = Refusal::bad_request(format!("{path:?} is not a path"));
+            let refusal = ApiError::bad_request(format!("{path:?} is not a path"));
             return (refusal.code(), *refusal.0);
         };
         match self.reply(&request.into_parts().0, body, &self.connect()) {
@@ -119,7 +119,7 @@ impl ApiServer {
         }
     }
 
-    /// Makes a namespace, if it is not there.
+    /// Creates a namespace unless it already exists.
     pub fn create_namespace(&self, name: &str) {
         let body = json!({"metadata": {"name": name}});
         let _exists = self.request(
@@ -130,12 +130,16 @@ impl ApiServer {
         );
     }
 
-    /// Makes or replaces a `CustomResourceDefinition`; its resources are served at once.
+    /// Creates or updates a `CustomResourceDefinition`. Its resources are served immediately.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the server rejects the definition.
     pub fn define(&self, definition: &CustomResourceDefinition) -> Result<(), Refused> {
         self.apply(definition).map(drop)
     }
 
-    /// The object, if it is there. `namespace` is empty for cluster-wide kinds.
+    /// Returns the object if it exists. `namespace` is empty for cluster-scoped kinds.
     pub fn get<K>(&self, namespace: &str, name: &str) -> Option<K>
     where
         K: Resource<DynamicType = ()> + DeserializeOwned,
@@ -147,7 +151,8 @@ impl ApiServer {
         K::deserialize(&*state.store.get(&store::key(&resource, namespace, name))?).ok()
     }
 
-    /// Every object of a kind, in one namespace or (empty) in all, by namespace and name.
+    /// Lists the objects of a kind, sorted by namespace and name. An empty `namespace` selects all
+    /// namespaces.
     pub fn list<K>(&self, namespace: &str) -> Vec<K>
     where
         K: Resource<DynamicType = ()> + DeserializeOwned,
@@ -165,7 +170,7 @@ impl ApiServer {
             .collect()
     }
 
-    /// Stores an object as it is, past every check and default.
+    /// Stores an object without validation or defaulting.
     pub fn plant<K: Resource<DynamicType = ()>>(&self, mut object: Value) {
         object["kind"] = json!(K::kind(&()));
         object["apiVersion"] = json!(K::api_version(&()));
@@ -182,7 +187,12 @@ impl ApiServer {
         self.signal(|signals| signals.changes += 1);
     }
 
-    /// Makes the object; fails when it is there.
+    /// Creates the object.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the object is invalid or already exists, or its namespace is missing or
+    /// terminating.
     pub fn create<K>(&self, object: &K) -> Result<K, Refused>
     where
         K: Resource<DynamicType = ()> + Serialize + DeserializeOwned,
@@ -190,7 +200,7 @@ impl ApiServer {
         let path = format!(
             "{}?fieldManager={}",
             collection::<K>(&object.namespace().unwrap_or_default()),
-            self.actor
+            self.field_manager
         );
         self.typed(
             Method::POST,
@@ -200,7 +210,11 @@ impl ApiServer {
         )
     }
 
-    /// Server-side apply, forced: as `kubectl apply --server-side --force-conflicts`.
+    /// Applies the object like `kubectl apply --server-side --force-conflicts`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the server rejects the patch.
     pub fn apply<K>(&self, object: &K) -> Result<K, Refused>
     where
         K: Resource<DynamicType = ()> + Serialize + DeserializeOwned,
@@ -209,7 +223,7 @@ impl ApiServer {
             "{}/{}?fieldManager={}&force=true",
             collection::<K>(&object.namespace().unwrap_or_default()),
             object.name_any(),
-            self.actor
+            self.field_manager
         );
         self.typed(
             Method::PATCH,
@@ -219,7 +233,11 @@ impl ApiServer {
         )
     }
 
-    /// Reads the object, changes it, writes it back; nothing happens when it is absent.
+    /// Reads, changes and updates an object. Returns `None` if the object does not exist.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the server rejects the update.
     pub fn edit<K>(
         &self,
         namespace: &str,
@@ -232,7 +250,11 @@ impl ApiServer {
         self.edit_at(namespace, name, "", change)
     }
 
-    /// The same for its subresource `status`.
+    /// Like [`Self::edit`], for the `status` subresource.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the server rejects the update.
     pub fn edit_status<K>(
         &self,
         namespace: &str,
@@ -262,7 +284,7 @@ impl ApiServer {
         let path = format!(
             "{}/{name}{subresource}?fieldManager={}",
             collection::<K>(namespace),
-            self.actor
+            self.field_manager
         );
         self.typed(
             Method::PUT,
@@ -273,7 +295,11 @@ impl ApiServer {
         .map(Some)
     }
 
-    /// Deletes the object; `grace_seconds` as in `kubectl delete --grace-period`.
+    /// Deletes the object. `grace_seconds` corresponds to `kubectl delete --grace-period`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the object does not exist.
     pub fn delete<K>(
         &self,
         namespace: &str,

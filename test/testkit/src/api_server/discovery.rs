@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::resource::{Registry, ResourceType};
 
-/// The document at a discovery path, if it is one.
+/// Returns the discovery document at `path`, or `None` if `path` is not a discovery path.
 pub(super) fn answer(registry: &Registry, path: &str) -> Option<Value> {
     let segments: Vec<&str> = path
         .split('/')

@@ -8,9 +8,9 @@ use super::resource::ResourceType;
 
 /// A refused request.
 #[derive(Clone, Debug)]
-pub(crate) struct Refusal(pub(crate) Box<Value>);
+pub(crate) struct ApiError(pub(crate) Box<Value>);
 
-/// A field that is wrong.
+/// A validation error for one field.
 #[derive(Clone, Debug)]
 pub(crate) struct Cause {
     pub(crate) reason: &'static str,
@@ -29,7 +29,7 @@ impl Cause {
         }
     }
 
-    /// A field that must be there.
+    /// A required field that is missing.
     pub(crate) fn required(field: &str, detail: &str) -> Self {
         let message = format!("Required value: {detail}")
             .trim_end_matches(": ")
@@ -51,7 +51,7 @@ impl Cause {
     }
 }
 
-impl Refusal {
+impl ApiError {
     pub(crate) fn new(
         code: StatusCode,
         reason: &str,
@@ -122,7 +122,8 @@ impl Refusal {
         )
     }
 
-    /// A deletion names the kind where other requests name the resource.
+    /// A conflict on deletion. Unlike other conflicts, the message names the kind, not the
+    /// resource.
     pub(crate) fn deletion_conflict(resource: &ResourceType, name: &str, why: &str) -> Self {
         let group = if resource.group.is_empty() {
             String::new()
@@ -204,7 +205,7 @@ impl Refusal {
         )
     }
 
-    /// The same, naming the resource where other refusals name the kind.
+    /// Like [`Self::invalid`], but the message names the resource instead of the kind.
     pub(crate) fn invalid_by_resource(
         resource: &ResourceType,
         name: &str,

@@ -9,14 +9,14 @@ use serde_json::{Map, Value, json};
 
 use super::schema::{Key, Node, Rule};
 
-/// A field's place in an object.
+/// The path of a field in an object.
 pub(crate) type Path = Vec<String>;
 
 /// A set of fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct FieldSet(pub(crate) BTreeSet<Path>);
 
-/// What differs between two objects.
+/// The fields that differ between two objects.
 #[derive(Debug, Default)]
 pub(crate) struct Difference {
     pub(crate) added: FieldSet,
@@ -74,7 +74,7 @@ impl FieldSet {
         self.0.retain(|path| !other.0.contains(path));
     }
 
-    /// The stored form.
+    /// Encodes the set in the `FieldsV1` format.
     pub(crate) fn encode(&self) -> Value {
         let mut root = Map::new();
         for path in &self.0 {
@@ -83,7 +83,7 @@ impl FieldSet {
         simplify(Value::Object(root))
     }
 
-    /// From the stored form.
+    /// Decodes a set from the `FieldsV1` format.
     pub(crate) fn decode(stored: &Value) -> Self {
         let mut set = Self::default();
         set.read(stored, &mut vec![]);
@@ -121,7 +121,7 @@ fn insert(node: &mut Map<String, Value>, path: &[String]) {
     }
 }
 
-/// A field that is a member and has nothing below it is stored as `{}` instead of `{".":{}}`.
+/// Shortens the encoding of leaf fields from `{".":{}}` to `{}`.
 fn simplify(value: Value) -> Value {
     let Value::Object(map) = value else {
         return value;
@@ -158,7 +158,7 @@ fn item_key(keys: &[Key], item: &Value) -> Map<String, Value> {
 }
 
 impl Difference {
-    /// What changes from `old` to `new`.
+    /// Computes the changes from `old` to `new`.
     pub(crate) fn between(node: &Node, old: &Value, new: &Value) -> Self {
         let mut difference = Self::default();
         difference.walk(node, Some(old), Some(new), &mut vec![]);
@@ -272,7 +272,7 @@ impl Difference {
     }
 }
 
-/// The path as people read it in conflicts: `.spec.ports[port=80,protocol="TCP"].name`.
+/// Formats a path for conflict messages: `.spec.ports[port=80,protocol="TCP"].name`.
 pub(crate) fn describe(path: &[String]) -> String {
     path.iter()
         .map(|element| describe_element(element))

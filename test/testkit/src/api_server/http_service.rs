@@ -1,4 +1,4 @@
-//! HTTP over a connection: requests meet their faults, answers become bodies.
+//! The HTTP service of a connection. Injects faults and encodes responses.
 
 use std::future::pending;
 use std::task::{Context, Poll};
@@ -13,11 +13,11 @@ use serde_json::Value;
 
 use super::Reply;
 use super::connection::Connection;
-use super::error::Refusal;
+use super::error::ApiError;
 use super::watch::Watch;
 use crate::fault::Fault;
 
-/// Error of a connection: there was no answer.
+/// A transport error: the client received no response.
 pub type ConnectionError = Box<dyn std::error::Error + Send + Sync>;
 
 type ResponseBody = UnsyncBoxBody<Bytes, ConnectionError>;
@@ -45,19 +45,19 @@ impl Connection {
         let before = self.server().state().store.revision();
         let reply = self.server().reply(&parts, body, &self);
         let changed = self.server().state().store.revision() != before;
-        self.note(number, |recorded| recorded.changed = changed);
+        self.update_record(number, |recorded| recorded.changed = changed);
         match fault {
             Some(Fault::CrashAfter) => {
-                self.die(Fault::CrashAfter);
+                self.mark_crashed(Fault::CrashAfter);
                 return Err(refused());
             }
             Some(Fault::StopAfter) => {
-                self.die(Fault::StopAfter);
+                self.mark_crashed(Fault::StopAfter);
                 return pending().await;
             }
             Some(Fault::LoseReply) => return Err(refused()),
             Some(Fault::InternalErrorAfter) => {
-                let refusal = Refusal::internal("etcdserver: request timed out");
+                let refusal = ApiError::internal("etcdserver: request timed out");
                 return Ok(self.json(number, refusal.code(), &refusal.0));
             }
             _ => {}
@@ -65,7 +65,7 @@ impl Connection {
         match reply {
             Ok(Reply::Object(status, value)) => Ok(self.json(number, status, &value)),
             Ok(Reply::Watch(watch)) => {
-                self.note(number, |recorded| recorded.status = Some(StatusCode::OK));
+                self.update_record(number, |recorded| recorded.status = Some(StatusCode::OK));
                 Ok(stream(*watch))
             }
             Err(refusal) => Ok(self.json(number, refusal.code(), &refusal.0)),
@@ -74,7 +74,7 @@ impl Connection {
 
     fn json(&self, number: u64, status: StatusCode, value: &Value) -> Response<ResponseBody> {
         let text = value.to_string();
-        self.note(number, |recorded| {
+        self.update_record(number, |recorded| {
             recorded.status = Some(status);
             recorded.answer_bytes = text.len();
         });
@@ -108,10 +108,10 @@ fn refused() -> ConnectionError {
     ))
 }
 
-/// The answer of faults that answer without carrying out.
-fn refusal(fault: Fault) -> Option<Refusal> {
+/// The error response for a fault that rejects the request without executing it.
+fn refusal(fault: Fault) -> Option<ApiError> {
     let status = |code: StatusCode, reason: &str, message: &str| {
-        Some(Refusal::new(code, reason, message, Value::Null))
+        Some(ApiError::new(code, reason, message, Value::Null))
     };
     match fault {
         Fault::Conflict => status(
@@ -120,10 +120,10 @@ fn refusal(fault: Fault) -> Option<Refusal> {
             "Operation cannot be fulfilled: the object has been modified; please apply your \
              changes to the latest version and try again",
         ),
-        Fault::TooManyRequests => Some(Refusal::too_many_requests(
+        Fault::TooManyRequests => Some(ApiError::too_many_requests(
             "too many requests, please try again later",
         )),
-        Fault::InternalError => Some(Refusal::internal("injected")),
+        Fault::InternalError => Some(ApiError::internal("injected")),
         Fault::Unavailable => status(
             StatusCode::SERVICE_UNAVAILABLE,
             "ServiceUnavailable",

@@ -1,7 +1,6 @@
 //! Field ownership: `metadata.managedFields`, conflicts, and what an apply removes.
 //!
-//! Invariant: after every write each field set belongs to the managers that set its present value,
-//! and to nobody else.
+//! Invariant: after every write, a field is owned only by the managers that set its current value.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,11 +10,11 @@ use super::fields::{Difference, FieldSet, describe};
 use super::merge;
 use super::schema::Node;
 
-/// Who owns which fields of an object.
+/// The field managers of an object and the fields that each owns.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Managers(BTreeMap<Manager, Owned>);
 
-/// An entry's identity.
+/// The key of a `managedFields` entry.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Manager {
     /// `Apply` or `Update`.
@@ -38,7 +37,7 @@ pub(crate) struct FieldConflict {
     pub(crate) field: String,
 }
 
-/// Fields of every object that nobody owns.
+/// Metadata fields that never have a manager.
 const UNOWNED: &[&str] = &[
     "name",
     "namespace",
@@ -69,7 +68,7 @@ pub(crate) fn owned_part(object: &Value) -> Value {
 }
 
 impl Managers {
-    /// From an object's metadata.
+    /// Reads the managers from `metadata.managedFields`.
     pub(crate) fn of(object: &Value) -> Self {
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         let entries = object["metadata"]["managedFields"]
@@ -100,7 +99,7 @@ impl Managers {
         Self(entries.map(entry).collect())
     }
 
-    /// Into an object's metadata.
+    /// Writes the managers to `metadata.managedFields`.
     pub(crate) fn write(&self, object: &mut Value) {
         let entry = |(manager, owned): (&Manager, &Owned)| {
             let mut entry = json!({
@@ -131,7 +130,7 @@ impl Managers {
         self.0.values().any(|owned| owned.fields.0.contains(path))
     }
 
-    /// Whether the same managers own the same fields, whenever they set them.
+    /// Whether the same managers own the same fields, ignoring timestamps.
     pub(crate) fn owns_the_same(&self, other: &Self) -> bool {
         let fields = |managers: &Self| -> Vec<(Manager, FieldSet)> {
             managers
@@ -153,7 +152,7 @@ impl Managers {
         stamp: &Stamp,
     ) {
         let difference = Difference::between(node, &owned_part(old), &owned_part(new));
-        // What nobody owns is recorded again only by the next apply.
+        // If an existing object has no managers, only the next apply resumes tracking.
         let unowned = self.0.is_empty() && old["metadata"]["uid"].is_string();
         if difference.is_empty() || unowned {
             return;
@@ -178,8 +177,8 @@ impl Managers {
         self.0.retain(|_, owned| !owned.fields.0.is_empty());
     }
 
-    /// Lays `config` over `live` for `manager`; the managers' sets are updated. Other managers'
-    /// fields with other values are conflicts, unless `force`.
+    /// Merges `config` into `live` as `manager` and updates field ownership. Changing a field of
+    /// another manager is a conflict unless `force` is set.
     pub(crate) fn apply(
         &mut self,
         node: &Node,
@@ -190,15 +189,15 @@ impl Managers {
         force: bool,
     ) -> Result<Value, Vec<FieldConflict>> {
         if self.0.is_empty() && live["metadata"]["uid"].is_string() {
-            // Fields of an object that nobody owns are taken for somebody's.
+            // The fields of an object without managers are assigned to a placeholder manager.
             let name = "before-first-apply".to_owned();
-            let nobody = Manager {
+            let placeholder = Manager {
                 operation: "Update",
                 name,
                 subresource: String::new(),
             };
             self.0.insert(
-                nobody,
+                placeholder,
                 Owned {
                     fields: FieldSet::of(node, &owned_part(live)),
                     ..stamp.owned()
@@ -238,31 +237,27 @@ impl Managers {
             self.0.insert(manager.clone(), owned);
         }
         self.0.retain(|_, owned| !owned.fields.0.is_empty());
-        Ok(self.without_given_up(
+        Ok(self.prune_released(
             node,
             merged,
             &previous.map(|owned| owned.fields).unwrap_or_default(),
         ))
     }
 
-    /// `merged` without the fields of `previous` that nobody owns any more.
-    fn without_given_up(&self, node: &Node, mut merged: Value, previous: &FieldSet) -> Value {
-        let owned_by_somebody = |path: &[String]| {
+    /// Removes the fields of `previous` that no longer have a manager from `merged`.
+    fn prune_released(&self, node: &Node, mut merged: Value, previous: &FieldSet) -> Value {
+        let is_owned = |path: &[String]| {
             self.0
                 .values()
                 .any(|owned| owned.fields.0.contains(path) || owned.fields.has_below(path))
         };
-        // With the last owned field of a map the map itself goes, and with it what nobody owned
-        // there.
+        // Removing the last owned field of a map removes the map, including its unowned fields.
         let with_parents: BTreeSet<&[String]> = previous
             .0
             .iter()
             .flat_map(|path| (1..=path.len()).map(|length| &path[..length]))
             .collect();
-        for path in with_parents
-            .into_iter()
-            .filter(|path| !owned_by_somebody(path))
-        {
+        for path in with_parents.into_iter().filter(|path| !is_owned(path)) {
             merge::remove(node, &mut merged, path, &|path| self.own(path));
         }
         merged

@@ -7,7 +7,7 @@ use serde_json::{Map, Value};
 use super::fields::item_element;
 use super::schema::{Node, Rule};
 
-/// `applied` laid over `live` by the rules of server-side apply.
+/// Merges `applied` into `live` by the rules of server-side apply.
 pub(crate) fn structured(node: &Node, live: &Value, applied: &Value) -> Value {
     match (&node.rule, live, applied) {
         (Rule::Natural, Value::Object(old), Value::Object(new)) => {
@@ -28,7 +28,7 @@ pub(crate) fn structured(node: &Node, live: &Value, applied: &Value) -> Value {
     }
 }
 
-/// The items of both lists: those of `new` in their order, those only in `old` where they were.
+/// Merges two lists. Items of `new` keep their order, and items only in `old` keep their position.
 fn lists(node: &Node, old: &[Value], new: &[Value]) -> Vec<Value> {
     let name = |item: &Value| item_element(&node.rule, item);
     let old_names: Vec<String> = old.iter().map(name).collect();
@@ -61,9 +61,9 @@ fn lists(node: &Node, old: &[Value], new: &[Value]) -> Vec<Value> {
     merged
 }
 
-/// Removes one field, and the maps and lists that become empty by it; those that `keeps` keeps
-/// become null instead, as in a real server, whose validation then refuses them unless their type
-/// allows it.
+/// Removes one field, and any parent map or list that becomes empty. A parent for which `keeps` is
+/// true becomes null instead. A real API server does the same, and then rejects the null unless the
+/// field is nullable.
 pub(crate) fn remove(
     node: &Node,
     value: &mut Value,
@@ -129,7 +129,7 @@ fn is_empty(value: &Value) -> bool {
     }
 }
 
-/// RFC 7386.
+/// Applies a JSON merge patch (RFC 7386).
 pub(crate) fn merge_patch(target: &mut Value, patch: &Value) {
     let Value::Object(patch) = patch else {
         *target = patch.clone();

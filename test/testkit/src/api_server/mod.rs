@@ -1,9 +1,9 @@
-//! A Kubernetes API server in memory, for tests of the operator.
+//! An in-memory Kubernetes API server for operator tests.
 //!
-//! It serves real `kube::Client`s without sockets, stores what they write, and answers as a real
-//! server does: revisions, conflicts, ownership of fields, finalizers, watches. No controllers run
-//! in it; [`crate::simulated`] plays those. Invariant: deterministic; the same requests in the same
-//! order give the same bytes.
+//! The server handles real `kube::Client`s without sockets. It implements revisions, conflicts,
+//! field ownership, finalizers and watches. Controllers are in [`crate::simulated`].
+//!
+//! Invariant: the same requests in the same order produce identical responses.
 
 mod call;
 mod connection;
@@ -42,17 +42,17 @@ pub(crate) use kinds::parse_quantity;
 pub(crate) use selector::label_selector_matches;
 
 use call::Call;
-use error::Refusal;
-use state::{Answer, State};
+use error::ApiError;
+use state::{ApiResult, State};
 use watch::{Signals, Watch};
 
-/// The server. Clones are the same server.
+/// An in-memory API server. Clones share the same state.
 #[derive(Clone)]
 pub struct ApiServer {
     state: Arc<Mutex<State>>,
     signals: Arc<tokio::sync::watch::Sender<Signals>>,
     /// The field manager of direct writes.
-    actor: &'static str,
+    field_manager: &'static str,
 }
 
 impl Default for ApiServer {
@@ -67,20 +67,20 @@ impl ApiServer {
         Self::in_world(0)
     }
 
-    /// The same, whose UIDs begin with `world` in hexadecimal: no other server has them, if the
-    /// number is its own.
+    /// Like [`Self::new`], but UIDs start with `world` in hexadecimal. Servers with different
+    /// numbers never share a UID.
     pub fn in_world(world: u32) -> Self {
         let server = Self {
             state: Arc::new(Mutex::new(State::new(world))),
             signals: Arc::new(tokio::sync::watch::Sender::default()),
-            actor: "test",
+            field_manager: "test",
         };
         server.create_namespace("default");
         server.create_namespace("kube-system");
         server
     }
 
-    /// A new connection, with a record and faults of its own.
+    /// Opens a connection with its own request log and faults.
     pub fn connect(&self) -> Connection {
         Connection::new(self.clone())
     }
@@ -95,13 +95,13 @@ impl ApiServer {
         self.state().clock
     }
 
-    /// Moves the clock. Nothing happens by that alone.
+    /// Advances the clock. This does not change any object.
     pub fn advance(&self, by: SignedDuration) {
         let mut state = self.state();
         state.clock = state.clock.checked_add(by).unwrap_or(state.clock);
     }
 
-    /// The newest revision; it rises with each stored change.
+    /// The latest revision, which increases with each stored change.
     pub fn revision(&self) -> u64 {
         self.state().store.revision()
     }
@@ -116,12 +116,12 @@ impl ApiServer {
         self.signal(|signals| signals.expirations += 1);
     }
 
-    /// Ends every running watch without a word, as a restarted server does.
+    /// Closes every watch without an error event, as a server restart does.
     pub fn drop_watches(&self) {
         self.signal(|signals| signals.drops += 1);
     }
 
-    /// Forgets past revisions: watches and continued lists that begin there get 410 Gone.
+    /// Discards past revisions. Watches and paginated lists that start from them get 410 Gone.
     pub fn compact(&self) {
         self.state().store.compact();
     }
@@ -134,13 +134,13 @@ impl ApiServer {
         self.signals.send_modify(change);
     }
 
-    /// Answers a request as `connection` sees the server.
+    /// Handles a request. Cached reads use the revision that is visible to `connection`.
     fn reply(
         &self,
         parts: &http::request::Parts,
         body: Bytes,
         connection: &Connection,
-    ) -> Result<Reply, Refusal> {
+    ) -> Result<Reply, ApiError> {
         let cached = connection.visible_revision();
         let mut state = self.state();
         if parts.method == Method::GET
@@ -164,7 +164,7 @@ impl ApiServer {
     }
 }
 
-/// What the server answers.
+/// A successful response.
 pub(crate) enum Reply {
     /// One document.
     Object(StatusCode, Value),
@@ -172,9 +172,8 @@ pub(crate) enum Reply {
     Watch(Box<Watch>),
 }
 
-/// Answers any request but a watch. `revision` is what a cached read may see instead of the
-/// newest.
-fn answer(state: &mut State, call: &Call, cached: Option<u64>) -> Answer {
+/// Handles any request except a watch. If set, `cached` is the revision for cached reads.
+fn answer(state: &mut State, call: &Call, cached: Option<u64>) -> ApiResult {
     match (
         &call.method,
         call.subresource.as_str(),
@@ -190,7 +189,7 @@ fn answer(state: &mut State, call: &Call, cached: Option<u64>) -> Answer {
         (_, "scale", false) => scale::scale(state, call),
         (&Method::POST, "binding", false) => write::bind(state, call),
         (&Method::POST, "eviction", false) => delete::evict(state, call),
-        (_, "" | "status", _) => Err(Refusal::method_not_allowed()),
-        _ => Err(Refusal::no_such_path()),
+        (_, "" | "status", _) => Err(ApiError::method_not_allowed()),
+        _ => Err(ApiError::no_such_path()),
     }
 }

@@ -9,25 +9,25 @@ use http::StatusCode;
 use serde_json::{Value, json};
 
 use super::call::Call;
-use super::error::{Cause, Refusal};
+use super::error::{ApiError, Cause};
 use super::kinds;
 use super::managed::Managers;
 use super::merge;
-use super::state::{Answer, State};
+use super::state::{ApiResult, State};
 use super::store::key;
 use super::write;
 
-pub(crate) fn patch(state: &mut State, call: &Call) -> Answer {
+pub(crate) fn patch(state: &mut State, call: &Call) -> ApiResult {
     if call.content_type == "application/apply-patch+yaml" {
         return apply(state, call);
     }
     let compute = match call.content_type.as_str() {
         "application/merge-patch+json" => merged,
         "application/json-patch+json" => json_patched,
-        other => return Err(Refusal::unsupported_media_type(other)),
+        other => return Err(ApiError::unsupported_media_type(other)),
     };
     if call.query.is_true("force") {
-        return Err(Refusal::bad_request(
+        return Err(ApiError::bad_request(
             "force is allowed for apply patches only",
         ));
     }
@@ -46,34 +46,35 @@ pub(crate) fn patch(state: &mut State, call: &Call) -> Answer {
     )
 }
 
-fn existing(state: &State, call: &Call) -> Result<Arc<Value>, Refusal> {
+fn existing(state: &State, call: &Call) -> Result<Arc<Value>, ApiError> {
     let found = state
         .store
         .get(&key(&call.resource, &call.namespace, &call.name));
-    found.ok_or_else(|| Refusal::not_found(&call.resource, &call.name))
+    found.ok_or_else(|| ApiError::not_found(&call.resource, &call.name))
 }
 
-fn body(call: &Call) -> Result<Value, Refusal> {
+fn body(call: &Call) -> Result<Value, ApiError> {
     serde_json::from_slice(&call.body)
-        .map_err(|error| Refusal::bad_request(format!("the patch is not JSON: {error}")))
+        .map_err(|error| ApiError::bad_request(format!("the patch is not JSON: {error}")))
 }
 
-fn merged(call: &Call, old: &Value) -> Result<Value, Refusal> {
+fn merged(call: &Call, old: &Value) -> Result<Value, ApiError> {
     let mut new = old.clone();
     let patch = body(call)?;
     if !patch.is_object() {
-        return Err(Refusal::bad_request("a merge patch must be an object"));
+        return Err(ApiError::bad_request("a merge patch must be an object"));
     }
     merge::merge_patch(&mut new, &patch);
     Ok(new)
 }
 
-fn json_patched(call: &Call, old: &Value) -> Result<Value, Refusal> {
-    let patch: json_patch::Patch = serde_json::from_slice(&call.body)
-        .map_err(|error| Refusal::bad_request(format!("the patch is not a JSON patch: {error}")))?;
+fn json_patched(call: &Call, old: &Value) -> Result<Value, ApiError> {
+    let patch: json_patch::Patch = serde_json::from_slice(&call.body).map_err(|error| {
+        ApiError::bad_request(format!("the patch is not a JSON patch: {error}"))
+    })?;
     let mut new = old.clone();
     json_patch::patch(&mut new, &patch).map_err(|error| {
-        Refusal::new(
+        ApiError::new(
             StatusCode::UNPROCESSABLE_ENTITY,
             "Invalid",
             format!("the server rejected our request due to an error in our request: {error}"),
@@ -83,10 +84,10 @@ fn json_patched(call: &Call, old: &Value) -> Result<Value, Refusal> {
     Ok(new)
 }
 
-fn check_name(call: &Call, new: &Value) -> Result<(), Refusal> {
+fn check_name(call: &Call, new: &Value) -> Result<(), ApiError> {
     let name = &new["metadata"]["name"];
     if *name != *call.name {
-        return Err(Refusal::bad_request(format!(
+        return Err(ApiError::bad_request(format!(
             "the name of the object ({}) does not match the name on the URL ({})",
             name.as_str().unwrap_or_default(),
             call.name
@@ -96,10 +97,10 @@ fn check_name(call: &Call, new: &Value) -> Result<(), Refusal> {
 }
 
 /// Server-side apply.
-fn apply(state: &mut State, call: &Call) -> Answer {
+fn apply(state: &mut State, call: &Call) -> ApiResult {
     if call.query.get("fieldManager").is_empty() {
         let cause = Cause::required("fieldManager", "is required for apply patch");
-        return Err(Refusal::new(
+        return Err(ApiError::new(
             StatusCode::UNPROCESSABLE_ENTITY,
             "Invalid",
             format!(
@@ -114,14 +115,14 @@ fn apply(state: &mut State, call: &Call) -> Answer {
     let given = body(call)?;
     for field in ["apiVersion", "kind"] {
         if given[field].as_str().is_none_or(str::is_empty) {
-            return Err(Refusal::bad_request(format!(
+            return Err(ApiError::bad_request(format!(
                 "invalid object type: {field} is required in an apply patch"
             )));
         }
     }
     let mut config = call.object()?;
     if config["metadata"].get("managedFields").is_some() {
-        return Err(Refusal::bad_request("metadata.managedFields must be nil"));
+        return Err(ApiError::bad_request("metadata.managedFields must be nil"));
     }
     if config["metadata"]["name"].is_null() {
         config["metadata"]["name"] = json!(call.name);
@@ -131,13 +132,13 @@ fn apply(state: &mut State, call: &Call) -> Answer {
         .store
         .get(&key(&call.resource, &call.namespace, &call.name));
     if found.is_none() && !call.subresource.is_empty() {
-        return Err(Refusal::not_found(&call.resource, &call.name));
+        return Err(ApiError::not_found(&call.resource, &call.name));
     }
     if let Err(problem) = kinds::check_applied(&call.resource, &given) {
         let (group, kind) = (call.resource.api_version(), &call.resource.kind);
-        let whom = format!("{}/{}; {group}, Kind={kind}", call.namespace, call.name);
-        let message = format!("failed to create typed patch object ({whom}): {problem}");
-        return Err(Refusal::new(
+        let target = format!("{}/{}; {group}, Kind={kind}", call.namespace, call.name);
+        let message = format!("failed to create typed patch object ({target}): {problem}");
+        return Err(ApiError::new(
             StatusCode::INTERNAL_SERVER_ERROR,
             "",
             message,
@@ -162,7 +163,7 @@ fn apply(state: &mut State, call: &Call) -> Answer {
             &stamp,
             force,
         )
-        .map_err(|conflicts| Refusal::apply_conflict(&conflicts))?;
+        .map_err(|conflicts| ApiError::apply_conflict(&conflicts))?;
     for field in ["uid", "resourceVersion"] {
         new["metadata"][field] = preconditions
             .get(field)
@@ -172,9 +173,9 @@ fn apply(state: &mut State, call: &Call) -> Answer {
     write::finish_update(state, call, &old, new, managers, None)
 }
 
-fn apply_new(state: &mut State, call: &Call, preconditions: &Value, config: &Value) -> Answer {
+fn apply_new(state: &mut State, call: &Call, preconditions: &Value, config: &Value) -> ApiResult {
     if preconditions["resourceVersion"].is_string() || preconditions["uid"].is_string() {
-        return Err(Refusal::not_found(&call.resource, &call.name));
+        return Err(ApiError::not_found(&call.resource, &call.name));
     }
     let mut managers = Managers::default();
     let (manager, stamp) = (write::manager(call, "Apply"), write::stamp(state, call));
@@ -187,12 +188,12 @@ fn apply_new(state: &mut State, call: &Call, preconditions: &Value, config: &Val
             &stamp,
             true,
         )
-        .map_err(|conflicts| Refusal::apply_conflict(&conflicts))?;
+        .map_err(|conflicts| ApiError::apply_conflict(&conflicts))?;
     write::finish_create(state, call, object, managers, None)
 }
 
-/// Drops what the endpoint does not own, and what nobody owns: status at the object, everything
-/// else at its status.
+/// Drops the fields that this endpoint cannot apply: server-set metadata, `status` for the main
+/// resource, and the spec for the `status` subresource.
 fn keep_own_part(call: &Call, config: &mut Value) {
     let Some(map) = config.as_object_mut() else {
         return;

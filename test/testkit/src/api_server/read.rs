@@ -1,7 +1,6 @@
 //! Reads: single objects and lists.
 //!
-//! Invariant: a read that does not say `resourceVersion=0` sees every write that was answered
-//! before it.
+//! Invariant: a read without a `resourceVersion` sees every previously acknowledged write.
 
 use std::sync::Arc;
 
@@ -11,25 +10,25 @@ use http::StatusCode;
 use serde_json::{Value, json};
 
 use super::call::Call;
-use super::error::Refusal;
+use super::error::ApiError;
 use super::selector::Selector;
-use super::state::{Answer, State};
+use super::state::{ApiResult, State};
 use super::store::{Key, key};
 
-pub(crate) fn get(state: &mut State, call: &Call, cached: Option<u64>) -> Answer {
+pub(crate) fn get(state: &mut State, call: &Call, cached: Option<u64>) -> ApiResult {
     if call.subresource == "status" && !call.resource.status {
-        return Err(Refusal::no_such_path());
+        return Err(ApiError::no_such_path());
     }
     let key = key(&call.resource, &call.namespace, &call.name);
     let found = match cached.filter(|_| call.query.get("resourceVersion") == "0") {
         Some(revision) => state.store.get_at(&key, revision),
         None => state.store.get(&key),
     };
-    let object = found.ok_or_else(|| Refusal::not_found(&call.resource, &call.name))?;
-    Ok((StatusCode::OK, shape(call, &object)))
+    let object = found.ok_or_else(|| ApiError::not_found(&call.resource, &call.name))?;
+    Ok((StatusCode::OK, format_object(call, &object)))
 }
 
-pub(crate) fn list(state: &mut State, call: &Call, cached: Option<u64>) -> Answer {
+pub(crate) fn list(state: &mut State, call: &Call, cached: Option<u64>) -> ApiResult {
     let selector = Selector::parse(
         &call.resource,
         call.query.get("labelSelector"),
@@ -85,18 +84,18 @@ pub(crate) fn list(state: &mut State, call: &Call, cached: Option<u64>) -> Answe
     Ok((StatusCode::OK, list))
 }
 
-/// The revision to read, and the key after which to go on.
+/// The revision to read, and the key after which a paginated list continues.
 fn list_position(
     state: &State,
     call: &Call,
     cached: Option<u64>,
-) -> Result<(u64, Option<Key>), Refusal> {
+) -> Result<(u64, Option<Key>), ApiError> {
     let newest = state.store.revision();
     let token = call.query.get("continue");
     if !token.is_empty() {
         let (revision, after) = decode_continue(token)?;
         if revision < state.store.compacted() {
-            return Err(Refusal::expired(
+            return Err(ApiError::expired(
                 "The provided continue parameter is too old to display a consistent list result.",
             ));
         }
@@ -110,9 +109,9 @@ fn list_position(
         (exact, "Exact") => {
             let revision = exact
                 .parse()
-                .map_err(|_| Refusal::bad_request("invalid resourceVersion"))?;
+                .map_err(|_| ApiError::bad_request("invalid resourceVersion"))?;
             if revision < state.store.compacted() {
-                return Err(Refusal::expired(
+                return Err(ApiError::expired(
                     "The resourceVersion for the provided list is too old.",
                 ));
             }
@@ -130,15 +129,15 @@ fn encode_continue(revision: u64, last: &Key) -> String {
     URL_SAFE_NO_PAD.encode(json!([revision, last]).to_string())
 }
 
-fn decode_continue(token: &str) -> Result<(u64, Key), Refusal> {
-    let refused = || Refusal::bad_request("continue key is not valid");
+fn decode_continue(token: &str) -> Result<(u64, Key), ApiError> {
+    let refused = || ApiError::bad_request("continue key is not valid");
     let bytes = URL_SAFE_NO_PAD.decode(token).map_err(|_| refused())?;
     serde_json::from_slice(&bytes).map_err(|_| refused())
 }
 
-/// A list's item: built-in kinds leave out their type there.
+/// Formats a list item. Items of built-in kinds omit `kind` and `apiVersion`.
 fn list_item(call: &Call, object: &Value) -> Value {
-    let mut item = shape(call, object);
+    let mut item = format_object(call, object);
     if let (None, false, Some(map)) = (
         &call.resource.custom,
         call.metadata_only,
@@ -150,8 +149,8 @@ fn list_item(call: &Call, object: &Value) -> Value {
     item
 }
 
-/// The object as the client asked for it: in the requested version, whole or metadata only.
-pub(crate) fn shape(call: &Call, object: &Value) -> Value {
+/// Formats the object in the requested version, or as metadata only if requested.
+pub(crate) fn format_object(call: &Call, object: &Value) -> Value {
     if call.metadata_only {
         return json!({
             "kind": "PartialObjectMetadata",

@@ -1,8 +1,6 @@
-//! The resources that the server knows: one table for the built-in kinds, custom kinds from their
-//! definitions.
+//! The resource registry. Built-in kinds come from a table and custom kinds from their CRDs.
 //!
-//! Invariant: how resources differ in behaviour is a field here, not a branch on a kind's name
-//! elsewhere.
+//! Invariant: generic differences between resources are fields here, not branches on the kind.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,17 +21,17 @@ pub(crate) struct ResourceType {
     pub(crate) plural: String,
     pub(crate) kind: String,
     pub(crate) namespaced: bool,
-    /// Has the subresource `status`; the main resource then ignores changes of it.
+    /// Whether the `status` subresource exists. If so, the main resource ignores status changes.
     pub(crate) status: bool,
-    /// `metadata.generation` counts changes of the wanted state.
+    /// Whether `metadata.generation` counts changes to the desired state.
     pub(crate) generation: bool,
     /// PUT without a resourceVersion is allowed.
     pub(crate) unconditional_update: bool,
-    /// PUT of an absent object makes it.
+    /// Whether PUT creates a missing object.
     pub(crate) create_on_update: bool,
-    /// DELETE answers the object, not a Status.
+    /// Whether DELETE returns the object instead of a `Status`.
     pub(crate) returns_deleted: bool,
-    /// Field selectors beside `metadata.name` and `metadata.namespace`.
+    /// Field selectors in addition to `metadata.name` and `metadata.namespace`.
     pub(crate) selectable: Vec<String>,
     /// How objects merge.
     pub(crate) schema: Node,
@@ -41,14 +39,14 @@ pub(crate) struct ResourceType {
     pub(crate) custom: Option<CustomType>,
 }
 
-/// What a `CustomResourceDefinition` says about a version.
+/// The schema and subresources of one version of a `CustomResourceDefinition`.
 #[derive(Clone, Debug)]
 pub(crate) struct CustomType {
     pub(crate) openapi: Value,
     pub(crate) scale: Option<ScalePaths>,
 }
 
-/// The subresource `scale`: paths as in `.spec.members`.
+/// Field paths of the `scale` subresource, such as `.spec.members`.
 #[derive(Clone, Debug)]
 pub(crate) struct ScalePaths {
     pub(crate) spec: String,
@@ -188,8 +186,10 @@ impl Registry {
     }
 }
 
-/// A line of the table; the flags are: n namespaced, s status, g generation, u unconditional
-/// update, c create on update, r delete answers the object.
+/// A built-in resource: API version, plural, kind, flags and field selectors.
+///
+/// Flags: `n` namespaced, `s` status, `g` generation, `u` unconditional update, `c` create on
+/// update, `r` DELETE returns the object.
 struct Row(
     &'static str,
     &'static str,

@@ -7,27 +7,27 @@ use http::{Method, StatusCode};
 use serde_json::{Value, json};
 
 use super::call::Call;
-use super::error::Refusal;
+use super::error::ApiError;
 use super::managed::Managers;
 use super::merge;
 use super::resource::ScalePaths;
-use super::state::{Answer, State};
+use super::state::{ApiResult, State};
 use super::store::key;
 use super::write;
 
-pub(crate) fn scale(state: &mut State, call: &Call) -> Answer {
+pub(crate) fn scale(state: &mut State, call: &Call) -> ApiResult {
     let paths = call
         .resource
         .custom
         .as_ref()
         .and_then(|custom| custom.scale.clone());
-    let paths = paths.ok_or_else(Refusal::no_such_path)?;
+    let paths = paths.ok_or_else(ApiError::no_such_path)?;
     let old = state
         .store
         .get(&key(&call.resource, &call.namespace, &call.name));
-    let old = old.ok_or_else(|| Refusal::not_found(&call.resource, &call.name))?;
+    let old = old.ok_or_else(|| ApiError::not_found(&call.resource, &call.name))?;
     let present = view(&paths, &old);
-    let wanted = match (&call.method, call.content_type.as_str()) {
+    let desired = match (&call.method, call.content_type.as_str()) {
         (&Method::GET, _) => return Ok((StatusCode::OK, present)),
         (&Method::PUT, _) => parse(call)?,
         (&Method::PATCH, "application/merge-patch+json") => {
@@ -35,15 +35,15 @@ pub(crate) fn scale(state: &mut State, call: &Call) -> Answer {
             merge::merge_patch(&mut merged, &parse(call)?);
             merged
         }
-        (&Method::PATCH, other) => return Err(Refusal::unsupported_media_type(other)),
-        _ => return Err(Refusal::method_not_allowed()),
+        (&Method::PATCH, other) => return Err(ApiError::unsupported_media_type(other)),
+        _ => return Err(ApiError::method_not_allowed()),
     };
     let mut new = (*old).clone();
-    new["metadata"]["resourceVersion"] = wanted["metadata"]
+    new["metadata"]["resourceVersion"] = desired["metadata"]
         .get("resourceVersion")
         .cloned()
         .unwrap_or_else(|| json!(""));
-    let replicas = wanted["spec"]
+    let replicas = desired["spec"]
         .get("replicas")
         .cloned()
         .unwrap_or_else(|| json!(0));
@@ -55,7 +55,7 @@ pub(crate) fn scale(state: &mut State, call: &Call) -> Answer {
         .filter(|name| !name.is_empty())
         .map(|name| format!("f:{name}"))
         .collect();
-    // A field that nobody owned stays nobody's.
+    // Scaling does not take ownership of an unowned field.
     let manager = managers.own(&path).then(|| write::manager(call, "Update"));
     let main = Call {
         subresource: String::new(),
@@ -66,8 +66,8 @@ pub(crate) fn scale(state: &mut State, call: &Call) -> Answer {
     Ok((code, view(&paths, &stored)))
 }
 
-fn parse(call: &Call) -> Result<Value, Refusal> {
-    serde_json::from_slice(&call.body).map_err(|error| Refusal::bad_request(error.to_string()))
+fn parse(call: &Call) -> Result<Value, ApiError> {
+    serde_json::from_slice(&call.body).map_err(|error| ApiError::bad_request(error.to_string()))
 }
 
 fn at<'a>(object: &'a mut Value, path: &str) -> &'a mut Value {

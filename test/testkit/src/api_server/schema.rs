@@ -1,14 +1,13 @@
-//! How objects of a kind merge: which lists have keys, which are sets, which maps and lists change
-//! only as a whole.
+//! Merge strategies for server-side apply: keyed lists, sets and atomic values.
 //!
-//! Invariant: what the table or the CRD's schema does not name merges as Kubernetes does without
-//! markers: maps by field, lists as a whole.
+//! Invariant: fields without a declared strategy use the Kubernetes default. Maps merge by field
+//! and lists are replaced.
 
 use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-/// Where merging is at in an object.
+/// The merge schema of one value and its children.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Node {
     fields: BTreeMap<String, Node>,
@@ -16,18 +15,17 @@ pub(crate) struct Node {
     items: Option<Box<Node>>,
     /// How the value here merges.
     pub(crate) rule: Rule,
-    /// The field is there, empty, in every object of the kind: setting what is in it does not add
-    /// it.
+    /// Whether the field exists in every object of the kind, so setting a child does not add it.
     pub(crate) always: bool,
 }
 
 /// How a value merges.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) enum Rule {
-    /// Maps by field, lists as a whole.
+    /// Maps merge by field and lists are replaced.
     #[default]
     Natural,
-    /// As a whole.
+    /// The whole value is replaced.
     Atomic,
     /// A list without duplicates, merged by value.
     Set,
@@ -35,7 +33,7 @@ pub(crate) enum Rule {
     Keyed(Vec<Key>),
 }
 
-/// A key of a keyed list, with the value that an item without it has.
+/// A key field of a keyed list, with its default value.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Key {
     pub(crate) name: String,
@@ -135,7 +133,7 @@ impl Node {
         node
     }
 
-    /// The node at a path, made where it is absent.
+    /// Returns the node at `path`, creating it if necessary.
     fn at(&mut self, path: &str) -> &mut Node {
         let mut node = self;
         for part in path.split('.') {
@@ -164,7 +162,7 @@ fn parse_rule(text: &str) -> Rule {
     }
 }
 
-/// Fields that the Go types of a kind always hold, so that nobody owns their mere presence.
+/// Fields that are always present in the Go type of a kind. No manager owns their presence.
 const ALWAYS: &[(&str, &str)] = &[
     ("*", "metadata"),
     ("*", "spec"),
@@ -177,8 +175,7 @@ const ALWAYS: &[(&str, &str)] = &[
     ("Service", "status.loadBalancer"),
 ];
 
-/// Kind (`*` = every), path, and `atomic`, `set` or the keys of the list. As Kubernetes 1.34
-/// publishes them.
+/// Merge strategies of Kubernetes 1.34: kind (`*` for all), path, and `atomic`, `set` or list keys.
 const LISTS: &[(&str, &str, &str)] = &[
     ("*", "metadata.finalizers", "set"),
     ("*", "metadata.ownerReferences", "uid"),
@@ -239,7 +236,7 @@ const LISTS: &[(&str, &str, &str)] = &[
     ("CustomResourceDefinition", "status.conditions", "type"),
 ];
 
-/// The same below every list of containers.
+/// Merge strategies for the fields of a container.
 const CONTAINER: &[(&str, &str)] = &[
     ("ports", "containerPort,protocol"),
     ("env", "name"),

@@ -5,10 +5,10 @@
 
 use serde_json::Value;
 
-use super::error::Refusal;
+use super::error::ApiError;
 use super::resource::ResourceType;
 
-/// What a list or watch selects.
+/// The label and field selectors of a list or watch request.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Selector {
     labels: Vec<Requirement>,
@@ -29,7 +29,7 @@ impl Selector {
         resource: &ResourceType,
         labels: &str,
         fields: &str,
-    ) -> Result<Self, Refusal> {
+    ) -> Result<Self, ApiError> {
         let labels = split_outside_parentheses(labels)
             .into_iter()
             .map(parse_label)
@@ -66,12 +66,12 @@ impl Selector {
 /// A label selector object (`matchLabels`, `matchExpressions`) applied to labels; an empty one
 /// selects everything.
 pub(crate) fn label_selector_matches(selector: &Value, labels: &Value) -> bool {
-    let wanted = selector["matchLabels"].as_object().into_iter().flatten();
+    let expected = selector["matchLabels"].as_object().into_iter().flatten();
     let expressions = selector["matchExpressions"]
         .as_array()
         .into_iter()
         .flatten();
-    wanted
+    expected
         .into_iter()
         .all(|(name, value)| labels[name] == *value)
         && expressions.into_iter().all(|expression| {
@@ -101,13 +101,13 @@ fn field(object: &Value, path: &str) -> String {
     }
 }
 
-fn parse_field(resource: &ResourceType, term: &str) -> Result<(String, bool, String), Refusal> {
+fn parse_field(resource: &ResourceType, term: &str) -> Result<(String, bool, String), ApiError> {
     let parts = term.split_once("!=").map(|parts| (parts, false));
     let parts = parts.or_else(|| term.split_once("==").map(|parts| (parts, true)));
     let Some(((path, value), equal)) =
         parts.or_else(|| term.split_once('=').map(|parts| (parts, true)))
     else {
-        return Err(Refusal::bad_request(format!(
+        return Err(ApiError::bad_request(format!(
             "invalid selector: '{term}'; can't understand '{term}'"
         )));
     };
@@ -117,7 +117,7 @@ fn parse_field(resource: &ResourceType, term: &str) -> Result<(String, bool, Str
     if offered {
         Ok((path.to_owned(), equal, value.to_owned()))
     } else {
-        Err(Refusal::bad_request(format!(
+        Err(ApiError::bad_request(format!(
             "field label not supported: {path}"
         )))
     }
@@ -135,7 +135,7 @@ fn split_outside_parentheses(text: &str) -> Vec<&str> {
         .collect()
 }
 
-fn parse_label(term: &str) -> Result<Requirement, Refusal> {
+fn parse_label(term: &str) -> Result<Requirement, ApiError> {
     let own = |text: &str| text.trim().to_owned();
     if let Some((name, values)) = term.split_once("!=") {
         return Ok(Requirement::NotIn(own(name), vec![own(values)]));
@@ -148,13 +148,13 @@ fn parse_label(term: &str) -> Result<Requirement, Refusal> {
         return match left.split_whitespace().collect::<Vec<_>>().as_slice() {
             [name, "in"] => Ok(Requirement::In(own(name), values)),
             [name, "notin"] => Ok(Requirement::NotIn(own(name), values)),
-            _ => Err(Refusal::bad_request(format!(
+            _ => Err(ApiError::bad_request(format!(
                 "unable to parse requirement: {term}"
             ))),
         };
     }
     if term.contains(char::is_whitespace) {
-        return Err(Refusal::bad_request(format!(
+        return Err(ApiError::bad_request(format!(
             "unable to parse requirement: {term}"
         )));
     }

@@ -1,19 +1,18 @@
-//! Everything that the server holds: registry, storage, clock and the counters that make it
-//! deterministic.
+//! Server state: registry, storage, clock and counters.
 //!
-//! Invariant: UIDs, generated names, addresses and times come from counters and a clock that only
-//! tests move, so that the same requests give the same bytes.
+//! Invariant: UIDs, generated names, addresses and timestamps are deterministic. They come from
+//! counters and from a clock that only tests advance.
 
 use http::StatusCode;
 use jiff::{SignedDuration, Timestamp};
 use serde_json::Value;
 
-use super::error::Refusal;
+use super::error::ApiError;
 use super::resource::{Registry, ResourceType};
 use super::store::Store;
 
-/// An answer that is not a stream.
-pub(crate) type Answer = Result<(StatusCode, Value), Refusal>;
+/// The result of any request except a watch.
+pub(crate) type ApiResult = Result<(StatusCode, Value), ApiError>;
 
 /// The server's state.
 #[derive(Debug)]
@@ -41,7 +40,7 @@ impl State {
         }
     }
 
-    /// The clock as objects show it: RFC 3339, whole seconds.
+    /// The current time in RFC 3339 format, in whole seconds.
     pub(crate) fn now(&self) -> String {
         self.time_after(0)
     }

@@ -11,8 +11,7 @@ use serde_json::{Value, json};
 
 use super::resource::ResourceType;
 
-/// Where an object lies: (`plural.group`, namespace, name). Versions of one resource share their
-/// storage.
+/// Storage key: (`plural.group`, namespace, name). All versions of a resource share storage.
 pub(crate) type Key = (String, String, String);
 
 /// A stored change.
@@ -47,12 +46,12 @@ impl Store {
         self.revision
     }
 
-    /// Revisions up to this one can no longer be read.
+    /// The compaction revision. Earlier revisions can no longer be read.
     pub(crate) fn compacted(&self) -> u64 {
         self.compacted
     }
 
-    /// Forgets every past revision.
+    /// Discards all past revisions.
     pub(crate) fn compact(&mut self) {
         self.compacted = self.revision;
         self.history.clear();
@@ -87,7 +86,7 @@ impl Store {
             .collect()
     }
 
-    /// The same at a past revision.
+    /// Like [`Self::list`], at a past revision.
     pub(crate) fn list_at(
         &self,
         resource: &ResourceType,
@@ -138,7 +137,7 @@ impl Store {
         object
     }
 
-    /// Removes an object; returns it as it was last, with the revision of its removal.
+    /// Removes an object and returns its final state with the revision of the removal.
     pub(crate) fn remove(&mut self, key: &Key, last: Option<Value>) -> Option<Arc<Value>> {
         let before = self.objects.remove(key)?;
         self.revision += 1;

@@ -1,7 +1,7 @@
-//! Watches: streams of changes that start at a revision and end on order.
+//! Watch streams.
 //!
-//! Invariant: a watch shows every change after its start exactly once, in order; a frozen
-//! connection sees them later, never not at all.
+//! Invariant: a watch delivers every change after its start revision exactly once and in order.
+//! Freezing a connection delays events but does not drop them.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -13,8 +13,8 @@ use serde_json::{Value, json};
 
 use super::call::Call;
 use super::connection::Connection;
-use super::error::Refusal;
-use super::read::shape;
+use super::error::ApiError;
+use super::read::format_object;
 use super::selector::Selector;
 use super::state::State;
 use super::store::Change;
@@ -24,17 +24,17 @@ pub(crate) struct Watch {
     call: Call,
     selector: Selector,
     connection: Connection,
-    /// Changes up to this revision were shown.
+    /// The revision up to which changes have been queued.
     seen: u64,
-    /// Lines, `type` first as Kubernetes writes them.
+    /// Encoded events, with `type` as the first field as in Kubernetes.
     queue: VecDeque<String>,
     bookmarks: bool,
     signals: Signals,
-    news: tokio::sync::watch::Receiver<Signals>,
+    receiver: tokio::sync::watch::Receiver<Signals>,
     ended: bool,
 }
 
-/// Orders to every watch; each count rises with each order.
+/// Signals broadcast to all watches. Incrementing a counter sends the signal.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Signals {
     /// Something was stored, or a connection thawed.
@@ -43,18 +43,18 @@ pub(crate) struct Signals {
     pub(crate) bookmarks: u64,
     /// End with 410 Gone.
     pub(crate) expirations: u64,
-    /// End without a word.
+    /// Close without an error event.
     pub(crate) drops: u64,
 }
 
 impl Watch {
-    /// Starts a watch as the call's query asks for.
+    /// Starts a watch with the options in the request's query.
     pub(crate) fn start(
         state: &State,
         call: Call,
         connection: Connection,
-        news: tokio::sync::watch::Receiver<Signals>,
-    ) -> Result<Self, Refusal> {
+        receiver: tokio::sync::watch::Receiver<Signals>,
+    ) -> Result<Self, ApiError> {
         let selector = Selector::parse(
             &call.resource,
             call.query.get("labelSelector"),
@@ -70,9 +70,9 @@ impl Watch {
             visible
         } else {
             from.parse()
-                .map_err(|_| Refusal::bad_request(format!("invalid resource version {from:?}")))?
+                .map_err(|_| ApiError::bad_request(format!("invalid resource version {from:?}")))?
         };
-        let signals = *news.borrow();
+        let signals = *receiver.borrow();
         let mut watch = Self {
             bookmarks: call.query.is_true("allowWatchBookmarks"),
             selector,
@@ -80,7 +80,7 @@ impl Watch {
             seen: if initial { visible } else { revision },
             queue: VecDeque::new(),
             signals,
-            news,
+            receiver,
             ended: false,
             call,
         };
@@ -120,11 +120,11 @@ impl Watch {
             if self.ended {
                 return None;
             }
-            let signals = *self.news.borrow_and_update();
+            let signals = *self.receiver.borrow_and_update();
             self.take_changes();
-            self.obey(signals);
+            self.handle_signals(signals);
             if self.queue.is_empty() && !self.ended {
-                self.news.changed().await.ok()?;
+                self.receiver.changed().await.ok()?;
             }
         }
     }
@@ -146,12 +146,12 @@ impl Watch {
             .iter()
             .take_while(|change| change.revision <= visible)
         {
-            self.show(change);
+            self.queue_change(change);
         }
         self.seen = self.seen.max(visible);
     }
 
-    fn obey(&mut self, signals: Signals) {
+    fn handle_signals(&mut self, signals: Signals) {
         if signals.bookmarks != self.signals.bookmarks && self.bookmarks {
             self.push_bookmark(&Value::Null);
         }
@@ -162,7 +162,7 @@ impl Watch {
         self.signals = signals;
     }
 
-    fn show(&mut self, change: &Change) {
+    fn queue_change(&mut self, change: &Change) {
         let (resource, namespace, _) = &change.key;
         let elsewhere = !self.call.namespace.is_empty() && *namespace != self.call.namespace;
         if *resource != self.call.resource.qualified() || elsewhere {
@@ -173,17 +173,17 @@ impl Watch {
             .as_ref()
             .is_some_and(|object| self.selector.matches(object));
         let after = !change.removed && self.selector.matches(&change.object);
-        let gone: Arc<Value> = change.object.clone();
+        let changed: Arc<Value> = change.object.clone();
         match (before, after) {
-            (false, true) => self.push("ADDED", &gone),
-            (true, true) => self.push("MODIFIED", &gone),
-            (true, false) => self.push("DELETED", &gone),
+            (false, true) => self.push("ADDED", &changed),
+            (true, true) => self.push("MODIFIED", &changed),
+            (true, false) => self.push("DELETED", &changed),
             (false, false) => {}
         }
     }
 
     fn push(&mut self, kind: &str, object: &Value) {
-        self.push_line(kind, &shape(&self.call, object));
+        self.push_line(kind, &format_object(&self.call, object));
     }
 
     fn push_line(&mut self, kind: &str, object: &Value) {
@@ -211,7 +211,7 @@ impl Watch {
     }
 
     fn expire(&mut self) {
-        let refusal = Refusal::expired(&format!("too old resource version: {}", self.seen));
+        let refusal = ApiError::expired(&format!("too old resource version: {}", self.seen));
         self.push_line("ERROR", &refusal.0);
         self.ended = true;
     }

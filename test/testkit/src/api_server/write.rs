@@ -10,11 +10,11 @@ use http::StatusCode;
 use serde_json::{Value, json};
 
 use super::call::Call;
-use super::error::{Cause, Refusal};
+use super::error::{ApiError, Cause};
 use super::kinds;
 use super::managed::{Manager, Managers, Stamp};
-use super::read::shape;
-use super::state::{Answer, State};
+use super::read::format_object;
+use super::state::{ApiResult, State};
 use super::store::key;
 
 /// Fields of metadata that only the server sets.
@@ -27,15 +27,15 @@ const SYSTEM: &[&str] = &[
     "selfLink",
 ];
 
-/// POST.
-pub(crate) fn create(state: &mut State, call: &Call) -> Answer {
+/// Handles POST.
+pub(crate) fn create(state: &mut State, call: &Call) -> ApiResult {
     let object = call.object()?;
     if !object["metadata"]["resourceVersion"]
         .as_str()
         .unwrap_or_default()
         .is_empty()
     {
-        return Err(Refusal::internal(
+        return Err(ApiError::internal(
             "resourceVersion should not be set on objects to be created",
         ));
     }
@@ -43,7 +43,7 @@ pub(crate) fn create(state: &mut State, call: &Call) -> Answer {
     create_object(state, call, object, managers)
 }
 
-fn create_object(state: &mut State, call: &Call, object: Value, managers: Managers) -> Answer {
+fn create_object(state: &mut State, call: &Call, object: Value, managers: Managers) -> ApiResult {
     let manager = manager(call, "Update");
     finish_create(state, call, object, managers, Some(&manager))
 }
@@ -55,7 +55,7 @@ pub(crate) fn finish_create(
     mut object: Value,
     mut managers: Managers,
     tracked: Option<&Manager>,
-) -> Answer {
+) -> ApiResult {
     let resource = call.resource.clone();
     place(state, call, &mut object)?;
     let name = object["metadata"]["name"]
@@ -97,29 +97,29 @@ pub(crate) fn finish_create(
     kinds::admit_new(state, &resource, &mut object);
     let causes = kinds::validate(&resource, &object);
     if !causes.is_empty() {
-        return Err(Refusal::invalid(&resource, &name, &causes));
+        return Err(ApiError::invalid(&resource, &name, &causes));
     }
     if state.store.get(&key).is_some() {
-        return Err(Refusal::already_exists(&resource, &name));
+        return Err(ApiError::already_exists(&resource, &name));
     }
     managers.write(&mut object);
     if call.dry_run() {
-        return Ok((StatusCode::CREATED, shape(call, &object)));
+        return Ok((StatusCode::CREATED, format_object(call, &object)));
     }
     let stored = state.store.put(key, object);
     kinds::stored(state, &resource, &stored);
-    Ok((StatusCode::CREATED, shape(call, &stored)))
+    Ok((StatusCode::CREATED, format_object(call, &stored)))
 }
 
-/// Gives the object its name and namespace, or refuses them.
-fn place(state: &mut State, call: &Call, object: &mut Value) -> Result<(), Refusal> {
+/// Validates and sets the name and namespace of a new object.
+fn place(state: &mut State, call: &Call, object: &mut Value) -> Result<(), ApiError> {
     let metadata = &mut object["metadata"];
     let text = |field: &Value| field.as_str().unwrap_or_default().to_owned();
     let (mut name, generate) = (text(&metadata["name"]), text(&metadata["generateName"]));
     let namespace = text(&metadata["namespace"]);
     if call.resource.namespaced {
         if !namespace.is_empty() && namespace != call.namespace {
-            return Err(Refusal::bad_request(
+            return Err(ApiError::bad_request(
                 "the namespace of the provided object does not match the namespace sent \
                  on the request",
             ));
@@ -133,7 +133,7 @@ fn place(state: &mut State, call: &Call, object: &mut Value) -> Result<(), Refus
     }
     if name.is_empty() {
         let cause = Cause::required("metadata.name", "name or generateName is required");
-        return Err(Refusal::invalid(&call.resource, "", &[cause]));
+        return Err(ApiError::invalid(&call.resource, "", &[cause]));
     }
     metadata["name"] = json!(name);
     if metadata["generateName"].is_null()
@@ -144,7 +144,7 @@ fn place(state: &mut State, call: &Call, object: &mut Value) -> Result<(), Refus
     Ok(())
 }
 
-fn check_namespace(state: &State, call: &Call, name: &str) -> Result<(), Refusal> {
+fn check_namespace(state: &State, call: &Call, name: &str) -> Result<(), ApiError> {
     if !call.resource.namespaced {
         return Ok(());
     }
@@ -152,7 +152,7 @@ fn check_namespace(state: &State, call: &Call, name: &str) -> Result<(), Refusal
         return Ok(());
     };
     let Some(namespace) = state.store.get(&key(&namespaces, "", &call.namespace)) else {
-        return Err(Refusal::not_found(&namespaces, &call.namespace));
+        return Err(ApiError::not_found(&namespaces, &call.namespace));
     };
     if namespace["metadata"]["deletionTimestamp"].is_null() {
         return Ok(());
@@ -161,7 +161,7 @@ fn check_namespace(state: &State, call: &Call, name: &str) -> Result<(), Refusal
         "unable to create new content in namespace {} because it is being terminated",
         call.namespace
     );
-    let mut refusal = Refusal::forbidden(&call.resource, name, &why);
+    let mut refusal = ApiError::forbidden(&call.resource, name, &why);
     let cause = json!({
         "reason": "NamespaceTerminating",
         "message": format!("namespace {} is being terminated", call.namespace),
@@ -171,15 +171,15 @@ fn check_namespace(state: &State, call: &Call, name: &str) -> Result<(), Refusal
     Err(refusal)
 }
 
-/// PUT.
-pub(crate) fn update(state: &mut State, call: &Call) -> Answer {
+/// Handles PUT.
+pub(crate) fn update(state: &mut State, call: &Call) -> ApiResult {
     let object = call.object()?;
     let metadata = &object["metadata"];
     if metadata["name"]
         .as_str()
         .is_some_and(|name| name != call.name)
     {
-        return Err(Refusal::bad_request(format!(
+        return Err(ApiError::bad_request(format!(
             "the name of the object ({}) does not match the name on the URL ({})",
             metadata["name"].as_str().unwrap_or_default(),
             call.name
@@ -189,7 +189,7 @@ pub(crate) fn update(state: &mut State, call: &Call) -> Answer {
         .as_str()
         .is_some_and(|namespace| namespace != call.namespace)
     {
-        return Err(Refusal::bad_request(
+        return Err(ApiError::bad_request(
             "the namespace of the provided object does not match the namespace sent on the request",
         ));
     }
@@ -200,7 +200,7 @@ pub(crate) fn update(state: &mut State, call: &Call) -> Answer {
         if call.resource.create_on_update && call.subresource.is_empty() {
             return create_object(state, call, object, Managers::default());
         }
-        return Err(Refusal::not_found(&call.resource, &call.name));
+        return Err(ApiError::not_found(&call.resource, &call.name));
     };
     let revision = metadata["resourceVersion"].as_str().unwrap_or_default();
     if revision.is_empty() && !call.resource.unconditional_update {
@@ -209,7 +209,7 @@ pub(crate) fn update(state: &mut State, call: &Call) -> Answer {
             &json!(0),
             "must be specified for an update",
         );
-        return Err(Refusal::invalid_by_resource(
+        return Err(ApiError::invalid_by_resource(
             &call.resource,
             &call.name,
             &[cause],
@@ -226,17 +226,17 @@ pub(crate) fn update(state: &mut State, call: &Call) -> Answer {
     )
 }
 
-/// POST of `pods/<name>/binding`: what the scheduler decided.
-pub(crate) fn bind(state: &mut State, call: &Call) -> Answer {
+/// Handles POST to `pods/<name>/binding`, which assigns the pod to a node.
+pub(crate) fn bind(state: &mut State, call: &Call) -> ApiResult {
     let binding: Value = serde_json::from_slice(&call.body)
-        .map_err(|error| Refusal::bad_request(error.to_string()))?;
+        .map_err(|error| ApiError::bad_request(error.to_string()))?;
     let found = state
         .store
         .get(&key(&call.resource, &call.namespace, &call.name));
-    let old = found.ok_or_else(|| Refusal::not_found(&call.resource, &call.name))?;
+    let old = found.ok_or_else(|| ApiError::not_found(&call.resource, &call.name))?;
     if let Some(node) = old["spec"]["nodeName"].as_str() {
         let why = format!("pod {} is already assigned to node {node:?}", call.name);
-        return Err(Refusal::conflict(&call.resource, &call.name, &why));
+        return Err(ApiError::conflict(&call.resource, &call.name, &why));
     }
     let mut new = (*old).clone();
     new["spec"]["nodeName"] = binding["target"]["name"].clone();
@@ -248,7 +248,7 @@ pub(crate) fn bind(state: &mut State, call: &Call) -> Answer {
 }
 
 /// Checks `uid` and `resourceVersion` that a client gave with a write.
-fn check_preconditions(call: &Call, old: &Value, new: &Value) -> Result<(), Refusal> {
+fn check_preconditions(call: &Call, old: &Value, new: &Value) -> Result<(), ApiError> {
     let given = |field: &str| {
         new["metadata"][field]
             .as_str()
@@ -261,12 +261,12 @@ fn check_preconditions(call: &Call, old: &Value, new: &Value) -> Result<(), Refu
     if let Some(uid) = uid.filter(|uid| *uid != now) {
         let why =
             format!("Precondition failed: UID in precondition: {uid}, UID in object meta: {now}");
-        return Err(Refusal::conflict(&call.resource, &call.name, &why));
+        return Err(ApiError::conflict(&call.resource, &call.name, &why));
     }
     if given("resourceVersion")
         .is_some_and(|revision| old["metadata"]["resourceVersion"] != *revision)
     {
-        return Err(Refusal::modified(&call.resource, &call.name));
+        return Err(ApiError::modified(&call.resource, &call.name));
     }
     Ok(())
 }
@@ -280,15 +280,15 @@ pub(crate) fn finish_update(
     mut new: Value,
     mut managers: Managers,
     tracked: Option<&Manager>,
-) -> Answer {
+) -> ApiResult {
     let resource = call.resource.clone();
     check_preconditions(call, old, &new)?;
     let given = new["metadata"].clone();
     keep_system_fields(call, old, &mut new)?;
     kinds::prepare(&resource, &mut new)?;
     if let Some(tracked) = tracked {
-        // The status of a custom object leaves metadata alone, yet the writer becomes owner of what
-        // it gave there.
+        // A status update of a custom object does not change metadata, but its manager still takes
+        // ownership of the metadata that it sent.
         let mut claimed = new.clone();
         if resource.custom.is_some() && call.subresource == "status" {
             for field in ["labels", "annotations", "finalizers", "ownerReferences"] {
@@ -314,22 +314,22 @@ pub(crate) fn finish_update(
     ));
     causes.extend(new_finalizers_while_deleting(old, &new));
     if !causes.is_empty() {
-        return Err(Refusal::invalid(&resource, &call.name, &causes));
+        return Err(ApiError::invalid(&resource, &call.name, &causes));
     }
     if resource.generation
-        && wanted_state(resource.status, &resource.kind, old)
-            != wanted_state(resource.status, &resource.kind, &new)
+        && desired_state(resource.status, &resource.kind, old)
+            != desired_state(resource.status, &resource.kind, &new)
     {
         new["metadata"]["generation"] =
             json!(old["metadata"]["generation"].as_i64().unwrap_or_default() + 1);
     }
     if without_managers(old) == without_managers(&new) && managers.owns_the_same(&Managers::of(old))
     {
-        return Ok((StatusCode::OK, shape(call, old)));
+        return Ok((StatusCode::OK, format_object(call, old)));
     }
     managers.write(&mut new);
     if call.dry_run() {
-        return Ok((StatusCode::OK, shape(call, &new)));
+        return Ok((StatusCode::OK, format_object(call, &new)));
     }
     let key = key(&resource, &call.namespace, &call.name);
     let metadata = &new["metadata"];
@@ -342,29 +342,29 @@ pub(crate) fn finish_update(
         .unwrap_or_default()
         > 0;
     if !metadata["deletionTimestamp"].is_null() && !held && !graceful {
-        // The answer keeps the last stored revision; watches see that of the removal.
-        let answer = shape(call, &new);
+        // The response has the last stored revision. Watches see the revision of the removal.
+        let answer = format_object(call, &new);
         let last = state
             .store
             .remove(&key, Some(new))
-            .ok_or_else(|| Refusal::not_found(&resource, &call.name))?;
+            .ok_or_else(|| ApiError::not_found(&resource, &call.name))?;
         kinds::removed(state, &resource, &last);
         return Ok((StatusCode::OK, answer));
     }
     let stored = state.store.put(key, new);
     kinds::stored(state, &resource, &stored);
-    Ok((StatusCode::OK, shape(call, &stored)))
+    Ok((StatusCode::OK, format_object(call, &stored)))
 }
 
-/// What a client cannot change is as it was: the server's metadata, and what belongs to the other
-/// endpoint.
-fn keep_system_fields(call: &Call, old: &Value, new: &mut Value) -> Result<(), Refusal> {
+/// Restores the fields that this request cannot change: server-set metadata, and either the status
+/// or the spec, depending on the subresource.
+fn keep_system_fields(call: &Call, old: &Value, new: &mut Value) -> Result<(), ApiError> {
     if !new["metadata"].is_object() {
         new["metadata"] = json!({});
     }
     if call.subresource == "status" {
         if !call.resource.status {
-            return Err(Refusal::no_such_path());
+            return Err(ApiError::no_such_path());
         }
         let status = new.get("status").cloned();
         let metadata = new["metadata"].clone();
@@ -412,9 +412,9 @@ fn without_managers(object: &Value) -> Value {
 }
 
 /// The part of an object whose changes `metadata.generation` counts.
-fn wanted_state(has_status: bool, kind: &str, object: &Value) -> Value {
-    let mut wanted = object.clone();
-    if let Some(map) = wanted.as_object_mut() {
+fn desired_state(has_status: bool, kind: &str, object: &Value) -> Value {
+    let mut desired = object.clone();
+    if let Some(map) = desired.as_object_mut() {
         let metadata = map.remove("metadata").unwrap_or_default();
         map.remove("apiVersion");
         if has_status {
@@ -428,7 +428,7 @@ fn wanted_state(has_status: bool, kind: &str, object: &Value) -> Value {
             json!(!metadata["deletionTimestamp"].is_null()),
         );
     }
-    wanted
+    desired
 }
 
 fn new_finalizers_while_deleting(old: &Value, new: &Value) -> Option<Cause> {
@@ -455,7 +455,7 @@ fn new_finalizers_while_deleting(old: &Value, new: &Value) -> Option<Cause> {
     })
 }
 
-/// Who writes by this call.
+/// The field manager of this request.
 pub(crate) fn manager(call: &Call, operation: &'static str) -> Manager {
     Manager {
         operation,
@@ -464,7 +464,7 @@ pub(crate) fn manager(call: &Call, operation: &'static str) -> Manager {
     }
 }
 
-/// When and in which version this call writes.
+/// The time and API version to record for this request's field manager.
 pub(crate) fn stamp(state: &State, call: &Call) -> Stamp {
     Stamp {
         time: state.now(),

@@ -1,4 +1,4 @@
-//! What an agent knows, and what is on its volume.
+//! The in-memory state and the volume of a fake agent.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,25 +19,25 @@ pub(super) type GroupId = (String, String, u32);
 pub(super) struct Data {
     pub(super) records: BTreeMap<String, String>,
     pub(super) offset: u64,
-    /// Number of the founding from which it stems.
+    /// Sequence number of the bootstrap that this data originates from.
     pub(super) history: u32,
 }
 
-/// Where the engine is.
+/// The lifecycle phase of the engine.
 pub(super) type Phase = EnginePhase;
 
-/// What outlives the pod.
+/// Persistent state that outlives the pod.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Volume {
     pub(super) stamp: Option<Stamp>,
     pub(super) view: Option<ClusterView>,
     pub(super) journal: BTreeMap<String, OperationReport>,
     pub(super) data: Option<Data>,
-    /// The engine was started here.
+    /// Whether an engine has been started on this volume.
     pub(super) started: bool,
-    /// The member left; never to be started.
+    /// Whether the member has left the cluster and must never start again.
     pub(super) retired: bool,
-    /// Files that no agent put there.
+    /// Whether the volume contains files that no agent created.
     pub(super) foreign: bool,
 }
 
@@ -48,15 +48,15 @@ pub(super) struct Agent {
     pub(super) cluster_uid: String,
     pub(super) address: String,
     pub(super) volume: String,
-    /// It serves the manifest of its image and nothing else.
+    /// Whether this is an inspection pod, which only serves the image's manifest.
     pub(super) inspection: bool,
     pub(super) phase: Phase,
     pub(super) view: Option<ClusterView>,
-    /// Orders that are not done, oldest first, and whether the engine was stopped since.
+    /// Pending lifecycle operations, oldest first, each with whether the engine has stopped since.
     pub(super) orders: Vec<(OperationRequest, bool)>,
-    /// Operations at work, with the steps that they still need; `None` = for ever.
+    /// Running operations and their remaining steps. `None` means that the operation hangs.
     pub(super) working: Vec<(OperationRequest, Option<u32>)>,
-    /// Operations whose act was begun since the boot.
+    /// IDs of the operations started since the agent booted.
     pub(super) begun: BTreeSet<String>,
     pub(super) boot_id: String,
     pub(super) revision: u64,
@@ -66,14 +66,14 @@ pub(super) struct Agent {
     pub(super) data: Option<DataState>,
     pub(super) config: ConfigStatus,
     pub(super) blocked: Option<Blocked>,
-    /// `role` and `health` gave no answer at the last poll.
-    pub(super) blind: (bool, bool),
-    /// The engine is to stay stopped.
+    /// Whether the last polls of `role` and `health` failed.
+    pub(super) poll_failed: (bool, bool),
+    /// Whether the engine must stay stopped.
     pub(super) held: bool,
 }
 
 impl Volume {
-    /// What `prepare` would say.
+    /// The data state that `prepare` would report.
     pub(super) fn content(&self) -> DataState {
         match &self.data {
             _ if self.retired => DataState::Retired,
@@ -84,7 +84,7 @@ impl Volume {
 }
 
 impl Agent {
-    /// Its group, once a view says so.
+    /// The member's group, or `None` until a view lists the member.
     pub(super) fn group(&self) -> Option<GroupId> {
         let member = self.own()?;
         Some((

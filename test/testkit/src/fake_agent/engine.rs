@@ -1,8 +1,7 @@
-//! The fake engine's clusters: who founded each group, who is a member, who leads, and where
-//! clients' data went.
+//! Simulated engine clusters: bootstrap, membership, leadership and client data.
 //!
-//! Invariant: a group acknowledges a write only when its leader and, with a quorum, a majority of
-//! its voters run; then every running member of it holds the write.
+//! Invariant: a write is acknowledged only if the leader and, where a quorum is required, a
+//! majority of voters are running. Every running member of the group then has the write.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,16 +9,16 @@ use backlot_standard::manifest::{Elections, Leadership};
 use backlot_standard::result::{ClusterHealth, EngineMember, MembershipOutput};
 
 use super::agent::{Agent, GroupId, Phase};
-use super::{Place, State};
+use super::{PodKey, State};
 
 /// Every group of every fake cluster.
 #[derive(Debug, Default)]
 pub(super) struct Groups(pub(super) BTreeMap<GroupId, Group>);
 
-/// What the engines of a group agree on.
+/// The replicated state of a group.
 #[derive(Debug, Default)]
 pub(super) struct Group {
-    pub(super) foundings: u32,
+    pub(super) bootstraps: u32,
     /// Members by the engine's own id.
     pub(super) members: BTreeMap<String, EngineMember>,
     pub(super) version: u64,
@@ -57,7 +56,7 @@ impl Group {
             .any(|known| known.id.as_deref() == Some(member))
     }
 
-    /// Makes a member part of the group; the engine's own id and whether that is new.
+    /// Adds a member. Returns its engine ID and whether it was newly added.
     pub(super) fn add(&mut self, member: &str) -> (String, bool) {
         let known = self
             .members
@@ -78,7 +77,7 @@ impl Group {
         (engine_id, true)
     }
 
-    /// Ends a membership; whether there was one.
+    /// Removes a member. Returns whether it was in the group.
     pub(super) fn drop_member(&mut self, member: &str) -> bool {
         let before = self.members.len();
         self.members
@@ -94,16 +93,16 @@ impl Group {
 
 impl State {
     /// The members of a group whose engine runs, by member.
-    pub(super) fn running(&self, id: &GroupId) -> BTreeMap<String, Place> {
+    pub(super) fn running(&self, id: &GroupId) -> BTreeMap<String, PodKey> {
         let runs =
             |agent: &Agent| agent.group().as_ref() == Some(id) && agent.phase == Phase::Running;
         let running = self.agents.iter().filter(|(_, agent)| runs(agent));
         running
-            .map(|(place, agent)| (agent.member.clone(), place.clone()))
+            .map(|(pod_key, agent)| (agent.member.clone(), pod_key.clone()))
             .collect()
     }
 
-    /// Whether a majority of the group's voters run, beside `without`.
+    /// Whether a majority of the group's voters are running, not counting `without`.
     pub(super) fn has_majority(&self, id: &GroupId, without: &[String]) -> bool {
         let Some(group) = self.groups.0.get(id) else {
             return false;
@@ -132,7 +131,7 @@ impl State {
         component.is_some_and(|component| component.leader != Leadership::None)
     }
 
-    /// Elections and replication; whether anything changed.
+    /// Runs elections and replication. Returns whether anything changed.
     pub(super) fn run_engines(&mut self) -> bool {
         let ids: Vec<GroupId> = self.groups.0.keys().cloned().collect();
         let mut changed = false;
@@ -153,8 +152,11 @@ impl State {
         let best = running
             .iter()
             .filter(|(member, _)| self.groups.0.get(id).is_some_and(|group| group.has(member)))
-            .max_by_key(|(member, place)| {
-                (self.offset_of(place), std::cmp::Reverse((*member).clone()))
+            .max_by_key(|(member, pod_key)| {
+                (
+                    self.offset_of(pod_key),
+                    std::cmp::Reverse((*member).clone()),
+                )
             })
             .map(|(member, _)| member.clone());
         let Some(group) = self.groups.0.get_mut(id) else {
@@ -177,17 +179,17 @@ impl State {
         true
     }
 
-    fn offset_of(&self, place: &Place) -> u64 {
+    fn offset_of(&self, pod_key: &PodKey) -> u64 {
         let volume = self
             .agents
-            .get(place)
+            .get(pod_key)
             .and_then(|agent| self.volumes.get(&agent.volume));
         volume
             .and_then(|volume| volume.data.as_ref())
             .map_or(0, |data| data.offset)
     }
 
-    /// Members that lag behind take over the newest data of a running member.
+    /// Copies the newest data of a running member to the members that lag behind.
     fn replicate(&mut self, id: &GroupId) -> bool {
         let running = self.running(id);
         let Some(group) = self.groups.0.get(id) else {
@@ -196,7 +198,7 @@ impl State {
         let joined: Vec<String> = running
             .iter()
             .filter(|(member, _)| group.has(member))
-            .filter_map(|(_, place)| self.agents.get(place).map(|agent| agent.volume.clone()))
+            .filter_map(|(_, pod_key)| self.agents.get(pod_key).map(|agent| agent.volume.clone()))
             .collect();
         let newest = joined
             .iter()
@@ -231,7 +233,7 @@ impl State {
             .keys()
             .find(|(uid, ..)| uid == cluster_uid)
             .cloned();
-        let id = id.ok_or_else(|| format!("no cluster {cluster_uid} was founded"))?;
+        let id = id.ok_or_else(|| format!("cluster {cluster_uid} is not bootstrapped"))?;
         if self.needs_majority() && !self.has_majority(&id, &[]) {
             return Err("no majority".to_owned());
         }
@@ -249,17 +251,17 @@ impl State {
             return Err("no group".to_owned());
         };
         group.offset += 1;
-        let (offset, history) = (group.offset, group.foundings);
-        let holders: Vec<Place> = running
+        let (offset, history) = (group.offset, group.bootstraps);
+        let holders: Vec<PodKey> = running
             .iter()
             .filter(|(member, _)| group.has(member))
-            .map(|(_, place)| place.clone())
+            .map(|(_, pod_key)| pod_key.clone())
             .collect();
         if holders.is_empty() {
             return Err("no member runs".to_owned());
         }
-        for place in holders {
-            let Some(agent) = self.agents.get(&place) else {
+        for pod_key in holders {
+            let Some(agent) = self.agents.get(&pod_key) else {
                 continue;
             };
             let data = self
@@ -294,9 +296,9 @@ impl State {
         }
     }
 
-    /// The engine's verdict on its group.
+    /// The health that the engine reports for a group.
     pub(super) fn verdict(&self, id: &GroupId) -> ClusterHealth {
-        let Some(group) = self.groups.0.get(id).filter(|group| group.foundings > 0) else {
+        let Some(group) = self.groups.0.get(id).filter(|group| group.bootstraps > 0) else {
             return ClusterHealth::Unknown;
         };
         let running = self.running(id);

@@ -1,17 +1,17 @@
-//! Members in memory: agents with an engine behind them, as the operator sees them, without TLS,
-//! files or processes.
+//! In-memory agents and engines for operator tests, without TLS, files or processes.
 //!
-//! They run as the [`Workload`] of a [`crate::simulated::Cluster`]: a pod that starts is an agent
-//! that answers; what is on a volume outlives it. Invariants: an agent follows the contract (it
-//! refuses older views and epochs, runs an operation at most once to success, never founds on an
-//! empty volume by itself); whatever the operator asks for that would harm a real cluster is done
-//! and recorded in [`FakeMembers::violations`].
+//! The members run as the [`Workload`] of a [`crate::simulated::Cluster`]. Each started pod has an
+//! agent, and volume contents outlive the pod.
+//!
+//! Invariants: an agent rejects stale views and epochs, never repeats a successful operation, and
+//! never bootstraps an empty volume unless requested. A request that would harm a real cluster is
+//! executed and recorded in [`FakeMembers::violations`].
 
 mod agent;
 mod engine;
 mod operations;
-mod pilot;
 mod report;
+mod runtime;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -29,21 +29,21 @@ use crate::simulated::{Started, Workload};
 use agent::{Agent, Volume};
 use engine::Groups;
 
-/// Where a member is: (namespace, pod).
-pub type Place = (String, String);
+/// Identifies a member's pod: (namespace, name).
+pub type PodKey = (String, String);
 
-/// An agent gave no answer, or refused.
+/// A failed request to an agent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AgentError {
-    /// No connection: the pod does not run, or it is cut off.
+    /// The pod is not running or is partitioned.
     Unreachable,
-    /// The call was sent and not answered; whether it was carried out is unknown.
+    /// The response was lost. The request may or may not have been executed.
     Lost,
     /// The agent refused.
     Refused {
         /// HTTP status.
         status: u16,
-        /// What the agent says.
+        /// The agent's error message.
         error: String,
     },
 }
@@ -52,7 +52,7 @@ impl std::fmt::Display for AgentError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Unreachable => write!(f, "the agent cannot be reached"),
-            Self::Lost => write!(f, "the agent gave no answer"),
+            Self::Lost => write!(f, "the agent did not respond"),
             Self::Refused { status, error } => write!(f, "the agent refused ({status}): {error}"),
         }
     }
@@ -60,53 +60,57 @@ impl std::fmt::Display for AgentError {
 
 impl std::error::Error for AgentError {}
 
-/// How a verb goes wrong.
+/// A fault injected into a verb call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Misbehaviour {
-    /// It never ends: the operation stays *running*; a polled verb's answer becomes unknown.
+    /// The call hangs. An operation stays *running*, and a polled value becomes unknown.
     Hang,
-    /// It ends with a result that is no JSON: *unknown*; the agent calls it again.
+    /// The result is not JSON. The outcome is *unknown* and the agent retries.
     Garbage,
-    /// It takes the engine down with it: the engine crashes, the outcome is *unknown*.
+    /// The call crashes the engine. The outcome is *unknown*.
     Crash,
-    /// It refuses as unsafe, and says what stands in the way.
+    /// The verb refuses the call as unsafe and reports a blocker.
     Refuse,
-    /// It fails and changes nothing.
+    /// The call fails without any effect.
     Fail,
-    /// It works; the agent's answer to the operator is lost.
+    /// The call succeeds, but the agent's response to the operator is lost.
     LoseReply,
-    /// It takes this many steps of the cluster.
+    /// The call takes this many simulation steps.
     Slow(u32),
-    /// It says that it is done and does nothing.
+    /// The call reports success without any effect.
     Lie,
 }
 
-/// Something that an agent did.
+/// A record of an action that an agent performed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Done {
-    /// Number of the deed, from 1, over all members.
+pub struct ActionRecord {
+    /// Sequence number across all members, starting at 1.
     pub number: u64,
-    /// The member.
+    /// The member that performed the action.
     pub member: String,
-    /// What: a verb's name, `start`, `stop`, `restart`, `view`.
+    /// A verb name, `start`, `stop`, `restart` or `view`.
     pub act: String,
-    /// Member acted on, when another one.
+    /// The target of the action, if it is another member.
     pub subject: Option<String>,
-    /// The operation's id; empty for what the agent does by itself.
+    /// The operation ID. Empty for actions that the agent initiated.
     pub operation: String,
 }
 
-/// What the fake database can do.
+/// The capabilities of the fake database image.
 #[derive(Clone, Debug)]
 pub struct FakeImage {
-    /// Its manifest.
+    /// The image's manifest.
     pub manifest: Manifest,
-    /// The verbs that it has.
+    /// The verbs that the image implements.
     pub verbs: BTreeSet<Verb>,
 }
 
 impl FakeImage {
-    /// The fake database of `dev/images`, with the engine (or the agents) electing.
+    /// Loads the fake image from `dev/images` with the given election mode.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the embedded manifest cannot be parsed.
     pub fn new(elections: Elections) -> Result<Self, Box<dyn std::error::Error + Send + Sync>> {
         let text = match elections {
             Elections::Agent => include_str!("../../../../dev/images/fake-led/db/manifest.yaml"),
@@ -144,19 +148,19 @@ impl FakeImage {
     }
 }
 
-/// Every member of every fake database. Clones are the same members.
+/// The members of all fake databases. Clones share the same state.
 #[derive(Clone)]
 pub struct FakeMembers(Arc<Mutex<State>>);
 
 pub(crate) struct State {
     image: FakeImage,
     groups: Groups,
-    agents: BTreeMap<Place, Agent>,
+    agents: BTreeMap<PodKey, Agent>,
     volumes: BTreeMap<String, Volume>,
     misbehaviours: Vec<(String, Verb, Misbehaviour, u32)>,
-    cut_off: BTreeSet<Place>,
+    cut_off: BTreeSet<PodKey>,
     manifest: Option<Value>,
-    deeds: Vec<Done>,
+    deeds: Vec<ActionRecord>,
     violations: Vec<String>,
     boots: u64,
     incarnations: u64,
@@ -164,7 +168,7 @@ pub(crate) struct State {
 }
 
 impl FakeMembers {
-    /// Members of databases of this image.
+    /// Creates an empty set of members that will run `image`.
     pub fn new(image: FakeImage) -> Self {
         Self(Arc::new(Mutex::new(State {
             image,
@@ -182,7 +186,11 @@ impl FakeMembers {
         })))
     }
 
-    /// `GET /v1/status`, or the newest line of `GET /v1/watch`.
+    /// Simulates `GET /v1/status`, or the latest line of `GET /v1/watch`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the agent is unreachable.
     pub fn status(&self, namespace: &str, pod: &str) -> Result<MemberStatus, AgentError> {
         let state = self.state();
         state
@@ -190,7 +198,11 @@ impl FakeMembers {
             .map(|agent| state.report(agent))
     }
 
-    /// `PUT /v1/view`: the generation now held.
+    /// Simulates `PUT /v1/view` and returns the generation of the stored view.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the agent is unreachable, or the view is invalid, stale or for another cluster.
     pub fn put_view(
         &self,
         namespace: &str,
@@ -199,10 +211,14 @@ impl FakeMembers {
     ) -> Result<u64, AgentError> {
         let mut state = self.state();
         state.reachable(namespace, pod)?;
-        state.take_view(&(namespace.to_owned(), pod.to_owned()), view)
+        state.accept_view(&(namespace.to_owned(), pod.to_owned()), view)
     }
 
-    /// `POST /v1/operations`.
+    /// Simulates `POST /v1/operations`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the agent is unreachable or rejects the request, or the response is lost.
     pub fn operate(
         &self,
         namespace: &str,
@@ -214,7 +230,11 @@ impl FakeMembers {
         state.operate(&(namespace.to_owned(), pod.to_owned()), request)
     }
 
-    /// `GET /v1/operations/{id}`; `None` is 404.
+    /// Simulates `GET /v1/operations/{id}`. `None` corresponds to 404.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the agent is unreachable.
     pub fn operation(
         &self,
         namespace: &str,
@@ -226,7 +246,11 @@ impl FakeMembers {
         Ok(state.journal(agent).get(id).cloned())
     }
 
-    /// `GET /v1/manifest`: the document with `manifest` and `verbs`.
+    /// Simulates `GET /v1/manifest`, which returns `manifest` and `verbs`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the agent is unreachable or [`Self::set_manifest`] configured an error.
     pub fn manifest(&self, namespace: &str, pod: &str) -> Result<Value, AgentError> {
         let state = self.state();
         state.reachable(namespace, pod)?;
@@ -242,25 +266,24 @@ impl FakeMembers {
         }
     }
 
-    /// What `GET /v1/manifest` answers from now on: a document, or `{"error": …}` for a refusal
-    /// with 422.
+    /// Overrides the response to `GET /v1/manifest`. `{"error": …}` produces a 422 response.
     pub fn set_manifest(&self, answer: Value) {
         self.state().manifest = Some(answer);
     }
 
-    /// The next `times` calls of a verb on a member go wrong.
+    /// Injects a fault into the next `times` calls of `verb` on `member`.
     pub fn misbehave(&self, member: &str, verb: Verb, how: Misbehaviour, times: u32) {
         self.state()
             .misbehaviours
             .push((member.to_owned(), verb, how, times));
     }
 
-    /// Ends every misbehaviour.
+    /// Removes all injected verb faults.
     pub fn behave(&self) {
         self.state().misbehaviours.clear();
     }
 
-    /// Nobody reaches the member's agent any more; its engine goes on.
+    /// Makes the member's agent unreachable. The engine keeps running.
     pub fn cut_off(&self, namespace: &str, pod: &str) {
         self.state()
             .cut_off
@@ -274,7 +297,7 @@ impl FakeMembers {
             .remove(&(namespace.to_owned(), pod.to_owned()));
     }
 
-    /// The engine of a member ends by itself; its agent starts it again at the next step.
+    /// Crashes a member's engine. The agent restarts it in the next step.
     pub fn crash_engine(&self, namespace: &str, pod: &str) {
         self.state().crash(&(namespace.to_owned(), pod.to_owned()));
     }
@@ -288,21 +311,24 @@ impl FakeMembers {
             .foreign = true;
     }
 
-    /// Empties a volume, as when a file system is made anew: stamp, view, journal and data are
-    /// gone.
+    /// Simulates reformatting a volume, which erases the stamp, view, journal and data.
     pub fn wipe_volume(&self, volume: &str) {
         self.state()
             .volumes
             .insert(volume.to_owned(), Volume::default());
     }
 
-    /// A client writes: goes to the group's leader, or to any member when the group has none. Fails
-    /// when no majority is there.
+    /// Simulates a client write to the leader, or to any member of a leaderless engine.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the cluster is not bootstrapped, has no running member, or lacks a required leader
+    /// or quorum.
     pub fn write(&self, cluster_uid: &str, key: &str, value: &str) -> Result<(), String> {
         self.state().write(cluster_uid, key, value)
     }
 
-    /// What a member's volume holds of the clients' data.
+    /// The client data on a member's volume.
     pub fn read(&self, namespace: &str, pod: &str) -> BTreeMap<String, String> {
         let state = self.state();
         let agent = state.agents.get(&(namespace.to_owned(), pod.to_owned()));
@@ -312,25 +338,27 @@ impl FakeMembers {
         data.map(|data| data.records.clone()).unwrap_or_default()
     }
 
-    /// The engine's own member list of a cluster: members' ids, whichever group.
+    /// The IDs of the members that the engine counts in any group of the cluster.
     pub fn joined(&self, cluster_uid: &str) -> BTreeSet<String> {
         self.state().groups.joined(cluster_uid)
     }
 
-    /// Everything that agents did, oldest first.
-    pub fn deeds(&self) -> Vec<Done> {
+    /// All actions that agents performed, oldest first.
+    pub fn deeds(&self) -> Vec<ActionRecord> {
         self.state().deeds.clone()
     }
 
-    /// How often a member did something; every member for an empty name.
+    /// Counts how often `member` performed an action. An empty `member` selects all members.
     pub fn count(&self, member: &str, act: &str) -> usize {
         let state = self.state();
-        let hits = |deed: &&Done| (member.is_empty() || deed.member == member) && deed.act == act;
+        let hits = |action: &&ActionRecord| {
+            (member.is_empty() || action.member == member) && action.act == act
+        };
         state.deeds.iter().filter(hits).count()
     }
 
-    /// What would have harmed a real cluster: a second founding, a lost majority, two leaders, data
-    /// that went without leaving.
+    /// The events that would have harmed a real cluster: a second bootstrap, quorum loss, two
+    /// leaders, or deletion of the data of a member that had not left.
     pub fn violations(&self) -> Vec<String> {
         self.state().violations.clone()
     }
@@ -347,10 +375,10 @@ impl Workload for FakeMembers {
 
     fn ready(&mut self, pod: &Pod) -> bool {
         let state = self.state();
-        let place = (pod.namespace().unwrap_or_default(), pod.name_any());
+        let pod_key = (pod.namespace().unwrap_or_default(), pod.name_any());
         state
             .agents
-            .get(&place)
+            .get(&pod_key)
             .is_some_and(|agent| agent.inspection || state.is_ready(agent))
     }
 
@@ -370,15 +398,15 @@ impl Workload for FakeMembers {
 
 impl State {
     fn reachable(&self, namespace: &str, pod: &str) -> Result<&Agent, AgentError> {
-        let place = (namespace.to_owned(), pod.to_owned());
-        match self.agents.get(&place) {
-            Some(agent) if !self.cut_off.contains(&place) => Ok(agent),
+        let pod_key = (namespace.to_owned(), pod.to_owned());
+        match self.agents.get(&pod_key) {
+            Some(agent) if !self.cut_off.contains(&pod_key) => Ok(agent),
             _ => Err(AgentError::Unreachable),
         }
     }
 
     fn record(&mut self, member: &str, act: &str, subject: Option<&str>, operation: &str) {
-        self.deeds.push(Done {
+        self.deeds.push(ActionRecord {
             number: self.deeds.len() as u64 + 1,
             member: member.to_owned(),
             act: act.to_owned(),
@@ -387,12 +415,12 @@ impl State {
         });
     }
 
-    /// The misbehaviour of this call, which it uses up.
+    /// Consumes and returns the fault to inject into this call, if any.
     fn misbehaviour(&mut self, member: &str, verb: Verb) -> Option<Misbehaviour> {
         let index = self
             .misbehaviours
             .iter()
-            .position(|(who, what, _, times)| who == member && *what == verb && *times > 0)?;
+            .position(|(target, what, _, times)| target == member && *what == verb && *times > 0)?;
         let (_, _, how, times) = &mut self.misbehaviours[index];
         *times -= 1;
         Some(*how)

@@ -1,7 +1,6 @@
-//! Operations: the journal, and what each act does to the fake engine.
+//! The operation journal and the effect of each operation on the fake engine.
 //!
-//! Invariant: an operation that is done is never carried out again; asking for it again answers its
-//! report.
+//! Invariant: a successful operation never runs again. Repeating the request returns its report.
 
 use backlot_member::operation::{self, Calls, Verdict};
 use backlot_standard::operation::{Act, OperationReport, OperationRequest, OperationState};
@@ -14,7 +13,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 use super::agent::{Data, GroupId, Phase};
-use super::{AgentError, Misbehaviour, Place, State};
+use super::{AgentError, Misbehaviour, PodKey, State};
 
 /// Outcome of one call of a verb.
 type Outcome = (Exit, VerbResult);
@@ -22,10 +21,10 @@ type Outcome = (Exit, VerbResult);
 impl State {
     pub(super) fn operate(
         &mut self,
-        place: &Place,
+        pod_key: &PodKey,
         request: &OperationRequest,
     ) -> Result<OperationReport, AgentError> {
-        let Some(agent) = self.agents.get(place) else {
+        let Some(agent) = self.agents.get(pod_key) else {
             return Err(AgentError::Unreachable);
         };
         let view = agent.view.as_ref();
@@ -48,37 +47,37 @@ impl State {
             exit: None,
             result: VerbResult::default(),
         };
-        self.write_report(place, report);
+        self.write_report(pod_key, report);
         let misbehaviour = match request.act {
             Act::Verb(verb) => self.misbehaviour(&member, verb),
             Act::Restart | Act::Stop => None,
         };
         match misbehaviour {
-            Some(Misbehaviour::Hang) => self.work(place, request, None),
-            Some(Misbehaviour::Slow(steps)) => self.work(place, request, Some(steps)),
+            Some(Misbehaviour::Hang) => self.work(pod_key, request, None),
+            Some(Misbehaviour::Slow(steps)) => self.work(pod_key, request, Some(steps)),
             Some(Misbehaviour::Lie) => {
-                self.conclude(place, &request.id, (Exit::Done, VerbResult::default()));
+                self.conclude(pod_key, &request.id, (Exit::Done, VerbResult::default()));
             }
-            other => self.call(place, request, other),
+            other => self.call(pod_key, request, other),
         }
-        self.look(place);
+        self.reconcile(pod_key);
         if misbehaviour == Some(Misbehaviour::LoseReply) {
             return Err(AgentError::Lost);
         }
-        self.read_report(place, &request.id)
+        self.read_report(pod_key, &request.id)
             .ok_or(AgentError::Unreachable)
     }
 
-    fn work(&mut self, place: &Place, request: &OperationRequest, steps: Option<u32>) {
-        if let Some(agent) = self.agents.get_mut(place) {
+    fn work(&mut self, pod_key: &PodKey, request: &OperationRequest, steps: Option<u32>) {
+        if let Some(agent) = self.agents.get_mut(pod_key) {
             agent.working.push((request.clone(), steps));
         }
-        self.touch(place);
+        self.touch(pod_key);
     }
 
-    /// Goes on with operations that are at work; whether anything changed.
-    pub(super) fn advance_operations(&mut self, place: &Place) -> bool {
-        let Some(agent) = self.agents.get_mut(place) else {
+    /// Advances the running operations. Returns whether anything changed.
+    pub(super) fn advance_operations(&mut self, pod_key: &PodKey) -> bool {
+        let Some(agent) = self.agents.get_mut(pod_key) else {
             return false;
         };
         let mut due = vec![];
@@ -100,7 +99,7 @@ impl State {
                 Act::Verb(verb) => {
                     let member = self
                         .agents
-                        .get(place)
+                        .get(pod_key)
                         .map(|agent| agent.member.clone())
                         .unwrap_or_default();
                     self.misbehaviour(&member, verb)
@@ -108,21 +107,21 @@ impl State {
                 }
                 Act::Restart | Act::Stop => None,
             };
-            self.call(place, &request, misbehaviour);
+            self.call(pod_key, &request, misbehaviour);
         }
         changed
     }
 
     fn call(
         &mut self,
-        place: &Place,
+        pod_key: &PodKey,
         request: &OperationRequest,
         misbehaviour: Option<Misbehaviour>,
     ) {
         let failed = |exit: Exit, code: &str| {
             let error = VerbError {
                 code: code.to_owned(),
-                message: "the fake engine was told to".to_owned(),
+                message: "injected fault".to_owned(),
             };
             (
                 exit,
@@ -133,10 +132,10 @@ impl State {
             )
         };
         let outcome = match misbehaviour {
-            Some(Misbehaviour::Hang) => return self.work(place, request, None),
+            Some(Misbehaviour::Hang) => return self.work(pod_key, request, None),
             Some(Misbehaviour::Garbage) => failed(Exit::Unknown, "ResultUnparsable"),
             Some(Misbehaviour::Crash) => {
-                self.crash(place);
+                self.crash(pod_key);
                 failed(Exit::Unknown, "EngineGone")
             }
             Some(Misbehaviour::Fail) => failed(Exit::Failed, "Fault"),
@@ -150,14 +149,14 @@ impl State {
                 outcome
             }
             Some(Misbehaviour::LoseReply | Misbehaviour::Slow(_) | Misbehaviour::Lie) | None => {
-                match self.carry_out(place, request) {
+                match self.execute(pod_key, request) {
                     Some(outcome) => outcome,
                     None => return,
                 }
             }
         };
         let attempts = self
-            .read_report(place, &request.id)
+            .read_report(pod_key, &request.id)
             .map_or(0, |report| report.attempts)
             + 1;
         let calls = Calls {
@@ -166,18 +165,18 @@ impl State {
             long: Some(0),
         };
         let again = matches!(operation::judge(outcome.0, None, calls), Verdict::Again(_));
-        self.conclude(place, &request.id, outcome);
+        self.conclude(pod_key, &request.id, outcome);
         if again {
-            if let Some(mut report) = self.read_report(place, &request.id) {
+            if let Some(mut report) = self.read_report(pod_key, &request.id) {
                 report.state = OperationState::Running;
-                self.write_report(place, report);
+                self.write_report(pod_key, report);
             }
-            self.work(place, request, Some(0));
+            self.work(pod_key, request, Some(0));
         }
     }
 
-    fn conclude(&mut self, place: &Place, id: &str, (exit, result): Outcome) {
-        let Some(mut report) = self.read_report(place, id) else {
+    fn conclude(&mut self, pod_key: &PodKey, id: &str, (exit, result): Outcome) {
+        let Some(mut report) = self.read_report(pod_key, id) else {
             return;
         };
         report.attempts += 1;
@@ -188,25 +187,25 @@ impl State {
             OperationState::Failed
         };
         report.result = result;
-        self.write_report(place, report);
-        self.touch(place);
+        self.write_report(pod_key, report);
+        self.touch(pod_key);
     }
 
-    fn read_report(&self, place: &Place, id: &str) -> Option<OperationReport> {
-        self.journal(self.agents.get(place)?).remove(id)
+    fn read_report(&self, pod_key: &PodKey, id: &str) -> Option<OperationReport> {
+        self.journal(self.agents.get(pod_key)?).remove(id)
     }
 
-    fn write_report(&mut self, place: &Place, report: OperationReport) {
-        let Some(agent) = self.agents.get(place) else {
+    fn write_report(&mut self, pod_key: &PodKey, report: OperationReport) {
+        let Some(agent) = self.agents.get(pod_key) else {
             return;
         };
         let volume = self.volumes.entry(agent.volume.clone()).or_default();
         volume.journal.insert(report.id.clone(), report);
     }
 
-    /// Carries an act out; `None` when it goes on in the background.
-    fn carry_out(&mut self, place: &Place, request: &OperationRequest) -> Option<Outcome> {
-        let agent = self.agents.get(place)?.clone();
+    /// Executes an operation. Returns `None` if it continues in the background.
+    fn execute(&mut self, pod_key: &PodKey, request: &OperationRequest) -> Option<Outcome> {
+        let agent = self.agents.get(pod_key)?.clone();
         let id = agent.group()?;
         let subject = request
             .subject
@@ -217,12 +216,17 @@ impl State {
             Act::Restart => "restart",
             Act::Stop => "stop",
         };
-        if self.agents.get_mut(place)?.begun.insert(request.id.clone()) {
+        if self
+            .agents
+            .get_mut(pod_key)?
+            .begun
+            .insert(request.id.clone())
+        {
             self.record(&agent.member, name, request.subject.as_deref(), &request.id);
         }
         let outcome = match request.act {
             Act::Verb(Verb::Found) | Act::Restart | Act::Stop => {
-                let agent = self.agents.get_mut(place)?;
+                let agent = self.agents.get_mut(pod_key)?;
                 agent.held &= request.act == Act::Stop;
                 agent.orders.push((request.clone(), false));
                 return None;
@@ -243,22 +247,22 @@ impl State {
         Some(outcome)
     }
 
-    /// Founds the group of a running engine, once.
-    pub(super) fn found(&mut self, place: &Place) -> Option<()> {
-        let agent = self.agents.get(place)?;
+    /// Bootstraps the group of a running engine. Repeating the call has no effect.
+    pub(super) fn found(&mut self, pod_key: &PodKey) -> Option<()> {
+        let agent = self.agents.get(pod_key)?;
         let group = self.groups.0.entry(agent.group()?).or_default();
-        let founded = group.has(&agent.member);
-        if !founded {
-            if group.foundings > 0 {
+        let bootstrapped = group.has(&agent.member);
+        if !bootstrapped {
+            if group.bootstraps > 0 {
                 self.violations.push(format!(
-                    "{} founded a group that was founded before",
+                    "{} bootstrapped a group that was already bootstrapped",
                     agent.member
                 ));
             }
-            group.foundings += 1;
+            group.bootstraps += 1;
             group.members.clear();
         }
-        let history = group.foundings;
+        let history = group.bootstraps;
         let (engine_id, _) = group.add(&agent.member);
         let volume = self.volumes.get_mut(&agent.volume)?;
         volume.data.get_or_insert(Data {
@@ -269,17 +273,21 @@ impl State {
             engine_id: Some(engine_id),
         };
         let report = volume.journal.get_mut(&agent.orders.first()?.0.id)?;
-        (_, report.result) = done(!founded, &output);
+        (_, report.result) = done(!bootstrapped, &output);
         self.run_engines();
         Some(())
     }
 
-    /// Ends the oldest order, as done or with why it cannot be.
-    pub(super) fn finish_order(&mut self, place: &Place, refused: Option<Blocked>) -> Option<()> {
-        let agent = self.agents.get_mut(place)?;
+    /// Completes the oldest lifecycle operation, as failed if `refused` is set.
+    pub(super) fn finish_order(
+        &mut self,
+        pod_key: &PodKey,
+        refused: Option<Blocked>,
+    ) -> Option<()> {
+        let agent = self.agents.get_mut(pod_key)?;
         let (request, _) = agent.orders.remove(0);
         agent.held |= request.act == Act::Stop;
-        let mut result = self.read_report(place, &request.id)?.result;
+        let mut result = self.read_report(pod_key, &request.id)?.result;
         let mut exit = Exit::Done;
         if let Some(Blocked { reason, message }) = refused {
             self.violations.push(message.clone());
@@ -291,7 +299,7 @@ impl State {
         } else {
             result.changed |= request.act != Act::Verb(Verb::Found);
         }
-        self.conclude(place, &request.id, (exit, result));
+        self.conclude(pod_key, &request.id, (exit, result));
         Some(())
     }
 
@@ -352,12 +360,12 @@ impl State {
     }
 
     fn can_change_members(&self, id: &GroupId) -> bool {
-        let founded = self
+        let bootstrapped = self
             .groups
             .0
             .get(id)
-            .is_some_and(|group| group.foundings > 0);
-        founded && (!self.image.manifest.membership.quorum || self.has_majority(id, &[]))
+            .is_some_and(|group| group.bootstraps > 0);
+        bootstrapped && (!self.image.manifest.membership.quorum || self.has_majority(id, &[]))
     }
 
     fn can_disrupt(&self, id: &GroupId, request: &OperationRequest) -> Outcome {
@@ -389,20 +397,20 @@ impl State {
         (exit, VerbResult { blockers, ..result })
     }
 
-    pub(super) fn stop(&mut self, place: &Place, why: &str) -> Option<()> {
-        let id = self.agents.get(place)?.group();
+    pub(super) fn stop(&mut self, pod_key: &PodKey, why: &str) -> Option<()> {
+        let id = self.agents.get(pod_key)?.group();
         if let Some(id) = id {
-            self.watch_majority(place, &id, why);
+            self.check_quorum(pod_key, &id, why);
         }
         self.agents
-            .get_mut(place)?
+            .get_mut(pod_key)?
             .stop(Phase::Stopped, 0, self.clock);
         self.run_engines();
         Some(())
     }
 
-    fn watch_majority(&mut self, place: &Place, id: &GroupId, how: &str) {
-        let Some(member) = self.agents.get(place).map(|agent| agent.member.clone()) else {
+    fn check_quorum(&mut self, pod_key: &PodKey, id: &GroupId, how: &str) {
+        let Some(member) = self.agents.get(pod_key).map(|agent| agent.member.clone()) else {
             return;
         };
         let several = self

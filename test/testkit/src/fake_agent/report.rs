@@ -1,6 +1,6 @@
-//! What an agent reports: role, health, status.
+//! The role, health and status that a fake agent reports.
 //!
-//! Invariant: what is not known now is absent, never a default.
+//! Invariant: unknown values are omitted, never defaulted.
 
 use std::collections::BTreeMap;
 
@@ -17,11 +17,11 @@ use backlot_standard::status::{AgentBuild, ConfigStatus, EngineStatus, MemberSta
 use super::State;
 use super::agent::{Agent, Phase};
 
-/// Operations that a status shows at most beside those at work.
+/// Maximum number of finished operations in a status.
 const SHOWN_OPERATIONS: usize = 8;
 
 impl State {
-    /// An engine that has accounts takes all that its view names.
+    /// Reports every account in the view as applied, if the image supports accounts.
     fn accounts(&self, agent: &Agent) -> Option<AppliedAccounts> {
         self.image.manifest.accounts.as_ref()?;
         let named = agent.view.as_ref()?.accounts.iter();
@@ -39,7 +39,7 @@ impl State {
     }
 
     fn health(&self, agent: &Agent) -> Option<HealthOutput> {
-        if agent.phase != Phase::Running || agent.blind.1 {
+        if agent.phase != Phase::Running || agent.poll_failed.1 {
             return None;
         }
         let id = agent.group()?;
@@ -65,7 +65,7 @@ impl State {
     }
 
     pub(super) fn role(&self, agent: &Agent) -> Option<RoleOutput> {
-        if agent.phase != Phase::Running || agent.blind.0 {
+        if agent.phase != Phase::Running || agent.poll_failed.0 {
             return None;
         }
         let group = self.groups.0.get(&agent.group()?);
@@ -158,7 +158,7 @@ impl State {
     }
 }
 
-/// An engine is at once what its link says, and has nothing that a seed would discard.
+/// Reports the link as applied immediately, with no data that seeding would discard.
 fn link(agent: &Agent) -> Option<LinkReport> {
     let view = agent.view.as_ref()?.link.clone()?;
     Some(LinkReport {

@@ -1,8 +1,7 @@
-//! The garbage collector: ownership, and deletions in the foreground or that leave orphans.
+//! The garbage collector, including foreground and orphan deletion.
 //!
-//! Invariant: an owner is found by kind, name and UID in the object's own namespace or
-//! cluster-wide; one that is not found is absent, so references across namespaces get their objects
-//! deleted, as in a real cluster.
+//! Invariant: an owner is looked up by kind, name and UID, in the dependent's namespace or at
+//! cluster scope. As in a real cluster, an object whose owner is in another namespace is deleted.
 
 use serde_json::{Value, json};
 
@@ -19,7 +18,7 @@ impl<W: Workload> Cluster<W> {
         Ok(())
     }
 
-    /// Deletes an object all of whose owners are gone, or are waiting for it to go.
+    /// Deletes an object if each of its owners is deleted or waits for it in a foreground deletion.
     fn collect(&self, object: &Stored, all: &[Stored]) -> Result<(), Refused> {
         let metadata = &object.object["metadata"];
         let references = metadata["ownerReferences"]
@@ -46,7 +45,7 @@ impl<W: Workload> Cluster<W> {
         )
     }
 
-    /// Ends the deletion of an owner that was to wait for its dependents, or to leave them.
+    /// Completes the foreground or orphan deletion of an owner.
     fn finish_owner(&self, object: &Stored, all: &[Stored]) -> Result<(), Refused> {
         let metadata = &object.object["metadata"];
         if metadata["deletionTimestamp"].is_null() {

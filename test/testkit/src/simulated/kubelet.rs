@@ -1,7 +1,7 @@
-//! The kubelets: start pods, report what the workload says, end pods.
+//! Simulated kubelets that start pods, report their status and terminate them.
 //!
-//! Invariant: a pod ends only after its workload was told to stop; a silent node's kubelet does
-//! nothing at all.
+//! Invariant: a pod terminates only after its workload was asked to stop. The kubelet of an
+//! unreachable node does nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +15,7 @@ use super::{
 };
 use crate::api_server::Refused;
 
-/// Seconds that a pod tolerates a silent node when it says nothing else.
+/// Default number of seconds for which a pod tolerates an unreachable node.
 const TOLERATION_SECONDS: i64 = 300;
 
 impl<W: Workload> Cluster<W> {
@@ -27,7 +27,7 @@ impl<W: Workload> Cluster<W> {
                 continue;
             }
             if self.down.contains_key(&node) {
-                self.suspect(&pod, &node)?;
+                self.handle_unreachable(&pod, &node)?;
             } else if is_deleting(&pod) {
                 self.end(&pod)?;
             } else if !is_finished(&pod) {
@@ -37,7 +37,7 @@ impl<W: Workload> Cluster<W> {
         Ok(())
     }
 
-    /// Pods whose object is gone or was replaced.
+    /// Stops the workloads whose Pod object was deleted or replaced.
     fn stop_removed(&mut self) {
         let mut gone = vec![];
         for ((namespace, name), running) in &self.running {
@@ -55,7 +55,7 @@ impl<W: Workload> Cluster<W> {
     fn run(&mut self, pod: &Pod) -> Result<(), Refused> {
         let key = (pod.namespace().unwrap_or_default(), pod.name_any());
         if !self.running.contains_key(&key) {
-            return match self.obstacle(pod) {
+            return match self.waiting_reason(pod) {
                 Some((reason, message)) => self.report_waiting(pod, reason, &message),
                 None => self.start(pod),
             };
@@ -73,8 +73,8 @@ impl<W: Workload> Cluster<W> {
         }
     }
 
-    /// What keeps the pod from starting.
-    fn obstacle(&self, pod: &Pod) -> Option<(&'static str, String)> {
+    /// The waiting reason and message if the pod cannot start.
+    fn waiting_reason(&self, pod: &Pod) -> Option<(&'static str, String)> {
         let namespace = pod.namespace().unwrap_or_default();
         for (_, name) in claims(pod) {
             let claim: Option<PersistentVolumeClaim> = self.server.get(&namespace, &name);
@@ -173,11 +173,11 @@ impl<W: Workload> Cluster<W> {
             .insert((namespace.clone(), name.clone()), running);
         let again = phase(pod) == "Running";
         self.report_running(pod, Some(&address), false, restarts(pod) + i64::from(again))?;
-        self.tell_started(&namespace, &name);
+        self.notify_started(&namespace, &name);
         Ok(())
     }
 
-    fn tell_started(&mut self, namespace: &str, name: &str) {
+    fn notify_started(&mut self, namespace: &str, name: &str) {
         let Some(pod) = self.server.get::<Pod>(namespace, name) else {
             return;
         };
@@ -198,7 +198,7 @@ impl<W: Workload> Cluster<W> {
         };
         self.workload.stopped(namespace, name);
         self.report_running(&pod, None, false, restarts(&pod) + 1)?;
-        self.tell_started(namespace, name);
+        self.notify_started(namespace, name);
         Ok(())
     }
 
@@ -220,8 +220,8 @@ impl<W: Workload> Cluster<W> {
         )
     }
 
-    /// What the control plane does about a pod on a silent node.
-    fn suspect(&mut self, pod: &Pod, node: &str) -> Result<(), Refused> {
+    /// Marks a pod on an unreachable node as not ready, and evicts it when its toleration expires.
+    fn handle_unreachable(&mut self, pod: &Pod, node: &str) -> Result<(), Refused> {
         let (namespace, name) = (pod.namespace().unwrap_or_default(), pod.name_any());
         if is_ready(pod) {
             let condition = json!({"type": "Ready", "status": "False", "reason": "NodeNotReady", "message": "",
@@ -238,11 +238,11 @@ impl<W: Workload> Cluster<W> {
             .map(|toleration| toleration.toleration_seconds)
             .next()
             .unwrap_or(Some(TOLERATION_SECONDS));
-        let silent = self
+        let unreachable_seconds = self
             .down
             .get(node)
             .map_or(0, |since| self.server.now().as_second() - since.as_second());
-        let over = tolerated.is_some_and(|seconds| silent >= seconds);
+        let over = tolerated.is_some_and(|seconds| unreachable_seconds >= seconds);
         if over && !is_deleting(pod) {
             self.delete(
                 &path(&namespace, "pods", &name),

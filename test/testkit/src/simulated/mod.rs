@@ -1,9 +1,7 @@
-//! A simulated cluster around the in-memory API server: scheduler, provisioner, kubelets and the
-//! controllers that act beside an operator, each one step at a time.
+//! A simulated scheduler, provisioner, kubelets and controllers for the in-memory API server.
 //!
-//! Invariant: deterministic. [`Cluster::step`] lets every controller look at every object once, in
-//! a fixed order; nothing happens between steps. Failures are switched on by tests, never by
-//! chance.
+//! Invariant: the simulation is deterministic. [`Cluster::step`] runs each controller once in a
+//! fixed order, and nothing happens between steps. Failures occur only when a test enables them.
 
 mod budgets;
 mod endpoints;
@@ -23,33 +21,31 @@ use serde_json::{Value, json};
 
 use crate::api_server::{ApiServer, Refused};
 
-/// What runs in the cluster's pods. Every method has a default, so `()` is a workload that is
-/// always ready.
+/// The workload in the cluster's pods. `()` uses the default methods and is always ready.
 pub trait Workload: Send {
-    /// The pod's containers start, for the first time or again.
+    /// Called when the pod's containers start or restart.
     fn started(&mut self, _started: &Started) {}
     /// Whether the pod's readiness probe succeeds now.
     fn ready(&mut self, _pod: &Pod) -> bool {
         true
     }
-    /// The exit code of a pod that runs to its end; asked at each step until it is there.
+    /// The exit code if the pod has completed. Polled in each step.
     fn finished(&mut self, _pod: &Pod) -> Option<i32> {
         None
     }
-    /// The address of a pod that is about to start, for the first time; the cluster's own choice
-    /// when there is none.
+    /// The IP address for a pod that is about to start. `None` lets the cluster allocate one.
     fn address(&mut self, _pod: &Pod) -> Option<String> {
         None
     }
-    /// Asks a pod that is being deleted to end; asked at each step until it has ended.
+    /// Asks a terminating pod to stop and returns whether it has. Called in each step until true.
     fn stop(&mut self, _pod: &Pod) -> bool {
         true
     }
-    /// The pod's containers have ended, or are to end now.
+    /// Called when the pod's containers have terminated or must be killed.
     fn stopped(&mut self, _namespace: &str, _pod: &str) {}
-    /// A volume and everything on it is gone.
+    /// Called when a volume and its data are deleted.
     fn volume_deleted(&mut self, _volume: &str) {}
-    /// Time passes; whether anything changed by that.
+    /// Advances the workload by one step. Returns whether anything changed.
     fn step(&mut self) -> bool {
         false
     }
@@ -62,21 +58,21 @@ impl Workload for () {}
 pub struct Started {
     /// The pod with its address.
     pub pod: Pod,
-    /// Names of the persistent volumes by the name of the pod's volume.
+    /// Maps the pod's volume names to persistent volume names.
     pub volumes: BTreeMap<String, String>,
 }
 
-/// Failures of the cluster that tests switch on.
+/// Cluster failures that tests can enable.
 #[derive(Clone, Debug, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "independent switches")]
 pub struct Trouble {
     /// No volume is provisioned.
     pub provisioning: bool,
-    /// No volume grows.
+    /// No volume is expanded.
     pub resizing: bool,
     /// Images with these names cannot be pulled.
     pub unpullable: BTreeSet<String>,
-    /// Pods with these names never end.
+    /// Pods with these names never terminate.
     pub unstoppable: BTreeSet<String>,
     /// No pod is scheduled.
     pub scheduling: bool,
@@ -88,7 +84,7 @@ pub struct Trouble {
 pub struct Cluster<W: Workload = ()> {
     server: ApiServer,
     workload: W,
-    /// What goes wrong.
+    /// The enabled failures.
     pub trouble: Trouble,
     running: BTreeMap<(String, String), Running>,
     down: BTreeMap<String, Timestamp>,
@@ -101,7 +97,7 @@ struct Running {
     node: String,
 }
 
-/// The cluster did not come to rest.
+/// The cluster did not reach a steady state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Unsettled {
     /// Steps taken.
@@ -121,8 +117,12 @@ impl std::fmt::Display for Unsettled {
 impl std::error::Error for Unsettled {}
 
 impl<W: Workload> Cluster<W> {
-    /// A cluster of three nodes in three zones with the storage class `local`: node-bound,
-    /// expandable, the default.
+    /// Creates three nodes in three zones and the default storage class `local`, whose volumes are
+    /// node-local and expandable.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the API server rejects an object, for example because a node already exists.
     pub fn new(server: &ApiServer, workload: W) -> Result<Self, Refused> {
         let mut cluster = Self {
             server: server.clone(),
@@ -152,6 +152,10 @@ impl<W: Workload> Cluster<W> {
     }
 
     /// Adds a ready node.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the node already exists, or its name or zone is invalid.
     pub fn add_node(&mut self, name: &str, zone: &str) -> Result<(), Refused> {
         let labels = json!({"kubernetes.io/hostname": name, "topology.kubernetes.io/zone": zone});
         self.post(
@@ -166,7 +170,11 @@ impl<W: Workload> Cluster<W> {
         &mut self.workload
     }
 
-    /// Lets every controller act once; whether anything was stored or moved.
+    /// Runs every controller once. Returns whether an object or the workload changed.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the API server rejects a controller's write.
     pub fn step(&mut self) -> Result<bool, Refused> {
         let before = self.server.revision();
         let moved = self.workload.step();
@@ -181,7 +189,11 @@ impl<W: Workload> Cluster<W> {
         Ok(moved || self.server.revision() != before)
     }
 
-    /// Steps until nothing changes any more.
+    /// Steps until nothing changes and returns the number of steps.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a step fails, or with [`Unsettled`] after 100 steps.
     pub fn settle(&mut self) -> Result<u32, Box<dyn std::error::Error + Send + Sync>> {
         const LIMIT: u32 = 100;
         for steps in 0..LIMIT {
@@ -192,9 +204,12 @@ impl<W: Workload> Cluster<W> {
         Err(Box::new(Unsettled { steps: LIMIT }))
     }
 
-    /// The node falls silent: its pods' processes are dead, their objects stay as they are. Pods
-    /// get a deletion mark when they have been on it for longer than they tolerate by the server's
-    /// clock.
+    /// Makes a node unreachable and kills its workloads. The Pod objects remain, and are marked for
+    /// deletion when their toleration expires on the server's clock.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the node does not exist.
     pub fn fail_node(&mut self, name: &str) -> Result<(), Refused> {
         self.down.insert(name.to_owned(), self.server.now());
         let dead: Vec<(String, String)> = self
@@ -210,19 +225,31 @@ impl<W: Workload> Cluster<W> {
         self.report_node(name, "Unknown")
     }
 
-    /// The node is back; its pods start again at the next step, with new addresses.
+    /// Recovers a failed node. Its pods restart with new addresses in the next step.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the node does not exist.
     pub fn restore_node(&mut self, name: &str) -> Result<(), Refused> {
         self.down.remove(name);
         self.report_node(name, "True")
     }
 
-    /// The node is gone for good; volumes that are bound to it can be mounted nowhere.
+    /// Removes a node permanently. Its local volumes can no longer be mounted.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the node does not exist.
     pub fn lose_node(&mut self, name: &str) -> Result<(), Refused> {
         self.fail_node(name)?;
         self.server.delete::<Node>("", name, None)
     }
 
-    /// The containers of a pod end and start again, in the same pod with the same address.
+    /// Restarts the containers of a pod, which keeps its address.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the API server rejects the status update.
     pub fn restart_containers(&mut self, namespace: &str, pod: &str) -> Result<(), Refused> {
         self.restart(namespace, pod)
     }
@@ -255,7 +282,7 @@ impl<W: Workload> Cluster<W> {
         )
     }
 
-    /// Deletes exactly the object that was seen.
+    /// Deletes an object with a UID precondition. A missing object is not an error.
     fn delete(&self, path: &str, uid: &str, options: &Value) -> Result<(), Refused> {
         let mut options = options.clone();
         options["preconditions"] = json!({"uid": uid});

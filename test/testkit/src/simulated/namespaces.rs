@@ -1,4 +1,4 @@
-//! The namespace controller: empties namespaces that go.
+//! The namespace controller, which deletes the contents of terminating namespaces.
 
 use k8s_openapi::api::core::v1::Namespace;
 use kube::ResourceExt;

@@ -1,7 +1,7 @@
-//! The scheduler: gives pods a node.
+//! The scheduler, which assigns pods to nodes.
 //!
-//! It keeps to volumes that are bound to nodes, node selectors, cordons, required anti-affinity and
-//! hard spread constraints, and prefers nodes with the fewest pods of the same kind.
+//! It honors volume node affinity, node selectors, cordons, required anti-affinity and hard spread
+//! constraints. It prefers the node with the fewest matching pods.
 
 use std::collections::BTreeMap;
 
@@ -13,9 +13,9 @@ use serde_json::{Value, json};
 use super::{Cluster, Workload, claims, is_deleting, is_finished, node_name, path};
 use crate::api_server::{Refused, label_selector_matches};
 
-/// What a pod's claims demand.
+/// The scheduling constraints of a pod's claims.
 enum Volumes {
-    /// Any of these nodes' volumes; `None` = any node.
+    /// All claims are bound. Holds the eligible nodes, or `None` for any node.
     Bound(Option<Vec<String>>),
     /// Claims that wait for a node.
     Waiting(Vec<String>, Option<Vec<String>>),
@@ -123,7 +123,7 @@ impl<W: Workload> Cluster<W> {
         });
         match (waiting.is_empty(), unbound) {
             (false, _) => Volumes::Waiting(waiting, allowed),
-            // A node is chosen, the volume is being made.
+            // A node is selected, but the volume is still being provisioned.
             (true, true) => Volumes::Missing,
             (true, false) => Volumes::Bound(allowed),
         }
@@ -167,7 +167,8 @@ impl<W: Workload> Cluster<W> {
             .map(ResourceExt::name_any)
     }
 
-    /// The pod with its node, or the node that its claims wait on; `None` when neither is decided.
+    /// Returns the pod with its assigned node, or else the node selected for its claims. Returns
+    /// `None` if there is neither.
     fn with_assumed_node(&self, mut pod: Pod) -> Option<Pod> {
         if node_name(&pod).is_empty() {
             let namespace = pod.namespace().unwrap_or_default();
@@ -261,10 +262,10 @@ fn selects(pod: &Pod, node: &Node) -> bool {
         .all(|(key, value)| node.labels().get(key) == Some(value))
 }
 
-/// What a pod says about its neighbours.
+/// The anti-affinity and topology spread constraints of a pod.
 struct Spread {
-    /// (topology key, pods alike by the value of that key, largest allowed difference; 0 = no
-    /// neighbour at all).
+    /// Entries are (topology key, matching pods per domain, maximum skew). A skew of 0 means
+    /// required anti-affinity.
     hard: Vec<(String, BTreeMap<String, usize>, usize)>,
     alike: BTreeMap<String, usize>,
 }

@@ -1,6 +1,7 @@
-//! Provisioner, binder, resizer and the protection of volumes in use.
+//! Volume provisioning, binding, expansion and in-use protection.
 //!
-//! Invariant: a volume goes only when its claim is gone and its reclaim policy says Delete.
+//! Invariant: a volume is reclaimed only if its claim is deleted and its reclaim policy is
+//! `Delete`.
 
 use k8s_openapi::api::core::v1::{ObjectReference, PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::api::storage::v1::StorageClass;
@@ -11,7 +12,7 @@ use super::{Cluster, Workload, claims, is_deleting, is_finished, path};
 use crate::api_server::{Refused, parse_quantity};
 
 impl<W: Workload> Cluster<W> {
-    /// Binds claims to volumes, makes volumes, grows them.
+    /// Provisions, binds and expands volumes.
     pub(super) fn bind_volumes(&mut self) -> Result<(), Refused> {
         let claims: Vec<PersistentVolumeClaim> = self.server.list("");
         for claim in claims.iter().filter(|claim| !is_deleting(*claim)) {
@@ -39,7 +40,7 @@ impl<W: Workload> Cluster<W> {
     }
 
     fn bind(&mut self, claim: &PersistentVolumeClaim) -> Result<(), Refused> {
-        let wanted = claim
+        let desired = claim
             .spec
             .as_ref()
             .and_then(|spec| spec.volume_name.clone())
@@ -53,7 +54,7 @@ impl<W: Workload> Cluster<W> {
             reference.is_some_and(|reference| refers_to(reference, claim))
         };
         let free = |volume: &&PersistentVolume| {
-            volume.name_any() == wanted
+            volume.name_any() == desired
                 && volume
                     .spec
                     .as_ref()
@@ -61,7 +62,7 @@ impl<W: Workload> Cluster<W> {
         };
         let usable = volumes
             .iter()
-            .filter(|volume| wanted.is_empty() || volume.name_any() == wanted);
+            .filter(|volume| desired.is_empty() || volume.name_any() == desired);
         if let Some(volume) = usable
             .clone()
             .find(reserved)
@@ -69,7 +70,7 @@ impl<W: Workload> Cluster<W> {
         {
             return self.join(claim, volume);
         }
-        if wanted.is_empty() {
+        if desired.is_empty() {
             self.provision(claim)
         } else {
             Ok(())
@@ -140,7 +141,7 @@ impl<W: Workload> Cluster<W> {
         self.patch(&format!("{path}/status"), &json!({ "status": status }))
     }
 
-    /// A bound claim whose volume is gone is lost.
+    /// Marks a bound claim as `Lost` if its volume no longer exists.
     fn check_bound(&self, claim: &PersistentVolumeClaim) -> Result<(), Refused> {
         let name = claim
             .spec
@@ -170,7 +171,7 @@ impl<W: Workload> Cluster<W> {
         let present = capacity
             .and_then(|capacity| capacity.get("storage"))
             .map_or(0, |quantity| size(&quantity.0));
-        let wanted = requested(claim);
+        let desired = requested(claim);
         let class = claim
             .spec
             .as_ref()
@@ -178,7 +179,7 @@ impl<W: Workload> Cluster<W> {
             .unwrap_or_default();
         let class: Option<StorageClass> = self.server.get("", &class);
         let expandable = class.is_some_and(|class| class.allow_volume_expansion == Some(true));
-        if self.trouble.resizing || !expandable || size(&wanted) <= present {
+        if self.trouble.resizing || !expandable || size(&desired) <= present {
             return Ok(());
         }
         let volume = claim
@@ -186,7 +187,7 @@ impl<W: Workload> Cluster<W> {
             .as_ref()
             .and_then(|spec| spec.volume_name.clone())
             .unwrap_or_default();
-        let body = json!({"spec": {"capacity": {"storage": wanted}}});
+        let body = json!({"spec": {"capacity": {"storage": desired}}});
         self.patch(&format!("/api/v1/persistentvolumes/{volume}"), &body)?;
         let path = path(
             &claim.namespace().unwrap_or_default(),
@@ -195,11 +196,11 @@ impl<W: Workload> Cluster<W> {
         );
         self.patch(
             &format!("{path}/status"),
-            &json!({"status": {"capacity": {"storage": wanted}}}),
+            &json!({"status": {"capacity": {"storage": desired}}}),
         )
     }
 
-    /// Lets go of claims and volumes that nothing uses, and reclaims volumes.
+    /// Removes the protection finalizers of unused claims and volumes, and reclaims volumes.
     pub(super) fn release_volumes(&mut self) -> Result<(), Refused> {
         let pods = self.pods();
         let all: Vec<PersistentVolumeClaim> = self.server.list("");
@@ -307,7 +308,7 @@ fn reference(claim: &PersistentVolumeClaim) -> Value {
     })
 }
 
-/// Whether a volume is kept for this claim: by name, and by UID where the reference has one.
+/// Whether `reference` matches the claim by name and, if set, by UID.
 fn refers_to(reference: &ObjectReference, claim: &PersistentVolumeClaim) -> bool {
     reference.namespace == claim.namespace()
         && reference.name.as_deref() == Some(&claim.name_any())

@@ -1,15 +1,15 @@
-//! Comparing two answers: what may differ between two servers is taken out, everything else must be
-//! equal.
+//! Compares the responses of two servers, ignoring server-generated values.
 
 use std::collections::BTreeSet;
 
 use serde_json::{Map, Value, json};
 
-/// Where two answers differ, one line each.
+/// The differences between two responses, one per line.
 pub struct Differences(pub Vec<String>);
 
 impl Differences {
-    /// Compares a real answer with ours. `before` is what each server last said of the same object.
+    /// Compares a real response with the in-memory one. `before` holds each server's previous
+    /// response for the same object.
     pub fn between(expected: &(u16, Value), found: &(u16, Value), before: &(Value, Value)) -> Self {
         let mut lines = vec![];
         if expected.0 != found.0 {
@@ -46,15 +46,15 @@ impl std::fmt::Display for Differences {
     }
 }
 
-/// An answer without what two servers choose on their own.
+/// Removes server-generated values from a response.
 fn normal(answer: &Value) -> Value {
     let mut answer = answer.clone();
     if answer["kind"] == "Status" && answer["status"] == "Failure" {
         return failure(&answer);
     }
     if let Some(items) = answer.get_mut("items").and_then(Value::as_array_mut) {
-        // Controllers of a real cluster put objects of their own beside ours; generated names have
-        // no common order.
+        // Skip objects created by real controllers, and generated names, which sort differently on
+        // each server.
         items.retain(|item| {
             let metadata = &item["metadata"];
             metadata["name"] == "a" || metadata["name"] == "b"
@@ -64,10 +64,11 @@ fn normal(answer: &Value) -> Value {
     answer
 }
 
-/// Of a refusal: code, reason, whom it concerns, and which fields.
+/// Reduces an error response to its code, reason, object and invalid fields.
 fn failure(answer: &Value) -> Value {
     let details = &answer["details"];
-    // Depends on where the real server took the families from; the cause beside it says the same.
+    // The `spec.ipFamilies[1]` cause depends on how the real server defaulted the field, and
+    // duplicates another cause.
     let causes = details["causes"].as_array().into_iter().flatten();
     let causes = causes.filter(|cause| cause["field"] != "spec.ipFamilies[1]");
     let causes: BTreeSet<String> = causes
@@ -132,7 +133,7 @@ fn shorten_generated_name(map: &mut Map<String, Value>) {
     }
 }
 
-/// Managers with their fields, whatever their order and times.
+/// Maps managers to their fields, ignoring order and timestamps.
 fn managers(entries: &Value) -> Value {
     let entries = entries.as_array().into_iter().flatten().map(|entry| {
         let key = format!(
@@ -146,7 +147,7 @@ fn managers(entries: &Value) -> Value {
     Value::Object(entries.collect())
 }
 
-/// In a real server somebody owns these fields of conditions although they are null.
+/// Drops condition timestamps, which a real server tracks as owned even when they are null.
 fn drop_owned_nulls(fields: &mut Value) {
     if let Some(map) = fields.as_object_mut() {
         map.retain(|name, _| name != "f:lastProbeTime" && name != "f:lastTransitionTime");

@@ -1,9 +1,7 @@
-//! Random requests from a small vocabulary, so that they meet each other often: few names, few
-//! fields, few values.
+//! Generates random requests from few names, fields and values, so that requests often collide.
 //!
-//! Invariant: a sequence depends on its seed only. UIDs and revisions differ between servers; a
-//! request names them by what it wants of them (the present one, an old one, a wrong one) and each
-//! server gets its own.
+//! Invariant: a sequence depends only on its seed. UIDs and revisions differ between servers, so a
+//! request selects them symbolically (current, old or wrong) and they are resolved per server.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +12,7 @@ use serde_json::{Value, json};
 
 use super::kinds::{KINDS, small_map};
 
-/// A server.
+/// The server that receives a request.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Side {
     Real,
@@ -56,10 +54,10 @@ impl Request {
     }
 }
 
-/// What each server said of an object: (now, before).
+/// The responses for one object, oldest first: (real server, in-memory server).
 type Known = (Vec<Value>, Vec<Value>);
 
-/// Kinds by how often they come up.
+/// Indices into `KINDS`, repeated according to their weight.
 const WEIGHTS: &[usize] = &[0, 0, 0, 1, 2, 2, 3, 3, 4, 5, 6, 7, 8, 9, 9, 9, 9];
 
 pub struct Generator {
@@ -77,7 +75,7 @@ impl Generator {
         }
     }
 
-    /// What each server last said of the request's object.
+    /// Each server's latest response for the request's object.
     pub fn before(&self, request: &Request) -> (Value, Value) {
         let last = |list: &Vec<Value>| list.last().cloned().unwrap_or_default();
         self.known
@@ -87,7 +85,7 @@ impl Generator {
             })
     }
 
-    /// Remembers what the servers answered.
+    /// Records the responses of both servers.
     pub fn learn(&mut self, request: &Request, real: &Value, ours: &Value) {
         if real["metadata"]["uid"].is_string()
             && real["kind"] != "Scale"
@@ -113,8 +111,8 @@ impl Generator {
             46..52 => self.json_patch(index, name),
             52..76 => self.apply(index, name, ""),
             76..84 if kind.status => match roll {
-                // To a real server the status of an absent Service is a creation that it then
-                // refuses.
+                // A real server treats a status update of a missing Service as a creation and then
+                // rejects it.
                 _ if kind.name == "Service" => self.merge(index, name, "status"),
                 76..78 => self.replace(index, name, "status"),
                 78..81 => self.merge(index, name, "status"),
@@ -135,7 +133,7 @@ impl Generator {
         body: impl Fn(Side) -> Value,
     ) -> Request {
         let kind = &KINDS[index];
-        let dry = method != "GET" && (kind.tried_only || self.random.random_ratio(1, 15));
+        let dry = method != "GET" && (kind.dry_run_only || self.random.random_ratio(1, 15));
         let mut parameters: Vec<&str> = query.split('&').filter(|one| !one.is_empty()).collect();
         if dry {
             parameters.push("dryRun=All");
@@ -260,8 +258,8 @@ impl Generator {
     fn apply(&mut self, index: usize, name: String, subresource: &'static str) -> Request {
         let mut body = self.object(index, &name);
         if subresource == "status" {
-            // Metadata that is applied with a status is owned and not stored, until some later
-            // write stores what is left.
+            // A real server tracks ownership of metadata applied with a status, but does not store
+            // that metadata with this write.
             body["metadata"] = json!({ "name": name });
         }
         let manager = *["a1", "a2"].choose(&mut self.random).unwrap_or(&"a1");
@@ -282,8 +280,7 @@ impl Generator {
         }
         let replicas = self.random.random_range(0..5);
         let body = json!({"spec": {"replicas": replicas}});
-        // Only tried: to whom the field belongs after a scaling follows no rule that is worth
-        // copying.
+        // Use a dry run, because field ownership after scaling is not reproduced exactly.
         let query = "fieldManager=m1&dryRun=All";
         let mut request = self.request(index, name, "PATCH", "scale", query, |_| body.clone());
         request.content_type = "application/merge-patch+json";
@@ -295,8 +292,8 @@ impl Generator {
         let policy = *["", "", "Background", "Foreground", "Orphan"]
             .choose(&mut self.random)
             .unwrap_or(&"");
-        // The garbage collector of a real cluster ends these deletions at a time of its own.
-        let policy = if KINDS[index].tried_only {
+        // A real garbage collector completes these deletions at an unpredictable time.
+        let policy = if KINDS[index].dry_run_only {
             policy
         } else {
             policy
@@ -355,7 +352,8 @@ impl Generator {
     }
 }
 
-/// A status with a wrong type in its spec makes a real server forget every manager.
+/// Fixes the type of `spec.size` in a status update. A wrong type makes a real server drop all
+/// field managers.
 fn keep_spec_typed(body: &mut Value, subresource: &str) {
     if subresource == "status" && body["spec"]["size"].is_string() {
         body["spec"]["size"] = json!(1);

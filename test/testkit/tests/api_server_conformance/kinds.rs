@@ -1,11 +1,11 @@
-//! The kinds of the comparison: where they are, and bodies with a few fields and a few values.
+//! The kinds under comparison, with their paths and body generators.
 
 use rand::Rng as _;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use serde_json::{Map, Value, json};
 
-/// A kind that both servers are asked for.
+/// A kind that is tested on both servers.
 pub struct Kind {
     pub path: &'static str,
     pub plural: &'static str,
@@ -13,8 +13,8 @@ pub struct Kind {
     pub version: &'static str,
     pub status: bool,
     pub scale: bool,
-    /// Controllers of a real cluster change these by themselves: they are only tried, not stored.
-    pub tried_only: bool,
+    /// Whether to send only dry runs, because real controllers would modify stored objects.
+    pub dry_run_only: bool,
     pub body: fn(&mut StdRng) -> Map<String, Value>,
 }
 
@@ -27,7 +27,7 @@ pub const KINDS: &[Kind] = &[
         version: "v1",
         status: false,
         scale: false,
-        tried_only: false,
+        dry_run_only: false,
         body: config_map,
     },
     Kind {
@@ -37,7 +37,7 @@ pub const KINDS: &[Kind] = &[
         version: "v1",
         status: false,
         scale: false,
-        tried_only: false,
+        dry_run_only: false,
         body: secret,
     },
     Kind {
@@ -47,7 +47,7 @@ pub const KINDS: &[Kind] = &[
         version: "v1",
         status: true,
         scale: false,
-        tried_only: false,
+        dry_run_only: false,
         body: service,
     },
     Kind {
@@ -57,7 +57,7 @@ pub const KINDS: &[Kind] = &[
         version: "v1",
         status: true,
         scale: false,
-        tried_only: false,
+        dry_run_only: false,
         body: pod,
     },
     Kind {
@@ -67,7 +67,7 @@ pub const KINDS: &[Kind] = &[
         version: "v1",
         status: true,
         scale: false,
-        tried_only: true,
+        dry_run_only: true,
         body: claim,
     },
     Kind {
@@ -77,7 +77,7 @@ pub const KINDS: &[Kind] = &[
         version: "policy/v1",
         status: true,
         scale: false,
-        tried_only: true,
+        dry_run_only: true,
         body: budget,
     },
     Kind {
@@ -87,7 +87,7 @@ pub const KINDS: &[Kind] = &[
         version: "coordination.k8s.io/v1",
         status: false,
         scale: false,
-        tried_only: false,
+        dry_run_only: false,
         body: lease,
     },
     Kind {
@@ -97,7 +97,7 @@ pub const KINDS: &[Kind] = &[
         version: "discovery.k8s.io/v1",
         status: false,
         scale: false,
-        tried_only: false,
+        dry_run_only: false,
         body: slice,
     },
     Kind {
@@ -107,7 +107,7 @@ pub const KINDS: &[Kind] = &[
         version: "networking.k8s.io/v1",
         status: false,
         scale: false,
-        tried_only: false,
+        dry_run_only: false,
         body: policy,
     },
     Kind {
@@ -117,12 +117,12 @@ pub const KINDS: &[Kind] = &[
         version: "conformance.backlot.dev/v1",
         status: true,
         scale: true,
-        tried_only: false,
+        dry_run_only: false,
         body: thing,
     },
 ];
 
-/// Some of the keys with small values.
+/// Maps a random subset of `keys` to small values.
 pub fn small_map(random: &mut StdRng, keys: &[&str]) -> Value {
     let mut map = Map::new();
     for key in keys {
@@ -215,7 +215,7 @@ fn pod(random: &mut StdRng) -> Map<String, Value> {
         {"name": "s", "secret": {"secretName": "s"}},
     ]);
     let mut spec = json!({
-        // No scheduler of this name: nobody but the test touches the pod.
+        // No scheduler has this name, so only the test modifies the pod.
         "schedulerName": "nobody",
         "automountServiceAccountToken": false,
         "containers": [container],

@@ -1,5 +1,5 @@
-//! The in-memory API server against a real one: the same seeded random requests to both, answers
-//! compared.
+//! Sends the same seeded random requests to the in-memory API server and to a real one, and
+//! compares the responses.
 //!
 //! Runs when `BACKLOT_KUBECONFIG` names a kubeconfig; a mismatch is a failure of the in-memory
 //! server. `BACKLOT_SEED=N` repeats one sequence, `BACKLOT_SEEDS=N` sets how many there are,
@@ -22,12 +22,12 @@ use serde_json::{Value, json};
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
 
-/// Sequences when nothing else is asked for.
+/// Default number of sequences.
 const SEEDS: u64 = 40;
-/// Requests of one sequence.
+/// Number of requests per sequence.
 const REQUESTS: u32 = 120;
-/// Mismatches after which there is no point in going on.
-const ENOUGH: usize = 6;
+/// Number of mismatches after which the run stops.
+const MAX_MISMATCHES: usize = 6;
 
 fn main() -> ExitCode {
     let Ok(kubeconfig) = std::env::var("BACKLOT_KUBECONFIG") else {
@@ -72,7 +72,7 @@ async fn run(kubeconfig: &str) -> Result<usize, Error> {
     for seed in seeds {
         let differs = sequence(&real, seed).await?;
         mismatches += usize::from(differs);
-        if mismatches == ENOUGH {
+        if mismatches == MAX_MISMATCHES {
             break;
         }
     }
@@ -84,7 +84,7 @@ async fn run(kubeconfig: &str) -> Result<usize, Error> {
     Ok(mismatches)
 }
 
-/// One sequence in a namespace of its own; whether the servers differed.
+/// Runs one sequence in its own namespace. Returns whether the servers differed.
 async fn sequence(real: &Client, seed: u64) -> Result<bool, Error> {
     let memory = ApiServer::new();
     let ours = memory.client();
@@ -219,7 +219,7 @@ async fn define_things(client: &Client) -> Result<(), Error> {
     Err("the custom resource is not served".into())
 }
 
-/// Pods are refused before the namespace's service account is there.
+/// Waits for the default service account, without which pods are rejected.
 async fn wait_for_account(client: &Client, namespace: &str) -> Result<(), Error> {
     let path = format!("/api/v1/namespaces/{namespace}/serviceaccounts/default");
     for _ in 0..100 {

@@ -11,35 +11,43 @@ use backlot_core::model::names;
 use backlot_core::records::link_record::LinkRecord;
 use backlot_testkit::simulated::Workload as _;
 
-use super::any_family::{STRANDED, beside, password_unseen, release};
-use crate::checks::cluster::WATCHED;
+use super::any_topology::{UNREPLICATED_RECORDS, expect_no_password_leak, release, repeat_during};
+use crate::checks::cluster::OBSERVATION_PERIOD;
 use crate::hub::LINK;
 use crate::kit::Kit;
 use crate::pair::Pair;
 use crate::world::NAMESPACE;
 
-/// A door at which nobody listens.
-const NOWHERE: &str = "127.0.0.1:9";
+/// An address on which nothing listens.
+const UNREACHABLE_ENDPOINT: &str = "127.0.0.1:9";
 
-/// A new mirror gets what was written before the link and after, and nothing from its own clients.
+/// Checks that a new mirror receives records from before and after linking, and rejects writes.
+///
+/// # Errors
+///
+/// Fails if the image does not behave as required or a step times out.
 pub fn seeded(pair: &mut Pair) -> Result<()> {
     pair.propose()?;
     pair.wait_replicating()?;
     pair.wait_healthy()?;
-    // Before more is written: a workload begins at the first record.
+    // Verify before writing more, because the workload rewrites all records.
     pair.wait_arrived()
-        .context("of those from before the link")?;
+        .context("for records written before linking")?;
     pair.write_through()?;
     pair.mirror_keeps_no_write()?;
     pair.mirror_refuses_writes()
 }
 
-/// The two change places and back, each time beside a client that writes.
+/// Switches over and back, each time under write load.
+///
+/// # Errors
+///
+/// Fails if the image does not behave as required or a step times out.
 pub fn switchover(pair: &mut Pair) -> Result<()> {
-    for way in ["there", "back"] {
+    for direction in ["first switchover", "switchback"] {
         switch(pair)
             .and_then(|()| pair.mirror_refuses_writes())
-            .context(way)?;
+            .context(direction)?;
     }
     Ok(())
 }
@@ -50,12 +58,12 @@ fn switch(pair: &mut Pair) -> Result<()> {
     let mut records = old.records;
     let limit = pair.time_to_write(records)?;
     let switch = || {
-        // The client has to start.
+        // Give the workload time to start.
         sleep(limit / 3);
         pair.edit(|spec, _| spec.writer = new.side())?;
         new.wait_role(LinkRole::Writer)
     };
-    beside(switch, || {
+    repeat_during(switch, || {
         if old
             .workload("write", records + 10, &hosts, &password, limit)
             .is_ok()
@@ -63,14 +71,14 @@ fn switch(pair: &mut Pair) -> Result<()> {
             records += 10;
         }
     })?;
-    pair.turn(records);
+    pair.swap_roles(records);
     pair.wait_replicating()?;
     pair.writer.verify().context("on the new writer")?;
-    goes_on(pair)
+    verify_replication(pair)
 }
 
-/// Nothing is missing at either end, new records arrive, and all is Ready.
-fn goes_on(pair: &mut Pair) -> Result<()> {
+/// Checks that both ends have all records, new records replicate, and everything is Ready.
+fn verify_replication(pair: &mut Pair) -> Result<()> {
     pair.wait_replicating()?;
     pair.wait_arrived()?;
     pair.write_through()?;
@@ -78,23 +86,29 @@ fn goes_on(pair: &mut Pair) -> Result<()> {
     pair.wait_replicating()
 }
 
-/// The way between them breaks as a switchover begins: the mirror lacks records and says so, and the writer goes on.
+/// Breaks replication as a switchover starts. The mirror must report that it has not caught up, and
+/// the writer must resume when the switchover is cancelled.
+///
+/// # Errors
+///
+/// Fails if the image does not behave as required or a step times out.
 pub fn switchover_without_data(pair: &mut Pair) -> Result<()> {
     let server = pair.writer.world.server.clone();
-    pair.writer.grant(true, &[NOWHERE])?;
-    pair.wait("the mirror is told of a door that leads nowhere", || {
+    pair.writer.grant(true, &[UNREACHABLE_ENDPOINT])?;
+    pair.wait("the mirror receives the unreachable endpoint", || {
         let secret = server.get(NAMESPACE, &names::cluster_secret(pair.mirror.name));
-        LinkRecord::of(secret.as_ref()).is_some_and(|it| it.view.addresses == [NOWHERE])
+        LinkRecord::of(secret.as_ref())
+            .is_some_and(|it| it.view.addresses == [UNREACHABLE_ENDPOINT])
     })?;
-    // Its members have to hear of that.
-    sleep(WATCHED / 4);
-    // Connections that stand may outlast their address, but not their members.
+    // Give the mirror's members time to receive the new view.
+    sleep(OBSERVATION_PERIOD / 4);
+    // Established connections may survive an address change, so replace the pods.
     pair.mirror.delete_pods(&pair.mirror.members(), None)?;
     pair.wait_healthy()
         .context("after a start without the peer")?;
-    strand(pair)?;
+    write_unreplicated(pair)?;
     pair.edit(|spec, _| spec.writer = pair.mirror.side())?;
-    // What the hub had decided, had it heard of the break a moment later.
+    // Simulate the hub starting the switchover just before it learns of the disconnection.
     let begin = |link: &mut DatabaseLink| {
         if let Some(it) = link.status.as_mut().and_then(|it| it.decision.as_mut()) {
             (it.epoch, it.phase) = (it.epoch + 1, Phase::Switching);
@@ -106,33 +120,42 @@ pub fn switchover_without_data(pair: &mut Pair) -> Result<()> {
     let has_switched =
         || (pair.status().decision).is_some_and(|it| it.writer == pair.mirror.side());
     let mut since = None;
-    pair.wait("the fenced writer answers a token", || {
-        let has_token = pair.writer.half().is_some_and(|it| it.token.is_some());
-        has_switched() || has_token && since.get_or_insert_with(Instant::now).elapsed() > WATCHED
+    pair.wait("the fenced writer reports a token", || {
+        let has_token = pair
+            .writer
+            .local_link()
+            .is_some_and(|it| it.token.is_some());
+        has_switched()
+            || has_token && since.get_or_insert_with(Instant::now).elapsed() > OBSERVATION_PERIOD
     })?;
     ensure!(
         !has_switched(),
-        "`link-status` says reached, though {STRANDED} records cannot have arrived"
+        "`link-status` reports `reached`, although {UNREPLICATED_RECORDS} records cannot have been replicated"
     );
     pair.edit(|spec, _| spec.writer = pair.writer.side())?;
     pair.writer.wait_role(LinkRole::Writer)?;
     pair.writer.grant(true, &[])?;
-    goes_on(pair).context("after the switchover was given up")
+    verify_replication(pair).context("after the switchover was cancelled")
 }
 
 /// Waits until the mirror has noticed that it is cut off, and writes records that it cannot get.
-fn strand(pair: &mut Pair) -> Result<()> {
+fn write_unreplicated(pair: &mut Pair) -> Result<()> {
     pair.wait(
-        "the mirror, which is cut off, ceases to say Replicating",
+        "the disconnected mirror stops reporting Replicating",
         || {
-            let flow = pair.mirror.half().and_then(|it| it.replication_state);
+            let flow = pair.mirror.local_link().and_then(|it| it.replication_state);
             flow.is_some_and(|it| it != Flow::Replicating) && pair.is("Ready", "False")
         },
     )?;
-    pair.writer.write(pair.writer.records + STRANDED)
+    pair.writer
+        .write(pair.writer.records + UNREPLICATED_RECORDS)
 }
 
-/// At each end the leader dies, or any member where none leads; then the member that copies.
+/// Kills the leader at each end (any member if there is no leader), then the replication worker.
+///
+/// # Errors
+///
+/// Fails if the image does not behave as required or a step times out.
 pub fn lost_members(pair: &mut Pair) -> Result<()> {
     let bound = pair.mirror.bound_members();
     let mut workers = pair.mirror.members();
@@ -142,18 +165,18 @@ pub fn lost_members(pair: &mut Pair) -> Result<()> {
         pair.writer.hold_down(std::slice::from_ref(victim))?;
         if bound.len() >= 3 && !workers.contains(victim) {
             pair.write_through()
-                .with_context(|| format!("while {victim} is away"))?;
+                .with_context(|| format!("while {victim} is down"))?;
         }
         pair.wait("the loss of a member is noticed", || {
             pair.is("Ready", "False")
         })?;
         pair.writer.release();
-        goes_on(pair).with_context(|| format!("after {victim} was killed"))?;
+        verify_replication(pair).with_context(|| format!("after {victim} was killed"))?;
     }
     pair.mirror_refuses_writes()
 }
 
-/// By the operator's word: `role` need not know who leads a mirror.
+/// Returns the leader from the Database status, because `role` need not identify a mirror's leader.
 fn leader(kit: &Kit) -> Result<String> {
     let groups = kit.database()?.status.unwrap_or_default().groups;
     let leader = groups.into_iter().find_map(|it| it.leader);
@@ -162,10 +185,15 @@ fn leader(kit: &Kit) -> Result<String> {
         .context("there is no member")
 }
 
-/// Without the writer's grant nothing arrives and the link says so; both stay healthy, and go on when it is back.
+/// Checks that withdrawing the writer's grant stops replication and shows in the link's status.
+/// Both Databases stay healthy, and replication resumes once the grant is restored.
+///
+/// # Errors
+///
+/// Fails if the image does not behave as required or a step times out.
 pub fn withdrawn_grant(pair: &mut Pair) -> Result<()> {
     pair.writer.grant(false, &[])?;
-    strand(pair)?;
+    write_unreplicated(pair)?;
     pair.mirror_refuses_writes()?;
     ensure!(
         pair.mirror_lacks(pair.writer.records)?,
@@ -173,16 +201,21 @@ pub fn withdrawn_grant(pair: &mut Pair) -> Result<()> {
     );
     pair.wait_healthy().context("without a grant")?;
     pair.writer.grant(true, &[])?;
-    goes_on(pair).context("with the grant back")
+    verify_replication(pair).context("after the grant was restored")
 }
 
-/// A mirror that lacks records is made the writer. The other is fenced, and a new seed takes from it what only it has.
+/// Forces a failover to a lagging mirror. The former writer must be fenced, and reseeding must
+/// discard its unreplicated records.
+///
+/// # Errors
+///
+/// Fails if the image does not behave as required or a step times out.
 pub fn forced(pair: &mut Pair) -> Result<()> {
     pair.wait_arrived()?;
     let arrived = pair.writer.records;
     pair.writer.grant(false, &[])?;
-    strand(pair)?;
-    pair.turn(arrived);
+    write_unreplicated(pair)?;
+    pair.swap_roles(arrived);
     pair.edit(|spec, confirmation| {
         spec.writer = pair.writer.side();
         spec.force_failover = confirmation;
@@ -194,7 +227,7 @@ pub fn forced(pair: &mut Pair) -> Result<()> {
     pair.mirror.grant(true, &[])?;
     reseed(pair)?;
     ensure!(
-        pair.mirror_lacks(arrived + STRANDED)?,
+        pair.mirror_lacks(arrived + UNREPLICATED_RECORDS)?,
         "after `link-seed` the mirror has records that its writer never had"
     );
     Ok(())
@@ -202,15 +235,24 @@ pub fn forced(pair: &mut Pair) -> Result<()> {
 
 fn reseed(pair: &mut Pair) -> Result<()> {
     pair.edit(|spec, confirmation| spec.reseed = confirmation)?;
-    goes_on(pair).context("after spec.reseed")
+    verify_replication(pair).context("after spec.reseed")
 }
 
-/// The link's password is not seen amid a seed and a switchover.
+/// Checks that the link's password does not leak during a reseed and a switchover.
+///
+/// # Errors
+///
+/// Fails if the image does not behave as required or a step times out.
 pub fn password(pair: &mut Pair) -> Result<()> {
-    password_unseen(pair, |pair| reseed(pair).and_then(|()| switch(pair)))
+    expect_no_password_leak(pair, |pair| reseed(pair).and_then(|()| switch(pair)))
 }
 
-/// A mirror whose link is deleted takes no writes until its half is deleted, too; then both are Databases like any.
+/// Checks that a mirror stays fenced after its link is deleted, until it is promoted and its
+/// LocalDatabaseLink is deleted. Both Databases must then work independently.
+///
+/// # Errors
+///
+/// Fails if the image does not behave as required or a step times out.
 pub fn unlinked(pair: &mut Pair) -> Result<()> {
     pair.wait_arrived()?;
     pair.mirror.records = pair.writer.records;

@@ -1,6 +1,6 @@
-//! Level 5: two Databases with a link of the family that the image offers.
+//! Level 5: two Databases linked with the topology that the image supports.
 
-pub mod any_family;
+pub mod any_topology;
 pub mod joint;
 pub mod mirror;
 
@@ -10,34 +10,42 @@ use backlot_api::link::Family;
 use crate::claims::Claims;
 use crate::pair::Pair;
 
-/// Why there is nothing to try.
-pub fn none(claims: &Claims) -> Option<&'static str> {
+/// Returns the reason to skip all link checks, if any.
+pub fn skip_reason(claims: &Claims) -> Option<&'static str> {
     super::no_workload(claims).or(claims
-        .family()
+        .topology()
         .is_none()
         .then_some("the manifest offers no link"))
 }
 
-/// The same, for what only a mirror does.
+/// Returns the reason to skip the checks for Mirror links, if any.
 pub fn no_mirror(claims: &Claims) -> Option<&'static str> {
-    none(claims).or((claims.family() != Some(Family::Mirror)).then_some("its link is no mirror"))
+    skip_reason(claims)
+        .or((claims.topology() != Some(Family::Mirror))
+            .then_some("the link topology is not Mirror"))
 }
 
-/// The same, for a link whose ends both take writes.
+/// Returns the reason to skip the checks for links with two writable ends, if any.
 pub fn one_writer(claims: &Claims) -> Option<&'static str> {
-    none(claims).or((claims.family() == Some(Family::Mirror)).then_some("its link is a mirror"))
+    skip_reason(claims)
+        .or((claims.topology() == Some(Family::Mirror)).then_some("the link topology is Mirror"))
 }
 
-/// The same, for a link that replaces data.
+/// Returns the reason to skip the checks for links that replace the target's data, if any.
 pub fn no_seed(claims: &Claims) -> Option<&'static str> {
-    none(claims).or((claims.family() == Some(Family::Peer)).then_some("peers keep their data"))
+    skip_reason(claims)
+        .or((claims.topology() == Some(Family::Peer)).then_some("peers keep their data"))
 }
 
-/// The link's password is not seen.
+/// Checks that the link's password does not leak.
+///
+/// # Errors
+///
+/// Fails if the image does not behave as required or a step times out.
 pub fn password(pair: &mut Pair) -> Result<()> {
     if pair.is_of(Family::Mirror) {
         mirror::password(pair)
     } else {
-        any_family::password_unseen(pair, joint::cut)
+        any_topology::expect_no_password_leak(pair, joint::cut)
     }
 }

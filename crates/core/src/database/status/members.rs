@@ -1,5 +1,5 @@
-//! What is counted of members, and who of them is not well. A member that comes up after a recorded
-//! change is neither ready nor unhealthy, for as long as its type may take.
+//! Counts members and identifies the unhealthy ones. A member that is starting after a recorded
+//! change is neither ready nor unhealthy until the manifest's startup time has elapsed.
 
 use backlot_api::database::{GroupStatus, MemberRecord};
 use backlot_standard::manifest::Manifest;
@@ -12,16 +12,16 @@ use crate::model::pods;
 use crate::model::snapshot::{Observed, Snapshot};
 use crate::planning::cluster;
 
-/// What is counted of the members.
+/// Member counts and health across all groups.
 pub(super) struct Members<'a> {
     pub(super) all: usize,
     pub(super) joined: Vec<&'a MemberRecord>,
     pub(super) ready: usize,
-    /// Members that nothing which goes on will make well, each with why: joined ones that do not
-    /// serve, and others whose engine does not start.
+    /// Unhealthy members, each with the cause: joined members that are not ready outside a recorded
+    /// change, and new members whose engine does not start.
     pub(super) unhealthy: Vec<String>,
-    /// The first of them that comes back by itself.
-    pub(super) returning: Option<&'a str>,
+    /// The first unhealthy member that is recovering without intervention.
+    pub(super) recovering: Option<&'a str>,
 }
 
 impl<'a> Members<'a> {
@@ -31,7 +31,7 @@ impl<'a> Members<'a> {
             joined: vec![],
             ready: 0,
             unhealthy: vec![],
-            returning: None,
+            recovering: None,
         };
         for group in groups {
             for member in &group.members {
@@ -67,39 +67,42 @@ impl<'a> Members<'a> {
             }
             MemberState::Leaving | MemberState::Left | MemberState::Dead => false,
         };
-        if is_unhealthy && self.returning.is_none() && returns(snapshot, manifest, &member.name) {
-            self.returning = Some(&member.name);
+        if is_unhealthy
+            && self.recovering.is_none()
+            && is_recovering(snapshot, manifest, &member.name)
+        {
+            self.recovering = Some(&member.name);
         }
         if is_unhealthy && is_deposed(group, agent) {
             let (name, term) = (&member.name, group.epoch);
             self.unhealthy
-                .push(format!("{name} (not heard of since election {term})"));
+                .push(format!("{name} (no report since election {term})"));
         } else if is_unhealthy {
             self.unhealthy.push(describe(snapshot, &member.name));
         }
     }
 }
 
-/// Whether a member that is not well is on its way back: its pod is made anew, or its engine starts. Of one that
-/// is only silent nobody knows.
-fn returns(snapshot: &Snapshot, manifest: &Manifest, member: &str) -> bool {
+/// Whether an unhealthy member is recovering: its pod is being recreated or its engine is starting.
+/// A member that is merely unreachable does not count as recovering.
+fn is_recovering(snapshot: &Snapshot, manifest: &Manifest, member: &str) -> bool {
     let starts = |status: &MemberStatus| {
         let phases = [EnginePhase::Preparing, EnginePhase::Starting];
         phases.contains(&status.engine.phase) && !cluster::is_held_up(snapshot, manifest, status)
     };
-    let is_placed = |pod: &Pod| {
-        let is_going = pod.metadata.deletion_timestamp.is_some();
-        let is_free = pods::lasting_trouble(pod, snapshot.now).is_none();
-        is_going || (!pods::has_started(pod) && is_free)
+    let is_being_recreated = |pod: &Pod| {
+        let is_terminating = pod.metadata.deletion_timestamp.is_some();
+        let is_unblocked = pods::lasting_trouble(pod, snapshot.now).is_none();
+        is_terminating || (!pods::has_started(pod) && is_unblocked)
     };
     match (agent(snapshot, member), snapshot.objects.pod(member)) {
         (Some(status), _) => starts(status),
-        (None, pod) => pod.is_none_or(is_placed),
+        (None, pod) => pod.is_none_or(is_being_recreated),
     }
 }
 
-/// Whether a member's last word is that it leads, and others have elected another leader since: it says so until its
-/// connection is given up.
+/// Whether a member last reported itself as leader although a later election has taken place. The
+/// stale report remains until the operator's connection to the agent times out.
 fn is_deposed(group: &GroupStatus, agent: Option<&MemberStatus>) -> bool {
     let leads = |status: &&MemberStatus| {
         let role = status.role.as_ref();
@@ -113,7 +116,7 @@ pub(super) fn agent<'a>(snapshot: &'a Snapshot, member: &str) -> Option<&'a Memb
     snapshot.agents.get(member).and_then(Observed::known)
 }
 
-/// A member that is not ready, in words.
+/// Describes why a member is not ready, for a condition message.
 fn describe(snapshot: &Snapshot, member: &str) -> String {
     match snapshot.agents.get(member) {
         Some(Observed::Known(status)) => {
@@ -131,7 +134,7 @@ fn describe(snapshot: &Snapshot, member: &str) -> String {
                 .last_exit
                 .as_ref()
                 .filter(|_| status.engine.phase == EnginePhase::Crashed);
-            let crash = exit.map(|exit| format!("crashed: {}", last_words(exit)));
+            let crash = exit.map(|exit| format!("crashed: {}", describe_exit(exit)));
             let state = format!("{:?}", status.engine.phase).to_lowercase();
             let why = blocked
                 .or(crash)
@@ -139,18 +142,20 @@ fn describe(snapshot: &Snapshot, member: &str) -> String {
                 .unwrap_or(state);
             format!("{member} ({why})")
         }
-        Some(Observed::Unknown(why)) => format!("{member} (not reached: {why})"),
-        Some(Observed::Absent) | None => format!("{member} (no agent answers)"),
+        Some(Observed::Unknown(why)) => format!("{member} (unreachable: {why})"),
+        Some(Observed::Absent) | None => format!("{member} (agent is not responding)"),
     }
 }
 
-/// Why an engine ended, as far as it said so.
-fn last_words(exit: &EngineExit) -> String {
-    let said = exit.output_tail.lines().last().unwrap_or_default();
+/// Describes an engine exit by its last line of output, or else by its signal or exit code.
+fn describe_exit(exit: &EngineExit) -> String {
+    let last_line = exit.output_tail.lines().last().unwrap_or_default();
     match (exit.code, exit.signal) {
-        _ if !said.is_empty() => said.to_owned(),
-        // The agent's log says so if it was the agent.
-        (_, Some(9)) => "it was killed; see its log, and whether its memory is full".to_owned(),
+        _ if !last_line.is_empty() => last_line.to_owned(),
+        // If the agent sent the signal, the agent's log records that.
+        (_, Some(9)) => {
+            "the engine was killed; check its log and whether it ran out of memory".to_owned()
+        }
         (_, Some(signal)) => format!("signal {signal}; see its log"),
         (code, None) => format!("exit code {}; see its log", code.unwrap_or_default()),
     }

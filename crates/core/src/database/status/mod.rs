@@ -1,4 +1,5 @@
-//! Status: computed on every path, in one place, from what was observed and planned.
+//! Computes the status of a Database from the snapshot and the plan. Every reconcile path uses this
+//! module.
 
 mod members;
 mod verdict;
@@ -33,34 +34,34 @@ use crate::records::origin;
 use crate::security::{credentials, tls};
 use members::Members;
 pub(crate) use verdict::verdict;
-use verdict::{Course, Verdict};
+use verdict::{Activities, Verdict};
 
-/// Status after a reconcile that was planned like this.
+/// Returns the status to write for a reconcile with the given validation result and plan.
 pub fn status(snapshot: &Snapshot, validation: &Validation, plan: &Plan) -> DatabaseStatus {
     let now = snapshot.now;
     let previous = snapshot.database.status.clone().unwrap_or_default();
     let generation = snapshot.database.metadata.generation;
     if snapshot.database.metadata.deletion_timestamp.is_some() {
-        return stopping(previous, Reason::Deleting, plan, generation, now);
+        return shutdown_status(previous, Reason::Deleting, plan, generation, now);
     }
     if let Some(restore) = origin::pending_switch(&snapshot.database) {
-        let status = stopping(previous, Reason::Restoring, plan, generation, now);
+        let status = shutdown_status(previous, Reason::Restoring, plan, generation, now);
         return cutover::status(snapshot, restore, status);
     }
     let before = previous.conditions.clone();
     let (mut status, mut verdicts) = match &validation.followed {
-        Some(wanted) if wanted.stopped && !wanted.paused => {
-            stopped(snapshot, wanted, plan, previous)
+        Some(desired) if desired.stopped && !desired.paused => {
+            stopped_status(snapshot, desired, plan, previous)
         }
-        Some(wanted) => {
+        Some(desired) => {
             let is_held = validation.held.as_ref().is_some_and(|held| held.is_edit);
-            followed(snapshot, wanted, plan, previous, is_held)
+            active_status(snapshot, desired, plan, previous, is_held)
         }
         None => (unobserved(previous), vec![]),
     };
-    if let Some(wanted) = &validation.followed {
-        note_exposure(
-            exposure::verdict(snapshot, wanted, &plan.groups),
+    if let Some(desired) = &validation.followed {
+        record_exposure(
+            exposure::verdict(snapshot, desired, &plan.groups),
             &mut status,
             &mut verdicts,
         );
@@ -71,9 +72,9 @@ pub fn status(snapshot: &Snapshot, validation: &Validation, plan: &Plan) -> Data
         status.accepted_spec = Some(Box::new(snapshot.database.spec.clone()));
     }
     let followed = validation.followed.as_ref();
-    verdicts.extend(followed.and_then(|wanted| version::up_to_date(snapshot, wanted, plan)));
-    verdicts.extend(followed.map(|wanted| {
-        let (is_true, reason, message) = tls::verdict(snapshot, wanted, status.tls.as_ref());
+    verdicts.extend(followed.and_then(|desired| version::up_to_date(snapshot, desired, plan)));
+    verdicts.extend(followed.map(|desired| {
+        let (is_true, reason, message) = tls::verdict(snapshot, desired, status.tls.as_ref());
         verdict("Encrypted", is_true, reason, message)
     }));
     status.spec_refused = verdict::is_spec_refused(&validation.refusals);
@@ -82,7 +83,7 @@ pub fn status(snapshot: &Snapshot, validation: &Validation, plan: &Plan) -> Data
         .unwrap_or_default();
     status.pending_plan.clone_from(&plan.held);
     status.last_approved_plan = validation.approved.clone().or(status.last_approved_plan);
-    note_leader(&mut status, now);
+    record_leader(&mut status, now);
     status.warnings = warnings::collect(snapshot);
     status.observed_generation = generation;
     status.summary = status.summary.as_deref().map(truncate);
@@ -90,8 +91,9 @@ pub fn status(snapshot: &Snapshot, validation: &Validation, plan: &Plan) -> Data
     status
 }
 
-/// What clients outside wait for is told when all else is ready.
-fn note_exposure(
+/// Records the external address. Pending exposure is reported only if the Database is otherwise
+/// ready.
+fn record_exposure(
     exposed: exposure::Verdict,
     status: &mut DatabaseStatus,
     verdicts: &mut [Verdict],
@@ -104,13 +106,13 @@ fn note_exposure(
         return;
     }
     if !progressing.is_true {
-        status.summary = Some(format!("Waits: {why}"));
+        status.summary = Some(format!("Waiting: {why}"));
         *progressing = verdict("Progressing", true, Reason::ExposurePending, &why);
     }
     *ready = verdict("Ready", false, Reason::ExposurePending, why);
 }
 
-fn note_leader(status: &mut DatabaseStatus, now: Timestamp) {
+fn record_leader(status: &mut DatabaseStatus, now: Timestamp) {
     let last = status.last_leader.as_ref().map(|it| it.member.clone());
     if let Some(member) = status
         .leader
@@ -125,36 +127,41 @@ fn note_leader(status: &mut DatabaseStatus, now: Timestamp) {
     }
 }
 
-/// Status of a Database whose members follow a spec, and the verdicts on it: Ready first.
-fn followed(
+/// Returns the status and conditions of a Database with an accepted spec. `Ready` is the first
+/// condition.
+fn active_status(
     snapshot: &Snapshot,
-    wanted: &Wanted,
+    desired: &Wanted,
     plan: &Plan,
     previous: DatabaseStatus,
     is_held: bool,
 ) -> (DatabaseStatus, Vec<Verdict>) {
-    let leader = routes::leader(snapshot, wanted).map(|status| status.member.clone());
-    let available = verdict::available(snapshot, wanted, plan, leader.as_deref());
+    let leader = routes::leader(snapshot, desired).map(|status| status.member.clone());
+    let available = verdict::available(snapshot, desired, plan, leader.as_deref());
     let Members {
         all,
         joined,
         ready,
         unhealthy,
-        returning,
-    } = Members::of(snapshot, &wanted.manifest, &plan.groups);
-    let wants: usize = wanted.components.iter().map(|it| it.members as usize).sum();
+        recovering,
+    } = Members::of(snapshot, &desired.manifest, &plan.groups);
+    let desired_members: usize = desired
+        .components
+        .iter()
+        .map(|it| it.members as usize)
+        .sum();
     let first = |kind| plan.activities.iter().find(|it| it.kind == kind);
     let is_new = plan.groups.iter().any(|group| !group.bootstrapped);
     let is_changing = joined.len() < all || plan.groups.iter().any(|it| !it.changes.is_empty());
     let engine = verdict::engine(snapshot, &joined, is_changing);
     let is_urgent = |it: &&Activity| {
-        // Who is not well comes first; that may be why.
+        // Report unhealthy members first, because they may be the reason that the volume fills up.
         it.reason != Reason::VolumeNearlyFull || unhealthy.is_empty() && engine.is_none()
     };
     let is_applied = !is_held && !plan.activities.iter().any(is_unapplied);
-    let is_up = ready == wants && joined.len() == all && available.is_true && is_applied;
+    let is_up = ready == desired_members && joined.len() == all && available.is_true && is_applied;
     let is_settled = is_up && first(ActivityKind::Working).is_none();
-    let mut closed = closed(snapshot, wanted, is_settled).filter(|_| !is_new);
+    let mut closed = client_access_blocker(snapshot, desired, is_settled).filter(|_| !is_new);
     let blocked = verdict::writes_blocked(snapshot, &joined).filter(|_| available.is_true);
     let is_running = is_up && closed.is_none();
     let is_complete = is_running && blocked.is_none();
@@ -166,56 +173,67 @@ fn followed(
     let obstacle = first(ActivityKind::Stuck)
         .filter(is_urgent)
         .or(failure.as_ref());
-    let unplanned = unplanned_work(is_new, returning).or(closed);
-    let unplanned = unplanned.filter(|_| !wanted.paused && obstacle.is_none());
-    let course = Course {
+    let unplanned = unplanned_work(is_new, recovering).or(closed);
+    let unplanned = unplanned.filter(|_| !desired.paused && obstacle.is_none());
+    let current_activities = Activities {
         obstacle,
         pause: first(ActivityKind::Paused),
         work: first(ActivityKind::Working).or(unplanned.as_ref()),
     };
-    let counts = format!("{ready} of {wants} members are ready");
-    // Or people would expect the edit in the window, for which an earlier one waits.
-    let work = course
+    let counts = format!("{ready} of {desired_members} members are ready");
+    // While an edit awaits approval, hide an earlier edit's wait for the maintenance window.
+    // Otherwise users would expect the unapproved edit to be applied in that window.
+    let work = current_activities
         .work
         .filter(|it| !is_held || it.reason != Reason::WaitingForMaintenanceWindow);
-    let told = Course { work, ..course };
-    let ready_now = verdict::ready(is_running, &counts, &unhealthy, told, &available);
-    let summary = verdict::summary(&ready_now, &unhealthy, told, &available);
+    let reported = Activities {
+        work,
+        ..current_activities
+    };
+    let ready_now = verdict::ready(is_running, &counts, &unhealthy, reported, &available);
+    let summary = verdict::summary(&ready_now, &unhealthy, reported, &available);
     let outage = verdict::outage(snapshot, plan, &available);
     let verdicts = vec![
         ready_now,
-        verdict::progressing(course),
-        verdict::degraded(is_complete, &unhealthy, course.obstacle, engine, outage),
+        verdict::progressing(current_activities),
+        verdict::degraded(
+            is_complete,
+            &unhealthy,
+            current_activities.obstacle,
+            engine,
+            outage,
+        ),
         available,
     ];
     let status = DatabaseStatus {
         ready_members: u32::try_from(ready).ok(),
-        desired_members: u32::try_from(wants).ok(),
-        leader: leader.filter(|_| has_leader(wanted)),
+        desired_members: u32::try_from(desired_members).ok(),
+        leader: leader.filter(|_| has_leader(desired)),
         summary: Some(summary),
-        ..planned(snapshot, wanted, plan, previous)
+        ..planned_status(snapshot, desired, plan, previous)
     };
     (status, verdicts)
 }
 
-/// The same of one that is to be stopped: nobody is missed.
-fn stopped(
+/// Returns the status and conditions of a stopping or stopped Database. Absent members are not
+/// reported as unhealthy.
+fn stopped_status(
     snapshot: &Snapshot,
-    wanted: &Wanted,
+    desired: &Wanted,
     plan: &Plan,
     previous: DatabaseStatus,
 ) -> (DatabaseStatus, Vec<Verdict>) {
     let (stop, mut all) = (plan.activities.last(), plan.activities.iter());
-    let told = all.find(|it| it.kind == ActivityKind::Stuck).or(stop);
-    let (reason, message) = told.map_or((Reason::Stopped, ""), |it| (it.reason, &*it.message));
-    let is = |kind| told.is_some_and(|it| it.kind == kind);
+    let reported = all.find(|it| it.kind == ActivityKind::Stuck).or(stop);
+    let (reason, message) = reported.map_or((Reason::Stopped, ""), |it| (it.reason, &*it.message));
+    let is = |kind| reported.is_some_and(|it| it.kind == kind);
     let available = if let Some(stop) =
         stop.filter(|it| [Reason::Stopping, Reason::Stopped].contains(&it.reason))
     {
         verdict("Available", false, stop.reason, "spec.stopped is set")
     } else {
-        let leader = routes::leader(snapshot, wanted).map(|it| &*it.member);
-        verdict::available(snapshot, wanted, plan, leader)
+        let leader = routes::leader(snapshot, desired).map(|it| &*it.member);
+        verdict::available(snapshot, desired, plan, leader)
     };
     let verdicts = vec![
         verdict("Ready", false, reason, message),
@@ -226,54 +244,55 @@ fn stopped(
     let status = DatabaseStatus {
         summary: Some(format!("{reason}: {message}")),
         stop: Some(crate::lifecycle::stopping::final_archive::status(snapshot)),
-        ..planned(snapshot, wanted, plan, unobserved(previous))
+        ..planned_status(snapshot, desired, plan, unobserved(previous))
     };
     (status, verdicts)
 }
 
-/// What follows from the plan alone.
-fn planned(
+/// Fills in the status fields that do not depend on member health.
+fn planned_status(
     snapshot: &Snapshot,
-    wanted: &Wanted,
+    desired: &Wanted,
     plan: &Plan,
     previous: DatabaseStatus,
 ) -> DatabaseStatus {
-    let bound = wanted.manifest.bound_component();
+    let bound = desired.manifest.bound_component();
     let runs = plan.groups.iter().find_map(oldest_revision);
     DatabaseStatus {
-        cluster_uid: Some(wanted.cluster_uid.clone()),
+        cluster_uid: Some(desired.cluster_uid.clone()),
         version: runs.map(|revision| revision.version.clone()),
-        footprint: Some(footprint(snapshot, wanted, plan, previous.footprint)),
-        class_version: Some(wanted.class_version.clone()),
+        footprint: Some(footprint(snapshot, desired, plan, previous.footprint)),
+        class_version: Some(desired.class_version.clone()),
         stop: None,
         image: runs.map(|revision| revision.image.clone()),
-        // What `spec.members` scales, and the pods by which it may be scaled.
+        // Replica count and pod selector for the scale subresource.
         members: joined_members(plan, bound),
         selector: Some(format!(
             "{CLUSTER_UID}={},{COMPONENT}={bound}",
-            wanted.cluster_uid
+            desired.cluster_uid
         )),
         binding: Some(BindingReference {
-            name: names::binding_secret(&wanted.name),
+            name: names::binding_secret(&desired.name),
         }),
         link: LinkRecord::within(snapshot).and_then(LinkRecord::status),
         secret_serial: credentials::highest_serial(snapshot),
-        processed_requests: adoption::requests(snapshot, wanted),
-        groups: dated(&plan.groups, snapshot.now),
+        processed_requests: adoption::requests(snapshot, desired),
+        groups: with_start_times(&plan.groups, snapshot.now),
         rotation: plan.rotation.clone().or(previous.rotation.clone()),
         tls: plan
             .tls
             .clone()
             .or(previous.tls.clone())
-            .filter(|_| wanted.tls.is_some()),
+            .filter(|_| desired.tls.is_some()),
         ..previous
     }
 }
 
-/// What the spec reserves. What an earlier one had beyond that is free only when members and volumes have let it go.
+/// Returns the resources that count against quotas. Resources that only an earlier spec reserved
+/// still count until the members and volumes release them.
 fn footprint(
     snapshot: &Snapshot,
-    wanted: &Wanted,
+    desired: &Wanted,
     plan: &Plan,
     before: Option<Footprint>,
 ) -> Footprint {
@@ -292,7 +311,7 @@ fn footprint(
     });
     let claims =
         snapshot.objects.claims.iter().filter(|it| {
-            belongs_to(*it, &wanted.cluster_uid) && !it.annotations().contains_key(LEFT)
+            belongs_to(*it, &desired.cluster_uid) && !it.annotations().contains_key(LEFT)
         });
     let volumes = claims.map(|it| Footprint {
         storage_bytes: volumes::requested(it).unwrap_or(0),
@@ -301,14 +320,18 @@ fn footprint(
     let held = before
         .unwrap_or_default()
         .zip_with(members.chain(volumes).sum(), u64::min);
-    wanted.footprint.zip_with(held, u64::max)
+    desired.footprint.zip_with(held, u64::max)
 }
 
-/// Why clients are kept out, if they are.
-fn closed(snapshot: &Snapshot, wanted: &Wanted, is_settled: bool) -> Option<Activity> {
+/// Returns the reason why a restore blocks client access, if it does.
+fn client_access_blocker(
+    snapshot: &Snapshot,
+    desired: &Wanted,
+    is_settled: bool,
+) -> Option<Activity> {
     let database = &snapshot.database;
-    let told = origin::told(database);
-    let how = told
+    let reported = origin::told(database);
+    let detail = reported
         .map(|it| format!(": {}", it.message))
         .unwrap_or_default();
     let reason = if is_settled {
@@ -316,19 +339,19 @@ fn closed(snapshot: &Snapshot, wanted: &Wanted, is_settled: bool) -> Option<Acti
     } else {
         Reason::Restoring
     };
-    let message = format!("no client is let in yet{how}");
-    let activity = match told.map(Reason::of) {
+    let message = format!("client access is not enabled yet{detail}");
+    let activity = match reported.map(Reason::of) {
         Some(Reason::VerificationFailed) => stuck(Reason::VerificationFailed, message),
         None | Some(Reason::Restoring | Reason::Masking) => working(reason, message),
         Some(_) => stuck(reason, message),
     };
-    origin::is_closed(database, &wanted.manifest).then_some(activity)
+    origin::is_closed(database, &desired.manifest).then_some(activity)
 }
 
-/// What goes on without a step of the plan.
-fn unplanned_work(is_new: bool, returning: Option<&str>) -> Option<Activity> {
-    let comes_back = |member| working(Reason::MembersRecovering, format!("{member} comes back"));
-    is_new.then(creating).or_else(|| returning.map(comes_back))
+/// Returns progress that the plan has no activity for: initial creation or a recovering member.
+fn unplanned_work(is_new: bool, recovering: Option<&str>) -> Option<Activity> {
+    let recovery = |member| working(Reason::MembersRecovering, format!("{member} is recovering"));
+    is_new.then(creating).or_else(|| recovering.map(recovery))
 }
 
 fn joined_members(plan: &Plan, component: &str) -> u32 {
@@ -339,7 +362,7 @@ fn joined_members(plan: &Plan, component: &str) -> u32 {
     u32::try_from(joined.count()).unwrap_or(u32::MAX)
 }
 
-/// The revision that members run: the old one until the last member has left it.
+/// Returns the revision to report: the old revision until the last member has been updated.
 fn oldest_revision(group: &GroupStatus) -> Option<&Revision> {
     let runs = |member: &&MemberRecord| member.revision != group.revision;
     let number = group
@@ -353,8 +376,8 @@ fn oldest_revision(group: &GroupStatus) -> Option<&Revision> {
         .find(|revision| revision.number == number)
 }
 
-/// Changes that begin now get their time.
-fn dated(groups: &[GroupStatus], now: Timestamp) -> Vec<GroupStatus> {
+/// Sets the start time of the changes that this reconcile adds.
+fn with_start_times(groups: &[GroupStatus], now: Timestamp) -> Vec<GroupStatus> {
     let mut groups = groups.to_vec();
     for change in groups.iter_mut().flat_map(|group| &mut group.changes) {
         change.start_time.get_or_insert(Time(now));
@@ -362,8 +385,8 @@ fn dated(groups: &[GroupStatus], now: Timestamp) -> Vec<GroupStatus> {
     groups
 }
 
-/// Status while all members are stopped, for this reason.
-fn stopping(
+/// Returns the status while all members are shut down for a deletion or a restore cutover.
+fn shutdown_status(
     previous: DatabaseStatus,
     reason: Reason,
     plan: &Plan,
@@ -371,7 +394,7 @@ fn stopping(
     now: Timestamp,
 ) -> DatabaseStatus {
     let message = plan.activities.first().map_or_else(
-        || "is deleted".to_owned(),
+        || "the Database is being deleted".to_owned(),
         |activity| activity.message.clone(),
     );
     let activity = plan.activities.first();
@@ -390,7 +413,7 @@ fn stopping(
     }
 }
 
-/// A status without what nobody looks at now.
+/// Clears the status fields that require observing the members.
 fn unobserved(previous: DatabaseStatus) -> DatabaseStatus {
     DatabaseStatus {
         ready_members: None,
@@ -400,8 +423,9 @@ fn unobserved(previous: DatabaseStatus) -> DatabaseStatus {
     }
 }
 
-/// Conditions with times: a time changes only with its status. Conditions of types that are not judged
-/// now are unknown, but for those that [`crate::backup`] or [`crate::health`] manages.
+/// Converts verdicts to conditions. `lastTransitionTime` changes only when the status does.
+/// Previous conditions without a verdict become `Unknown`, except for those that [`crate::backup`]
+/// or [`crate::health`] manages.
 pub(crate) fn conditions(
     previous: &[Condition],
     verdicts: Vec<Verdict>,
@@ -438,19 +462,19 @@ pub(crate) fn conditions(
         .map(|known| match &*known.type_ {
             PROTECTED | RESTORED => known.clone(),
             _ if crate::model::conditions::is_managed(known) => known.clone(),
-            _ => unjudged(known, generation, now),
+            _ => unknown_condition(known, generation, now),
         })
         .collect::<Vec<_>>();
     conditions.extend(kept);
     conditions
 }
 
-fn unjudged(known: &Condition, generation: Option<i64>, now: Timestamp) -> Condition {
+fn unknown_condition(known: &Condition, generation: Option<i64>, now: Timestamp) -> Condition {
     let is_new = known.status != "Unknown";
     Condition {
         status: "Unknown".to_owned(),
         reason: Reason::NotObserved.to_string(),
-        message: "members are not looked at now; Ready says why".to_owned(),
+        message: "members are not being observed; see the Ready condition".to_owned(),
         observed_generation: generation,
         last_transition_time: if is_new {
             Time(now)

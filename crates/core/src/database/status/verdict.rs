@@ -1,4 +1,4 @@
-//! What conditions say of a Database: each verdict with the reason that decides it.
+//! Determines the status, reason and message of each condition of a Database.
 
 use backlot_api::Reason;
 use backlot_api::database::{ChangeKind, GroupStatus, MemberRecord};
@@ -17,7 +17,7 @@ use crate::planning::desired::Wanted;
 use crate::planning::plan::{Activity, Plan};
 use crate::records::link_record::LinkRecord;
 
-/// A condition before it has a time.
+/// A condition without its transition time and observed generation.
 pub(crate) struct Verdict {
     pub(super) kind: &'static str,
     pub(super) is_true: bool,
@@ -39,8 +39,8 @@ pub(crate) fn verdict(
     }
 }
 
-/// What the engine itself says of its cluster, where that is not well. While members come or go it is
-/// expected to be degraded.
+/// Describes an unhealthy cluster state that the engine reports. A degraded state is expected, and
+/// ignored, while members are being changed.
 pub(super) fn engine(
     snapshot: &Snapshot,
     members: &[&MemberRecord],
@@ -53,7 +53,7 @@ pub(super) fn engine(
             ClusterHealth::Degraded => !is_changing,
             ClusterHealth::PartlyLost | ClusterHealth::NoQuorum => true,
         };
-        is_bad.then(|| format!("{} says: {}", member.name, cluster::verdict(health)))
+        is_bad.then(|| format!("{} reports: {}", member.name, cluster::verdict(health)))
     })
 }
 
@@ -66,9 +66,9 @@ const OUTAGES: [Reason; 4] = [
 ];
 /// How long an outage may last before it is a fault. A switchover takes less.
 const OUTAGE_GRACE: SignedDuration = SignedDuration::from_secs(10);
-const NOBODY: &str = "no member reports that it takes writes";
+const NO_WRITABLE_MEMBER: &str = "no member reports that it accepts writes";
 
-/// Why members cannot elect a leader, if too few of those who vote are reached.
+/// Returns a message if too few voting members are reachable to elect a leader.
 fn lost_majority(snapshot: &Snapshot, plan: &Plan) -> Option<String> {
     let members = plan.groups.iter().flat_map(|group| &group.members);
     let known = members.filter_map(|member| agent(snapshot, &member.name)?.election.as_ref());
@@ -80,17 +80,20 @@ fn lost_majority(snapshot: &Snapshot, plan: &Plan) -> Option<String> {
     );
     (reached < needed).then(|| {
         let all = voters.len();
-        format!("{reached} of {all} members that vote can be reached; {needed} are needed to take writes")
+        format!(
+            "{reached} of {all} voting members are reachable; {needed} are needed to accept \
+             writes"
+        )
     })
 }
 
-/// Whether a client can read from a Database whose link lets none write.
+/// The `Available` condition of a Database whose link forbids writes: true if clients can read.
 fn readable(snapshot: &Snapshot, link: &LinkRecord) -> Verdict {
     let (name, peer) = (&link.half.link_name, &link.half.peer);
     let mut members = snapshot.agents.values().filter_map(Observed::known);
     if link.role() != LinkRole::Mirror {
         let message =
-            format!("the link {name} lets no client write; kubectl get localdatabaselink");
+            format!("link {name} does not allow client writes; see kubectl get localdatabaselink");
         let reason = if link.role() == LinkRole::Seeding {
             Reason::Seeding
         } else {
@@ -102,7 +105,7 @@ fn readable(snapshot: &Snapshot, link: &LinkRecord) -> Verdict {
             "Available",
             true,
             Reason::Mirror,
-            format!("it mirrors {peer}, and takes no writes"),
+            format!("read-only mirror of {peer}"),
         )
     } else {
         verdict(
@@ -114,48 +117,51 @@ fn readable(snapshot: &Snapshot, link: &LinkRecord) -> Verdict {
     }
 }
 
-/// Whether a client can write now, by what members say now.
+/// The `Available` condition: whether clients can write, according to current member reports.
 pub(super) fn available(
     snapshot: &Snapshot,
-    wanted: &Wanted,
+    desired: &Wanted,
     plan: &Plan,
     leader: Option<&str>,
 ) -> Verdict {
     if let Some(link) = LinkRecord::within(snapshot).filter(|it| !it.role().takes_writes()) {
         return readable(snapshot, &link);
     }
-    let no = |reason, message: String| verdict("Available", false, reason, message);
+    let unavailable = |reason, message: String| verdict("Available", false, reason, message);
     let status = |member: &str| agent(snapshot, member);
-    let in_force = leader.and_then(|leader| status(leader)?.config.durability);
-    let level = in_force.or(wanted.durability);
+    let applied = leader.and_then(|leader| status(leader)?.config.durability);
+    let level = applied.or(desired.durability);
     let mut level = level.map_or_else(String::new, |level| format!("; durability {level:?}"));
     let mut activities = plan.activities.iter();
-    if let Some(few) = activities.find(|it| it.reason == Reason::VotesMissing) {
-        level = format!("{level}, of fewer than all: {}", few.message);
+    if let Some(missing_votes) = activities.find(|it| it.reason == Reason::VotesMissing) {
+        level = format!(
+            "{level}, with fewer voters than desired: {}",
+            missing_votes.message
+        );
     }
     let health = |member: &str| agent(snapshot, member).and_then(|status| status.health.as_ref());
-    if has_leader(wanted) {
+    if has_leader(desired) {
         let Some(leader) = leader else {
             return match lost_majority(snapshot, plan) {
-                Some(message) => no(Reason::NoQuorum, message),
-                None => no(Reason::NoWritableLeader, NOBODY.to_owned()),
+                Some(message) => unavailable(Reason::NoQuorum, message),
+                None => unavailable(Reason::NoWritableLeader, NO_WRITABLE_MEMBER.to_owned()),
             };
         };
-        // One that accepts writes may still wait for followers that are not there.
+        // A writable leader may still block writes while it waits for missing followers.
         return match health(leader) {
             Some(health) if health.cluster == ClusterHealth::NoQuorum => {
                 let why = cluster::verdict(health);
-                no(Reason::NoQuorum, format!("{leader} leads and says: {why}"))
+                unavailable(Reason::NoQuorum, format!("leader {leader} reports: {why}"))
             }
             Some(health) if health.ready => {
-                let message = format!("{leader} takes writes{level}");
+                let message = format!("{leader} accepts writes{level}");
                 verdict("Available", true, Reason::LeaderWritable, message)
             }
             health => {
                 let why = health.map(cluster::reasons).filter(|why| !why.is_empty());
                 let why = why.map_or_else(String::new, |why| format!(": {why}"));
-                let message = format!("{leader} leads, and cannot serve now{why}");
-                no(Reason::NoWritableLeader, message)
+                let message = format!("leader {leader} is not ready{why}");
+                unavailable(Reason::NoWritableLeader, message)
             }
         };
     }
@@ -170,18 +176,19 @@ pub(super) fn available(
         let role = agent(snapshot, &member.name).and_then(|status| status.role.as_ref());
         is_served && role.is_none_or(|role| role.writable)
     };
-    let bound = wanted.manifest.bound_component();
+    let bound = desired.manifest.bound_component();
     let bound = plan.groups.iter().filter(|group| group.component == bound);
     let mut members = bound.flat_map(|group| &group.members);
     if members.any(|member| member.state == MemberState::Joined && serves(member)) {
-        let message = format!("members serve{level}");
+        let message = format!("members are serving clients{level}");
         verdict("Available", true, Reason::MembersServing, message)
     } else {
-        no(Reason::NoServingMember, NOBODY.to_owned())
+        unavailable(Reason::NoServingMember, NO_WRITABLE_MEMBER.to_owned())
     }
 }
 
-/// `Available=False` if the engine rejects writes at a resource limit. A mirror has no writes to reject.
+/// `Available=False` if the engine rejects writes at a resource limit. A mirror has no writes to
+/// reject.
 pub(super) fn writes_blocked(snapshot: &Snapshot, members: &[&MemberRecord]) -> Option<Verdict> {
     if LinkRecord::within(snapshot).is_some_and(|it| !it.role().takes_writes()) {
         return None;
@@ -199,44 +206,45 @@ pub(super) fn writes_blocked(snapshot: &Snapshot, members: &[&MemberRecord]) -> 
     })
 }
 
-/// What goes on or stands in the way, as far as it decides what conditions say.
+/// The activities, one of each kind, that determine the conditions.
 #[derive(Clone, Copy)]
-pub(super) struct Course<'a> {
-    /// Something that may need a person.
+pub(super) struct Activities<'a> {
+    /// A problem that may require manual intervention.
     pub(super) obstacle: Option<&'a Activity>,
-    /// Nothing is done, on purpose.
+    /// An intentional pause.
     pub(super) pause: Option<&'a Activity>,
-    /// Something that goes on by itself.
+    /// Work that progresses without intervention.
     pub(super) work: Option<&'a Activity>,
 }
 
-impl Course<'_> {
-    /// Why the database is as it is, the most important first: reason and message. Work explains
-    /// nothing while a member is not well, and what is left alone on purpose only what else is well.
-    fn why<'a>(
+impl Activities<'_> {
+    /// Returns the most important reason and message for the current state. Unhealthy members take
+    /// precedence over work in progress, and a pause is reported only if nothing else is.
+    fn primary_cause<'a>(
         &'a self,
         unhealthy: &'a [String],
         available: &'a Verdict,
     ) -> Option<(Reason, &'a str)> {
-        let told = |activity: &'a Activity| (activity.reason, activity.message.as_str());
+        let explain = |activity: &'a Activity| (activity.reason, activity.message.as_str());
         let unhealthy = || Some((Reason::MembersNotReady, unhealthy.first()?.as_str()));
         let outage = (!available.is_true).then_some((available.reason, &*available.message));
-        // Behind a link's fence some engines serve nobody, and look ill.
+        // Some engines reject all clients while a link fences them, and so appear unhealthy.
         let fence = outage.filter(|(reason, _)| *reason == Reason::Fenced);
-        let stands = self.obstacle.map(told).or(fence).or_else(unhealthy);
-        stands
-            .or(self.work.map(told))
+        let problem = self.obstacle.map(explain).or(fence).or_else(unhealthy);
+        problem
+            .or(self.work.map(explain))
             .or(outage)
-            .or(self.pause.map(told))
+            .or(self.pause.map(explain))
     }
 }
 
-/// If the Database `is_running` as specified, only blocked writes make it unready. Backups and restores rely on that reason.
+/// If the Database `is_running` as specified, only blocked writes make it unready. Backups and
+/// restores rely on that reason.
 pub(super) fn ready(
     is_running: bool,
     counts: &str,
     unhealthy: &[String],
-    course: Course<'_>,
+    current_activities: Activities<'_>,
     available: &Verdict,
 ) -> Verdict {
     if is_running && available.is_true {
@@ -246,18 +254,18 @@ pub(super) fn ready(
         let message = format!("{counts}; {}", available.message);
         return verdict("Ready", false, Reason::WritesBlocked, message);
     }
-    match course.why(unhealthy, available) {
+    match current_activities.primary_cause(unhealthy, available) {
         Some((reason, why)) => verdict("Ready", false, reason, format!("{counts}; {why}")),
         None => verdict("Ready", false, Reason::MembersNotReady, counts),
     }
 }
 
-pub(super) fn progressing(course: Course<'_>) -> Verdict {
-    let Course {
+pub(super) fn progressing(current_activities: Activities<'_>) -> Verdict {
+    let Activities {
         obstacle,
         pause,
         work,
-    } = course;
+    } = current_activities;
     match (work, obstacle.or(pause)) {
         (Some(work), _) => verdict("Progressing", true, work.reason, &work.message),
         (None, Some(other)) => verdict("Progressing", false, other.reason, &other.message),
@@ -265,13 +273,13 @@ pub(super) fn progressing(course: Course<'_>) -> Verdict {
             "Progressing",
             false,
             Reason::Settled,
-            "nothing is to be changed",
+            "no changes are pending",
         ),
     }
 }
 
-/// `Degraded` for a Database that should serve clients and does not. `None` while it is being created, or if a restore
-/// or a link keeps clients out on purpose.
+/// `Degraded` for a Database that should serve clients and does not. `None` while it is being
+/// created, or if a restore or a link keeps clients out on purpose.
 pub(super) fn outage(snapshot: &Snapshot, plan: &Plan, available: &Verdict) -> Option<Verdict> {
     let Verdict {
         reason, message, ..
@@ -313,21 +321,24 @@ pub(super) fn degraded(
             unhealthy.join("; "),
         ),
         (None, true, Some(engine)) => verdict("Degraded", true, Reason::EngineDegraded, engine),
-        (None, true, None) if is_complete => {
-            verdict("Degraded", false, Reason::Healthy, "all members are well")
-        }
+        (None, true, None) if is_complete => verdict(
+            "Degraded",
+            false,
+            Reason::Healthy,
+            "all members are healthy",
+        ),
         (None, true, None) => outage
-            .unwrap_or_else(|| verdict("Degraded", false, Reason::Healthy, "nothing is wrong")),
+            .unwrap_or_else(|| verdict("Degraded", false, Reason::Healthy, "no problems detected")),
     }
 }
 
 pub(super) fn summary(
     ready: &Verdict,
     unhealthy: &[String],
-    course: Course<'_>,
+    current_activities: Activities<'_>,
     available: &Verdict,
 ) -> String {
-    match course.why(unhealthy, available) {
+    match current_activities.primary_cause(unhealthy, available) {
         Some((Reason::MembersNotReady, why)) => format!("Degraded: {why}"),
         Some((reason, why)) => format!("{reason}: {why}"),
         None if ready.is_true && available.reason == Reason::Mirror => {
@@ -345,8 +356,8 @@ pub(super) fn is_spec_refused(refusals: &[Refusal]) -> bool {
         .any(|refusal| refusal.reason != Reason::ImageNotInspected)
 }
 
-/// Puts a refused spec into the verdicts; answers the summary. What members do all the same is
-/// still told.
+/// Updates the verdicts for a refused spec and returns the summary. Availability and work in
+/// progress under the last accepted spec are still reported.
 pub(super) fn refused(refusals: &[Refusal], verdicts: &mut Vec<Verdict>) -> String {
     let reason = refusals
         .first()
@@ -357,25 +368,26 @@ pub(super) fn refused(refusals: &[Refusal], verdicts: &mut Vec<Verdict>) -> Stri
         .collect::<Vec<_>>()
         .join("; ");
     let is_waiting = !is_spec_refused(refusals);
-    let is_at_work = verdicts
+    let is_in_progress = verdicts
         .iter()
         .any(|known| known.kind == "Progressing" && known.is_true);
     let fault = verdicts
         .extract_if(.., |it| is_waiting && it.kind == "Degraded" && it.is_true)
         .next();
-    verdicts
-        .retain(|known| known.kind == "Available" || (known.kind == "Progressing" && is_at_work));
+    verdicts.retain(|known| {
+        known.kind == "Available" || (known.kind == "Progressing" && is_in_progress)
+    });
     verdicts.insert(0, verdict("Ready", false, reason, message.clone()));
-    if is_waiting && !is_at_work {
+    if is_waiting && !is_in_progress {
         verdicts.insert(1, verdict("Progressing", true, reason, message.clone()));
-    } else if !is_at_work {
+    } else if !is_in_progress {
         verdicts.insert(
             1,
             verdict(
                 "Progressing",
                 false,
                 reason,
-                "nothing is changed until the spec is accepted",
+                "no changes are applied until the spec is accepted",
             ),
         );
     }
@@ -383,6 +395,6 @@ pub(super) fn refused(refusals: &[Refusal], verdicts: &mut Vec<Verdict>) -> Stri
     verdicts.insert(2, degraded);
     format!(
         "{}: {message}",
-        if is_waiting { "Waits" } else { "Refused" }
+        if is_waiting { "Waiting" } else { "Refused" }
     )
 }

@@ -1,4 +1,4 @@
-//! The condition `UpToDate`: whether members run what the class recommends.
+//! The `UpToDate` condition: whether members run the version that the class recommends.
 
 use backlot_api::DatabaseClass;
 use backlot_api::Reason;
@@ -10,63 +10,64 @@ use crate::model::snapshot::{ImageFacts, Snapshot};
 use crate::planning::desired::Wanted;
 use crate::planning::plan::Plan;
 
-/// `None` without a class.
-pub(super) fn up_to_date(snapshot: &Snapshot, wanted: &Wanted, plan: &Plan) -> Option<Verdict> {
+/// Returns the `UpToDate` condition, or `None` if the class does not exist.
+pub(super) fn up_to_date(snapshot: &Snapshot, desired: &Wanted, plan: &Plan) -> Option<Verdict> {
     let class = snapshot.class.as_ref()?;
-    let (own, versions) = (&wanted.class_version, &class.spec.versions);
-    let place = versions.iter().position(|it| it.version == *own);
-    let is_deprecated = place.is_none_or(|place| versions[place].deprecated);
-    let later = &versions[place.map_or(0, |place| place + 1)..];
+    let (current, versions) = (&desired.class_version, &class.spec.versions);
+    let index = versions.iter().position(|it| it.version == *current);
+    let is_deprecated = index.is_none_or(|index| versions[index].deprecated);
+    let later = &versions[index.map_or(0, |index| index + 1)..];
     let default = later
         .iter()
         .position(|it| Some(it) == class.spec.default_version());
     let goal = default.or_else(|| later.iter().position(|it| is_deprecated && !it.deprecated));
-    let way =
-        goal.and_then(|goal| first_step(class, wanted, &later[place.map_or(goal, |_| 0)..=goal]));
-    let (name, namespace) = (&wanted.name, &wanted.namespace);
-    let command = way.map(|to| format!(r#"kubectl patch db {name} -n {namespace} --type merge -p '{{"spec":{{"version":"{to}"}}}}'"#));
-    let no = |reason: Reason, message: String| verdict("UpToDate", false, reason, message);
+    let path =
+        goal.and_then(|goal| first_step(class, desired, &later[index.map_or(goal, |_| 0)..=goal]));
+    let (name, namespace) = (&desired.name, &desired.namespace);
+    let command = path.map(|to| format!(r#"kubectl patch db {name} -n {namespace} --type merge -p '{{"spec":{{"version":"{to}"}}}}'"#));
+    let outdated = |reason: Reason, message: String| verdict("UpToDate", false, reason, message);
     let is_behind = plan.groups.iter().any(|group| {
-        group.upgrade.is_some() || group.revisions.iter().any(|it| it.image != wanted.image)
+        group.upgrade.is_some() || group.revisions.iter().any(|it| it.image != desired.image)
     });
-    let is_kept = matches!(&snapshot.image, ImageFacts::Usable(it) if it.class_version == *own && it.pinned != wanted.image);
+    let is_kept = matches!(&snapshot.image, ImageFacts::Usable(it) if it.class_version == *current && it.pinned != desired.image);
     Some(match command {
-        _ if is_behind => no(
+        _ if is_behind => outdated(
             Reason::Upgrading,
-            format!("the change to {} has not ended", wanted.manifest.version),
+            format!("the update to {} is in progress", desired.manifest.version),
         ),
-        Some(command) if is_deprecated => no(
+        Some(command) if is_deprecated => outdated(
             Reason::Deprecated,
-            format!("{own} is deprecated: {command}"),
+            format!("{current} is deprecated: {command}"),
         ),
-        None if is_deprecated => no(
+        None if is_deprecated => outdated(
             Reason::Deprecated,
-            format!("{own} is deprecated, and the class has no later one"),
+            format!("{current} is deprecated, and the class has no later version"),
         ),
-        Some(command) => no(
+        Some(command) => outdated(
             Reason::NewerVersion,
             format!("the class's default is newer: {command}"),
         ),
-        None if is_kept => no(
+        None if is_kept => outdated(
             Reason::NewerVersion,
             format!(
-                "the class has another image for {own}, which is not taken up: see Progressing"
+                "the class has a different image for {current}, which is not being applied; see the \
+                 Progressing condition"
             ),
         ),
         None => verdict(
             "UpToDate",
             true,
             Reason::UpToDate,
-            format!("members run {own}"),
+            format!("members run {current}"),
         ),
     })
 }
 
-/// The last version of `way` that skips no release line.
+/// Returns the last version in `path` that can be reached without skipping a release line.
 fn first_step<'a>(
     class: &DatabaseClass,
-    wanted: &Wanted,
-    way: &'a [ClassVersion],
+    desired: &Wanted,
+    path: &'a [ClassVersion],
 ) -> Option<&'a str> {
     let line_of = |version: &ClassVersion| {
         let mut inspected = class.status.iter().flat_map(|status| &status.versions);
@@ -76,10 +77,12 @@ fn first_step<'a>(
             .as_deref()
             .map(line)
     };
-    let next = way
+    let next = path
         .iter()
         .filter_map(line_of)
-        .find(|it| *it != line(&wanted.manifest.version));
-    let step = way.iter().rfind(|it| next.is_none() || line_of(it) == next);
+        .find(|it| *it != line(&desired.manifest.version));
+    let step = path
+        .iter()
+        .rfind(|it| next.is_none() || line_of(it) == next);
     step.map(|it| &*it.version)
 }

@@ -1,4 +1,4 @@
-//! What a person tells a DatabaseRollout, on the command line or on the page.
+//! Commands that control a DatabaseRollout from the CLI or the web UI.
 
 use backlot_api::DatabaseRollout;
 use backlot_api::Reason;
@@ -6,21 +6,21 @@ use backlot_api::rollout::DatabaseRolloutSpec;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-/// An order; each is an edit of the DatabaseRollout's spec.
+/// A user command. Each command is applied as a patch to the DatabaseRollout's spec.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(tag = "order", rename_all = "camelCase")]
 pub enum Order {
-    /// Edit no further spec.
+    /// Stops updating further Databases.
     Pause,
-    /// Go on after a pause.
+    /// Resumes a paused rollout.
     Resume,
-    /// Let the others follow the canaries.
+    /// Continues with the remaining Databases after the canaries.
     Promote,
-    /// Try those again that have failed or were refused.
+    /// Retries the targets that failed or were refused.
     Retry,
-    /// Give back what Databases had.
+    /// Restores the previous values of the updated Databases.
     Rollback,
-    /// Leave something as it is.
+    /// Excludes a site, a namespace or a Database from the rollout.
     Skip {
         /// `SITE`, `SITE/NAMESPACE` or `SITE/NAMESPACE/NAME`.
         place: String,
@@ -28,7 +28,8 @@ pub enum Order {
 }
 
 impl Order {
-    /// Why it would not do what the person means.
+    /// Returns an error message if the command would skip something that the rollout does not
+    /// contain.
     pub fn objection(&self, rollout: &DatabaseRollout) -> Option<String> {
         let Self::Skip { place } = self else {
             return None;
@@ -39,16 +40,16 @@ impl Order {
             ..rollout.spec.clone()
         };
         // The Databases of a site are unknown until it is reachable, or if it has too many.
-        let is_awaited = status.pending_sites.contains(place)
+        let is_pending = status.pending_sites.contains(place)
             || status
                 .conditions
                 .iter()
                 .any(|it| it.reason == Reason::InvalidRollout);
-        let is_known = is_awaited || status.targets.iter().any(|it| only_this.skips(&it.address));
+        let is_known = is_pending || status.targets.iter().any(|it| only_this.skips(&it.address));
         (!is_known).then(|| format!("this DatabaseRollout has no Database in {place}; use SITE, SITE/NAMESPACE or SITE/NAMESPACE/NAME. To skip it beforehand, edit spec.skip"))
     }
 
-    /// As a merge patch of this DatabaseRollout.
+    /// Returns the merge patch that applies the command to `rollout`.
     pub fn patch(&self, rollout: &DatabaseRollout) -> Value {
         let spec = &rollout.spec;
         match self {
@@ -60,7 +61,8 @@ impl Order {
                 json!({"spec": {"retryRequestId": crate::model::gates::hash(&state)}})
             }
             Self::Rollback => json!({"spec": {"rollback": true, "paused": false}}),
-            // The list is written whole, and must not lose what somebody else adds meanwhile.
+            // A merge patch replaces the whole list. The resource version prevents the loss of
+            // entries that are added concurrently.
             Self::Skip { place } => json!({
                 "metadata": {"resourceVersion": rollout.metadata.resource_version},
                 "spec": {"skip": spec.skip.iter().chain([place]).collect::<Vec<_>>()},

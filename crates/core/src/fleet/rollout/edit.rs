@@ -1,4 +1,4 @@
-//! What a DatabaseRollout writes into a spec, on its way there and back.
+//! The changes that a DatabaseRollout makes to a Database spec during an update or a rollback.
 
 use std::collections::BTreeMap;
 
@@ -7,19 +7,19 @@ use backlot_api::rollout::{Before, DatabaseRolloutSpec, Target};
 use backlot_api::{Database, DatabaseClass, Scalar, labels};
 use serde_json::{Value, json};
 
-use crate::fleet::summary::{brief, class_version};
+use crate::fleet::summary::{abbreviate, class_version};
 
-/// Fields of a spec.
+/// Values of the Database spec fields that a rollout changes.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Values {
-    /// `spec.version`; it stays when absent.
+    /// `spec.version`. `None` leaves the version unchanged.
     version: Option<String>,
-    /// Entries of `spec.config`; those without a value are removed.
+    /// Entries of `spec.config`. `None` removes the entry.
     config: BTreeMap<String, Option<Scalar>>,
 }
 
 impl Values {
-    /// What a target is to have.
+    /// Returns the desired values of a target. In a rollback, these are its previous values.
     pub fn goal(spec: &DatabaseRolloutSpec, target: &Target) -> Self {
         match target.before.as_ref().filter(|_| spec.rollback) {
             Some(before) => Self::of(spec, before),
@@ -27,7 +27,7 @@ impl Values {
         }
     }
 
-    /// What the change gives it.
+    /// Returns the values that `spec.change` sets on the target.
     pub(super) fn changed(spec: &DatabaseRolloutSpec, target: &Target) -> Self {
         let config = spec.change.config.iter();
         Self {
@@ -48,20 +48,20 @@ impl Values {
         }
     }
 
-    /// Whether they say the same; `200` is `"200"`.
-    pub(super) fn is_like(&self, other: &Self) -> bool {
-        self.version == other.version && self.briefly().eq(other.briefly())
+    /// Whether the values are equal when compared as strings, so that `200` equals `"200"`.
+    pub(super) fn is_equivalent(&self, other: &Self) -> bool {
+        self.version == other.version && self.abbreviated_config().eq(other.abbreviated_config())
     }
 
     pub(super) fn are_in(&self, database: &FleetDatabase) -> bool {
         let spec = &database.spec;
         (self.version.is_none() || self.version == spec.class_version)
             && self
-                .briefly()
+                .abbreviated_config()
                 .all(|(key, value)| spec.config.get(key) == value.as_ref())
     }
 
-    /// What a Database has in their place.
+    /// Returns the Database's current values of these fields.
     pub fn current_in(&self, database: &Database) -> Before {
         let mut config = database.spec.config.clone();
         config.retain(|key, _| self.config.contains_key(key));
@@ -77,7 +77,8 @@ impl Values {
         }
     }
 
-    /// Why they would not reach all members of a Database.
+    /// Returns a message if a component overrides one of the settings, in which case the change
+    /// would not reach all members.
     pub fn overridden_in(&self, database: &Database) -> Option<String> {
         database.spec.components.iter().find_map(|component| {
             let name = &component.name;
@@ -91,7 +92,7 @@ impl Values {
         })
     }
 
-    /// As a merge patch (RFC 7386) of a Database.
+    /// Returns the values as a merge patch (RFC 7386) for a Database.
     pub fn patch(&self) -> Value {
         let mut patch = json!({"spec": {}});
         if let Some(version) = &self.version {
@@ -103,35 +104,37 @@ impl Values {
         patch
     }
 
-    fn briefly(&self) -> impl Iterator<Item = (&String, Option<String>)> {
+    fn abbreviated_config(&self) -> impl Iterator<Item = (&String, Option<String>)> {
         self.config
             .iter()
-            .map(|(key, value)| (key, value.as_ref().map(brief)))
+            .map(|(key, value)| (key, value.as_ref().map(abbreviate)))
     }
 }
 
-/// An edit that is due.
+/// A pending update of one Database's spec.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Edit {
-    /// Whose.
+    /// The Database to update.
     pub target: Target,
-    pub(super) mark: String,
+    pub(super) annotation: String,
     pub(super) values: Values,
 }
 
 impl Edit {
-    /// The merge patch that holds for this state of the Database only; `None` if its spec is not the one that was planned for.
+    /// Returns a merge patch that is conditional on the Database's resource version. Returns `None`
+    /// if the UID or generation differs from the one for which the update was planned.
     pub fn patch(&self, database: &Database) -> Option<Value> {
         let metadata = &database.metadata;
         let mut patch = self.values.patch();
-        patch["metadata"] = json!({"resourceVersion": metadata.resource_version, "annotations": {labels::ROLLOUT: self.mark}});
+        patch["metadata"] = json!({"resourceVersion": metadata.resource_version, "annotations": {labels::ROLLOUT: self.annotation}});
         let is_planned = metadata.uid.as_ref() == Some(&self.target.uid)
             && metadata.generation == self.target.generation;
         is_planned.then_some(patch)
     }
 }
 
-/// The version under which a class offers an image, which is named as in its spec or by its digest.
+/// Returns the class version that provides `image`. The image is matched by its reference in the
+/// class spec or by its digest.
 pub fn version_with(class: &DatabaseClass, image: &str) -> Option<String> {
     let has_digest = |pinned: &str| pinned.rsplit('@').next() == image.rsplit('@').next();
     let mut offered = class.status.as_ref()?.versions.iter();
@@ -140,19 +143,20 @@ pub fn version_with(class: &DatabaseClass, image: &str) -> Option<String> {
     Some(found?.version.clone())
 }
 
-/// Where a spec has other values than the change gave it, those are what a rollback leaves it with.
-pub fn keep_what_others_set(spec: &DatabaseRolloutSpec, target: &mut Target, present: &Before) {
+/// In a rollback, copies values that were changed outside the rollout to `target.before`, so that
+/// the rollback preserves them.
+pub fn keep_what_others_set(spec: &DatabaseRolloutSpec, target: &mut Target, current: &Before) {
     let changed = Values::changed(spec, target);
     let Some(before) = target.before.as_mut().filter(|_| spec.rollback) else {
         return;
     };
 
-    if present.version != changed.version {
-        before.version.clone_from(&present.version);
+    if current.version != changed.version {
+        before.version.clone_from(&current.version);
     }
-    for (key, ours) in changed.briefly() {
-        match present.config.get(key) {
-            Some(value) if Some(brief(value)) == ours => {}
+    for (key, rolled_out) in changed.abbreviated_config() {
+        match current.config.get(key) {
+            Some(value) if Some(abbreviate(value)) == rolled_out => {}
             Some(value) => drop(before.config.insert(key.clone(), value.clone())),
             None => drop(before.config.remove(key)),
         }

@@ -1,215 +1,263 @@
-//! What a DatabaseRollout waits for, as lists of checks. The reason that decides is the reason that is shown.
+//! Ordered checks that can block a DatabaseRollout. The status reports the first check that blocks.
 
 use backlot_api::Reason;
 use backlot_api::rollout::{DatabaseRolloutStatus, Hold, Phase, Target, selects_everything};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
-use super::scene::Scene;
+use super::context::Context;
 use super::wave::{canaries_missing, may_be_canary};
 use crate::model::reason::{Activity, counted, paused, stuck, working};
 
-type Gate = fn(&Scene<'_>, &DatabaseRolloutStatus) -> Option<Activity>;
+type Gate = fn(&Context<'_>, &DatabaseRolloutStatus) -> Option<Activity>;
 
-/// Why no spec is edited now.
-pub(super) fn against_edits(scene: &Scene<'_>, status: &DatabaseRolloutStatus) -> Option<Activity> {
-    first(&[has_failed, is_paused, window_is_closed], scene, status)
-}
-
-/// Why no wave begins.
-pub(super) fn against_wave(scene: &Scene<'_>, status: &DatabaseRolloutStatus) -> Option<Activity> {
-    first(
-        &[is_at_work, is_in_doubt, soaks, awaits_promotion],
-        scene,
-        status,
-    )
-}
-
-/// Why it is not complete although no wave has begun.
-pub(super) fn against_completion(
-    scene: &Scene<'_>,
+/// Returns the reason why no Database spec may be updated now, if any.
+pub(super) fn edit_blocker(
+    context: &Context<'_>,
     status: &DatabaseRolloutStatus,
 ) -> Option<Activity> {
-    first(
+    first_blocker(&[has_failed, is_paused, window_is_closed], context, status)
+}
+
+/// Returns the reason why the next wave cannot start, if any.
+pub(super) fn wave_blocker(
+    context: &Context<'_>,
+    status: &DatabaseRolloutStatus,
+) -> Option<Activity> {
+    first_blocker(
         &[
-            some_are_left,
-            some_are_unseen,
-            site_is_awaited,
-            nothing_is_selected,
+            is_updating,
+            health_is_unconfirmed,
+            is_soaking,
+            awaits_promotion,
         ],
-        scene,
+        context,
         status,
     )
 }
 
-/// Keeps the time since which all is quiet and well. Time in which the hub saw none of those that are done does not count.
-pub(super) fn note_soak(scene: &Scene<'_>, status: &mut DatabaseRolloutStatus) {
-    let is_quiet = first(&[has_failed, is_at_work, is_in_doubt], scene, status).is_none();
-    let done = scene.in_phase(status, Phase::Done);
+/// Returns the reason why the rollout is incomplete although no wave is running, if any.
+pub(super) fn completion_blocker(
+    context: &Context<'_>,
+    status: &DatabaseRolloutStatus,
+) -> Option<Activity> {
+    first_blocker(
+        &[
+            has_remaining_targets,
+            has_unreachable_targets,
+            has_pending_site,
+            nothing_is_selected,
+        ],
+        context,
+        status,
+    )
+}
+
+/// Updates the soak start time: the time since which no target has been updating, failed or
+/// unhealthy. Time during which all updated Databases were unreachable does not count.
+pub(super) fn update_soak_start(context: &Context<'_>, status: &mut DatabaseRolloutStatus) {
+    let is_stable = first_blocker(
+        &[has_failed, is_updating, health_is_unconfirmed],
+        context,
+        status,
+    )
+    .is_none();
+    let done = context.in_phase(status, Phase::Done);
     let seen_since = done
-        .filter_map(|it| *scene.fleet.sites.get(&it.address.site)?)
+        .filter_map(|it| *context.fleet.sites.get(&it.address.site)?)
         .min();
     let since = status
         .soak_start_time
         .as_ref()
-        .map_or(scene.fleet.now, |it| it.0);
+        .map_or(context.fleet.now, |it| it.0);
     status.soak_start_time = seen_since
-        .filter(|_| is_quiet)
+        .filter(|_| is_stable)
         .map(|seen| Time(since.max(seen)));
 }
 
-fn first(gates: &[Gate], scene: &Scene<'_>, status: &DatabaseRolloutStatus) -> Option<Activity> {
-    gates.iter().find_map(|gate| gate(scene, status))
+fn first_blocker(
+    gates: &[Gate],
+    context: &Context<'_>,
+    status: &DatabaseRolloutStatus,
+) -> Option<Activity> {
+    gates.iter().find_map(|gate| gate(context, status))
 }
 
-fn why(target: &Target) -> String {
+fn describe_target(target: &Target) -> String {
     format!(
         "{}: {}",
         target.address,
-        target.message.as_deref().unwrap_or("it waits for its turn")
+        target
+            .message
+            .as_deref()
+            .unwrap_or("waiting for a later wave")
     )
 }
 
-fn has_failed(scene: &Scene<'_>, status: &DatabaseRolloutStatus) -> Option<Activity> {
-    let why = why(scene.in_phase(status, Phase::Failed).next()?);
-    let ways = if scene.spec.rollback {
-        "Retry, or skip it"
+fn has_failed(context: &Context<'_>, status: &DatabaseRolloutStatus) -> Option<Activity> {
+    let message = describe_target(context.in_phase(status, Phase::Failed).next()?);
+    let next_steps = if context.spec.rollback {
+        "Retry, or skip the database"
     } else {
-        "Roll back, retry, or skip it"
+        "Roll back, retry, or skip the database"
     };
     Some(stuck(
         Reason::Halted,
-        format!("{}. {ways}", why.trim_end_matches('.')),
+        format!("{}. {next_steps}", message.trim_end_matches('.')),
     ))
 }
 
-fn is_paused(scene: &Scene<'_>, _: &DatabaseRolloutStatus) -> Option<Activity> {
-    scene
+fn is_paused(context: &Context<'_>, _: &DatabaseRolloutStatus) -> Option<Activity> {
+    context
         .spec
         .paused
         .then(|| paused(Reason::Paused, "spec.paused is set"))
 }
 
-fn window_is_closed(scene: &Scene<'_>, status: &DatabaseRolloutStatus) -> Option<Activity> {
-    let opens = scene.closed_until?;
-    some_are_left(scene, status)?;
+fn window_is_closed(context: &Context<'_>, status: &DatabaseRolloutStatus) -> Option<Activity> {
+    let opens = context.closed_until?;
+    has_remaining_targets(context, status)?;
     Some(paused(
         Reason::WaitingForMaintenanceWindow,
         format!("the window opens at {opens}"),
     ))
 }
 
-fn is_at_work(scene: &Scene<'_>, status: &DatabaseRolloutStatus) -> Option<Activity> {
-    let mut all = scene
+fn is_updating(context: &Context<'_>, status: &DatabaseRolloutStatus) -> Option<Activity> {
+    let mut all = context
         .in_phase(status, Phase::Updating)
         .filter(|it| it.hold.is_none());
-    let one = &all.next()?.address;
+    let first_address = &all.next()?.address;
     let more = all.count();
     let more = if more > 0 {
         format!(" and {more} more")
     } else {
         String::new()
     };
-    let what = format!("wave {}: {one}{more}", status.wave);
-    Some(if scene.spec.rollback {
-        working(Reason::RollingBack, what)
+    let message = format!("wave {}: {first_address}{more}", status.wave);
+    Some(if context.spec.rollback {
+        working(Reason::RollingBack, message)
     } else {
-        working(Reason::Updating, what)
+        working(Reason::Updating, message)
     })
 }
 
-/// One that was changed is not well; or it is a canary, and nobody knows. Of the others one that waits, or whose site is
-/// away, holds nobody up.
-fn is_in_doubt(scene: &Scene<'_>, status: &DatabaseRolloutStatus) -> Option<Activity> {
-    let changed = scene
+/// Blocks if an updated Database is unhealthy, or if the health of a canary or a retried target is
+/// unknown. Other targets that are waiting or unreachable do not block the rollout.
+fn health_is_unconfirmed(
+    context: &Context<'_>,
+    status: &DatabaseRolloutStatus,
+) -> Option<Activity> {
+    let changed = context
         .in_phase(status, Phase::Done)
-        .chain(scene.in_phase(status, Phase::Updating));
+        .chain(context.in_phase(status, Phase::Updating));
     let mut held = changed.filter(|it| it.hold.is_some());
-    let are_canaries = is_at_canaries(scene, status);
-    let doubted = held.find(|it| {
+    let are_canaries = is_at_canaries(context, status);
+    let unconfirmed = held.find(|it| {
         are_canaries
             || it.hold == Some(Hold::Unhealthy)
             || it.retried && it.phase == Phase::Updating
     })?;
-    Some(working(Reason::Blocked, why(doubted)))
+    Some(working(Reason::Blocked, describe_target(unconfirmed)))
 }
 
-/// Whether none but canaries have had their turn.
-fn is_at_canaries(scene: &Scene<'_>, status: &DatabaseRolloutStatus) -> bool {
-    let begun = status
+/// Whether only canaries have been started.
+fn is_at_canaries(context: &Context<'_>, status: &DatabaseRolloutStatus) -> bool {
+    let started = status
         .targets
         .iter()
-        .filter(|it| it.wave.is_some() && it.phase != Phase::Unchanged && scene.counts(it));
-    !scene.spec.rollback && begun.count() <= scene.spec.canaries.count
+        .filter(|it| it.wave.is_some() && it.phase != Phase::Unchanged && context.includes(it));
+    !context.spec.rollback && started.count() <= context.spec.canaries.count
 }
 
-fn soaks(scene: &Scene<'_>, status: &DatabaseRolloutStatus) -> Option<Activity> {
+fn is_soaking(context: &Context<'_>, status: &DatabaseRolloutStatus) -> Option<Activity> {
     let until = status
         .soak_start_time
         .as_ref()?
         .0
-        .checked_add(scene.soak)
+        .checked_add(context.soak)
         .ok()?;
-    let what = format!("those that were changed must stay well until {until:.0}");
-    (until > scene.fleet.now).then(|| working(Reason::Soaking, what))
+    let message = format!("updated databases must stay healthy until {until:.0}");
+    (until > context.fleet.now).then(|| working(Reason::Soaking, message))
 }
 
-fn awaits_promotion(scene: &Scene<'_>, status: &DatabaseRolloutStatus) -> Option<Activity> {
-    scene.in_phase(status, Phase::Pending).next()?;
-    let waits = scene.spec.canaries.pause_after
-        && !scene.spec.rollback
-        && canaries_missing(scene, status) == 0;
-    waits.then(|| paused(Reason::CanariesDone, "the others wait until you promote it"))
+fn awaits_promotion(context: &Context<'_>, status: &DatabaseRolloutStatus) -> Option<Activity> {
+    context.in_phase(status, Phase::Pending).next()?;
+    let waits = context.spec.canaries.pause_after
+        && !context.spec.rollback
+        && canaries_missing(context, status) == 0;
+    waits.then(|| {
+        paused(
+            Reason::CanariesDone,
+            "promote the rollout to update the remaining databases",
+        )
+    })
 }
 
-fn some_are_left(scene: &Scene<'_>, status: &DatabaseRolloutStatus) -> Option<Activity> {
+fn has_remaining_targets(
+    context: &Context<'_>,
+    status: &DatabaseRolloutStatus,
+) -> Option<Activity> {
     let phases = [Phase::Updating, Phase::Refused, Phase::Pending];
     let left: Vec<_> = phases
         .into_iter()
-        .flat_map(|it| scene.in_phase(status, it))
+        .flat_map(|it| context.in_phase(status, it))
         .collect();
     let first = left.iter().min_by_key(|it| it.message.is_none())?;
     let count = counted(left.len(), "is left", "are left");
-    let lacks_canary = canaries_missing(scene, status) > 0
-        && !selects_everything(&scene.spec.canaries.label_selector);
+    let lacks_canary = canaries_missing(context, status) > 0
+        && !selects_everything(&context.spec.canaries.label_selector);
     let mut next = left
         .iter()
-        .filter(|it| !lacks_canary || may_be_canary(scene, it));
+        .filter(|it| !lacks_canary || may_be_canary(context, it));
     Some(
         if first.phase == Phase::Refused && next.all(|it| it.phase == Phase::Refused) {
-            stuck(Reason::Refused, format!("{count}; {}", why(first)))
+            stuck(
+                Reason::Refused,
+                format!("{count}; {}", describe_target(first)),
+            )
         } else if lacks_canary {
             working(
                 Reason::Blocked,
-                format!("{count}, and none with spec.canaries.labelSelector can begin"),
+                format!(
+                    "{count}, and no database that matches spec.canaries.labelSelector can start"
+                ),
             )
         } else {
-            working(Reason::Blocked, format!("{count}; {}", why(first)))
+            working(
+                Reason::Blocked,
+                format!("{count}; {}", describe_target(first)),
+            )
         },
     )
 }
 
-fn some_are_unseen(scene: &Scene<'_>, status: &DatabaseRolloutStatus) -> Option<Activity> {
-    let unseen = scene
+fn has_unreachable_targets(
+    context: &Context<'_>,
+    status: &DatabaseRolloutStatus,
+) -> Option<Activity> {
+    let unreachable = context
         .in_phase(status, Phase::Done)
         .find(|it| it.hold == Some(Hold::SiteUnreachable))?;
-    Some(working(Reason::Blocked, why(unseen)))
+    Some(working(Reason::Blocked, describe_target(unreachable)))
 }
 
-fn site_is_awaited(scene: &Scene<'_>, status: &DatabaseRolloutStatus) -> Option<Activity> {
-    let site = scene.awaited_sites(status).pop()?;
-    let state = if scene.fleet.sites.contains_key(&site) {
-        "is away"
+fn has_pending_site(context: &Context<'_>, status: &DatabaseRolloutStatus) -> Option<Activity> {
+    let site = context.pending_sites(status).pop()?;
+    let state = if context.fleet.sites.contains_key(&site) {
+        "is unreachable"
     } else {
-        "is not among kubectl get fleetsites"
+        "is not listed by kubectl get fleetsites"
     };
     Some(working(
         Reason::Blocked,
-        format!("site {site} {state}, so its Databases are not known. Wait, or skip it"),
+        format!("site {site} {state}, so its Databases are unknown. Wait, or skip the site"),
     ))
 }
 
-/// Complete would read as "all are patched" after a typing mistake.
-fn nothing_is_selected(scene: &Scene<'_>, status: &DatabaseRolloutStatus) -> Option<Activity> {
-    let why = "spec.selector matches no Database; see kubectl backlot fleet, and create the DatabaseRollout anew";
-    (status.targets.is_empty() && !scene.spec.rollback).then(|| stuck(Reason::NothingSelected, why))
+/// Blocks an empty rollout. After a typo in the selector, `Complete` would wrongly suggest that all
+/// Databases were updated.
+fn nothing_is_selected(context: &Context<'_>, status: &DatabaseRolloutStatus) -> Option<Activity> {
+    let message = "spec.selector matches no Database; check kubectl backlot fleet, and recreate the DatabaseRollout";
+    (status.targets.is_empty() && !context.spec.rollback)
+        .then(|| stuck(Reason::NothingSelected, message))
 }

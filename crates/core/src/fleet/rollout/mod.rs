@@ -1,13 +1,15 @@
-//! One step of a DatabaseRollout: choose its Databases, judge those that were changed, begin a wave if nothing speaks against it.
+//! Plans one step of a DatabaseRollout: selects the targets, evaluates the updated ones, and starts
+//! a wave unless a gate blocks it.
 //!
-//! Invariants: an [`Edit`] is made only after the status of its [`Step`] is stored, and only to the very spec for which it
-//! was planned, so it is harmless when it comes twice or late. Nothing is concluded from a site that is away.
+//! Invariants: an [`Edit`] is applied only after the status of its [`Step`] is stored, and only to
+//! the spec generation for which it was planned. A duplicate or delayed edit is therefore harmless.
+//! Nothing is inferred from an unreachable site.
 
 mod command;
+mod context;
 mod edit;
+mod evaluate;
 mod gates;
-mod judge;
-mod scene;
 mod status;
 mod wave;
 
@@ -18,30 +20,31 @@ use backlot_api::{DatabaseRollout, labels};
 use kube::ResourceExt as _;
 
 pub use command::Order;
+pub use context::{DryRun, Fleet};
 pub use edit::{Edit, Values, keep_what_others_set, version_with};
-pub use scene::{DryRun, Fleet};
 
 use crate::model::reason::{Activity, stuck};
-use scene::{Scene, has_labels};
+use context::{Context, has_labels};
 
-/// Most Databases of one DatabaseRollout: its status must fit into one object.
-const MOST_TARGETS: usize = 1500;
-const HARMED_EARLIER: &str = "it is not well, and an earlier DatabaseRollout of this name has edited it; what it had before is not known";
+/// Maximum number of targets of a DatabaseRollout. The status must fit into one object.
+const MAX_TARGETS: usize = 1500;
+const BROKEN_BY_EARLIER_ROLLOUT: &str = "the database is unhealthy, and an earlier DatabaseRollout of this name updated it; its previous values are unknown";
 
-/// What is to be done next.
+/// The result of planning one step.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Step {
-    /// What is stored first.
+    /// The new status, which must be stored before `edits` are applied.
     pub status: DatabaseRolloutStatus,
-    /// Databases whose turn would come, if a dry run of their edit were in [`Fleet::dry_runs`].
+    /// Targets that could start once [`Fleet::dry_runs`] contains a result for them.
     pub wanted_dry_runs: Vec<Target>,
-    /// What is written to sites afterwards.
+    /// Updates to apply at the sites.
     pub edits: Vec<Edit>,
 }
 
-/// Whether nothing is done for it any more, unless somebody asks for a rollback.
+/// Whether the rollout is complete or being deleted. Requesting a rollback reactivates a complete
+/// rollout.
 pub fn is_over(rollout: &DatabaseRollout) -> bool {
-    // One that is skipped no more can still be rolled back.
+    // A target that was removed from `spec.skip` can still be rolled back.
     let is_due = |it: &Target| {
         rollout.spec.rollback && it.phase == Phase::Pending && !rollout.spec.skips(&it.address)
     };
@@ -54,14 +57,14 @@ pub fn is_over(rollout: &DatabaseRollout) -> bool {
         || rollout.status.as_ref().is_some_and(is_complete)
 }
 
-/// The next step of one that is not over.
+/// Plans the next step of an unfinished rollout.
 pub fn step(rollout: &DatabaseRollout, fleet: &Fleet) -> Step {
     let mut step = Step {
         status: rollout.status.clone().unwrap_or_default(),
         ..Step::default()
     };
-    let activity = match Scene::new(rollout, fleet) {
-        Ok(scene) => step.advance(&scene),
+    let activity = match Context::new(rollout, fleet) {
+        Ok(context) => step.advance(&context),
         Err(refused) => Some(refused),
     };
     status::write(rollout, &mut step.status, activity, fleet.now);
@@ -69,51 +72,52 @@ pub fn step(rollout: &DatabaseRollout, fleet: &Fleet) -> Step {
 }
 
 impl Step {
-    /// Answers what goes on or stands in the way; nothing when all is done.
-    fn advance(&mut self, scene: &Scene<'_>) -> Option<Activity> {
+    /// Advances the rollout. Returns the current activity or blocker, or `None` if it is complete.
+    fn advance(&mut self, context: &Context<'_>) -> Option<Activity> {
         let status = &mut self.status;
-        turn_back(scene, status);
-        retry(scene, status);
-        if let Err(refused) = enrol(scene, status) {
+        start_rollback(context, status);
+        retry(context, status);
+        if let Err(refused) = add_targets(context, status) {
             return Some(refused);
         }
-        status.pending_sites = scene.awaited_sites(status);
-        let may_edit = gates::against_edits(scene, status).is_none();
-        for target in status.targets.iter_mut().filter(|it| scene.counts(it)) {
-            judge::judge(scene, target, may_edit);
+        status.pending_sites = context.pending_sites(status);
+        let may_edit = gates::edit_blocker(context, status).is_none();
+        for target in status.targets.iter_mut().filter(|it| context.includes(it)) {
+            evaluate::evaluate(context, target, may_edit);
         }
-        gates::note_soak(scene, status);
-        if let Some(why) = gates::against_edits(scene, status) {
-            return Some(why);
+        gates::update_soak_start(context, status);
+        if let Some(message) = gates::edit_blocker(context, status) {
+            return Some(message);
         }
-        if gates::against_wave(scene, status).is_none() {
-            self.wanted_dry_runs = wave::begin(scene, status);
+        if gates::wave_blocker(context, status).is_none() {
+            self.wanted_dry_runs = wave::begin(context, status);
         }
-        self.edits = scene
+        self.edits = context
             .in_phase(status, Phase::Updating)
-            .filter_map(|it| scene.edit(it))
+            .filter_map(|it| context.edit(it))
             .collect();
-        // Asked again: a wave that has just begun is what speaks against the next.
-        gates::against_wave(scene, status).or_else(|| gates::against_completion(scene, status))
+        // Check again, because a wave that has just started blocks the next one.
+        gates::wave_blocker(context, status).or_else(|| gates::completion_blocker(context, status))
     }
 }
 
-/// Of one that an earlier DatabaseRollout has harmed there is nothing to give back or try again: it must be mended, or skipped.
-fn stays_failed(scene: &Scene<'_>, target: &Target) -> bool {
-    let is_harmed = scene
+/// Whether the target is unhealthy because of an earlier DatabaseRollout. Such a target cannot be
+/// rolled back or retried, and must be fixed or skipped.
+fn stays_failed(context: &Context<'_>, target: &Target) -> bool {
+    let is_broken = context
         .database(target)
-        .is_some_and(|it| scene.was_harmed_earlier(it));
+        .is_some_and(|it| context.was_broken_by_earlier_rollout(it));
     target.phase == Phase::Failed
         && target.before.is_none()
-        && (is_harmed || !scene.fleet.is_connected(&target.address.site))
+        && (is_broken || !context.fleet.is_connected(&target.address.site))
 }
 
-fn turn_back(scene: &Scene<'_>, status: &mut DatabaseRolloutStatus) {
-    if scene.spec.rollback && !status.rolling_back {
+fn start_rollback(context: &Context<'_>, status: &mut DatabaseRolloutStatus) {
+    if context.spec.rollback && !status.rolling_back {
         for target in status
             .targets
             .iter_mut()
-            .filter(|it| !stays_failed(scene, it))
+            .filter(|it| !stays_failed(context, it))
         {
             target.retried = false;
             target.enter(if target.before.is_some() {
@@ -124,27 +128,27 @@ fn turn_back(scene: &Scene<'_>, status: &mut DatabaseRolloutStatus) {
             target.wave = None;
         }
     }
-    status.rolling_back = scene.spec.rollback;
+    status.rolling_back = context.spec.rollback;
 }
 
-fn retry(scene: &Scene<'_>, status: &mut DatabaseRolloutStatus) {
-    let request_id = &scene.spec.retry_request_id;
+fn retry(context: &Context<'_>, status: &mut DatabaseRolloutStatus) {
+    let request_id = &context.spec.retry_request_id;
     if request_id.is_none() || *request_id == status.observed_retry_request_id {
         return;
     }
     status.observed_retry_request_id.clone_from(request_id);
     for target in status.targets.iter_mut().filter(|it| {
-        [Phase::Failed, Phase::Refused].contains(&it.phase) && !stays_failed(scene, it)
+        [Phase::Failed, Phase::Refused].contains(&it.phase) && !stays_failed(context, it)
     }) {
-        // One that has the edit must get well before anybody else gets it.
+        // A Database that already has the change must recover before any other is updated.
         if target.phase == Phase::Failed
             && target.before.is_some()
-            && (scene.has_goal(target) || scene.database(target).is_none())
+            && (context.has_desired_values(target) || context.database(target).is_none())
         {
             target.retried = true;
             target.enter(Phase::Updating);
         } else {
-            let is_untouched = scene.spec.rollback && target.before.is_none();
+            let is_untouched = context.spec.rollback && target.before.is_none();
             target.enter(if is_untouched {
                 Phase::Unchanged
             } else {
@@ -156,43 +160,43 @@ fn retry(scene: &Scene<'_>, status: &mut DatabaseRolloutStatus) {
     }
 }
 
-/// Adds the Databases of sites that answer for the first time.
-fn enrol(scene: &Scene<'_>, status: &mut DatabaseRolloutStatus) -> Result<(), Activity> {
-    let selector = &scene.spec.selector;
-    let fleet = scene.fleet;
-    let mut sites = scene.awaited_sites(status);
+/// Adds the matching Databases of sites that are connected for the first time during this rollout.
+fn add_targets(context: &Context<'_>, status: &mut DatabaseRolloutStatus) -> Result<(), Activity> {
+    let selector = &context.spec.selector;
+    let fleet = context.fleet;
+    let mut sites = context.pending_sites(status);
     sites.retain(|site| fleet.is_connected(site));
-    let is_there = |at: &Address| {
+    let is_in_scope = |at: &Address| {
         sites.contains(&at.site)
             && (selector.namespaces.is_empty() || selector.namespaces.contains(&at.namespace))
     };
-    let chosen = fleet.databases.iter().filter(|(address, database)| {
-        is_there(address)
+    let selected = fleet.databases.iter().filter(|(address, database)| {
+        is_in_scope(address)
             && database.spec.class_name == selector.class_name
             && (database.state().truncated || has_labels(database, &selector.label_selector))
             && !database.labels().contains_key(labels::VERIFIES)
-            && (scene.may_be_below(database) || scene.was_harmed_earlier(database))
+            && (context.may_be_below(database) || context.was_broken_by_earlier_rollout(database))
     });
-    let targets = chosen.map(|(address, database)| {
+    let targets = selected.map(|(address, database)| {
         let mut target = Target {
             address: address.clone(),
             uid: database.uid().unwrap_or_default(),
             ..Target::default()
         };
-        if scene.was_harmed_earlier(database) {
-            target.end(Phase::Failed, HARMED_EARLIER);
+        if context.was_broken_by_earlier_rollout(database) {
+            target.end(Phase::Failed, BROKEN_BY_EARLIER_ROLLOUT);
         }
         target
     });
     let mut targets: Vec<_> = targets.collect();
-    if status.targets.len() + targets.len() > MOST_TARGETS {
-        targets.retain(|it| scene.counts(it));
+    if status.targets.len() + targets.len() > MAX_TARGETS {
+        targets.retain(|it| context.includes(it));
     }
-    if status.targets.len() + targets.len() > MOST_TARGETS {
-        let why = format!(
-            "spec.selector: more than {MOST_TARGETS} Databases. Skip a site or a namespace, and give it a DatabaseRollout of its own"
+    if status.targets.len() + targets.len() > MAX_TARGETS {
+        let message = format!(
+            "spec.selector matches more than {MAX_TARGETS} Databases. Skip a site or a namespace, and create a separate DatabaseRollout for it"
         );
-        return Err(stuck(Reason::InvalidRollout, why));
+        return Err(stuck(Reason::InvalidRollout, message));
     }
     status.targets.extend(targets);
     status.sites.extend(sites);

@@ -1,4 +1,4 @@
-//! What a DatabaseRollout's status tells people.
+//! Builds the user-facing part of a DatabaseRollout's status.
 
 use backlot_api::DatabaseRollout;
 use backlot_api::Reason;
@@ -8,7 +8,7 @@ use jiff::Timestamp;
 use crate::database::status::{conditions, verdict};
 use crate::model::reason::{Activity, ActivityKind, truncate};
 
-/// Writes progress, summary and conditions; without an activity it is complete.
+/// Sets the progress, summary and conditions. The rollout is complete if `activity` is `None`.
 pub(super) fn write(
     rollout: &DatabaseRollout,
     status: &mut DatabaseRolloutStatus,

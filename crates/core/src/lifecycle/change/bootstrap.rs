@@ -1,6 +1,7 @@
-//! Founding: once per group, by the member that status names before anybody is told to.
+//! Bootstraps each group exactly once. The bootstrap member is recorded in status before it is
+//! asked to run the `found` verb.
 //!
-//! An empty volume alone founds nothing; data that no record explains stops everything.
+//! An empty volume alone never triggers a bootstrap. Data without a matching record blocks it.
 
 use backlot_api::Reason;
 use backlot_api::database::{BootstrapMember, GroupStatus, MemberRecord};
@@ -11,7 +12,7 @@ use backlot_standard::result::DataState;
 use backlot_standard::status::MemberStatus;
 use backlot_standard::verb::Verb;
 
-use super::joining::{admit, admit_beside, engine_id};
+use super::joining::{admit, admit_with_bootstrap_member, engine_id};
 use super::{Progress, why_not_done, zones};
 
 use crate::lifecycle::adoption::has_older_volume;
@@ -22,21 +23,26 @@ use crate::planning::cluster::Group;
 use crate::planning::plan::{Event, Plan};
 use crate::records::{bootstrap_record, origin};
 
-/// Chooses the founder, then has it found the group. Busy until the group is founded.
-pub(super) fn found(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan) -> Progress {
+/// Chooses the bootstrap member, then has it bootstrap the group. Returns `Busy` until the group is
+/// bootstrapped.
+pub(super) fn advance(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan) -> Progress {
     if group.record.bootstrapped {
         return Progress::Settled;
     }
     let activity = if let Some(root) = group.founding_group() {
-        follow(group, next, plan, root)
-    } else if let Some(founder) = &group.record.bootstrap_member {
-        operate(group, next, plan, founder)
+        join_root_component(group, next, plan, root)
+    } else if let Some(bootstrap_member) = &group.record.bootstrap_member {
+        run_bootstrap(group, next, plan, bootstrap_member)
     } else {
         match choose(group, next, plan) {
-            Ok(founder) => {
-                let said = format!("{} is to found {}", founder.member, group.in_words());
-                name_founder(group, next, founder);
-                working(Reason::Bootstrapping, said)
+            Ok(bootstrap_member) => {
+                let message = format!(
+                    "{} was selected to bootstrap {}",
+                    bootstrap_member.member,
+                    group.in_words()
+                );
+                record_bootstrap_member(group, next, bootstrap_member);
+                working(Reason::Bootstrapping, message)
             }
             Err(reason) => reason,
         }
@@ -45,8 +51,8 @@ pub(super) fn found(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan) 
     Progress::Busy
 }
 
-/// Members of a component that joins another's cluster may come as soon as that one is founded.
-fn follow(
+/// Admits the members of a joining component once the component that it joins is bootstrapped.
+fn join_root_component(
     group: &Group<'_>,
     next: &mut GroupStatus,
     plan: &mut Plan,
@@ -58,44 +64,48 @@ fn follow(
         admit(group, next, plan);
         working(
             Reason::Joining,
-            format!("{title} joins what {root_name} founded"),
+            format!("{title} is joining the cluster that {root_name} bootstrapped"),
         )
     } else {
         working(
             Reason::WaitingForComponent,
-            format!("{title} waits until {root_name} is founded"),
+            format!("{title} is waiting for {root_name} to be bootstrapped"),
         )
     }
 }
 
-fn name_founder(group: &Group<'_>, next: &mut GroupStatus, founder: BootstrapMember) {
+fn record_bootstrap_member(
+    group: &Group<'_>,
+    next: &mut GroupStatus,
+    bootstrap_member: BootstrapMember,
+) {
     if group.wanted.manifest.elections == Elections::Agent
         && group.component.declared.leader != Leadership::None
     {
-        next.leader = Some(founder.member.clone());
+        next.leader = Some(bootstrap_member.member.clone());
         next.epoch = 1;
         next.lease_milliseconds = group
             .wanted
             .members_elect()
             .then_some(group.wanted.failover.lease_milliseconds());
     }
-    next.bootstrap_member = Some(founder);
+    next.bootstrap_member = Some(bootstrap_member);
 }
 
-/// The member that is to found, or why nobody is named yet.
+/// Chooses the bootstrap member, or returns the reason why none can be chosen yet.
 fn choose(
     group: &Group<'_>,
     next: &GroupStatus,
     plan: &mut Plan,
 ) -> Result<BootstrapMember, Activity> {
     let title = group.in_words();
-    if let Some(waits_for) = unfounded_dependency(group) {
+    if let Some(waits_for) = pending_dependency(group) {
         return Err(working(
             Reason::WaitingForComponent,
-            format!("{title} waits until {waits_for} is founded"),
+            format!("{title} is waiting for {waits_for} to be bootstrapped"),
         ));
     }
-    // Also data of a component that would join: it belongs to a cluster that was.
+    // Check joining components too: any data on their volumes belongs to an earlier cluster.
     let others = group.peers.iter().flat_map(|peer| &peer.members);
     let all: Vec<_> = next.members.iter().chain(others).collect();
     let data = |member: &MemberRecord| group.status(&member.name).and_then(|status| status.data);
@@ -105,14 +115,14 @@ fn choose(
         return Err(stuck(
             Reason::UnexpectedData,
             format!(
-                "{title} is not founded: the volume of {} holds data already, but no record says \
-                 that the group was founded. Nothing was touched; move the data away or restore \
-                 the Secret of its cluster",
+                "cannot bootstrap {title}: the volume of {} already holds data, but there is no \
+                 record of a bootstrap. The data is unchanged; move it away or restore the \
+                 Secret of its cluster",
                 member.name
             ),
         ));
     }
-    // What an older volume holds must be known before anything is founded beside it.
+    // The contents of every pre-existing volume must be known before the bootstrap.
     let is_unknown = |member: &&&MemberRecord| {
         member.state == MemberState::New
             && data(member).is_none()
@@ -122,17 +132,18 @@ fn choose(
         let name = &member.name;
         return Err(working(
             Reason::WaitingForMembers,
-            format!("{title} waits to see what the earlier volume of {name} holds"),
+            format!("{title} is waiting for {name} to report the contents of its existing volume"),
         ));
     }
     first_fresh(group, next, plan).ok_or_else(creating)
 }
 
-/// Before a group is founded nobody goes who may hold data of an earlier cluster: founding waits for
-/// what is known of it, and would forget it with the member.
+/// Returns a member that must not be removed before the bootstrap, and the reason. A member that
+/// may hold an earlier cluster's data blocks the bootstrap, and removing it would bypass that
+/// check.
 pub(super) fn unexplained_data(
     group: &Group<'_>,
-    victims: &[MemberRecord],
+    to_remove: &[MemberRecord],
 ) -> Option<(String, String)> {
     let may_hold_data = |member: &&MemberRecord| {
         let status = group.status(&member.name);
@@ -141,19 +152,19 @@ pub(super) fn unexplained_data(
             None => has_older_volume(group.snapshot, &group.wanted.manifest, &member.name),
         }
     };
-    let mut victims = victims.iter().filter(|_| !group.record.bootstrapped);
-    let member = victims.find(may_hold_data)?;
-    let why = "its volume may hold data that no record explains".to_owned();
+    let mut to_remove = to_remove.iter().filter(|_| !group.record.bootstrapped);
+    let member = to_remove.find(may_hold_data)?;
+    let why = "its volume may hold data of an unknown cluster".to_owned();
     Some((member.name.clone(), why))
 }
 
-/// The first new member whose volume is known to be empty, and where it is.
+/// Returns the first new member whose volume is known to be empty, with its zone.
 fn first_fresh(group: &Group<'_>, next: &GroupStatus, plan: &mut Plan) -> Option<BootstrapMember> {
     let new = next
         .members
         .iter()
         .filter(|member| member.state == MemberState::New);
-    // Where members come one after the other, they come in the order of their ordinals.
+    // With a serial start order, members start in the order of their ordinals.
     let candidates = match group.wanted.manifest.membership.start {
         StartOrder::Serial => 1,
         StartOrder::Parallel => usize::MAX,
@@ -173,34 +184,34 @@ fn first_fresh(group: &Group<'_>, next: &GroupStatus, plan: &mut Plan) -> Option
     })
 }
 
-fn operate(
+fn run_bootstrap(
     group: &Group<'_>,
     next: &mut GroupStatus,
     plan: &mut Plan,
-    founder: &BootstrapMember,
+    bootstrap_member: &BootstrapMember,
 ) -> Activity {
-    let (name, title) = (&founder.member, group.in_words());
+    let (name, title) = (&bootstrap_member.member, group.in_words());
     let Some(status) = group.status(name) else {
         return working(
             Reason::WaitingForMembers,
-            format!("waits for {name} to found {title}"),
+            format!("waiting for {name} to bootstrap {title}"),
         );
     };
     let Some(incarnation) = group.volume_identity(status) else {
         return working(
             Reason::WaitingForMembers,
-            format!("waits for the volume of {name}"),
+            format!("waiting for the volume of {name}"),
         );
     };
-    if incarnation != founder.incarnation {
-        // Also while the Secret does not name the founder: that may be a cache that is behind, or a
-        // Secret that was put back, and proves nothing about what the lost volume held.
+    if incarnation != bootstrap_member.incarnation {
+        // Block even if the Secret does not name the bootstrap member. The Secret may come from a
+        // stale cache or a backup, so it proves nothing about the contents of the lost volume.
         return stuck(
             Reason::BootstrapVolumeReplaced,
             format!(
-                "the volume of {name} was replaced while it founded {title}: whether data exists \
-                 elsewhere is unknown, so nothing is founded again. If nobody needs it, delete the \
-                 Database, its claims and Secret {}, and create it anew",
+                "the volume of {name} was replaced while it was bootstrapping {title}. Data may \
+                 exist elsewhere, so the bootstrap is not repeated. If the data is not needed, \
+                 delete the Database, its claims and Secret {}, then create the Database again",
                 names::cluster_secret(&group.wanted.name)
             ),
         );
@@ -212,27 +223,30 @@ fn operate(
         if let Some(member) = next.members.iter_mut().find(|member| member.name == *name) {
             member.state = MemberState::Joined;
             member.incarnation = Some(incarnation);
-            member.zone.clone_from(&founder.zone);
+            member.zone.clone_from(&bootstrap_member.zone);
             member.engine_id = engine_id(report);
         }
         next.changes.extend(group.arrival(name));
         admit(group, next, plan);
         plan.events.push(Event {
             reason: Reason::Bootstrapped,
-            message: format!("{name} founded {title}"),
+            message: format!("{name} bootstrapped {title}"),
         });
-        return working(Reason::Bootstrapped, format!("{name} founded {title}"));
+        return working(Reason::Bootstrapped, format!("{name} bootstrapped {title}"));
     }
     if let Some(restore) = awaited_restore(group, status) {
         return restore;
     }
-    let founding = working(Reason::Bootstrapping, format!("{name} founds {title}"));
-    if !is_recorded_on_secret(group, founder) {
-        // That record comes first: it outlives the Database together with what is founded now.
-        return founding;
+    let bootstrapping = working(
+        Reason::Bootstrapping,
+        format!("{name} is bootstrapping {title}"),
+    );
+    if !is_recorded_on_secret(group, bootstrap_member) {
+        // The record on the Secret must be written first: like the data, it outlives the Database.
+        return bootstrapping;
     }
     if group.wanted.manifest.membership.founding == Founding::Together {
-        admit_beside(group, next, plan, founder);
+        admit_with_bootstrap_member(group, next, plan, bootstrap_member);
     }
     plan.operations.push(group.operation(
         name,
@@ -246,42 +260,43 @@ fn operate(
             Reason::BootstrapFailed,
             format!("{name}: {}", why_not_done(report)),
         ),
-        None => founding,
+        None => bootstrapping,
     }
 }
 
-fn awaited_restore(group: &Group<'_>, founder: &MemberStatus) -> Option<Activity> {
+fn awaited_restore(group: &Group<'_>, bootstrap_member: &MemberStatus) -> Option<Activity> {
     let holds_data = group.record.component == group.wanted.manifest.bound_component();
     let comes_first = holds_data && !group.wanted.manifest.restores_running();
-    origin::awaited(&group.snapshot.database, &founder.member).filter(|_| {
-        comes_first && (!founder.restored || origin::has_failed(&group.snapshot.database))
+    origin::awaited(&group.snapshot.database, &bootstrap_member.member).filter(|_| {
+        comes_first && (!bootstrap_member.restored || origin::has_failed(&group.snapshot.database))
     })
 }
 
-fn is_recorded_on_secret(group: &Group<'_>, founder: &BootstrapMember) -> bool {
+fn is_recorded_on_secret(group: &Group<'_>, bootstrap_member: &BootstrapMember) -> bool {
     bootstrap_record::read(group.snapshot).is_ok_and(|record| {
         let mut groups = record.iter().flat_map(|record| &record.groups);
         groups.any(|known| {
-            known.component == group.record.component && known.founder.as_ref() == Some(founder)
+            known.component == group.record.component
+                && known.founder.as_ref() == Some(bootstrap_member)
         })
     })
 }
 
-fn unfounded_dependency(group: &Group<'_>) -> Option<String> {
+fn pending_dependency(group: &Group<'_>) -> Option<String> {
     let status = group.snapshot.database.status.as_ref();
     let groups = || status.into_iter().flat_map(|status| &status.groups);
-    let is_founded = |component: &str| {
+    let is_bootstrapped = |component: &str| {
         let mut own = groups()
             .filter(|group| group.component == component)
             .peekable();
         own.peek().is_some() && own.all(|group| group.bootstrapped)
     };
-    let is_wanted = |name: &str| {
+    let is_desired = |name: &str| {
         let mut components = group.wanted.components.iter();
         components.any(|known| known.declared.name == name && known.members > 0)
     };
     let mut dependencies = group.component.declared.depends_on.iter();
     dependencies
-        .find(|component| is_wanted(component) && !is_founded(component))
+        .find(|component| is_desired(component) && !is_bootstrapped(component))
         .cloned()
 }

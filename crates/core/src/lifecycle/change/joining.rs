@@ -1,5 +1,5 @@
-//! Growing: members that run become part of the engine's membership, one at a time unless the type
-//! takes sets.
+//! Adds running members to the engine's membership, one at a time unless the manifest allows
+//! changing a set of members at once (SPEC.md §5.2).
 
 use backlot_api::Reason;
 use backlot_api::database::{BootstrapMember, Change, ChangeKind, GroupStatus, MemberRecord};
@@ -17,41 +17,41 @@ use crate::model::snapshot::Observed;
 use crate::planning::cluster::{self, Group};
 use crate::planning::plan::{Event, Plan};
 
-/// Joins members that come. Busy while there are any.
+/// Joins new members. Returns `Busy` while any member is new or joining.
 pub(super) fn join(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan) -> Progress {
     admit(group, next, plan);
     for change in group.changes(ChangeKind::Join) {
-        go_on(group, next, plan, change);
+        continue_join(group, next, plan, change);
     }
-    begin(group, next, plan);
-    let is_coming =
+    start_joins(group, next, plan);
+    let is_pending =
         |member: &&MemberRecord| matches!(member.state, MemberState::New | MemberState::Joining);
-    let coming: Vec<_> = next.members.iter().filter(is_coming).collect();
+    let pending: Vec<_> = next.members.iter().filter(is_pending).collect();
     let is_joining = next.changes.iter().any(|change| is_under_way(next, change));
-    if !coming.is_empty() && !is_joining {
-        let names: Vec<_> = coming.iter().map(|member| member.name.as_str()).collect();
+    if !pending.is_empty() && !is_joining {
+        let names: Vec<_> = pending.iter().map(|member| member.name.as_str()).collect();
         plan.activities.push(working(
             Reason::WaitingForMembers,
-            format!("waits for {}", names.join(", ")),
+            format!("waiting for {}", names.join(", ")),
         ));
     }
-    if coming.is_empty() {
+    if pending.is_empty() {
         Progress::Settled
     } else {
         Progress::Busy
     }
 }
 
-/// Whether a recorded join still is to end in membership.
+/// Whether `change` is a join whose member has not joined yet.
 fn is_under_way(next: &GroupStatus, change: &Change) -> bool {
-    let is_it = |member: &&MemberRecord| member.name == change.member;
-    let member = next.members.iter().find(is_it);
+    let is_subject = |member: &&MemberRecord| member.name == change.member;
+    let member = next.members.iter().find(is_subject);
     change.kind == ChangeKind::Join
         && member.is_none_or(|member| member.state != MemberState::Joined)
 }
 
-/// Lets new members start and join: all of them, or one after the other where the type wants that.
-/// A member that is not admitted waits with its volume and image ready.
+/// Allows new members to start and join: all at once, or one at a time if the start order is
+/// serial. A member that is not admitted waits with its volume and image ready.
 pub(super) fn admit(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan) {
     let is_serial = group.wanted.manifest.membership.start == StartOrder::Serial;
     let is_joining = |member: &MemberRecord| member.state == MemberState::Joining;
@@ -77,18 +77,18 @@ pub(super) fn admit(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan) 
     }
 }
 
-/// Lets members start beside a founder that cannot create the engine's cluster alone: those whose
-/// volume is known to be empty. From then on the engine may count on what this volume confirms, so
-/// that no other takes its place.
-pub(super) fn admit_beside(
+/// Admits members with empty volumes alongside a bootstrap member that cannot create the cluster
+/// alone. Their volume identities are recorded, because from then on the engine may rely on the
+/// writes that these volumes acknowledge.
+pub(super) fn admit_with_bootstrap_member(
     group: &Group<'_>,
     next: &mut GroupStatus,
     plan: &mut Plan,
-    founder: &BootstrapMember,
+    bootstrap_member: &BootstrapMember,
 ) {
     let members = next.members.iter_mut();
-    for member in
-        members.filter(|member| member.state == MemberState::New && member.name != founder.member)
+    for member in members
+        .filter(|member| member.state == MemberState::New && member.name != bootstrap_member.member)
     {
         let status = group.status(&member.name);
         let is_fresh = |status: &&MemberStatus| status.data == Some(DataState::Fresh);
@@ -96,7 +96,7 @@ pub(super) fn admit_beside(
             .filter(is_fresh)
             .and_then(|it| group.volume_identity(it));
         let Some(volume) = volume else { continue };
-        if founder.zone.is_some() {
+        if bootstrap_member.zone.is_some() {
             let Some(zone) = zones::of(group, &member.name, plan) else {
                 continue;
             };
@@ -107,24 +107,25 @@ pub(super) fn admit_beside(
     }
 }
 
-/// Records the joins that may begin now; members are asked in the next reconcile.
-fn begin(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan) {
+/// Records the joins that may begin. The operations are sent in the next reconcile.
+fn start_joins(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan) {
     let is_one_at_a_time = group.wanted.manifest.membership.change == MembershipChange::One;
     let candidates = group.record.members.iter();
     for member in candidates.filter(|member| member.state == MemberState::Joining) {
         let name = &member.name;
-        let at_work: Vec<_> = next
+        let in_progress: Vec<_> = next
             .changes
             .iter()
             .filter(|change| is_under_way(next, change))
             .collect();
-        let is_any_at_work = !at_work.is_empty();
-        let is_own_at_work = at_work.iter().any(|change| change.member == *name);
-        if is_own_at_work || (is_one_at_a_time && is_any_at_work) || !group.is_running(name) {
+        let is_any_in_progress = !in_progress.is_empty();
+        let is_own_in_progress = in_progress.iter().any(|change| change.member == *name);
+        if is_own_in_progress || (is_one_at_a_time && is_any_in_progress) || !group.is_running(name)
+        {
             continue;
         }
         // A join may end within this reconcile: then the member's state is no longer `joining`.
-        let is_coming =
+        let is_pending =
             |known: &MemberRecord| known.name == *name && known.state == MemberState::Joining;
         let Some(volume) = group
             .status(name)
@@ -132,18 +133,18 @@ fn begin(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan) {
         else {
             continue;
         };
-        if !next.members.iter().any(is_coming) {
+        if !next.members.iter().any(is_pending) {
             continue;
         }
         if !group.image(name).has(Verb::Join) {
-            // Starting was joining.
+            // Without a `join` verb, a member joins by starting.
             if group.is_ready(name) {
-                enter(next, plan, name, volume, None);
+                mark_joined(next, plan, name, volume, None);
             }
             continue;
         }
         let Some(place) = group.place(Verb::Join, name) else {
-            let message = format!("{name} waits for a member to join through");
+            let message = format!("{name} is waiting for an existing member to join through");
             plan.activities.push(working(Reason::JoinPending, message));
             if is_one_at_a_time {
                 return;
@@ -151,8 +152,9 @@ fn begin(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan) {
             continue;
         };
         plan.activities
-            .push(working(Reason::Joining, format!("{name} joins")));
-        // From now on the engine may count on what this volume confirms: no other takes its place.
+            .push(working(Reason::Joining, format!("{name} is joining")));
+        // Record the volume identity: from now on the engine may rely on the writes that this
+        // volume acknowledges, so no other volume may replace it.
         let mut members = next.members.iter_mut();
         if let Some(member) = members.find(|member| member.name == *name) {
             member.incarnation = Some(volume.clone());
@@ -165,8 +167,8 @@ fn begin(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan) {
     }
 }
 
-/// Goes on with a recorded join.
-fn go_on(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan, change: &Change) {
+/// Continues a recorded join.
+fn continue_join(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan, change: &Change) {
     let name = &change.member;
     let member = group
         .record
@@ -176,14 +178,14 @@ fn go_on(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan, change: &Ch
     if member.is_some_and(|member| member.state == MemberState::Joined) {
         return catch_up(group, next, plan, change);
     }
-    let (Some(asked), Some(id)) = (&change.executor, &change.operation) else {
-        return forget(next, change);
+    let (Some(executor), Some(id)) = (&change.executor, &change.operation) else {
+        return remove_change(next, change);
     };
-    let report = group.operation_report(asked, id);
+    let report = group.operation_report(executor, id);
     if member.is_none_or(|member| member.state != MemberState::Joining) {
-        // It is no longer wanted. Its removal waits until the join has ended.
-        if !is_at_work(group, change) {
-            forget(next, change);
+        // The member is no longer desired. Its removal waits until the join has ended.
+        if !is_in_progress(group, change) {
+            remove_change(next, change);
         }
         return;
     }
@@ -192,34 +194,34 @@ fn go_on(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan, change: &Ch
             .status(name)
             .and_then(|status| group.volume_identity(status));
         if let Some(volume) = volume {
-            enter(next, plan, name, volume, engine_id(report));
-            forget(next, change);
+            mark_joined(next, plan, name, volume, engine_id(report));
+            remove_change(next, change);
             next.changes.extend(group.arrival(name));
         }
         return;
     }
     if !group.is_running(name) {
-        if is_at_work(group, change) || may_be_running(group, name) {
-            let said = format!("{name} joins, and does not answer now");
-            plan.activities.push(working(Reason::Joining, said));
+        if is_in_progress(group, change) || may_be_running(group, name) {
+            let message = format!("{name} is joining but is not responding");
+            plan.activities.push(working(Reason::Joining, message));
         } else {
-            // Others need not wait for a member that does not come up.
-            forget(next, change);
+            // A member that does not start must not block other joins.
+            remove_change(next, change);
         }
         return;
     }
     let Some(place) = group.place(Verb::Join, name) else {
-        let message = format!("{name} waits for a member to join through");
+        let message = format!("{name} is waiting for an existing member to join through");
         plan.activities.push(working(Reason::JoinPending, message));
         return;
     };
-    if place != *asked && !is_at_work(group, change) {
-        // Recorded first, asked next.
+    if place != *executor && !is_in_progress(group, change) {
+        // Record the new executor now and send the operation in the next reconcile.
         for known in next.changes.iter_mut().filter(|known| *known == change) {
             known.executor = Some(place.clone());
         }
         plan.activities
-            .push(working(Reason::Joining, format!("{name} joins")));
+            .push(working(Reason::Joining, format!("{name} is joining")));
         return;
     }
     plan.activities.push(match report {
@@ -227,10 +229,13 @@ fn go_on(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan, change: &Ch
             Reason::JoinFailed,
             format!("{name}: {}", why_not_done(report)),
         ),
-        other => working(Reason::Joining, format!("{name} joins{}", how_far(other))),
+        other => working(
+            Reason::Joining,
+            format!("{name} is joining{}", how_far(other)),
+        ),
     });
     plan.operations.push(group.operation(
-        asked,
+        executor,
         id,
         Act::Verb(Verb::Join),
         CallReason::Create,
@@ -238,44 +243,45 @@ fn go_on(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan, change: &Ch
     ));
 }
 
-/// A member that has joined is on record until it serves.
+/// Keeps the join recorded until the member has caught up or its startup time has elapsed.
 fn catch_up(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan, change: &Change) {
     let name = &change.member;
     let serves = group.is_ready(name) && !group.is_catching_up(change);
     if serves || !cluster::is_coming_up(group.snapshot, &group.wanted.manifest, change) {
-        forget(next, change);
+        remove_change(next, change);
     } else {
-        let said = format!("{name} has joined and catches up");
-        plan.activities.push(working(Reason::Joining, said));
+        let message = format!("{name} has joined and is catching up");
+        plan.activities.push(working(Reason::Joining, message));
     }
 }
 
-/// Whether the member that was asked is at it, or cannot be heard.
-pub(super) fn is_at_work(group: &Group<'_>, change: &Change) -> bool {
-    let (Some(asked), Some(id)) = (&change.executor, &change.operation) else {
+/// Whether the executor is running the operation, or is unreachable and might be running it.
+pub(super) fn is_in_progress(group: &Group<'_>, change: &Change) -> bool {
+    let (Some(executor), Some(id)) = (&change.executor, &change.operation) else {
         return false;
     };
-    match group.snapshot.agents.get(asked) {
+    match group.snapshot.agents.get(executor) {
         Some(Observed::Known(_)) => group
-            .operation_report(asked, id)
+            .operation_report(executor, id)
             .is_some_and(|report| report.state == OperationState::Running),
-        Some(Observed::Unknown(_)) => may_be_running(group, asked),
+        Some(Observed::Unknown(_)) => may_be_running(group, executor),
         Some(Observed::Absent) | None => false,
     }
 }
 
-/// Whether a member is silent although nothing is wrong with its pod, so that it may be at work.
+/// Whether a member is unreachable although its pod has no problem, so that it may still be
+/// running.
 fn may_be_running(group: &Group<'_>, name: &str) -> bool {
-    let is_silent = matches!(group.snapshot.agents.get(name), Some(Observed::Unknown(_)));
+    let is_unreachable = matches!(group.snapshot.agents.get(name), Some(Observed::Unknown(_)));
     let pod = group.snapshot.objects.pod(name);
-    is_silent && pod.is_some_and(|pod| pods::trouble(pod).is_none())
+    is_unreachable && pod.is_some_and(|pod| pods::trouble(pod).is_none())
 }
 
-fn forget(next: &mut GroupStatus, change: &Change) {
+fn remove_change(next: &mut GroupStatus, change: &Change) {
     next.changes.retain(|known| known != change);
 }
 
-fn enter(
+fn mark_joined(
     next: &mut GroupStatus,
     plan: &mut Plan,
     name: &str,
@@ -295,21 +301,20 @@ fn enter(
         .push(working(Reason::Joining, format!("{name} joined")));
 }
 
-/// The engine's own id that `found` or `join` answered.
+/// Returns the engine's own member ID from the output of `found` or `join`.
 pub(super) fn engine_id(report: &OperationReport) -> Option<String> {
     let output = report.result.output.clone()?;
     serde_json::from_value::<JoinOutput>(output).ok()?.engine_id
 }
 
-/// Whether a member cannot become part of the cluster as it is: what it was asked to do for that has
-/// failed.
+/// Whether a member has not joined and its `found` or `join` operation has failed.
 pub(super) fn has_failed(group: &Group<'_>, member: &MemberRecord) -> bool {
     let name = &member.name;
-    let founding = group.operation_report(name, &group.founding_id());
+    let bootstrap = group.operation_report(name, &group.founding_id());
     let join = group.change(ChangeKind::Join, name);
     let join = join
         .and_then(|join| group.operation_report(join.executor.as_ref()?, join.operation.as_ref()?));
-    let mut reports = founding.into_iter().chain(join);
+    let mut reports = bootstrap.into_iter().chain(join);
     member.state != MemberState::Joined
         && reports.any(|report| report.state == OperationState::Failed)
 }

@@ -1,7 +1,9 @@
-//! Who leads (`elections: agent`). Where members elect, what they say. Else the founder, until its volume
-//! is lost or the database is taken back; then the member with the newest data.
+//! Tracks the leader of groups with `elections: agent`. If members hold elections, the operator
+//! records the result. Otherwise the bootstrap member leads until its volume is lost or the
+//! database is adopted, and then the operator assigns the member with the newest data.
 //!
-//! An old record of who led is never obeyed by itself: it may be older than the data.
+//! A recorded former leader is never trusted on its own, because the record may be older than the
+//! data.
 
 use std::cmp::Reverse;
 
@@ -21,19 +23,19 @@ use crate::planning::cluster::Group;
 use crate::planning::plan::{Event, Plan};
 use crate::records::bootstrap_record;
 
-/// The lease that the leader has applied.
+/// Returns the lease duration that the leader has applied, in milliseconds.
 fn reported_lease(group: &Group<'_>) -> Option<u64> {
     let leader = group.status(&group.acting_leader()?)?;
     leader.election.as_ref()?.lease_milliseconds
 }
 
-/// Names a leader when there is none. Busy until then.
+/// Assigns a leader if the group has none and holds no elections. Returns `Busy` until then.
 pub(super) fn lead(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan) -> Progress {
     let is_ours = group.wanted.manifest.elections == Elections::Agent
         && group.component.declared.leader != Leadership::None;
     let elects = group.record.lease_milliseconds.is_some();
     if elects {
-        tell_of_promises(group, plan);
+        report_reduced_durability(group, plan);
         next.lease_milliseconds = reported_lease(group).or(next.lease_milliseconds);
     }
     if !is_ours || elects || group.record.leader.is_some() {
@@ -42,7 +44,7 @@ pub(super) fn lead(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan) -
     let voters: Vec<_> = (group.record.members.iter())
         .filter(|member| may_have_data(group, member))
         .collect();
-    let heard: Vec<_> = voters
+    let reporting: Vec<_> = voters
         .iter()
         .filter(|member| group.is_running(&member.name))
         .filter_map(|member| Some((*member, group.status(&member.name)?)))
@@ -51,27 +53,30 @@ pub(super) fn lead(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan) -
     let recorded = recorded_leader(group);
     let is_voter = |name: &String| voters.iter().any(|member| member.name == *name);
     if let Some(former) = recorded.as_ref().filter(|former| !is_voter(former))
-        && may_take_writes(group, former)
+        && may_accept_writes(group, former)
     {
-        plan.activities.push(waits_for_former(former));
+        plan.activities.push(waiting_for_former_leader(former));
         return Progress::Busy;
     }
-    let newest = heard.iter().max_by_key(|(member, status)| {
+    let newest = reporting.iter().max_by_key(|(member, status)| {
         let is_recorded = recorded.as_deref() == Some(&member.name);
         (
-            takes_writes(status),
+            accepts_writes(status),
             status.role.as_ref().and_then(|role| role.term),
             position(status),
             is_recorded,
             Reverse(member.ordinal),
         )
     });
-    let (all, majority) = (heard.len() == voters.len(), heard.len() * 2 > voters.len());
+    let (all, majority) = (
+        reporting.len() == voters.len(),
+        reporting.len() * 2 > voters.len(),
+    );
     match newest.map(|(member, _)| member) {
-        // One that is not heard of could have newer data, unless it is the recorded leader itself
-        // that is ahead of a majority.
+        // A member that has not reported could have newer data, unless the recorded leader itself
+        // has the newest data within a majority.
         Some(member) if all || (majority && recorded.as_ref() == Some(&member.name)) => {
-            let message = format!("{} has the newest data and leads", member.name);
+            let message = format!("{} has the newest data and is now the leader", member.name);
             next.leader = Some(member.name.clone());
             next.epoch = group.record.epoch + 1;
             plan.events.push(Event {
@@ -82,17 +87,19 @@ pub(super) fn lead(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan) -
                 .push(working(Reason::LeaderAssigned, message));
         }
         Some(_) | None => {
-            let is_silent =
-                |member: &&&MemberRecord| !heard.iter().any(|(known, _)| known.name == member.name);
-            let silent = voters
+            let is_unresponsive = |member: &&&MemberRecord| {
+                !reporting.iter().any(|(known, _)| known.name == member.name)
+            };
+            let unresponsive = voters
                 .iter()
-                .find(is_silent)
+                .find(is_unresponsive)
                 .map(|member| member.name.as_str());
             plan.activities.push(working(
                 Reason::WaitingForMembers,
                 format!(
-                    "who leads is decided when {} answers: it may have the newest data",
-                    silent.unwrap_or("a member")
+                    "waiting for {} to respond before choosing a leader: it may have the newest \
+                     data",
+                    unresponsive.unwrap_or("a member")
                 ),
             ));
         }
@@ -100,8 +107,8 @@ pub(super) fn lead(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan) -
     Progress::Busy
 }
 
-/// Takes note of who won the newest election.
-pub(super) fn note_election(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan) {
+/// Records the winner of the latest election.
+pub(super) fn record_election(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan) {
     if group.record.lease_milliseconds.is_none() {
         return;
     }
@@ -116,16 +123,19 @@ pub(super) fn note_election(group: &Group<'_>, next: &mut GroupStatus, plan: &mu
     if next.leader.as_ref() != Some(&newest.leader) {
         plan.events.push(Event {
             reason: Reason::LeaderElected,
-            message: format!("{} leads since election {}", newest.leader, newest.term),
+            message: format!(
+                "{} became the leader in election {}",
+                newest.leader, newest.term
+            ),
         });
     }
     next.leader = Some(newest.leader.clone());
     next.epoch = newest.term;
 }
 
-/// Tells until as many members vote as shall, and writes are as durable as wanted: so long fewer copies of a
-/// write are waited for.
-fn tell_of_promises(group: &Group<'_>, plan: &mut Plan) {
+/// Reports progress until the desired number of members vote and the desired durability is in
+/// effect. Until then, writes are acknowledged with fewer copies.
+fn report_reduced_durability(group: &Group<'_>, plan: &mut Plan) {
     let leader = group.record.leader.as_deref().unwrap_or_default();
     let Some(status) = group.status(leader).filter(|_| group.record.bootstrapped) else {
         return;
@@ -133,42 +143,43 @@ fn tell_of_promises(group: &Group<'_>, plan: &mut Plan) {
     let members = group.record.members.iter();
     let stay =
         members.filter(|member| !matches!(member.state, MemberState::Leaving | MemberState::Dead));
-    // An even number would be worse than one less.
-    let wanted = stay.count().saturating_sub(1) / 2 * 2 + 1;
-    if let Some(vote) = status
+    // Round down to an odd number: an even number of voters tolerates no more failures.
+    let desired = stay.count().saturating_sub(1) / 2 * 2 + 1;
+    if let Some(voter_count) = status
         .election
         .as_ref()
         .map(|election| election.voters.len())
-        && vote < wanted
-    {
-        let message = format!("{vote} of {wanted} members vote; the others catch up first");
-        plan.activities.push(working(Reason::VotesMissing, message));
-    }
-    if let (Some(level), Some(wanted)) = (status.config.durability, group.wanted.durability)
-        && level != wanted
+        && voter_count < desired
     {
         let message =
-            format!("writes are {level:?} until a majority has everything, then {wanted:?}");
+            format!("{voter_count} of {desired} members vote; the others are catching up");
+        plan.activities.push(working(Reason::VotesMissing, message));
+    }
+    if let (Some(level), Some(desired)) = (status.config.durability, group.wanted.durability)
+        && level != desired
+    {
+        let message =
+            format!("durability is {level:?} until a majority has caught up, then {desired:?}");
         plan.activities
             .push(working(Reason::DurabilityPending, message));
     }
 }
 
-/// Whether a member still votes, or may: only the leader's word that it does not is proof.
+/// Whether a member may still be a voter. Only the leader's report proves that it is not.
 pub(super) fn may_vote(group: &Group<'_>, member: &str) -> bool {
     let leader = group.record.leader.as_deref();
-    let word = leader.and_then(|leader| group.status(leader)?.election.as_ref());
-    let is_free = word.is_some_and(|election| {
+    let leader_report = leader.and_then(|leader| group.status(leader)?.election.as_ref());
+    let is_non_voter = leader_report.is_some_and(|election| {
         Some(election.leader.as_str()) == leader
             && !election.voters.iter().any(|voter| voter == member)
     });
-    group.record.lease_milliseconds.is_some() && !is_free
+    group.record.lease_milliseconds.is_some() && !is_non_voter
 }
 
-/// Whether a member's data counts when a leader is named: also one that is taken back and not known to
-/// have joined may hold the newest.
+/// Whether a member's data must be considered when assigning a leader. An adopted member may have
+/// the newest data even if it is not known to have joined.
 fn may_have_data(group: &Group<'_>, member: &MemberRecord) -> bool {
-    // One that says that its volume is empty waits to be admitted, and so for a leader.
+    // A member that reports an empty volume waits for admission, which itself requires a leader.
     let is_empty = group.status(&member.name).is_some_and(|status| {
         status.data == Some(DataState::Fresh) && status.engine.phase == EnginePhase::Waiting
     });
@@ -177,28 +188,30 @@ fn may_have_data(group: &Group<'_>, member: &MemberRecord) -> bool {
     has_joined && !group.has_lost_volume(member)
 }
 
-fn waits_for_former(leader: &str) -> Activity {
+fn waiting_for_former_leader(leader: &str) -> Activity {
     stuck(
         Reason::WaitingForMembers,
         format!(
-            "{leader} led and may still take writes: another one leads when its pod is gone. If its \
-             node is lost, make sure that the machine is off and stays off, then delete the pod by force"
+            "former leader {leader} may still accept writes, so a new leader is assigned only \
+             after its pod is gone. If its node is lost, make sure that the machine is off and \
+             stays off, then force-delete the pod"
         ),
     )
 }
 
-/// Whether a member's engine may take writes now: its pod has started, and its agent does not deny it.
-fn may_take_writes(group: &Group<'_>, name: &str) -> bool {
+/// Whether a member's engine may be accepting writes: its pod has started and its agent does not
+/// report otherwise.
+fn may_accept_writes(group: &Group<'_>, name: &str) -> bool {
     let agent = group.snapshot.agents.get(name).and_then(Observed::known);
     let pod = group.snapshot.objects.pod(name);
-    pod.is_some_and(pods::has_started) && agent.is_none_or(takes_writes)
+    pod.is_some_and(pods::has_started) && agent.is_none_or(accepts_writes)
 }
 
-fn takes_writes(status: &MemberStatus) -> bool {
+fn accepts_writes(status: &MemberStatus) -> bool {
     status.role.as_ref().is_some_and(|role| role.writable)
 }
 
-/// How new a member's data is within its term; a member that does not say counts as oldest.
+/// Returns a member's log offset within its term. `None` sorts as the oldest.
 fn position(status: &MemberStatus) -> Option<u64> {
     Some(status.role.as_ref()?.position.as_ref()?.offset)
 }

@@ -1,53 +1,57 @@
-//! The engine's own member list: what proves that a member has left, and whether a majority remains.
+//! Reads the engine's own member list to confirm that a member has left and that a quorum remains.
 //!
-//! Invariant: no single member's word removes another one where a second can be asked.
+//! Invariant: a removal is never confirmed by a single member if a second member can be queried.
 
 use backlot_api::database::{ChangeKind, MemberRecord};
 use backlot_standard::request::MemberState;
 use backlot_standard::result::{EngineMember, MembershipOutput};
 use backlot_standard::verb::{RunsOn, Verb};
 
-use super::joining::is_at_work;
+use super::joining::is_in_progress;
 use crate::model::snapshot::{Observed, Question};
 use crate::planning::cluster::Group;
 
-/// Members whose lists are compared, where any may tell.
+/// Number of members whose lists are compared if `membership` can run on any member.
 const WITNESSES: usize = 2;
 
-/// Why there is no list.
-pub(super) enum Unread {
-    /// Members must be asked first.
-    Ask(Vec<Question>),
-    /// It cannot be read, and why.
-    Silent(String),
+/// The reason why the member list is not available.
+pub(super) enum ListError {
+    /// These queries must be answered first.
+    Query(Vec<Question>),
+    /// The list cannot be read, for the given reason.
+    Unavailable(String),
 }
 
-/// The engine's list as members that stay see it, the leader's first; none where the image cannot tell.
-pub(super) fn read(group: &Group<'_>, subject: &str) -> Result<Vec<MembershipOutput>, Unread> {
+/// Returns the engine's member list as seen by the remaining members, the leader's list first. The
+/// result is empty if the image cannot report its membership.
+///
+/// # Errors
+/// Fails if members must be queried first or do not return a valid list.
+pub(super) fn read(group: &Group<'_>, subject: &str) -> Result<Vec<MembershipOutput>, ListError> {
     let image = group.image(subject);
-    let can_tell = |member: &String| group.image(member).has(Verb::Membership);
+    let can_report = |member: &String| group.image(member).has(Verb::Membership);
     let leader = group.acting_leader();
     let witnesses: Vec<String> = match image.rule(Verb::Membership).runs_on {
         _ if !image.has(Verb::Membership) || group.is_alone_with(Verb::Membership, subject) => {
             return Ok(vec![]);
         }
-        RunsOn::Leader if leader.as_ref().is_some_and(|leader| !can_tell(leader)) => {
+        RunsOn::Leader if leader.as_ref().is_some_and(|leader| !can_report(leader)) => {
             return Ok(vec![]);
         }
         RunsOn::Leader => leader.into_iter().collect(),
         RunsOn::Self_ | RunsOn::Survivor | RunsOn::Any | RunsOn::Every => {
             let survivors = group.survivors(subject).into_iter();
-            let survivors = survivors.filter(|member| can_tell(&member.name));
+            let survivors = survivors.filter(|member| can_report(&member.name));
             let survivors = survivors.take(WITNESSES);
             survivors.map(|member| member.name.clone()).collect()
         }
     };
-    let silent = |why: &str| {
-        let said = format!("the engine's member list cannot be read ({why})");
-        Unread::Silent(said)
+    let unavailable = |why: &str| {
+        let message = format!("the engine's member list cannot be read ({why})");
+        ListError::Unavailable(message)
     };
     if witnesses.is_empty() {
-        return Err(silent("no other member answers"));
+        return Err(unavailable("no other member is responding"));
     }
     let (mut lists, mut questions) = (vec![], vec![]);
     for member in witnesses {
@@ -57,10 +61,10 @@ pub(super) fn read(group: &Group<'_>, subject: &str) -> Result<Vec<MembershipOut
         }
     }
     if !questions.is_empty() {
-        return Err(Unread::Ask(questions));
+        return Err(ListError::Query(questions));
     }
     let lists = lists.into_iter().collect::<Result<_, String>>();
-    lists.map_err(|why| silent(&why))
+    lists.map_err(|why| unavailable(&why))
 }
 
 fn list_of(witness: &str, answer: &Observed<MembershipOutput>) -> Result<MembershipOutput, String> {
@@ -70,14 +74,14 @@ fn list_of(witness: &str, answer: &Observed<MembershipOutput>) -> Result<Members
     };
     match answer {
         Observed::Known(list) if lists_itself(list) => Ok(list.clone()),
-        // A list without the member that gave it, an empty one above all, proves nothing.
+        // A list that omits the reporting member, in particular an empty list, proves nothing.
         Observed::Known(_) => Err(format!("{witness} does not list itself")),
-        Observed::Absent => Err(format!("{witness} gave no answer")),
+        Observed::Absent => Err(format!("{witness} did not respond")),
         Observed::Unknown(why) => Err(why.clone()),
     }
 }
 
-/// Whether a list names the member.
+/// Whether the list contains the member.
 pub(super) fn names(list: &MembershipOutput, member: &MemberRecord) -> bool {
     list.members.iter().any(|known| is_same(known, member))
 }
@@ -87,26 +91,26 @@ fn is_same(known: &EngineMember, member: &MemberRecord) -> bool {
         || member.engine_id.as_deref() == Some(known.engine_id.as_str())
 }
 
-/// Why a list that does not name the member is no proof that it is gone.
+/// Returns the reason why the member's absence from the list does not prove that it has left.
 pub(super) fn why_unproven(
     group: &Group<'_>,
     list: &MembershipOutput,
     member: &MemberRecord,
 ) -> Option<String> {
-    let is_ghost = |known: &&EngineMember| known.id.is_none() && member.engine_id.is_none();
-    if let Some(ghost) = list.members.iter().find(is_ghost) {
-        let id = &ghost.engine_id;
+    let is_unidentified = |known: &&EngineMember| known.id.is_none() && member.engine_id.is_none();
+    if let Some(unidentified) = list.members.iter().find(is_unidentified) {
+        let id = &unidentified.engine_id;
         return Some(format!(
-            "the engine lists {id}, and nobody knows which member that is"
+            "the engine lists {id}, which cannot be matched to a member"
         ));
     }
     let join = group.change(ChangeKind::Join, &member.name)?;
-    is_at_work(group, join).then(|| "its join is still at work".to_owned())
+    is_in_progress(group, join).then(|| "its join is still in progress".to_owned())
 }
 
-/// Why the members that remain could not keep a majority, by the engine's own list. Who is not known
-/// to be up is not.
-pub(super) fn why_quorum_breaks(group: &Group<'_>, list: &MembershipOutput) -> Option<String> {
+/// Returns a message if the remaining voters in the engine's list would have no quorum. A voter
+/// whose state is unknown counts as down.
+pub(super) fn removal_quorum_blocker(group: &Group<'_>, list: &MembershipOutput) -> Option<String> {
     let leaving = || {
         group
             .record
@@ -120,23 +124,24 @@ pub(super) fn why_quorum_breaks(group: &Group<'_>, list: &MembershipOutput) -> O
     let majority = remaining.len() / 2 + 1;
     (up < majority).then(|| {
         format!(
-            "only {up} of the {} voters that remain are up, {majority} are needed. Bring the others \
-             back first",
+            "only {up} of the {} remaining voters are up, {majority} are needed. Recover the \
+             other members first",
             remaining.len()
         )
     })
 }
 
-/// Whether votes are counted before the member goes down.
+/// Whether the quorum is checked before the member is restarted.
 pub(super) fn counts_votes(group: &Group<'_>, member: &str) -> bool {
     let image = group.image(member);
     let has_others = group.record.members.len() >= 2;
-    let can_tell = image.has(Verb::Membership) && !group.is_alone_with(Verb::Membership, member);
-    image.manifest.membership.quorum && has_others && can_tell
+    let can_report = image.has(Verb::Membership) && !group.is_alone_with(Verb::Membership, member);
+    image.manifest.membership.quorum && has_others && can_report
 }
 
-/// Why the engine would have no majority while a member restarts. One of two voters is missed in any case.
-pub(super) fn why_quorum_waits(
+/// Returns a message if the engine would lose its quorum while the member restarts. With two voters
+/// or fewer the loss is unavoidable, so the restart is allowed.
+pub(super) fn restart_quorum_blocker(
     group: &Group<'_>,
     list: &MembershipOutput,
     member: &MemberRecord,
@@ -146,7 +151,10 @@ pub(super) fn why_quorum_waits(
     let up = others.filter(|known| is_up(group, known)).count();
     let (all, majority) = (voters.len(), voters.len() / 2 + 1);
     (all > 2 && up < majority).then(|| {
-        format!("only {up} of {all} voters would be up, {majority} are needed. Bring the others back first")
+        format!(
+            "only {up} of {all} voters would be up, {majority} are needed. Recover the other \
+             members first"
+        )
     })
 }
 

@@ -1,4 +1,4 @@
-//! Members whose volumes cannot become what the spec says.
+//! Detects members whose existing volumes cannot be changed to match the spec.
 
 use std::fmt;
 
@@ -12,16 +12,16 @@ use crate::model::{names, pods};
 use crate::planning::cluster::Group;
 use crate::planning::volume_locality;
 
-/// Why a member needs other volumes.
+/// The reason why a member needs new volumes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Misplacement {
-    /// They are to be smaller: so many bytes.
+    /// The volumes must shrink to this size in bytes.
     Size(u64),
-    /// They are to be of this StorageClass.
+    /// The volumes must use this StorageClass.
     Class(String),
-    /// No node that is wanted can have them.
+    /// No node that matches the node selector can access the volumes.
     Nodes,
-    /// Other nodes are wanted, and it is not known whether those can have them.
+    /// The node selector changed, and it is unknown whether a matching node can access the volumes.
     Unsure(Vec<Question>),
 }
 
@@ -31,7 +31,7 @@ impl fmt::Display for Misplacement {
             Self::Size(bytes) => write!(to, "volumes of {}", show_bytes(*bytes)),
             Self::Class(class) => write!(to, "StorageClass {class}"),
             Self::Nodes => write!(to, "other nodes"),
-            Self::Unsure(_) => write!(to, "other nodes, unless they can have its volumes"),
+            Self::Unsure(_) => write!(to, "other nodes, unless they can access its volumes"),
         }
     }
 }
@@ -51,7 +51,7 @@ pub(crate) fn misplacement(group: &Group<'_>, member: &MemberRecord) -> Option<M
     let (claims, size) = (claims(group, member), group.component.storage_bytes);
     let shrinks = (group.record.shrinks_volumes || group.component.shrinks_volumes)
         && group.wanted.growth.is_none();
-    // A size that no volume has reached yet is merely taken back.
+    // Reverting a requested size that the volume has not reached needs no move.
     let is_larger = |claim: &&PersistentVolumeClaim| {
         volumes::requested(claim).min(volumes::capacity(claim)) > Some(size)
     };
@@ -66,18 +66,18 @@ pub(crate) fn misplacement(group: &Group<'_>, member: &MemberRecord) -> Option<M
     {
         return Some(Misplacement::Class(class.clone()));
     }
-    out_of_reach(group, member)
+    node_misplacement(group, member)
 }
 
-/// The same for the node selector alone.
-pub(super) fn out_of_reach(group: &Group<'_>, member: &MemberRecord) -> Option<Misplacement> {
-    let wanted = &group.wanted.placement.node_selector;
+/// Like [`misplacement`], but checks only the node selector.
+pub(super) fn node_misplacement(group: &Group<'_>, member: &MemberRecord) -> Option<Misplacement> {
+    let desired = &group.wanted.placement.node_selector;
     let pod = group.snapshot.objects.pod(&member.name).map(pods::revision);
-    let mut had = group
+    let mut current_revisions = group
         .revisions
         .iter()
         .filter(|it| it.number == member.revision || Some(it.number) == pod);
-    if wanted.is_empty() || had.all(|it| it.placement.node_selector == *wanted) {
+    if desired.is_empty() || current_revisions.all(|it| it.placement.node_selector == *desired) {
         return None;
     }
     let claims = claims(group, member);
@@ -92,7 +92,7 @@ pub(super) fn out_of_reach(group: &Group<'_>, member: &MemberRecord) -> Option<M
             Some(Observed::Unknown(_)) => is_sure = false,
             None => questions.push(Question::Reach {
                 volume,
-                selector: volume_locality::label_selector(wanted),
+                selector: volume_locality::label_selector(desired),
             }),
         }
     }

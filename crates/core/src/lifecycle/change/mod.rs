@@ -1,9 +1,9 @@
-//! Changes of a database's members. Each kind is a file of its own: facts, named reasons, one next
-//! step.
+//! Changes to the members of a database. Each kind of change has a module that determines its next
+//! step or the reason why it must wait (ADR 11).
 //!
-//! Invariant: what a reconcile decides anew is written to status first; members are asked only for
-//! what status already records. So a crash between any two writes is followed by a reconcile that
-//! decides the same again.
+//! Invariant: a new decision is written to status first, and agents receive only operations that
+//! status already records. After a crash between any two writes, the next reconcile therefore
+//! reaches the same decision.
 
 mod bootstrap;
 mod corruption;
@@ -30,51 +30,51 @@ use crate::planning::cluster::Group;
 use crate::planning::plan::Plan;
 
 pub(crate) use misplacement::{Misplacement, misplacement};
-pub(crate) use moving::{why_nobody_moves, why_not_all_move};
+pub(crate) use moving::{group_move_blocker, why_nobody_moves};
 pub(crate) use removal::in_leaving_order;
 pub(crate) use replacing::prove_loss;
 pub(crate) use sizing::{grow, resize};
 pub(crate) use turns::{
-    component_rank, differences_of, in_turn, is_live, is_resizable, restarts_for,
+    component_rank, differences_of, is_live, is_resizable, restarts_for, sort_for_restart,
 };
 pub use upgrading::point_of_no_return;
-pub(crate) use upgrading::{has_passed, note_upgrade};
+pub(crate) use upgrading::{has_passed_point_of_no_return, record_upgrade};
 
-/// Whether a kind of change leaves room for the next one.
+/// Whether a stage allows later stages to run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Progress {
-    /// Nothing is to be done.
+    /// The stage has no work.
     Settled,
-    /// Something is at work or waits; what comes later in the order waits too.
+    /// The stage is in progress or waiting, so later stages must wait.
     Busy,
 }
 
-/// Changes a group's next record, and the plan, towards what is wanted.
+/// Moves a group towards the desired state by updating its next record and the plan.
 type Stage = fn(&Group<'_>, &mut GroupStatus, &mut Plan) -> Progress;
 
-/// Changes of an engine's membership, in the order of need.
+/// Stages that change the engine's membership, in order of priority.
 const MEMBERSHIP: &[Stage] = &[
-    bootstrap::found,
+    bootstrap::advance,
     leading::lead,
     removal::remove,
     joining::join,
     rebalancing::rebalance,
     moving::advance,
 ];
-/// What disrupts members that stay: only while no membership changes, because a change may be what
-/// makes the others healthy.
+/// Stages that disrupt remaining members. They run only after membership changes, because those may
+/// be required to make the other members healthy.
 const DISRUPTIONS: &[Stage] = &[resizing::resize, restarting::restart];
-/// What needs all members of all groups as they are wanted.
+/// Stages that require all members of all groups to be in the desired state.
 const LAST: &[Stage] = &[upgrading::finish];
 
-/// Moves every group on. At most one group of an engine's cluster changes its membership at a time;
-/// a change that has begun goes on first.
+/// Plans the next step for every group. At most one group of an engine cluster changes its
+/// membership at a time, and a change in progress takes precedence.
 pub(crate) fn advance(groups: &[Group<'_>], next: &mut [GroupStatus], plan: &mut Plan) {
     let mut busy: Vec<&str> = vec![];
     let mut order: Vec<_> = groups.iter().zip(next).collect();
     order.sort_by_key(|(group, _)| !group.is_changing());
     for (group, next) in &mut order {
-        leading::note_election(group, next, plan);
+        leading::record_election(group, next, plan);
         repairing::repair(group, next, plan);
         replacing::replace(group, next, plan);
         corruption::order_rebuilds(group, next);
@@ -95,7 +95,7 @@ pub(crate) fn advance(groups: &[Group<'_>], next: &mut [GroupStatus], plan: &mut
     }
 }
 
-/// Why an operation that was reported is not done, in words.
+/// Describes why a reported operation has not completed.
 pub(crate) fn why_not_done(report: &OperationReport) -> String {
     let result = &report.result;
     let blockers: Vec<_> = result
@@ -109,13 +109,13 @@ pub(crate) fn why_not_done(report: &OperationReport) -> String {
         (None, true) => {
             let exit = report
                 .exit
-                .map_or_else(|| "no answer".to_owned(), |exit| format!("{exit:?}"));
+                .map_or_else(|| "no response".to_owned(), |exit| format!("{exit:?}"));
             format!("ended with {exit} after {} attempts", report.attempts)
         }
     }
 }
 
-/// How far an operation is, in words; empty when it does not say.
+/// Formats an operation's progress as a message suffix. Empty if no progress was reported.
 pub(crate) fn how_far(report: Option<&OperationReport>) -> String {
     let progress = report.and_then(|report| report.result.progress.as_ref());
     progress.map_or_else(String::new, |progress| {

@@ -1,7 +1,9 @@
-//! Members that get other volumes, for an edit or by a person's order: a successor joins, then the member leaves.
+//! Moves members to new volumes, after a spec edit or a rebuild request: a replacement member
+//! joins, then the old member leaves (ADR 20).
 //!
-//! Invariants: one at a time; a healthy member is not marked as leaving before its successor and all others are healthy, so
-//! there are never fewer copies. Until then reverting the spec takes the move back.
+//! Invariants: one member moves at a time. A healthy member is marked as leaving only after its
+//! replacement and all other members are healthy, so the number of copies never drops. Until then,
+//! reverting the spec cancels the move.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +15,7 @@ use backlot_standard::request::MemberState;
 use backlot_standard::verb::Verb;
 
 use super::misplacement::{Misplacement, claims, misplacement};
-use super::turns::{in_turn, window_is_closed};
+use super::turns::{sort_for_restart, window_is_closed};
 use super::upgrading::upgrade_of;
 use super::{Progress, corruption, removal};
 use crate::lifecycle::volumes;
@@ -21,51 +23,56 @@ use crate::model::reason::{counted, stuck, working};
 use crate::planning::cluster::{Group, stays};
 use crate::planning::plan::{Event, Plan};
 
-/// Percent in use from which a successor's smaller volume is not trusted with the member's place.
-const TOO_FULL: u8 = 90;
+/// Usage, in percent, at which a replacement's smaller volume is too full to complete the move.
+const TOO_FULL_PERCENT: u8 = 90;
 
 /// Why no member of the group can be moved.
 pub(crate) fn why_nobody_moves(group: &Group<'_>) -> Option<String> {
     let (manifest, declared) = (&group.wanted.manifest, &group.component.declared);
     let has = |verb| group.wanted.has(verb);
-    let (engine, most) = (&manifest.engine, declared.members.max);
+    let (engine, max_members) = (&manifest.engine, declared.members.max);
     let has_leader = declared.leader != Leadership::None;
     if upgrade_of(group).is_some() && manifest.upgrade.forbids.contains(&Forbidden::Membership) {
         Some(format!(
-            "{engine} moves no member until its upgrade has ended"
+            "{engine} cannot move members until its upgrade has completed"
         ))
-    } else if group.component.members >= most {
+    } else if group.component.members >= max_members {
         Some(format!(
-            "a move needs one member more for a while, and {engine} has at most {most}"
+            "a move temporarily needs one additional member, and {engine} allows at most {max_members}"
         ))
     } else if has_leader
         && manifest.elections == Elections::Agent
         && group.record.lease_milliseconds.is_none()
     {
-        Some("this Database was made without elections, so its leader cannot hand over".to_owned())
+        Some(
+            "this Database was created without elections, so its leader cannot switch over"
+                .to_owned(),
+        )
     } else if !has(Verb::Leave)
         && (!has_leader || manifest.membership.quorum && !has(Verb::Forget))
         && !declared.stateless
     {
-        Some(format!("a member of {engine} cannot hand over what it has"))
+        Some(format!("a member of {engine} cannot hand over its data"))
     } else {
         None
     }
 }
 
-/// Why its members cannot be moved one after the other without a person.
-pub(crate) fn why_not_all_move(group: &Group<'_>) -> Option<String> {
+/// Returns the reason why the group's members cannot all be moved in sequence automatically.
+pub(crate) fn group_move_blocker(group: &Group<'_>) -> Option<String> {
     let (name, declared) = (&group.record.component, &group.component.declared);
     let are_voters = declared.members.min == 0 && group.wanted.root(name) == name;
     let why = || {
         format!(
-            "the others may look for {name} only under the names that they know from their start"
+            "other members may only be able to find {name} under the host names that they were \
+             started with"
         )
     };
     are_voters.then(why).or_else(|| why_nobody_moves(group))
 }
 
-/// Takes back what is not wanted any more, and takes up a person's order. Also while other changes wait.
+/// Cancels moves that are no longer needed and starts requested rebuilds. Runs even while other
+/// changes are blocked.
 pub(super) fn review(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan) {
     for member in group.record.members.iter().filter(|member| stays(member)) {
         let why = misplacement(group, member);
@@ -97,7 +104,8 @@ pub(super) fn review(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan)
                 .as_ref()
                 .is_none_or(|it| it.member != member.name)
         {
-            // It waits for a volume of a class that is no longer wanted, and may never get one.
+            // The member is waiting for a volume of the previous StorageClass and may never get
+            // one.
             removal::mark(group, next, member);
         } else if let Some(order) = group.change(ChangeKind::Rebuild, &member.name)
             && next.changes.contains(order)
@@ -110,7 +118,8 @@ pub(super) fn review(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan)
     next.shrinks_volumes &= group.record.members.iter().any(is_too_large);
 }
 
-/// A healthy member is moved. Another one leaves first: beside it a successor might not get in.
+/// Starts a rebuild. A healthy member is moved. An unhealthy member is removed first, because it
+/// could prevent its replacement from joining.
 fn rebuild(
     group: &Group<'_>,
     next: &mut GroupStatus,
@@ -125,28 +134,32 @@ fn rebuild(
             .activities
             .push(working(Reason::RebuildPending, message));
     }
-    let is_well = group.is_healthy(name) && member.state == MemberState::Joined;
-    // A move waits for a sick member, which therefore does not wait for the move.
-    let is_moving = is_well && next.changes.iter().any(|it| it.kind == ChangeKind::Move);
+    let is_healthy = group.is_healthy(name) && member.state == MemberState::Joined;
+    // A move waits for unhealthy members, so rebuilding one must not wait for the move.
+    let is_moving = is_healthy && next.changes.iter().any(|it| it.kind == ChangeKind::Move);
     let is_turn = next.members.iter().all(stays) && !is_moving;
     let why = if !is_turn {
-        Some("another member goes first".to_owned())
-    } else if is_well {
+        Some("another member is being replaced or removed first".to_owned())
+    } else if is_healthy {
         why_nobody_moves(group)
     } else {
-        why_sick_one_stays(group, member)
+        unhealthy_removal_blocker(group, member)
     };
     if let Some(why) = why {
-        let tell = if is_turn { stuck } else { working };
-        plan.activities
-            .push(tell(Reason::RebuildPending, format!("{name} stays: {why}")));
-    } else if is_well {
+        let new_activity = if is_turn { stuck } else { working };
+        plan.activities.push(new_activity(
+            Reason::RebuildPending,
+            format!("cannot rebuild {name}: {why}"),
+        ));
+    } else if is_healthy {
         for change in next.changes.iter_mut().filter(|known| *known == order) {
             change.kind = ChangeKind::Move;
         }
     } else {
         removal::mark(group, next, member);
-        let message = format!("{name} is not well and leaves first; its claims are kept");
+        let message = format!(
+            "{name} is unhealthy and is removed before its replacement joins; its claims are kept"
+        );
         plan.events.push(Event {
             reason: Reason::Rebuilding,
             message,
@@ -154,7 +167,7 @@ fn rebuild(
     }
 }
 
-fn why_sick_one_stays(group: &Group<'_>, member: &MemberRecord) -> Option<String> {
+fn unhealthy_removal_blocker(group: &Group<'_>, member: &MemberRecord) -> Option<String> {
     let image = group.image(&member.name);
     let mut others = group
         .record
@@ -162,22 +175,24 @@ fn why_sick_one_stays(group: &Group<'_>, member: &MemberRecord) -> Option<String
         .iter()
         .filter(|it| it.name != member.name);
     if !others.any(|it| it.state == MemberState::Joined && !group.has_lost_volume(it)) {
-        return Some("nobody else has its data. Restore a backup".to_owned());
+        return Some("no other member has its data. Restore a backup".to_owned());
     }
     if group.is_leader(&member.name) {
-        return Some("it leads, and may have writes that nobody else has".to_owned());
+        return Some("it is the leader and may have unreplicated writes".to_owned());
     }
     if image.has(Verb::Rebalance) && !image.has(Verb::Forget) && !group.is_running(&member.name) {
-        return Some("it must run to move its data away".to_owned());
+        return Some("it must be running to hand over its data".to_owned());
     }
     let mut joins = group
         .changes(ChangeKind::Join)
         .filter(|it| it.member != member.name && it.executor.is_some());
-    let join = joins.next().map(|it| format!("{} joins first", it.member));
-    join.or_else(|| removal::why_it_stays(group, member))
+    let join = joins
+        .next()
+        .map(|it| format!("{} must finish joining first", it.member));
+    join.or_else(|| removal::removal_blocker(group, member))
 }
 
-/// Goes on with the move that has begun, or begins the next. Busy while any member is to move.
+/// Continues the current move or starts the next one. Returns `Busy` while any member must move.
 pub(super) fn advance(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan) -> Progress {
     if let Some(change) = next
         .changes
@@ -190,8 +205,8 @@ pub(super) fn advance(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan
     }
     let misplaced = |member: &&MemberRecord| misplacement(group, member).is_some();
     let mut due: Vec<_> = group.record.members.iter().filter(misplaced).collect();
-    in_turn(group, &mut due, &BTreeMap::new());
-    // A restart that has begun ends first.
+    sort_for_restart(group, &mut due, &BTreeMap::new());
+    // A restart in progress must complete first.
     let is_restart = |it: &Change| {
         matches!(
             it.kind,
@@ -204,7 +219,7 @@ pub(super) fn advance(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan
     let name = &member.name;
     let waits = |why: &str| {
         format!(
-            "{} to move; {why}",
+            "{} waiting to be moved; {why}",
             counted(due.len(), "member is", "members are")
         )
     };
@@ -218,19 +233,19 @@ pub(super) fn advance(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan
             }
             working(
                 Reason::MovePending,
-                format!("it is not known yet which nodes can have the volumes of {name}"),
+                format!("checking which nodes can access the volumes of {name}"),
             )
         }
-        (None, Some(why)) => match (why_not_all_move(group), first_unhealthy(group)) {
+        (None, Some(why)) => match (group_move_blocker(group), first_unhealthy(group)) {
             (Some(impossible), _) => stuck(Reason::MoveRefused, waits(&impossible)),
-            (None, Some(sick)) => working(
+            (None, Some(unhealthy)) => working(
                 Reason::MovePending,
-                waits(&format!("{sick} must be healthy first")),
+                waits(&format!("{unhealthy} must be healthy first")),
             ),
             (None, None) => {
                 next.changes.push(Change::new(ChangeKind::Move, name));
                 let message = format!(
-                    "{name} gets a successor, for {why}; {} left",
+                    "replacing {name} to move it to {why}; {} left",
                     counted(due.len(), "member", "members")
                 );
                 plan.events.push(Event {
@@ -246,28 +261,29 @@ pub(super) fn advance(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan
 }
 
 fn first_unhealthy<'a>(group: &'a Group<'_>) -> Option<&'a str> {
-    let is_well = |member: &&MemberRecord| {
+    let is_healthy = |member: &&MemberRecord| {
         member.state == MemberState::Joined
             && group.is_healthy(&member.name)
             && group.change(ChangeKind::Join, &member.name).is_none()
     };
     group
         .cluster_members()
-        .find(|member| !is_well(member))
+        .find(|member| !is_healthy(member))
         .map(|member| &*member.name)
 }
 
-/// Marks the member as leaving, when its successor serves.
+/// Marks the member as leaving once its replacement is healthy.
 fn hand_over(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan, name: &str) {
     let (members, stays) = (&group.record.members, |why: &str| {
-        format!("{name} stays: {why}")
+        format!("cannot remove {name}: {why}")
     });
-    let has_successor = members.len() > group.component.members as usize
+    let has_replacement = members.len() > group.component.members as usize
         && group.change(ChangeKind::Move, name).is_some();
-    let Some(member) = group.member(name).filter(|_| has_successor) else {
-        return plan
-            .activities
-            .push(working(Reason::Moving, format!("{name} gets a successor")));
+    let Some(member) = group.member(name).filter(|_| has_replacement) else {
+        return plan.activities.push(working(
+            Reason::Moving,
+            format!("creating a replacement for {name}"),
+        ));
     };
     let fullest = |member: &MemberRecord| {
         group
@@ -279,12 +295,12 @@ fn hand_over(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan, name: &
     };
     let is_smaller = matches!(misplacement(group, member), Some(Misplacement::Size(_)));
     let full = members.iter().find(|it| {
-        is_smaller && misplacement(group, it).is_none() && fullest(it) >= Some(TOO_FULL)
+        is_smaller && misplacement(group, it).is_none() && fullest(it) >= Some(TOO_FULL_PERCENT)
     });
-    let activity = if let Some(sick) = first_unhealthy(group) {
+    let activity = if let Some(unhealthy) = first_unhealthy(group) {
         working(
             Reason::MovePending,
-            stays(&format!("{sick} must be healthy first")),
+            stays(&format!("{unhealthy} must be healthy first")),
         )
     } else if let Some(full) = full {
         stuck(
@@ -294,13 +310,13 @@ fn hand_over(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan, name: &
                 full.name
             )),
         )
-    } else if let Some(why) = removal::why_it_stays(group, member) {
+    } else if let Some(why) = removal::removal_blocker(group, member) {
         stuck(Reason::MovePending, stays(&why))
     } else {
         removal::mark(group, next, member);
         working(
             Reason::Moving,
-            format!("{name} has a successor, and leaves"),
+            format!("removing {name} because its replacement is ready"),
         )
     };
     plan.activities.push(activity);

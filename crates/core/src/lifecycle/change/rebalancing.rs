@@ -1,4 +1,4 @@
-//! Spreading data after the set of members has changed, for types that need it.
+//! Rebalances data after the set of members has changed, for images with a `rebalance` verb.
 
 use backlot_api::Reason;
 use backlot_api::database::{Change, ChangeKind, GroupStatus};
@@ -11,7 +11,8 @@ use crate::model::reason::{stuck, working};
 use crate::planning::cluster::Group;
 use crate::planning::plan::Plan;
 
-/// Spreads data when the members are others than at the last time. Busy until it is done.
+/// Rebalances data if the members have changed since the last rebalance. Returns `Busy` until it
+/// completes.
 pub(super) fn rebalance(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan) -> Progress {
     let names: Vec<_> = group
         .record
@@ -29,7 +30,7 @@ pub(super) fn rebalance(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Pl
         return Progress::Settled;
     }
     let number = group.record.rebalances + 1;
-    // Counted, so that the way back to a set that was there before is another operation.
+    // The ID includes a counter, so returning to an earlier set of members is a new operation.
     let volumes = group
         .record
         .members
@@ -40,15 +41,15 @@ pub(super) fn rebalance(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Pl
     let recorded = group
         .changes(ChangeKind::Rebalance)
         .find(|change| change.operation.as_ref() == Some(&id));
-    let asked = recorded.and_then(|change| change.executor.as_ref());
-    let report = asked.and_then(|asked| group.operation_report(asked, &id));
+    let executor = recorded.and_then(|change| change.executor.as_ref());
+    let report = executor.and_then(|executor| group.operation_report(executor, &id));
     if report.is_some_and(|report| report.state == OperationState::Done) {
         next.rebalanced_for = Some(members);
         next.rebalances = number;
         next.changes
             .retain(|change| change.kind != ChangeKind::Rebalance);
         plan.activities
-            .push(working(Reason::Rebalanced, "data was spread"));
+            .push(working(Reason::Rebalanced, "data was rebalanced"));
         return Progress::Busy;
     }
     plan.activities.push(match report {
@@ -57,13 +58,13 @@ pub(super) fn rebalance(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Pl
         }
         other => working(
             Reason::Rebalancing,
-            format!("spreads data{}", how_far(other)),
+            format!("rebalancing data{}", how_far(other)),
         ),
     });
-    if let Some(asked) = asked.filter(|asked| group.is_running(asked)) {
-        let act = Act::Verb(Verb::Rebalance);
+    if let Some(executor) = executor.filter(|executor| group.is_running(executor)) {
+        let action = Act::Verb(Verb::Rebalance);
         plan.operations
-            .push(group.operation(asked, &id, act, CallReason::Create, asked));
+            .push(group.operation(executor, &id, action, CallReason::Create, executor));
     } else {
         next.changes
             .retain(|change| change.kind != ChangeKind::Rebalance);
@@ -77,7 +78,7 @@ pub(super) fn rebalance(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Pl
     Progress::Busy
 }
 
-/// FNV-1a: only names an operation, collisions within one group do not matter.
+/// FNV-1a hash for operation IDs. Collisions within a group are harmless.
 fn short_hash(text: &str) -> String {
     let hash = text.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
         (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)

@@ -1,9 +1,9 @@
-//! Removing a member. The only place that decides whether a member may leave, and what proves that
-//! it has left.
+//! Removes members. This is the only module that decides whether a member may leave and whether it
+//! has left.
 //!
-//! Invariants: a member's removal from the engine's membership is proven before its pod goes, its
-//! pod is gone before its volume is touched. Until a member was asked to carry a leave out, and when
-//! that was refused, reverting the spec takes it back.
+//! Invariants: removal from the engine's membership is confirmed before the pod is deleted, and the
+//! pod is gone before its volume is deleted. Reverting the spec cancels a removal as long as no
+//! executor is recorded for it, or if the verb refused it.
 
 use std::cmp::Reverse;
 
@@ -17,9 +17,9 @@ use backlot_standard::status::EnginePhase;
 use backlot_standard::verb::{RunsOn, Verb};
 
 use super::bootstrap;
-use super::joining::is_at_work;
+use super::joining::is_in_progress;
 use super::leading::may_vote;
-use super::membership::{self, Unread};
+use super::membership::{self, ListError};
 use super::misplacement::{Misplacement, misplacement};
 use super::{Progress, how_far, why_not_done};
 use crate::lifecycle::adoption::has_older_volume;
@@ -29,11 +29,12 @@ use crate::model::snapshot::Question;
 use crate::planning::cluster::{Group, stays};
 use crate::planning::plan::{Event, Plan};
 
-/// How often a leave that the engine undoes is begun anew before a person must look.
-const ROUNDS: u32 = 20;
+/// Maximum number of times that a removal is repeated while the engine still lists the member.
+const MAX_ROUNDS: u32 = 20;
 
-/// Members that stay, the next to go first: those whose volume is lost, then those that never joined, then those that would
-/// have to move, then the highest ordinals, the leader last.
+/// Returns the members that are not leaving, in removal order: members with a lost volume, members
+/// that never joined, members that would have to move, then by descending ordinal. The leader is
+/// last.
 pub(crate) fn in_leaving_order(group: &Group<'_>, record: &GroupStatus) -> Vec<MemberRecord> {
     let staying = record.members.iter().filter(|member| stays(member));
     let mut members: Vec<_> = staying.cloned().collect();
@@ -56,65 +57,67 @@ pub(crate) fn in_leaving_order(group: &Group<'_>, record: &GroupStatus) -> Vec<M
     members
 }
 
-/// Marks members that are to go, as many at a time as the type allows. Answers why one stays.
+/// Marks surplus members as leaving, as many at a time as the manifest allows. Returns the reason
+/// if a removal is blocked.
 pub(super) fn choose(
     group: &Group<'_>,
     next: &mut GroupStatus,
     surplus: usize,
 ) -> Option<Activity> {
     if !group.record.bootstrapped && group.record.bootstrap_member.is_some() {
-        // The founder may be at work: who goes is decided when it is known what there is.
+        // The bootstrap may be in progress. Choose the members to remove once its result is known.
         return None;
     }
     let at_a_time = match group.wanted.manifest.membership.change {
         MembershipChange::One => 1,
         MembershipChange::Set => usize::MAX,
     };
-    let going = next.members.iter().filter(|member| !stays(member)).count();
-    let mut victims = in_leaving_order(group, next);
-    victims.truncate(surplus.min(at_a_time.saturating_sub(going)));
-    if let Some((victim, why)) = bootstrap::unexplained_data(group, &victims)
-        .or_else(|| first_reason_to_stay(group, &victims))
+    let departing = next.members.iter().filter(|member| !stays(member)).count();
+    let mut candidates = in_leaving_order(group, next);
+    candidates.truncate(surplus.min(at_a_time.saturating_sub(departing)));
+    if let Some((candidate, why)) = bootstrap::unexplained_data(group, &candidates)
+        .or_else(|| first_reason_to_stay(group, &candidates))
     {
         return Some(stuck(
             Reason::ScaleDownBlocked,
-            format!("{victim} stays: {why}"),
+            format!("cannot remove {candidate}: {why}"),
         ));
     }
-    for victim in &victims {
-        mark(group, next, victim);
+    for candidate in &candidates {
+        mark(group, next, candidate);
     }
     None
 }
 
-/// Marks a member as leaving, or as gone if it never ran.
-pub(super) fn mark(group: &Group<'_>, next: &mut GroupStatus, victim: &MemberRecord) {
-    let has_run = group.record.bootstrapped && may_have_joined(group, victim);
+/// Marks a member as `Leaving`, or as `Left` if it cannot have joined.
+pub(super) fn mark(group: &Group<'_>, next: &mut GroupStatus, candidate: &MemberRecord) {
+    let has_run = group.record.bootstrapped && may_have_joined(group, candidate);
     let mut members = next.members.iter_mut();
     let state = if has_run {
         MemberState::Leaving
     } else {
         MemberState::Left
     };
-    if let Some(member) = members.find(|member| member.name == victim.name) {
-        if member.state == MemberState::Joining && !group.has_lost_volume(victim) {
-            // One that may never have joined is not taken back as joined.
+    if let Some(member) = members.find(|member| member.name == candidate.name) {
+        if member.state == MemberState::Joining && !group.has_lost_volume(candidate) {
+            // The member may never have joined, so cancelling the removal must not mark it as
+            // joined.
             member.incarnation = None;
         }
         member.state = state;
     }
-    if next.leader.as_ref() == Some(&victim.name) && group.has_lost_volume(victim) {
-        // Another one is named by its data; the lost one cannot come back.
+    if next.leader.as_ref() == Some(&candidate.name) && group.has_lost_volume(candidate) {
+        // The lost leader cannot return. The member with the newest data is assigned instead.
         next.leader = None;
     }
     if has_run {
-        let change = Change::new(ChangeKind::Leave, &victim.name);
+        let change = Change::new(ChangeKind::Leave, &candidate.name);
         next.changes.push(change);
     }
 }
 
-/// Why a member that nobody asked to remove cannot go.
-pub(super) fn why_it_stays(group: &Group<'_>, member: &MemberRecord) -> Option<String> {
+/// Returns the reason why a member cannot be removed for a move, rebuild or replacement.
+pub(super) fn removal_blocker(group: &Group<'_>, member: &MemberRecord) -> Option<String> {
     let is_counted = group.wanted.manifest.membership.quorum;
     if is_counted && removing_verb(group, member).is_none() {
         return Some("its image cannot remove a member".to_owned());
@@ -122,45 +125,51 @@ pub(super) fn why_it_stays(group: &Group<'_>, member: &MemberRecord) -> Option<S
     first_reason_to_stay(group, std::slice::from_ref(member)).map(|(_, why)| why)
 }
 
-/// What must hold before a joined member is marked: the others carry on without it, and it can hand
-/// over what it has.
-fn first_reason_to_stay(group: &Group<'_>, victims: &[MemberRecord]) -> Option<(String, String)> {
+/// Returns the first joined member that cannot be removed, and the reason. The other members must
+/// be healthy, and the member must be able to hand over its data.
+fn first_reason_to_stay(
+    group: &Group<'_>,
+    candidates: &[MemberRecord],
+) -> Option<(String, String)> {
     let is_joined = |member: &&MemberRecord| member.state == MemberState::Joined;
-    let is_victim = |name: &str| victims.iter().any(|victim| victim.name == name);
+    let is_candidate = |name: &str| candidates.iter().any(|candidate| candidate.name == name);
     let mut others = group.cluster_members().filter(is_joined).filter(|member| {
-        // Who is lost cannot become healthy: waiting for it would keep it for ever.
-        !is_victim(&member.name) && !group.has_lost_volume(member)
+        // A member with a lost volume never becomes healthy, so waiting for it would block forever.
+        !is_candidate(&member.name) && !group.has_lost_volume(member)
     });
-    let first = victims.iter().find(is_joined)?;
-    // Without their leader the others cannot be ready. They run, so that one of them can lead.
-    let is_lost_leader =
-        |victim: &MemberRecord| group.is_leader(&victim.name) && group.has_lost_volume(victim);
-    let has_lost_leader = victims.iter().any(is_lost_leader);
-    let is_well =
+    let first = candidates.iter().find(is_joined)?;
+    // Without a leader the other members cannot be ready. It is enough that they are running, so
+    // that one of them can become the leader.
+    let is_lost_leader = |candidate: &MemberRecord| {
+        group.is_leader(&candidate.name) && group.has_lost_volume(candidate)
+    };
+    let has_lost_leader = candidates.iter().any(is_lost_leader);
+    let is_healthy =
         |name: &str| group.is_healthy(name) || (has_lost_leader && group.is_running(name));
-    if let Some(unhealthy) = others.find(|member| !is_well(&member.name)) {
+    if let Some(unhealthy) = others.find(|member| !is_healthy(&member.name)) {
         let why = format!("{} must be healthy first", unhealthy.name);
         return Some((first.name.clone(), why));
     }
-    let mut joined = victims.iter().filter(is_joined);
-    let stuck = joined.find(|victim| !can_hand_over(group, victim))?;
-    let why = "it must run to move its data and duties away".to_owned();
+    let mut joined = candidates.iter().filter(is_joined);
+    let stuck = joined.find(|candidate| !can_hand_over(group, candidate))?;
+    let why = "it must be running to hand over its data and roles".to_owned();
     Some((stuck.name.clone(), why))
 }
 
-/// Whether the verb that makes a member leave can run: on itself it needs the engine, elsewhere it
-/// does not. One that has nothing left is forgotten by others.
+/// Whether the verb that removes a member can run. A `leave` on the member itself needs its engine.
+/// An unrecoverable member is removed by another member with `forget`.
 fn can_hand_over(group: &Group<'_>, member: &MemberRecord) -> bool {
     let image = group.image(&member.name);
     !image.has(Verb::Leave)
         || image.rule(Verb::Leave).runs_on != RunsOn::Self_
         || group.is_running(&member.name)
-        || (is_given_up(group, member)
+        || (is_unrecoverable(group, member)
             && (image.has(Verb::Forget) || !image.manifest.membership.quorum))
 }
 
-/// Whether a member may ever have been part of the engine's membership. One that was never admitted
-/// cannot; of one that was admitted the engine tells, or else that its container never started.
+/// Whether a member may ever have been part of the engine's membership. That is ruled out if it was
+/// never admitted. For an admitted member the engine's list decides or, if there is no list,
+/// whether its container started.
 fn may_have_joined(group: &Group<'_>, member: &MemberRecord) -> bool {
     let name = &member.name;
     let is_up = || {
@@ -173,7 +182,7 @@ fn may_have_joined(group: &Group<'_>, member: &MemberRecord) -> bool {
     };
     let is_old = || has_older_volume(group.snapshot, &group.wanted.manifest, name);
     match member.state {
-        // Also when status was lost: then nobody knows who had been admitted, but the engine.
+        // After a loss of status, only the engine knows whether a `New` member had been admitted.
         MemberState::New => is_old() || (group.image(name).has(Verb::Membership) && is_up()),
         MemberState::Joining => {
             let is_counted_on = member.incarnation.is_some();
@@ -183,8 +192,9 @@ fn may_have_joined(group: &Group<'_>, member: &MemberRecord) -> bool {
     }
 }
 
-/// Takes back up to `wanted` leaves that removed nobody; answers how many members are still missing.
-pub(super) fn take_back(group: &Group<'_>, next: &mut GroupStatus, wanted: usize) -> usize {
+/// Cancels up to `desired` removals that have not taken effect. Returns the number of members that
+/// are still missing.
+pub(super) fn cancel_removals(group: &Group<'_>, next: &mut GroupStatus, desired: usize) -> usize {
     let may_stay = |member: &&MemberRecord| {
         member.state == MemberState::Leaving
             && member.incarnation.is_some()
@@ -192,26 +202,27 @@ pub(super) fn take_back(group: &Group<'_>, next: &mut GroupStatus, wanted: usize
             && group.has_lost_node(&member.name).is_some()
             && group
                 .change(ChangeKind::Leave, &member.name)
-                .is_some_and(|change| has_removed_nobody(group, change))
+                .is_some_and(|change| is_cancellable(group, change))
     };
-    let members = group.record.members.iter().filter(may_stay).take(wanted);
+    let members = group.record.members.iter().filter(may_stay).take(desired);
     let names: Vec<_> = members.map(|member| member.name.clone()).collect();
     let back = next.members.iter_mut();
     for member in back.filter(|member| names.contains(&member.name)) {
         member.state = MemberState::Joined;
-        // A leave that is refused in the end may have moved data away: it is spread anew.
+        // A refused `leave` may already have moved data away, so rebalance again.
         next.rebalanced_for = None;
     }
     next.changes
         .retain(|change| change.kind != ChangeKind::Leave || !names.contains(&change.member));
-    wanted - names.len()
+    desired - names.len()
 }
 
-fn has_removed_nobody(group: &Group<'_>, change: &Change) -> bool {
+fn is_cancellable(group: &Group<'_>, change: &Change) -> bool {
     let Some(report) = report(group, change) else {
         return change.executor.is_none();
     };
-    // SPEC §7.1: after these the verb has refused or given up; after others nobody knows.
+    // SPEC.md §7.1: these exit codes mean that the verb refused or gave up. After any other exit
+    // code the outcome is unknown.
     let is_known = |exit| {
         use Exit::{Conflict, Failed, Invalid, Unsafe, Unsupported};
         matches!(exit, Invalid | Unsupported | Unsafe | Conflict | Failed)
@@ -223,22 +234,22 @@ fn report<'a>(group: &Group<'a>, change: &Change) -> Option<&'a OperationReport>
     group.operation_report(change.executor.as_ref()?, change.operation.as_ref()?)
 }
 
-/// Moves members on that leave or have left. Busy while there are any.
+/// Advances the removal of leaving and departed members. Returns `Busy` while there are any.
 pub(super) fn remove(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan) -> Progress {
-    let going = group.record.members.iter().filter(|member| !stays(member));
-    // Those that were taken back in this reconcile stay.
-    let going: Vec<_> = going
+    let departing = group.record.members.iter().filter(|member| !stays(member));
+    // Skip members whose removal was cancelled in this reconcile.
+    let departing: Vec<_> = departing
         .filter(|member| next.members.iter().any(|known| known == *member))
         .collect();
-    let is_any_going = !going.is_empty();
-    for member in going {
+    let is_any_departing = !departing.is_empty();
+    for member in departing {
         if member.state == MemberState::Leaving {
             let step = next_step(group, member);
-            take(group, next, plan, member, step);
+            apply_step(group, next, plan, member, step);
         } else {
             plan.activities.push(working(
                 Reason::Leaving,
-                format!("{} left and is removed", member.name),
+                format!("{} left and is being cleaned up", member.name),
             ));
             if objects::remove_member(group, member, plan) {
                 next.members.retain(|known| known.name != member.name);
@@ -250,45 +261,47 @@ pub(super) fn remove(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan)
         .members
         .iter()
         .any(|member| member.state == MemberState::Leaving);
-    if is_marking && !is_any_going {
-        plan.activities
-            .push(working(Reason::ScalingDown, "a member is to leave"));
+    if is_marking && !is_any_departing {
+        plan.activities.push(working(
+            Reason::ScalingDown,
+            "a member is marked for removal",
+        ));
     }
-    if is_marking || is_any_going {
+    if is_marking || is_any_departing {
         Progress::Busy
     } else {
         Progress::Settled
     }
 }
 
-/// What comes next for a member that is to leave.
+/// The next step for a leaving member.
 enum Step {
-    /// Members must answer first.
-    Ask(Vec<Question>),
-    /// It stays for now.
-    Stay(Activity),
-    /// The verb is to run, in this round.
+    /// These queries must be answered first.
+    Query(Vec<Question>),
+    /// The removal must wait.
+    Wait(Activity),
+    /// Run this verb, with this round number.
     Call(Verb, u32),
-    /// Its removal is proven.
+    /// The removal is confirmed.
     HasLeft,
 }
 
 fn next_step(group: &Group<'_>, member: &MemberRecord) -> Step {
     let name = &member.name;
     let stays = |why: &str| {
-        Step::Stay(stuck(
+        Step::Wait(stuck(
             Reason::ScaleDownBlocked,
-            format!("{name} stays: {why}"),
+            format!("cannot remove {name}: {why}"),
         ))
     };
     if may_vote(group, name) {
-        let why = format!("{name} stays until the leader says that it does not vote any more");
-        return Step::Stay(working(Reason::Leaving, why));
+        let why = format!("waiting for the leader to confirm that {name} no longer votes");
+        return Step::Wait(working(Reason::Leaving, why));
     }
     let lists = match membership::read(group, name) {
         Ok(lists) => lists,
-        Err(Unread::Ask(questions)) => return Step::Ask(questions),
-        Err(Unread::Silent(why)) => return stays(&why),
+        Err(ListError::Query(questions)) => return Step::Query(questions),
+        Err(ListError::Unavailable(why)) => return stays(&why),
     };
     let is_listed = |list: &MembershipOutput| membership::names(list, member);
     if let Some(first) = lists.first() {
@@ -299,7 +312,7 @@ fn next_step(group: &Group<'_>, member: &MemberRecord) -> Step {
             return why.map_or(Step::HasLeft, |why| stays(&why));
         }
         if group.wanted.manifest.membership.quorum
-            && let Some(why) = membership::why_quorum_breaks(group, first)
+            && let Some(why) = membership::removal_quorum_blocker(group, first)
         {
             return stays(&why);
         }
@@ -307,11 +320,11 @@ fn next_step(group: &Group<'_>, member: &MemberRecord) -> Step {
     let Some(verb) = removing_verb(group, member) else {
         let engine = &group.wanted.manifest.engine;
         return if group.wanted.manifest.membership.quorum {
-            Step::Stay(stuck(
+            Step::Wait(stuck(
                 Reason::ScaleDownUnsupported,
                 format!(
-                    "{name} stays: the image of {engine} has no verb that could remove it. Set the \
-                     members back"
+                    "cannot remove {name}: the image of {engine} has no verb to remove a \
+                     member. Revert the number of members"
                 ),
             ))
         } else {
@@ -325,14 +338,14 @@ fn next_step(group: &Group<'_>, member: &MemberRecord) -> Step {
         .is_some_and(|report| report.state == OperationState::Done);
     match (done, lists.first()) {
         (false, _) => Step::Call(verb, round),
-        // The image cannot tell; its own check in the verb is the proof.
+        // The image has no member list, so the verb's own check confirms the removal.
         (true, None) => Step::HasLeft,
-        (true, Some(first)) if !is_listed(first) => Step::Stay(working(
+        (true, Some(first)) if !is_listed(first) => Step::Wait(working(
             Reason::Leaving,
-            format!("{name} left; not every member knows it yet"),
+            format!("{name} left; waiting for the other members to confirm it"),
         )),
-        // An old peer brought it back: it is removed once more, under another id.
-        (true, Some(_)) if round < ROUNDS => Step::Call(verb, round + 1),
+        // A peer with stale state added the member back. Remove it again with a new operation ID.
+        (true, Some(_)) if round < MAX_ROUNDS => Step::Call(verb, round + 1),
         (true, Some(_)) => stays(&format!(
             "it was removed {} times, and the engine still lists it. See the engine's own log",
             round + 1
@@ -340,7 +353,7 @@ fn next_step(group: &Group<'_>, member: &MemberRecord) -> Step {
     }
 }
 
-fn take(
+fn apply_step(
     group: &Group<'_>,
     next: &mut GroupStatus,
     plan: &mut Plan,
@@ -349,8 +362,8 @@ fn take(
 ) {
     let name = &member.name;
     match step {
-        Step::Ask(questions) => plan.questions.extend(questions),
-        Step::Stay(why) => plan.activities.push(why),
+        Step::Query(questions) => plan.questions.extend(questions),
+        Step::Wait(why) => plan.activities.push(why),
         Step::Call(verb, round) => call(group, next, plan, member, verb, round),
         Step::HasLeft => {
             let mut members = next.members.iter_mut();
@@ -365,13 +378,13 @@ fn take(
             });
             plan.activities.push(working(
                 Reason::Leaving,
-                format!("{name} left; its pod goes next"),
+                format!("{name} left; deleting its pod"),
             ));
         }
     }
 }
 
-/// Records who is to run the verb; once that is stored, asks for it.
+/// Records the member that will run the verb, and sends the operation once that record is stored.
 fn call(
     group: &Group<'_>,
     next: &mut GroupStatus,
@@ -382,16 +395,16 @@ fn call(
 ) {
     let (name, verb_name) = (&member.name, verb.name());
     let Some(place) = group.place(verb, name) else {
-        let why = format!("{name} stays: no member answers that could carry out its {verb_name}");
+        let why = format!("cannot remove {name}: no member is available to run {verb_name}");
         plan.activities.push(stuck(Reason::ScaleDownBlocked, why));
         return;
     };
     let recorded = group.change(ChangeKind::Leave, name);
-    // A member that never was recorded as joined has no volume on record. Its name may come again, so
-    // that the time of its removal tells one from the next.
-    let begun =
+    // A member that was never recorded as joined has no volume identity. Its name may be reused, so
+    // the start time of the removal keeps the operation ID unique.
+    let start_time =
         recorded.and_then(|change| Some(change.start_time.as_ref()?.0.as_second().to_string()));
-    let volume = member.incarnation.clone().or(begun);
+    let volume = member.incarnation.clone().or(start_time);
     let volume = volume.as_deref().unwrap_or("none");
     let id = match round {
         0 => format!("{verb_name}/{name}/{volume}"),
@@ -404,9 +417,12 @@ fn call(
     plan.activities.push(match report {
         Some(report) if report.state == OperationState::Failed => stuck(
             Reason::LeaveFailed,
-            format!("{name} is not removed: {}", why_not_done(report)),
+            format!("failed to remove {name}: {}", why_not_done(report)),
         ),
-        other => working(Reason::Leaving, format!("{name} leaves{}", how_far(other))),
+        other => working(
+            Reason::Leaving,
+            format!("{name} is leaving{}", how_far(other)),
+        ),
     });
     if is_recorded {
         plan.operations.push(group.operation(
@@ -418,7 +434,7 @@ fn call(
         ));
         return;
     }
-    if recorded.is_some_and(|change| is_at_work(group, change)) {
+    if recorded.is_some_and(|change| is_in_progress(group, change)) {
         return;
     }
     let since = recorded.and_then(|change| change.start_time.clone());
@@ -433,31 +449,32 @@ fn call(
     });
 }
 
-/// The verb that ends the member's membership: `leave` while it has something to hand over, `forget`
-/// on a survivor otherwise. `None` = nobody keeps a membership, or nobody can end it.
+/// Returns the verb that removes the member: `leave` if it has data to hand over, otherwise
+/// `forget` on a remaining member. `None` if the engine has no membership or no verb applies.
 fn removing_verb(group: &Group<'_>, member: &MemberRecord) -> Option<Verb> {
     let image = group.image(&member.name);
-    let has_nothing = has_nothing(group, member);
+    let has_no_data = has_no_data(group, member);
     let leaves_itself = image.rule(Verb::Leave).runs_on == RunsOn::Self_;
-    if image.has(Verb::Forget) && (has_nothing || !image.has(Verb::Leave)) {
+    if image.has(Verb::Forget) && (has_no_data || !image.has(Verb::Leave)) {
         Some(Verb::Forget)
-    } else if image.has(Verb::Leave) && !(has_nothing && leaves_itself) {
+    } else if image.has(Verb::Leave) && !(has_no_data && leaves_itself) {
         Some(Verb::Leave)
     } else {
         None
     }
 }
 
-/// Whether a member's engine cannot run any more, and there is nothing that it could move away.
-fn has_nothing(group: &Group<'_>, member: &MemberRecord) -> bool {
+/// Whether a member's engine can no longer run and has no data to hand over.
+fn has_no_data(group: &Group<'_>, member: &MemberRecord) -> bool {
     let is_empty = group.status(&member.name).is_some_and(|status| {
         status.data == Some(DataState::Fresh) && status.engine.phase == EnginePhase::Waiting
     });
-    is_empty || is_given_up(group, member)
+    is_empty || is_unrecoverable(group, member)
 }
 
-/// Whether nothing is expected of a member any more: its volume is lost, or it is down and a person has ordered its rebuild.
-fn is_given_up(group: &Group<'_>, member: &MemberRecord) -> bool {
+/// Whether a member is unrecoverable: its volume is lost, or it is down and a rebuild was
+/// requested.
+fn is_unrecoverable(group: &Group<'_>, member: &MemberRecord) -> bool {
     let is_ordered = group.change(ChangeKind::Rebuild, &member.name).is_some();
     group.has_lost_volume(member) || is_ordered && !group.is_running(&member.name)
 }

@@ -1,8 +1,7 @@
-//! Members that are lost with their volume: another one takes their place, where every other member has all
-//! data.
+//! Replaces members whose volume is lost, if every other member has a full copy of the data.
 //!
-//! Invariant: only a claim that the API server does not have proves a loss, or a volume whose node it does not
-//! have. Silence of a member or its node does not, and neither does a watch.
+//! Invariant: a loss is proven only by the API server confirming that the claim, or the node of its
+//! volume, does not exist. An unreachable member or node is no proof, and neither is a watch cache.
 
 use backlot_api::Reason;
 use backlot_api::database::{GroupStatus, MemberRecord};
@@ -18,26 +17,27 @@ use crate::model::snapshot::{Observed, Question};
 use crate::planning::cluster::{Group, stays};
 use crate::planning::plan::{Event, Plan};
 
-/// Marks a lost member as leaving, one at a time; its number is free when it has left. Tells of those that
-/// need a person.
+/// Marks lost members as leaving, one at a time. The ordinal becomes free once the member has left.
+/// Reports losses that require manual intervention.
 pub(super) fn replace(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan) {
     for member in &group.record.members {
-        ask_for_node(group, &member.name, plan);
+        query_volume_nodes(group, &member.name, plan);
         let name = &member.name;
         let is_staying = next.members.iter().any(|it| it.name == *name && stays(it));
         let Some(loss) = loss(group, member).filter(|_| is_staying) else {
             continue;
         };
         if next.members.iter().any(|it| !stays(it)) {
-            // Nothing holds it up but its turn.
+            // Another member is leaving. This replacement only has to wait for its turn.
             continue;
         }
-        let obstacle = why_not(group, next, member).or_else(|| loss.doubt(group, plan));
+        let obstacle = replacement_blocker(group, next, member)
+            .or_else(|| loss.unconfirmed_reason(group, plan));
         if let Some(why) = obstacle {
-            plan.activities.push(loss.needs_a_person(name, &why));
+            plan.activities.push(loss.manual_intervention(name, &why));
         } else {
             removal::mark(group, next, member);
-            let message = format!("{name} is lost with its volume; another one takes its place");
+            let message = format!("{name} lost its volume and is being replaced");
             plan.events.push(Event {
                 reason: Reason::Replacing,
                 message: message.clone(),
@@ -47,8 +47,9 @@ pub(super) fn replace(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan
     }
 }
 
-/// Also for one that leaves: what is left of it decides how.
-fn ask_for_node(group: &Group<'_>, member: &str, plan: &mut Plan) {
+/// Queries whether the nodes of a member's volumes still exist. Leaving members are included,
+/// because the result determines how they are removed.
+fn query_volume_nodes(group: &Group<'_>, member: &str, plan: &mut Plan) {
     for volume in group.homeless_volumes(member) {
         if !group.snapshot.answers.homes.contains_key(&volume) {
             plan.questions.push(Question::Home { volume });
@@ -56,22 +57,25 @@ fn ask_for_node(group: &Group<'_>, member: &str, plan: &mut Plan) {
     }
 }
 
-/// Whether a member's data is gone for good; `Err`: why that is not proven. Asks for the proof.
+/// Whether a member's data is permanently lost. Adds the necessary queries to the plan.
+///
+/// # Errors
+/// Returns the reason if the data appears to be lost but the loss is not confirmed.
 pub(crate) fn prove_loss(
     group: &Group<'_>,
     member: &MemberRecord,
     plan: &mut Plan,
 ) -> Result<bool, String> {
-    ask_for_node(group, &member.name, plan);
+    query_volume_nodes(group, &member.name, plan);
     let Some(loss) = loss(group, member) else {
         return Ok(false);
     };
-    loss.doubt(group, plan).map_or(Ok(true), Err)
+    loss.unconfirmed_reason(group, plan).map_or(Ok(true), Err)
 }
 
-/// What is gone.
+/// The missing object that caused the loss of a volume.
 enum Loss {
-    /// This claim.
+    /// The claim with this name.
     Claim(String),
     /// The node that has the volume.
     Node,
@@ -84,25 +88,25 @@ fn loss(group: &Group<'_>, member: &MemberRecord) -> Option<Loss> {
 }
 
 impl Loss {
-    /// Why it is not proven; asks for the proof.
-    fn doubt(&self, group: &Group<'_>, plan: &mut Plan) -> Option<String> {
+    /// Returns the reason why the loss is not confirmed. Adds the necessary query to the plan.
+    fn unconfirmed_reason(&self, group: &Group<'_>, plan: &mut Plan) -> Option<String> {
         let Self::Claim(claim) = self else {
             return None;
         };
         match group.snapshot.answers.claims.get(claim) {
             Some(Observed::Absent) => None,
-            Some(Observed::Known(())) => Some("it is there without its labels".to_owned()),
+            Some(Observed::Known(())) => Some("the claim exists without its labels".to_owned()),
             Some(Observed::Unknown(why)) => Some(why.clone()),
             None => {
                 let name = claim.clone();
                 plan.questions.push(Question::Claim { name });
-                Some("it is looked for".to_owned())
+                Some("checking whether the claim exists".to_owned())
             }
         }
     }
 
-    fn needs_a_person(&self, member: &str, why: &str) -> Activity {
-        let (gone, back) = match self {
+    fn manual_intervention(&self, member: &str, why: &str) -> Activity {
+        let (gone, object) = match self {
             Self::Claim(claim) => (format!("claim {claim} of {member} is gone"), "the volume"),
             Self::Node => (
                 format!("the node with {member}'s volume is gone"),
@@ -112,51 +116,55 @@ impl Loss {
         stuck(
             Reason::VolumeLost,
             format!(
-                "{gone}, with its data, and no other member takes its place by itself: {why}. Take {back} \
-                 back, or remove the member by one member less, then add one again"
+                "{gone}, with its data, and the member cannot be replaced automatically: {why}. \
+                 Recover {object}, or scale down by one member and then scale up again"
             ),
         )
     }
 }
 
-/// Why a lost member is not replaced without a person.
-fn why_not(group: &Group<'_>, next: &GroupStatus, lost: &MemberRecord) -> Option<String> {
+/// Returns the reason why a lost member cannot be replaced automatically.
+fn replacement_blocker(
+    group: &Group<'_>,
+    next: &GroupStatus,
+    lost: &MemberRecord,
+) -> Option<String> {
     if group.image(&lost.name).has(Verb::Rebalance) {
-        return Some("only some of the others have copies of what it had".to_owned());
+        return Some("its data is not replicated to every other member".to_owned());
     }
-    let is_named = group.wanted.manifest.elections == Elections::Agent
+    let has_assigned_leader = group.wanted.manifest.elections == Elections::Agent
         && group.component.declared.leader != Leadership::None
         && group.record.lease_milliseconds.is_none();
-    if is_named {
-        return Some("nobody knows whether the others have its newest data".to_owned());
+    if has_assigned_leader {
+        return Some("the other members may not have its newest data".to_owned());
     }
     let pod = group.snapshot.objects.pod(&lost.name);
     if pod.is_some_and(pods::has_node) || group.status(&lost.name).is_some() {
-        return Some("its pod is still there".to_owned());
+        return Some("its pod still exists".to_owned());
     }
     let is_elected = group.record.lease_milliseconds.is_some();
     if is_elected && !may_vote(group, &lost.name) && group.acting_leader().is_some() {
-        // Nobody counts on it any more.
+        // The member no longer counts towards the quorum.
         return None;
     }
     let others = || {
         let members = next.members.iter();
         members.filter(|member| !group.has_lost_volume(member))
     };
-    let is_well = |member: &&MemberRecord| {
+    let is_healthy = |member: &&MemberRecord| {
         member.state == MemberState::Joined && group.is_healthy(&member.name)
     };
     if others().count() < 2 || others().count() * 2 <= next.members.len() {
         let members = next.members.iter();
-        let too = members.filter(|it| it.name != lost.name && group.has_lost_volume(it));
-        let too: Vec<_> = too.map(|member| member.name.as_str()).collect();
-        return Some(match &too[..] {
-            [] => "too few others have its data".to_owned(),
-            _ => format!("also lost: {}; too few are left", too.join(", ")),
+        let also_lost = members.filter(|it| it.name != lost.name && group.has_lost_volume(it));
+        let also_lost: Vec<_> = also_lost.map(|member| member.name.as_str()).collect();
+        return Some(match &also_lost[..] {
+            [] => "too few other members have its data".to_owned(),
+            _ => format!("also lost: {}; too few are left", also_lost.join(", ")),
         });
     }
-    if let Some(other) = others().find(|member| !is_well(member)) {
+    if let Some(other) = others().find(|member| !is_healthy(member)) {
         return Some(format!("{} must be healthy first", other.name));
     }
-    removal::why_it_stays(group, lost)
+    removal::removal_blocker(group, lost)
 }

@@ -1,7 +1,8 @@
-//! More CPU or memory for pods that run (KEP-1287), one after the other.
+//! Increases the CPU or memory of running pods in place (KEP-1287), one pod at a time.
 //!
-//! Invariant: a pod names a revision only while it has what that says. Before it is resized it names none, so whatever
-//! becomes of the attempt, it is outdated and gets a new pod in its turn.
+//! Invariant: a pod is labelled with a revision only while it matches that revision. The label is
+//! set to `BETWEEN_REVISIONS` before the resize, so after a failed attempt the pod counts as
+//! outdated and the rolling update replaces it.
 
 use std::collections::BTreeMap;
 
@@ -13,8 +14,8 @@ use k8s_openapi::api::core::v1::{Pod, ResourceRequirements};
 use serde_json::json;
 
 use super::Progress;
-use super::restarting::{Obstacle, is_next_pod_taken};
-use super::turns::{describe, in_turn, is_resizable, restarts_for};
+use super::restarting::{Obstacle, check_pod_admission};
+use super::turns::{describe, is_resizable, restarts_for, sort_for_restart};
 use crate::model::pods::{self, BETWEEN_REVISIONS};
 use crate::model::quantity;
 use crate::model::reason::working;
@@ -24,29 +25,30 @@ use crate::planning::cluster::Group;
 use crate::planning::plan::{Event, Plan, Target, Write};
 use crate::planning::revision::is_resize;
 
-/// Seconds in which kubelet and engine take it up, if they can.
-const PATIENCE_SECONDS: i64 = 60;
+/// Time for the kubelet and the engine to apply a resize.
+const TIMEOUT_SECONDS: i64 = 60;
 
-/// Resizes the next member that can be. Busy while one is.
+/// Resizes the next eligible member. Returns `Busy` while a resize is in progress.
 pub(super) fn resize(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan) -> Progress {
     if let Some(change) = group.changes(ChangeKind::Resize).next() {
-        if go_on(group, plan, change).is_none() {
+        if continue_resize(group, plan, change).is_none() {
             next.changes.retain(|known| known != change);
         }
         plan.activities.push(working(
             Reason::Resizing,
-            format!("{} is resized while it runs", change.member),
+            format!("resizing {} in place", change.member),
         ));
         return Progress::Busy;
     }
     let pod = |member: &MemberRecord| group.snapshot.objects.pod(&member.name);
-    // What failed for one is not tried on the others before a new pod has shown that it can be had.
+    // After a failed resize, resize no other member until a new pod has shown that the resources
+    // are available.
     let has_failed = |member: &MemberRecord| {
         pod(member).is_some_and(|pod| pods::revision(pod) == BETWEEN_REVISIONS)
     };
     let is_restart = |it: &Change| matches!(it.kind, ChangeKind::Restart | ChangeKind::Update);
-    let can = |member: &&MemberRecord| {
-        // One that restarts anyway does so with its new pod.
+    let is_eligible = |member: &&MemberRecord| {
+        // A member that must restart anyway gets the resources with its new pod.
         let stays_up = group.status(&member.name).is_some_and(|it| {
             it.config.pending_restart.is_empty()
                 && restarts_for(group, &it.config.applied).is_empty()
@@ -55,24 +57,24 @@ pub(super) fn resize(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan)
             && group.is_healthy(&member.name)
             && stays_up
             && is_resizable(group, member)
-            // An update that was put off has left the record ahead.
+            // After a postponed update, the recorded revision is ahead of the pod's.
             && pod(member).map(pods::revision) == Some(member.revision)
     };
-    let mut due: Vec<_> = group.record.members.iter().filter(can).collect();
-    in_turn(group, &mut due, &BTreeMap::new());
+    let mut due: Vec<_> = group.record.members.iter().filter(is_eligible).collect();
+    sort_for_restart(group, &mut due, &BTreeMap::new());
     let is_turn =
         !group.record.members.iter().any(has_failed) && !next.changes.iter().any(is_restart);
     let Some(member) = due.first().filter(|_| is_turn) else {
         return Progress::Settled;
     };
-    match is_next_pod_taken(group, member, PodUpdate::Resize) {
-        Err(Obstacle::Asks(questions)) => plan.questions.extend(questions),
-        Err(Obstacle::Waits(why)) => plan.activities.push(why),
+    match check_pod_admission(group, member, PodUpdate::Resize) {
+        Err(Obstacle::Query(questions)) => plan.questions.extend(questions),
+        Err(Obstacle::Wait(why)) => plan.activities.push(why),
         Ok(()) => {
             next.changes
                 .push(Change::new(ChangeKind::Resize, &member.name));
             let message = format!(
-                "{} takes up {} while it runs",
+                "resizing {} in place: {}",
                 member.name,
                 describe(group, member)
             );
@@ -82,17 +84,17 @@ pub(super) fn resize(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan)
     Progress::Busy
 }
 
-/// Takes the next step; `None` when it is done or given up.
-fn go_on(group: &Group<'_>, plan: &mut Plan, change: &Change) -> Option<()> {
+/// Plans the next step of a resize. Returns `None` once it has completed or been abandoned.
+fn continue_resize(group: &Group<'_>, plan: &mut Plan, change: &Change) -> Option<()> {
     let name = &change.member;
     let (pod, status) = (group.snapshot.objects.pod(name)?, group.status(name));
-    let (own, wanted) = (
+    let (current, desired) = (
         group.revision_of(group.member(name)?)?,
         group.wanted_revision()?,
     );
-    let runs = pods::revision(pod);
-    if ![own.number, BETWEEN_REVISIONS].contains(&runs)
-        || !is_resize(own, wanted, &group.wanted.manifest.resize)
+    let pod_revision = pods::revision(pod);
+    if ![current.number, BETWEEN_REVISIONS].contains(&pod_revision)
+        || !is_resize(current, desired, &group.wanted.manifest.resize)
     {
         return None;
     }
@@ -102,34 +104,38 @@ fn go_on(group: &Group<'_>, plan: &mut Plan, change: &Change) -> Option<()> {
         patch: json!({"metadata": {"labels": {labels::REVISION: number.to_string()}}}),
     };
     // A LimitRange can add a CPU limit that neither revision has. A resize leaves it in place.
-    let has_cpu_limit = own.cpu_millis > 0 || wanted.cpu_millis > 0;
+    let has_cpu_limit = current.cpu_millis > 0 || desired.cpu_millis > 0;
     let managed = |(memory, cpu): Limits| (memory, if has_cpu_limit { cpu } else { 0 });
-    let (asked, given) = resources(pod);
-    let (asked, given) = (asked.map(managed), given.map(managed));
-    let is_told = own.memory_bytes == wanted.memory_bytes
-        || status.is_some_and(|it| it.config.memory_bytes == Some(wanted.memory_bytes));
-    if runs == BETWEEN_REVISIONS && asked == Some(limits(wanted)) && given == asked && is_told {
-        plan.writes.push(label(wanted.number));
+    let (requested, applied) = resources(pod);
+    let (requested, applied) = (requested.map(managed), applied.map(managed));
+    let is_engine_updated = current.memory_bytes == desired.memory_bytes
+        || status.is_some_and(|it| it.config.memory_bytes == Some(desired.memory_bytes));
+    if pod_revision == BETWEEN_REVISIONS
+        && requested == Some(limits(desired))
+        && applied == requested
+        && is_engine_updated
+    {
+        plan.writes.push(label(desired.number));
         return Some(());
     }
     let since = change.start_time.as_ref().map(|since| since.0.as_second());
-    let is_late =
-        since.is_some_and(|since| group.snapshot.now.as_second() > since + PATIENCE_SECONDS);
-    let (memory, cpu) = asked.unwrap_or_default();
-    let is_unsupported = runs == BETWEEN_REVISIONS && lacks_in_place_resize(pod);
-    if is_late || is_unsupported || memory > wanted.memory_bytes || cpu > wanted.cpu_millis {
-        let message = format!("{name} did not get it while it runs, and waits for a new pod");
+    let is_timed_out =
+        since.is_some_and(|since| group.snapshot.now.as_second() > since + TIMEOUT_SECONDS);
+    let (memory, cpu) = requested.unwrap_or_default();
+    let is_unsupported = pod_revision == BETWEEN_REVISIONS && lacks_in_place_resize(pod);
+    if is_timed_out || is_unsupported || memory > desired.memory_bytes || cpu > desired.cpu_millis {
+        let message = format!("{name} could not be resized in place and is waiting for a new pod");
         plan.events
-            .extend((runs == BETWEEN_REVISIONS).then_some(Event {
+            .extend((pod_revision == BETWEEN_REVISIONS).then_some(Event {
                 reason: Reason::ResizeFailed,
                 message,
             }));
         return None;
     }
-    if runs != BETWEEN_REVISIONS {
+    if pod_revision != BETWEEN_REVISIONS {
         plan.writes.push(label(BETWEEN_REVISIONS));
-    } else if asked != Some(limits(wanted)) {
-        let resources = build::resources(wanted);
+    } else if requested != Some(limits(desired)) {
+        let resources = build::resources(desired);
         plan.writes.push(Write::Resize { target, resources });
     }
     Some(())
@@ -143,21 +149,21 @@ fn lacks_in_place_resize(pod: &Pod) -> bool {
         .any(|container| container.name == "engine" && container.resources.is_none())
 }
 
-/// Bytes of memory and thousandths of a core.
+/// Memory in bytes and CPU in millicores.
 type Limits = (u64, u64);
 
 fn limits(revision: &Revision) -> Limits {
     (revision.memory_bytes, revision.cpu_millis)
 }
 
-/// What the engine's container asks for, and what the kubelet has given it.
+/// Returns the engine container's limits in the pod spec, and those that the kubelet has applied.
 fn resources(pod: &Pod) -> (Option<Limits>, Option<Limits>) {
     let read = |resources: &ResourceRequirements| {
         let limit = |name: &str| Some(resources.limits.as_ref()?.get(name)?.0.as_str().into());
         let cpu = limit("cpu").and_then(|it| quantity::millis(&it));
         Some((quantity::bytes(&limit("memory")?)?, cpu.unwrap_or(0)))
     };
-    let asked = || {
+    let requested = || {
         read(
             pod.spec
                 .as_ref()?
@@ -168,7 +174,7 @@ fn resources(pod: &Pod) -> (Option<Limits>, Option<Limits>) {
                 .as_ref()?,
         )
     };
-    let given = || {
+    let applied = || {
         let mut containers = pod.status.as_ref()?.container_statuses.iter().flatten();
         read(
             containers
@@ -177,5 +183,5 @@ fn resources(pod: &Pod) -> (Option<Limits>, Option<Limits>) {
                 .as_ref()?,
         )
     };
-    (asked(), given())
+    (requested(), applied())
 }

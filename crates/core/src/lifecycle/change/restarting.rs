@@ -1,8 +1,9 @@
-//! Rolling restarts for settings, and rolling updates to another revision: one member at a time, in
-//! the order of roles, only while all others are healthy and the engine agrees.
+//! Rolling restarts for changed settings and rolling updates to a new revision. Members restart one
+//! at a time, ordered by role, and only while all others are healthy and the engine allows it.
 //!
-//! Invariants: the first member that does not come back stops the rest; reverting the spec repairs it
-//! first. Nobody goes down by a decision that was made before the others were looked at.
+//! Invariants: the first member that fails to recover halts the rollout, and reverting the spec
+//! repairs that member first. The other members are checked again immediately before a member is
+//! taken down.
 
 use backlot_api::Reason;
 use backlot_api::database::{Change, ChangeKind, GroupStatus, MemberRecord};
@@ -14,9 +15,9 @@ use backlot_standard::status::{EnginePhase, MemberStatus};
 use backlot_standard::verb::Verb;
 use k8s_openapi::api::core::v1::Pod;
 
-use super::membership::{self, Unread};
+use super::membership::{self, ListError};
 use super::misplacement::{Misplacement, misplacement};
-use super::turns::{self, describe, differences_of, in_turn};
+use super::turns::{self, describe, differences_of, sort_for_restart};
 use super::{Progress, upgrading};
 use crate::lifecycle::objects;
 use crate::model::pods;
@@ -27,13 +28,13 @@ use crate::planning::cluster::{self, Group, stays};
 use crate::planning::plan::Plan;
 use crate::records::link_record::LinkRecord;
 
-/// Restarts or updates the next member that waits for it. Busy while any waits.
+/// Restarts or updates the next pending member. Returns `Busy` while any member is pending.
 pub(super) fn restart(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan) -> Progress {
-    let at_work = group
+    let in_progress = group
         .changes(ChangeKind::Restart)
         .chain(group.changes(ChangeKind::Update));
-    for change in at_work {
-        if let Some(activity) = go_on(group, next, plan, change) {
+    for change in in_progress {
+        if let Some(activity) = continue_change(group, next, plan, change) {
             plan.activities.push(activity);
             return Progress::Busy;
         }
@@ -43,52 +44,52 @@ pub(super) fn restart(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan
     let Some(member) = waiting.first() else {
         return Progress::Settled;
     };
-    let facts = Facts {
+    let context = RestartContext {
         group,
         member,
         waiting: waiting.len(),
         is_update: is_outdated(group, next, member),
     };
-    match may_go_down(&facts) {
-        Ok(()) => plan.activities.push(begin(&facts, next)),
-        Err(Obstacle::Asks(questions)) => plan.questions.extend(questions),
-        Err(Obstacle::Waits(reason)) => plan.activities.push(reason),
+    match check_restart_allowed(&context) {
+        Ok(()) => plan.activities.push(record_change(&context, next)),
+        Err(Obstacle::Query(questions)) => plan.questions.extend(questions),
+        Err(Obstacle::Wait(reason)) => plan.activities.push(reason),
     }
     Progress::Busy
 }
 
-/// What a recorded restart or update waits for; `None` when it is over. One that has not begun when
-/// something comes in between is over too: it is decided anew.
-fn go_on(
+/// Continues a recorded restart or update and returns its progress, or `None` once it has ended. A
+/// change that becomes blocked before it starts also ends, and is planned again later.
+fn continue_change(
     group: &Group<'_>,
     next: &GroupStatus,
     plan: &mut Plan,
     change: &Change,
 ) -> Option<Activity> {
-    let is_it = |member: &&MemberRecord| member.name == change.member;
-    let member = next.members.iter().find(is_it)?;
+    let is_subject = |member: &&MemberRecord| member.name == change.member;
+    let member = next.members.iter().find(is_subject)?;
     if !stays(member) {
         return None;
     }
-    let facts = Facts {
+    let context = RestartContext {
         group,
         member,
         waiting: in_restart_order(group, next).len() + 1,
         is_update: change.kind == ChangeKind::Update,
     };
     match &change.operation {
-        Some(id) => go_on_restarting(&facts, plan, change, id),
-        None => go_on_updating(&facts, plan, change),
+        Some(id) => continue_restart(&context, plan, change, id),
+        None => continue_update(&context, plan, change),
     }
 }
 
-fn go_on_restarting(
-    facts: &Facts<'_>,
+fn continue_restart(
+    context: &RestartContext<'_>,
     plan: &mut Plan,
     change: &Change,
     id: &str,
 ) -> Option<Activity> {
-    let (group, name) = (facts.group, &facts.member.name);
+    let (group, name) = (context.group, &context.member.name);
     let status = group.status(name);
     let is_same_run = status.is_some_and(|status| run_id(name, status) == *id);
     let keys = status.map(|status| status.config.pending_restart.join(", "));
@@ -96,10 +97,10 @@ fn go_on_restarting(
     if is_same_run {
         let has_begun = group.operation_report(name, id).is_some();
         if !has_begun && keys.is_none() {
-            // The setting was taken back before anybody was asked.
+            // The setting was reverted before the restart was sent.
             return None;
         }
-        if has_begun || may_still_begin(facts, plan)? {
+        if has_begun || may_still_begin(context, plan)? {
             plan.operations
                 .push(group.operation(name, id, Act::Restart, CallReason::Config, name));
         }
@@ -107,14 +108,18 @@ fn go_on_restarting(
         return None;
     }
     let why = keys.map_or_else(String::new, |keys| format!(" for {keys}"));
-    let left = facts.waiting - usize::from(!is_same_run);
+    let left = context.waiting - usize::from(!is_same_run);
     let all = group.record.members.len();
-    let message = format!("{name} restarts{why}; {left} of {all} members left");
+    let message = format!("restarting {name}{why}; {left} of {all} members left");
     Some(working(Reason::Restarting, message))
 }
 
-fn go_on_updating(facts: &Facts<'_>, plan: &mut Plan, change: &Change) -> Option<Activity> {
-    let (group, member) = (facts.group, facts.member);
+fn continue_update(
+    context: &RestartContext<'_>,
+    plan: &mut Plan,
+    change: &Change,
+) -> Option<Activity> {
+    let (group, member) = (context.group, context.member);
     let name = &member.name;
     let pod = group.snapshot.objects.pod(name);
     let is_new = pod.is_some_and(|pod| pods::revision(pod) == member.revision);
@@ -124,13 +129,16 @@ fn go_on_updating(facts: &Facts<'_>, plan: &mut Plan, change: &Change) -> Option
     };
     if let Some(pod) = pod.filter(is_old).filter(|_| group.may_be_needed(member)) {
         if member.revision != group.revision {
-            // Something else is wanted by now.
+            // The desired revision has changed since the update was recorded.
             return None;
         }
-        if may_still_begin(facts, plan)? {
+        if may_still_begin(context, plan)? {
             objects::replace_pod(pod, plan);
         }
-        return Some(working(Reason::Updating, format!("{name} gets a new pod")));
+        return Some(working(
+            Reason::Updating,
+            format!("replacing the pod of {name}"),
+        ));
     }
     if is_new && group.is_healthy(name) && !group.is_catching_up(change) {
         return None;
@@ -140,7 +148,7 @@ fn go_on_updating(facts: &Facts<'_>, plan: &mut Plan, change: &Change) -> Option
         let exit = status.engine.last_exit.as_ref()?;
         let last = exit.output_tail.lines().last();
         (status.engine.phase == EnginePhase::Crashed)
-            .then(|| last.unwrap_or("its engine ends").to_owned())
+            .then(|| last.unwrap_or("the engine exited").to_owned())
     };
     let why = pod
         .filter(|_| is_new)
@@ -149,39 +157,40 @@ fn go_on_updating(facts: &Facts<'_>, plan: &mut Plan, change: &Change) -> Option
         Some(why) => stuck(
             Reason::UpdateStopped,
             format!(
-                "{name} does not come up after the change: {why}. The other members stay as they \
-                 are; set the spec back to undo it"
+                "{name} fails to start after the change: {why}. The other members are \
+                 unchanged; revert the spec to roll back"
             ),
         ),
         None => working(
             Reason::Updating,
-            format!("{name} comes up with its new pod"),
+            format!("{name} is starting in its new pod"),
         ),
     })
 }
 
-/// Whether a recorded change may begin now; `None` when it may not any more. Between its record and
-/// its begin an operator may have died and a member been lost.
-fn may_still_begin(facts: &Facts<'_>, plan: &mut Plan) -> Option<bool> {
-    match may_go_down(facts) {
+/// Whether a recorded change may start now, or `None` if it has become blocked. Since the change
+/// was recorded, the operator may have restarted and another member may have failed.
+fn may_still_begin(context: &RestartContext<'_>, plan: &mut Plan) -> Option<bool> {
+    match check_restart_allowed(context) {
         Ok(()) => Some(true),
-        Err(Obstacle::Waits(_)) => None,
-        Err(Obstacle::Asks(questions)) => {
+        Err(Obstacle::Wait(_)) => None,
+        Err(Obstacle::Query(questions)) => {
             plan.questions.extend(questions);
             Some(false)
         }
     }
 }
 
-/// Whether a member is to get another revision; its record may have changed in this reconcile.
+/// Whether a member needs a new revision. Uses `next`, because its record may have changed in this
+/// reconcile.
 fn is_outdated(group: &Group<'_>, next: &GroupStatus, member: &MemberRecord) -> bool {
     let recorded = next.members.iter().find(|known| known.name == member.name);
     recorded.is_some_and(|member| !differences_of(group, member).is_empty())
 }
 
-/// Members that wait for a restart or an update, the next one first.
+/// Returns the members that need a restart or an update, in restart order.
 fn in_restart_order<'a>(group: &'a Group<'_>, next: &GroupStatus) -> Vec<&'a MemberRecord> {
-    let is_at_work = |name: &str| {
+    let is_in_progress = |name: &str| {
         let is_disruption =
             |change: &Change| matches!(change.kind, ChangeKind::Restart | ChangeKind::Update);
         let mut changes = next.changes.iter();
@@ -191,7 +200,7 @@ fn in_restart_order<'a>(group: &'a Group<'_>, next: &GroupStatus) -> Vec<&'a Mem
         let status = group.status(&member.name);
         let for_settings = status.is_some_and(|status| !status.config.pending_restart.is_empty());
         member.state == MemberState::Joined
-            && !is_at_work(&member.name)
+            && !is_in_progress(&member.name)
             && (for_settings || is_outdated(group, next, member))
     };
     let mut members: Vec<_> = group.record.members.iter().filter(needs_restart).collect();
@@ -200,107 +209,111 @@ fn in_restart_order<'a>(group: &'a Group<'_>, next: &GroupStatus) -> Vec<&'a Mem
         .filter_map(|member| group.status(&member.name));
     let pending = statuses.flat_map(|status| {
         let keys = status.config.pending_restart.iter();
-        let told = keys.map(|key| (key, status.config.applied.get(key)));
-        // The first pod may be due before agents have heard of the settings.
+        let reported = keys.map(|key| (key, status.config.applied.get(key)));
+        // The first pod may be replaced before the agents have received the new settings.
         let runs = status.engine.phase == EnginePhase::Running;
-        told.chain(
+        reported.chain(
             turns::restarts_for(group, &status.config.applied)
                 .into_iter()
                 .filter(move |_| runs),
         )
     });
     let pending = pending.collect();
-    in_turn(group, &mut members, &pending);
+    sort_for_restart(group, &mut members, &pending);
     members
 }
 
-struct Facts<'a> {
+struct RestartContext<'a> {
     group: &'a Group<'a>,
     member: &'a MemberRecord,
     waiting: usize,
     is_update: bool,
 }
 
-/// Why nobody may go down now, in the order in which people should read it.
-const REASONS_TO_WAIT: &[fn(&Facts<'_>) -> Option<Activity>] = &[
+/// Checks that block a restart. The first match is reported, so the most important comes first.
+const REASONS_TO_WAIT: &[fn(&RestartContext<'_>) -> Option<Activity>] = &[
     settings_were_refused,
     window_is_closed,
-    |facts| upgrading::why_halted(facts.group).filter(|_| facts.is_update),
-    settings_are_being_taken_up,
+    |context| upgrading::why_halted(context.group).filter(|_| context.is_update),
+    settings_are_being_applied,
     claim_is_terminating,
     credential_is_missing,
-    |facts| another_member_is_unhealthy(facts).filter(|_| !is_idle_guest(facts)),
+    |context| another_member_is_unhealthy(context).filter(|_| !is_idle_stretch_member(context)),
 ];
 
-/// Whether the member may go down now: nothing speaks against it, and its engine agrees.
-fn may_go_down(facts: &Facts<'_>) -> Result<(), Obstacle> {
-    if let Some(reason) = REASONS_TO_WAIT.iter().find_map(|reason| reason(facts)) {
-        return Err(Obstacle::Waits(reason));
+/// Checks that nothing blocks the member's restart and that the engine allows it.
+fn check_restart_allowed(context: &RestartContext<'_>) -> Result<(), Obstacle> {
+    if let Some(reason) = REASONS_TO_WAIT.iter().find_map(|reason| reason(context)) {
+        return Err(Obstacle::Wait(reason));
     }
-    stays_in_place(facts)?;
-    if facts.is_update {
-        is_next_pod_taken(facts.group, facts.member, PodUpdate::Replace)?;
+    check_not_moving(context)?;
+    if context.is_update {
+        check_pod_admission(context.group, context.member, PodUpdate::Replace)?;
     }
-    if is_idle_guest(facts) {
+    if is_idle_stretch_member(context) {
         return Ok(());
     }
-    keeps_quorum(facts)?;
-    may_disrupt(facts.group, &facts.member.name)
+    check_quorum(context)?;
+    may_disrupt(context.group, &context.member.name)
 }
 
-/// A guest has no vote, so one that serves nobody is not missed; and all may be unready for what the restart cures (SPEC §5.13).
-fn is_idle_guest(facts: &Facts<'_>) -> bool {
-    let is_guest =
-        LinkRecord::within(facts.group.snapshot).is_some_and(|it| it.role() == LinkRole::Guest);
-    let health = facts
+/// Whether the member is an unready stretch member of a link. It neither votes nor serves clients,
+/// so restarting it is safe, and all members may be unready until they restart (SPEC.md §5.13).
+fn is_idle_stretch_member(context: &RestartContext<'_>) -> bool {
+    let is_stretch_member =
+        LinkRecord::within(context.group.snapshot).is_some_and(|it| it.role() == LinkRole::Guest);
+    let health = context
         .group
-        .status(&facts.member.name)
+        .status(&context.member.name)
         .and_then(|it| it.health.as_ref());
-    is_guest && health.is_some_and(|it| !it.ready)
+    is_stretch_member && health.is_some_and(|it| !it.ready)
 }
 
-/// Whether the engine's other voters are a majority. Its image is asked about data only.
-fn keeps_quorum(facts: &Facts<'_>) -> Result<(), Obstacle> {
-    let (group, member) = (facts.group, facts.member);
+/// Checks that the other voters form a quorum. The image's `can-disrupt` verb covers only data.
+fn check_quorum(context: &RestartContext<'_>) -> Result<(), Obstacle> {
+    let (group, member) = (context.group, context.member);
     if !membership::counts_votes(group, &member.name) {
         return Ok(());
     }
     let lists = membership::read(group, &member.name).map_err(|unread| match unread {
-        Unread::Ask(questions) => Obstacle::Asks(questions),
-        Unread::Silent(why) => Obstacle::Waits(restart_waits(facts, &why)),
+        ListError::Query(questions) => Obstacle::Query(questions),
+        ListError::Unavailable(why) => Obstacle::Wait(restart_pending(context, &why)),
     })?;
-    let why = |list| membership::why_quorum_waits(group, list, member);
+    let why = |list| membership::restart_quorum_blocker(group, list, member);
     let why = lists.iter().find_map(why);
     why.map_or(Ok(()), |why| {
-        Err(Obstacle::Waits(restart_waits(facts, &why)))
+        Err(Obstacle::Wait(restart_pending(context, &why)))
     })
 }
 
-/// Whether Kubernetes would take the member's next pod: a placement that it refuses, an admission hook or a limit of
-/// the namespace must cost nobody the pod that runs.
-pub(super) fn is_next_pod_taken(
+/// Checks with a dry run that Kubernetes would admit the member's next pod. An invalid placement,
+/// an admission webhook or a namespace limit must not cause the loss of a running pod.
+///
+/// # Errors
+/// Fails if the dry run is still needed or was rejected.
+pub(super) fn check_pod_admission(
     group: &Group<'_>,
     member: &MemberRecord,
     update: PodUpdate,
 ) -> Result<(), Obstacle> {
     let name = &member.name;
-    let message = |why: &str| format!("{name} stays as it is: {why}");
+    let message = |why: &str| format!("cannot update {name}: {why}");
     match group.snapshot.answers.pods.get(name) {
         Some(Observed::Known(()) | Observed::Absent) => Ok(()),
         Some(Observed::Unknown(why)) => {
-            Err(Obstacle::Waits(stuck(Reason::UpdateRefused, message(why))))
+            Err(Obstacle::Wait(stuck(Reason::UpdateRefused, message(why))))
         }
         None => {
-            // What cannot be made yet is told of when it is due.
+            // If the pod cannot be built yet, that is reported when it is due to be created.
             let revision = group.wanted_revision();
-            let made = revision.and_then(|revision| {
+            let next_pod = revision.and_then(|revision| {
                 let image = group.snapshot.images.get(&revision.image)?;
                 let mut member = member.clone();
                 member.revision = revision.number;
                 Some(objects::member_pod(group, &member, revision, image, true))
             });
-            made.map_or(Ok(()), |pod| {
-                Err(Obstacle::Asks(vec![Question::Pod {
+            next_pod.map_or(Ok(()), |pod| {
+                Err(Obstacle::Query(vec![Question::Pod {
                     member: name.clone(),
                     body: pod.body.to_string(),
                     update,
@@ -310,9 +323,9 @@ pub(super) fn is_next_pod_taken(
     }
 }
 
-fn restart_waits(facts: &Facts<'_>, why: &str) -> Activity {
-    let members = counted(facts.waiting, "member waits", "members wait");
-    let what = if facts.is_update {
+fn restart_pending(context: &RestartContext<'_>, why: &str) -> Activity {
+    let members = counted(context.waiting, "member is waiting", "members are waiting");
+    let what = if context.is_update {
         "an update"
     } else {
         "a restart"
@@ -323,158 +336,168 @@ fn restart_waits(facts: &Facts<'_>, why: &str) -> Activity {
     )
 }
 
-fn window_is_closed(facts: &Facts<'_>) -> Option<Activity> {
-    turns::window_is_closed(facts.group, facts.member)
+fn window_is_closed(context: &RestartContext<'_>) -> Option<Activity> {
+    turns::window_is_closed(context.group, context.member)
 }
 
-/// Whether it keeps its volumes. Else its successor will be as it is wanted, and its own pod might find no node.
-fn stays_in_place(facts: &Facts<'_>) -> Result<(), Obstacle> {
-    match misplacement(facts.group, facts.member) {
+/// Checks that the member keeps its volumes. A member that must move is not restarted: its
+/// replacement gets the desired revision, and its own new pod might be unschedulable.
+fn check_not_moving(context: &RestartContext<'_>) -> Result<(), Obstacle> {
+    match misplacement(context.group, context.member) {
         None => Ok(()),
         Some(Misplacement::Unsure(questions)) if !questions.is_empty() => {
-            Err(Obstacle::Asks(questions))
+            Err(Obstacle::Query(questions))
         }
-        Some(why) => Err(Obstacle::Waits(restart_waits(
-            facts,
-            &format!("{} is to move first, for {why}", facts.member.name),
+        Some(why) => Err(Obstacle::Wait(restart_pending(
+            context,
+            &format!("{} must first move to {why}", context.member.name),
         ))),
     }
 }
 
-/// The first member tries new settings for all: where its engine refuses them, nobody follows.
-fn settings_were_refused(facts: &Facts<'_>) -> Option<Activity> {
-    let members = &facts.group.record.members;
+/// The first member is the canary for new settings. If its engine rejects them, no other member
+/// restarts.
+fn settings_were_refused(context: &RestartContext<'_>) -> Option<Activity> {
+    let members = &context.group.record.members;
     let refused = members.iter().find_map(|member| {
-        let status = facts.group.status(&member.name)?;
+        let status = context.group.status(&member.name)?;
         Some((&member.name, status.config.error.as_ref()?))
     });
-    let (name, error) = refused.filter(|_| !facts.is_update)?;
+    let (name, error) = refused.filter(|_| !context.is_update)?;
     Some(stuck(
         Reason::SettingsNotApplied,
-        format!("{name} does not take up its settings, so nobody else restarts for them: {error}"),
+        format!("{name} failed to apply its settings, so the rolling restart is halted: {error}"),
     ))
 }
 
-/// Who must go first is known only when all have said what waits for a restart.
-fn settings_are_being_taken_up(facts: &Facts<'_>) -> Option<Activity> {
-    let group = facts.group;
+/// The restart order is known only after every member has reported which settings need a restart.
+fn settings_are_being_applied(context: &RestartContext<'_>) -> Option<Activity> {
+    let group = context.group;
     let running = group
         .cluster_members()
         .filter(|member| group.is_running(&member.name));
-    let judged: Vec<_> = running
+    let statuses: Vec<_> = running
         .filter_map(|member| Some((&member.name, group.status(&member.name)?)))
         .collect();
-    let newest = judged
+    let newest = statuses
         .iter()
         .filter_map(|(_, status)| status.view_generation)
         .max()?;
     let is_late = |status: &MemberStatus| {
         let applied = status.config.applied_generation;
-        // One that cannot, such as for want of the memory that its new pod brings, is not waited for.
+        // Do not wait for a member that cannot apply the settings, for example because it needs the
+        // additional memory of its new pod.
         status.config.error.is_none() && applied.is_none_or(|applied| applied < newest)
     };
-    let (late, _) = judged.iter().find(|(_, status)| is_late(status))?;
-    Some(restart_waits(
-        facts,
-        &format!("{late} takes up the settings first"),
+    let (late, _) = statuses.iter().find(|(_, status)| is_late(status))?;
+    Some(restart_pending(
+        context,
+        &format!("{late} must apply the settings first"),
     ))
 }
 
-/// A deleted claim lives as long as its pod does.
-fn claim_is_terminating(facts: &Facts<'_>) -> Option<Activity> {
-    let name = &facts.member.name;
-    let why = format!("the volume of {name} was deleted and would go with its pod");
-    let is_deleted = facts.group.is_volume_deleted(name);
-    is_deleted.then(|| restart_waits(facts, &why))
+/// Blocks the restart if the member's claim is terminating: only its pod keeps the claim alive.
+fn claim_is_terminating(context: &RestartContext<'_>) -> Option<Activity> {
+    let name = &context.member.name;
+    let why = format!("the volume of {name} was deleted and would be lost with its pod");
+    let is_deleted = context.group.is_volume_deleted(name);
+    is_deleted.then(|| restart_pending(context, &why))
 }
 
-/// A newer image may bring a credential; without it its engine does not start.
-fn credential_is_missing(facts: &Facts<'_>) -> Option<Activity> {
-    let group = facts.group;
+/// A newer image may require a new credential, without which its engine does not start.
+fn credential_is_missing(context: &RestartContext<'_>) -> Option<Activity> {
+    let group = context.group;
     let secret = group.snapshot.objects.secret.as_ref();
     let data = secret.and_then(|secret| secret.data.as_ref());
     let has = |name: &str| data.is_some_and(|data| data.contains_key(&build::password_key(name)));
     let mut secrets = group.wanted.manifest.secrets.iter();
     let missing = secrets.find(|secret| !has(&secret.name))?;
     let why = format!("the cluster's Secret lacks {}", missing.name);
-    Some(restart_waits(facts, &why))
+    Some(restart_pending(context, &why))
 }
 
-fn another_member_is_unhealthy(facts: &Facts<'_>) -> Option<Activity> {
-    let group = facts.group;
+fn another_member_is_unhealthy(context: &RestartContext<'_>) -> Option<Activity> {
+    let group = context.group;
     let is_other = |member: &&MemberRecord| {
-        member.name != facts.member.name && member.state == MemberState::Joined
+        member.name != context.member.name && member.state == MemberState::Joined
     };
     group.cluster_members().filter(is_other).find_map(|member| {
         let name = &member.name;
         if !group.is_healthy(name) {
-            return Some(restart_waits(
-                facts,
+            return Some(restart_pending(
+                context,
                 &format!("{name} must be healthy first"),
             ));
         }
         let health = group.status(name)?.health.as_ref()?;
         let waits = match health.cluster {
             ClusterHealth::Ok | ClusterHealth::Unknown => false,
-            // The restart may be what cures it: where the engine can tell who may go, it decides.
-            ClusterHealth::Degraded => !can_tell(group, &facts.member.name),
+            // The restart may fix the degradation, so defer to the engine's own check if it has
+            // one.
+            ClusterHealth::Degraded => !can_check_safety(group, &context.member.name),
             ClusterHealth::PartlyLost | ClusterHealth::NoQuorum => true,
         };
-        waits.then(|| restart_waits(facts, &format!("{name} says: {}", cluster::verdict(health))))
+        waits.then(|| {
+            restart_pending(
+                context,
+                &format!("{name} reports: {}", cluster::verdict(health)),
+            )
+        })
     })
 }
 
 pub(super) enum Obstacle {
-    Asks(Vec<Question>),
-    Waits(Activity),
+    Query(Vec<Question>),
+    Wait(Activity),
 }
 
-/// Whether the engine is asked before the member goes down. A single member is missed in any case.
-fn is_asked(group: &Group<'_>, name: &str) -> bool {
+/// Whether `can-disrupt` is called before the restart. With a single member, downtime is
+/// unavoidable.
+fn has_disruption_check(group: &Group<'_>, name: &str) -> bool {
     group.image(name).has(Verb::CanDisrupt) && group.record.members.len() >= 2
 }
 
-/// Whether more is known than that the engine calls its cluster degraded: where every member has all data, its votes
-/// tell who may go.
-fn can_tell(group: &Group<'_>, name: &str) -> bool {
+/// Whether the safety of a restart can be checked in a degraded cluster: by `can-disrupt` or, if
+/// every member has all data, by counting votes.
+fn can_check_safety(group: &Group<'_>, name: &str) -> bool {
     let has_all = !group.image(name).has(Verb::Rebalance);
-    is_asked(group, name) || has_all && membership::counts_votes(group, name)
+    has_disruption_check(group, name) || has_all && membership::counts_votes(group, name)
 }
 
-/// Whether the engine agrees that the member goes down now.
+/// Checks with `can-disrupt` that the engine allows the member to restart now.
 fn may_disrupt(group: &Group<'_>, name: &str) -> Result<(), Obstacle> {
-    if !is_asked(group, name) {
+    if !has_disruption_check(group, name) {
         return Ok(());
     }
-    let asked = group.place(Verb::CanDisrupt, name);
-    let asked = asked.unwrap_or_else(|| name.to_owned());
-    if !group.image(&asked).has(Verb::CanDisrupt) {
-        // A leader of before the update.
+    let executor = group.place(Verb::CanDisrupt, name);
+    let executor = executor.unwrap_or_else(|| name.to_owned());
+    if !group.image(&executor).has(Verb::CanDisrupt) {
+        // The executor, such as the leader, still runs an older image without this verb.
         return Ok(());
     }
-    let message = |why: &str| format!("{name} waits: {why}");
+    let message = |why: &str| format!("cannot restart {name} yet: {why}");
     match group.snapshot.answers.disruptions.get(name) {
-        None => Err(Obstacle::Asks(vec![Question::CanDisrupt {
-            member: asked,
+        None => Err(Obstacle::Query(vec![Question::CanDisrupt {
+            member: executor,
             subject: name.to_owned(),
         }])),
         Some(Observed::Known(answer)) if answer.allowed.iter().any(|known| known == name) => Ok(()),
-        Some(Observed::Known(_) | Observed::Absent) => Err(Obstacle::Waits(working(
+        Some(Observed::Known(_) | Observed::Absent) => Err(Obstacle::Wait(working(
             Reason::RestartPending,
             message("the engine does not allow its restart now"),
         ))),
         Some(Observed::Unknown(why)) => {
-            Err(Obstacle::Waits(stuck(Reason::RestartPending, message(why))))
+            Err(Obstacle::Wait(stuck(Reason::RestartPending, message(why))))
         }
     }
 }
 
-/// Records the restart or the update; it is carried out once that is stored.
-fn begin(facts: &Facts<'_>, next: &mut GroupStatus) -> Activity {
-    let (group, name) = (facts.group, &facts.member.name);
-    let (left, all) = (facts.waiting, group.record.members.len());
-    let status = group.status(name).filter(|_| !facts.is_update);
-    let kind = if facts.is_update {
+/// Records the restart or update. It is carried out after the record has been stored.
+fn record_change(context: &RestartContext<'_>, next: &mut GroupStatus) -> Activity {
+    let (group, name) = (context.group, &context.member.name);
+    let (left, all) = (context.waiting, group.record.members.len());
+    let status = group.status(name).filter(|_| !context.is_update);
+    let kind = if context.is_update {
         ChangeKind::Update
     } else {
         ChangeKind::Restart
@@ -484,26 +507,27 @@ fn begin(facts: &Facts<'_>, next: &mut GroupStatus) -> Activity {
         operation: status.map(|status| run_id(name, status)),
         ..Change::new(kind, name)
     });
-    if facts.is_update {
-        let change = describe(group, facts.member);
+    if context.is_update {
+        let change = describe(group, context.member);
         let mut members = next.members.iter_mut();
         if let Some(member) = members.find(|member| member.name == *name) {
             member.revision = group.revision;
         }
-        let message = format!("{name} takes up {change}; {left} of {all} members left");
+        let message = format!("updating {name}: {change}; {left} of {all} members left");
         return working(Reason::Updating, message);
     }
     let keys = status.map(|status| status.config.pending_restart.join(", "));
     working(
         Reason::Restarting,
         format!(
-            "{name} restarts for {}; {left} of {all} members left",
+            "restarting {name} for {}; {left} of {all} members left",
             keys.unwrap_or_default()
         ),
     )
 }
 
-/// Names the engine's run that is to end, so that the operation can never apply to a later one.
+/// Returns an operation ID for the current engine run, so that the restart cannot apply to a later
+/// run.
 fn run_id(name: &str, status: &MemberStatus) -> String {
     format!("restart/{name}/{}/{}", status.boot_id, status.engine.starts)
 }

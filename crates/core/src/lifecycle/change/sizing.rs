@@ -1,5 +1,5 @@
-//! How many members a group has: ordinals that come, members that are chosen to go, and members that
-//! were to go and are wanted after all.
+//! Scales a group: assigns ordinals to new members, chooses members to remove, and cancels removals
+//! that are no longer needed.
 
 use std::cmp::Ordering;
 
@@ -13,7 +13,7 @@ use crate::model::reason::{Activity, counted, stuck};
 use crate::planning::cluster::{Group, stays};
 use crate::records::staging;
 
-/// Brings the number of records to the wanted one; answers what stands in the way.
+/// Adjusts the member records to the desired count. Returns the reason if scaling is blocked.
 pub(crate) fn resize(group: &Group<'_>, next: &mut GroupStatus) -> Option<Activity> {
     let staying = next.members.iter().filter(|member| stays(member)).count();
     let awaits = |kind| {
@@ -21,13 +21,13 @@ pub(crate) fn resize(group: &Group<'_>, next: &mut GroupStatus) -> Option<Activi
             .changes(kind)
             .any(|change| group.member(&change.member).is_some_and(stays))
     };
-    let wanted = group.component.members as usize;
-    // A successor is there beside the member that it replaces.
-    let target = wanted
-        + usize::from(awaits(ChangeKind::Move) || awaits(ChangeKind::Rebuild) && staying > wanted);
+    let desired = group.component.members as usize;
+    // A replacement temporarily exists alongside the member that it replaces.
+    let target = desired
+        + usize::from(awaits(ChangeKind::Move) || awaits(ChangeKind::Rebuild) && staying > desired);
     let obstacle = match staying.cmp(&target) {
         Ordering::Less => {
-            // Who is lost with its volume, or is rebuilt, keeps its place until it has left.
+            // A member that lost its volume or is being rebuilt still counts until it has left.
             let is_replaced = |member: &&MemberRecord| {
                 !stays(member)
                     && (group.lost_claim(member).is_some()
@@ -35,7 +35,7 @@ pub(crate) fn resize(group: &Group<'_>, next: &mut GroupStatus) -> Option<Activi
             };
             let replaced = next.members.iter().filter(is_replaced).count();
             let missing = (target - staying).saturating_sub(replaced);
-            let missing = removal::take_back(group, next, missing);
+            let missing = removal::cancel_removals(group, next, missing);
             grow(group, next, missing)
         }
         Ordering::Equal => None,
@@ -45,8 +45,8 @@ pub(crate) fn resize(group: &Group<'_>, next: &mut GroupStatus) -> Option<Activi
     obstacle
 }
 
-/// Adds members under ordinals that no volume occupies: the data of a former member is never taken
-/// for that of a new one.
+/// Adds members with ordinals that have no existing claim, so that a new member never reuses a
+/// former member's data.
 pub(crate) fn grow(
     group: &Group<'_>,
     next: &mut GroupStatus,
@@ -56,8 +56,8 @@ pub(crate) fn grow(
     let component = &group.component.declared;
     let ids = manifest.ids(&component.name);
     let last = ids.max.saturating_sub(ids.min);
-    // Where members come one after the other, a newcomer is the highest: it may be heard by lower
-    // ones only.
+    // With a serial start order, a new member gets the highest ordinal, because it may only be able
+    // to join through lower ones.
     let first = match manifest.membership.start {
         StartOrder::Serial => next
             .members
@@ -95,8 +95,8 @@ pub(crate) fn grow(
         stuck(
             Reason::NoFreeOrdinal,
             format!(
-                "{} of {} cannot be added: every number from {first} to {last} is a member's or that \
-                 of a volume left behind. Delete the claims that are not needed",
+                "{} of {} cannot be added: every ordinal from {first} to {last} is used by a \
+                 member or a retained volume. Delete the claims that are not needed",
                 counted(missing, "member", "members"),
                 component.name
             ),

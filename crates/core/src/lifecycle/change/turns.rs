@@ -1,4 +1,5 @@
-//! Who has to take up what, and in which order. The operator and the preview of an edit both ask here.
+//! Determines which changes each member needs, and the order of members. Shared by the reconcile
+//! and the preview of an edit.
 
 use std::collections::BTreeMap;
 
@@ -14,43 +15,49 @@ use crate::planning::cluster::Group;
 use crate::planning::desired::Wanted;
 use crate::planning::revision::{differences, is_resize};
 
-/// The number of the revision that a member runs: by what its pod says, where others may count on it.
-fn runs(group: &Group<'_>, member: &MemberRecord) -> u32 {
+/// Returns the revision number that a member runs. For a member that others may depend on, the
+/// pod's label takes precedence over the record.
+fn running_revision(group: &Group<'_>, member: &MemberRecord) -> u32 {
     let pod = group.snapshot.objects.pod(&member.name);
     pod.filter(|_| group.may_be_needed(member))
         .map_or(member.revision, pods::revision)
 }
 
-fn own_and_wanted<'a>(group: &'a Group<'_>, number: u32) -> Option<(&'a Revision, &'a Revision)> {
-    let own = group.revisions.iter().find(|it| it.number == number);
-    own.zip(group.wanted_revision())
+fn current_and_desired<'a>(
+    group: &'a Group<'_>,
+    number: u32,
+) -> Option<(&'a Revision, &'a Revision)> {
+    let current = group.revisions.iter().find(|it| it.number == number);
+    current.zip(group.wanted_revision())
 }
 
-/// How the wanted revision differs from what a member runs, in words; empty when its pod is as good.
+/// Describes how the desired revision differs from the running one. Empty if they are equivalent.
 pub(crate) fn differences_of(group: &Group<'_>, member: &MemberRecord) -> Vec<String> {
-    let known = own_and_wanted(group, runs(group, member));
+    let known = current_and_desired(group, running_revision(group, member));
     known.map_or_else(
-        || vec!["its new pod".to_owned()],
-        |(own, wanted)| differences(own, wanted),
+        || vec!["pod replacement".to_owned()],
+        |(current, desired)| differences(current, desired),
     )
 }
 
-/// How it differs from the one on the member's record, for a message.
+/// Describes how the desired revision differs from the member's recorded revision.
 pub(super) fn describe(group: &Group<'_>, member: &MemberRecord) -> String {
-    let known = own_and_wanted(group, member.revision);
-    let changes = known.map(|(own, wanted)| differences(own, wanted).join(", "));
+    let known = current_and_desired(group, member.revision);
+    let changes = known.map(|(current, desired)| differences(current, desired).join(", "));
     changes
         .filter(|it| !it.is_empty())
-        .unwrap_or("its new pod".to_owned())
+        .unwrap_or("pod replacement".to_owned())
 }
 
-/// Whether the engine takes a setting while it runs. One that its image does not know is not told to it.
-pub(crate) fn is_live(wanted: &Wanted, key: &str) -> bool {
-    let setting = wanted.manifest.config.get(key);
-    setting.is_none_or(|it| it.apply == Apply::Live && wanted.has(Verb::Reconfigure))
+/// Whether a setting can change without a restart. A setting that the image does not declare is
+/// never passed to the engine, so it needs no restart.
+pub(crate) fn is_live(desired: &Wanted, key: &str) -> bool {
+    let setting = desired.manifest.config.get(key);
+    setting.is_none_or(|it| it.apply == Apply::Live && desired.has(Verb::Reconfigure))
 }
 
-/// Settings for which an engine that has `applied` will restart, each with its value in force; before its agent says so.
+/// Predicts which settings require a restart of an engine running with `applied`, before its agent
+/// reports them. Returns each key with its current value.
 pub(crate) fn restarts_for<'a>(
     group: &'a Group<'_>,
     applied: &'a BTreeMap<String, String>,
@@ -62,27 +69,31 @@ pub(crate) fn restarts_for<'a>(
     changed.map(|key| (key, applied.get(key))).collect()
 }
 
-/// Whether a member can take up the wanted revision while it runs.
+/// Whether a member can be updated to the desired revision by an in-place resize.
 pub(crate) fn is_resizable(group: &Group<'_>, member: &MemberRecord) -> bool {
-    let known = own_and_wanted(group, runs(group, member));
-    known.is_some_and(|(own, wanted)| is_resize(own, wanted, &group.wanted.manifest.resize))
+    let known = current_and_desired(group, running_revision(group, member));
+    known.is_some_and(|(current, desired)| {
+        is_resize(current, desired, &group.wanted.manifest.resize)
+    })
 }
 
-/// Why a member is left alone until the maintenance window opens. A restart that a person orders does not wait for it.
+/// Returns an activity if the member must wait for the maintenance window. A manually requested
+/// restart does not wait.
 pub(super) fn window_is_closed(group: &Group<'_>, member: &MemberRecord) -> Option<Activity> {
     let opens = gates::closed_until(&group.wanted.policy, group.snapshot.now)?;
-    let known = own_and_wanted(group, runs(group, member))
-        .or_else(|| own_and_wanted(group, member.revision));
-    let is_ordered =
-        known.is_some_and(|(own, wanted)| own.restart_request_time != wanted.restart_request_time);
+    let known = current_and_desired(group, running_revision(group, member))
+        .or_else(|| current_and_desired(group, member.revision));
+    let is_requested = known.is_some_and(|(current, desired)| {
+        current.restart_request_time != desired.restart_request_time
+    });
     let message = format!(
-        "{} waits for the maintenance window, which opens at {opens}",
+        "{} is waiting for the maintenance window, which opens at {opens}",
         member.name
     );
-    (!is_ordered).then(|| working(Reason::WaitingForMaintenanceWindow, message))
+    (!is_requested).then(|| working(Reason::WaitingForMaintenanceWindow, message))
 }
 
-/// The place of a group among those that restart.
+/// Returns the group's position in the restart order of components.
 pub(crate) fn component_rank(group: &Group<'_>) -> usize {
     let order = &group.wanted.manifest.upgrade.order;
     order
@@ -91,8 +102,9 @@ pub(crate) fn component_rank(group: &Group<'_>) -> usize {
         .unwrap_or(order.len())
 }
 
-/// Sorts members, the next one first. `pending` has the settings that wait for a restart, each with its value in force.
-pub(crate) fn in_turn(
+/// Sorts members into restart order. `pending` maps the settings that require a restart to their
+/// current values.
+pub(crate) fn sort_for_restart(
     group: &Group<'_>,
     members: &mut [&MemberRecord],
     pending: &BTreeMap<&String, Option<&String>>,
@@ -111,8 +123,9 @@ pub(crate) fn in_turn(
     });
 }
 
-/// The role that must restart first, when a setting demands one: some engines refuse a follower with less than its
-/// leader has. The order of a raised value is the setting's own, that of a lowered one the reverse.
+/// Returns the role that must restart first for a setting, if any. Some engines reject a follower
+/// with a lower value than its leader. Raising a value uses the declared order, and lowering it the
+/// reverse.
 fn first_role(group: &Group<'_>, key: &str, before: Option<&String>) -> Option<RoleOrder> {
     let setting = group.wanted.manifest.config.get(key)?;
     let raised = setting.raise_first_on?;

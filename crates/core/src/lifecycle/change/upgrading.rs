@@ -1,7 +1,7 @@
-//! Upgrades to another release line: the record of how far back the way is open, and the last step. Members take the new
-//! image up as any other revision.
+//! Upgrades to another release line: tracks whether a rollback is still possible and runs the last
+//! step (SPEC.md §5.5, ADR 20). Members get the new image through a normal rolling update.
 //!
-//! Invariant: that the point of no return is passed is recorded before `upgrade-step` is asked for.
+//! Invariant: passing the point of no return is recorded before `upgrade-step` is requested.
 
 use backlot_api::Reason;
 use backlot_api::database::{GroupStatus, MemberRecord, PendingPlan, UpgradeRecord};
@@ -20,7 +20,8 @@ use crate::model::{gates, pods};
 use crate::planning::cluster::{Group, member_status};
 use crate::planning::plan::{Event, Plan};
 
-/// When and why an upgrade cannot be taken back any more, in words.
+/// Describes when and why an upgrade to version `to` becomes irreversible. Returns `None` if it can
+/// always be rolled back.
 pub fn point_of_no_return(range: &UpgradeRange, to: &str) -> Option<String> {
     let when = match range.point_of_no_return {
         PointOfNoReturn::None => return None,
@@ -39,8 +40,9 @@ fn version<'a>(group: &'a Group<'_>, member: &MemberRecord) -> Option<&'a str> {
         .map(|it| &*it.version)
 }
 
-/// Begins the record of an upgrade with the revision that causes it, and notes when members have passed its point.
-pub(crate) fn note_upgrade(groups: &[Group<'_>], next: &mut [GroupStatus], plan: &mut Plan) {
+/// Records an upgrade together with the revision that starts it, and records when it passes its
+/// point of no return.
+pub(crate) fn record_upgrade(groups: &[Group<'_>], next: &mut [GroupStatus], plan: &mut Plan) {
     for (group, next) in groups
         .iter()
         .zip(next)
@@ -66,7 +68,7 @@ pub(crate) fn note_upgrade(groups: &[Group<'_>], next: &mut [GroupStatus], plan:
                 executor: None,
             });
             let message = format!(
-                "members go from {from} to {}, one at a time",
+                "upgrading members from {from} to {}, one at a time",
                 manifest.version
             );
             plan.events.push(Event {
@@ -81,14 +83,17 @@ pub(crate) fn note_upgrade(groups: &[Group<'_>], next: &mut [GroupStatus], plan:
         else {
             continue;
         };
-        upgrade.point_of_no_return_passed = has_passed(group.snapshot, upgrade);
-        plan.events
-            .extend(upgrade.point_of_no_return_passed.then(|| passed(upgrade)));
+        upgrade.point_of_no_return_passed = has_passed_point_of_no_return(group.snapshot, upgrade);
+        plan.events.extend(
+            upgrade
+                .point_of_no_return_passed
+                .then(|| point_of_no_return_event(upgrade)),
+        );
     }
 }
 
-/// Whether the point of no return is passed: by the record, or by what members run now.
-pub(crate) fn has_passed(snapshot: &Snapshot, upgrade: &UpgradeRecord) -> bool {
+/// Whether the point of no return has been passed, according to the record or the running members.
+pub(crate) fn has_passed_point_of_no_return(snapshot: &Snapshot, upgrade: &UpgradeRecord) -> bool {
     let groups = snapshot
         .database
         .status
@@ -106,7 +111,8 @@ pub(crate) fn has_passed(snapshot: &Snapshot, upgrade: &UpgradeRecord) -> bool {
     let is_up = |member: &MemberRecord| {
         member_status(snapshot, member).is_some_and(|it| it.engine.phase == EnginePhase::Running)
     };
-    // An engine that is down now may have been up; only the one whose turn it is has not yet.
+    // An engine that is down may have run the new version earlier, unless its member is the one
+    // being updated.
     let was_up = |group: &GroupStatus, member: &MemberRecord| {
         is_up(member) || group.changes.iter().all(|it| it.member != member.name)
     };
@@ -123,7 +129,7 @@ pub(crate) fn has_passed(snapshot: &Snapshot, upgrade: &UpgradeRecord) -> bool {
         }
 }
 
-/// The upgrade of a group's engine cluster that has not ended.
+/// Returns the unfinished upgrade of the group's engine cluster.
 pub(super) fn upgrade_of<'a>(group: &'a Group<'_>) -> Option<&'a UpgradeRecord> {
     group
         .peers
@@ -132,7 +138,8 @@ pub(super) fn upgrade_of<'a>(group: &'a Group<'_>) -> Option<&'a UpgradeRecord> 
         .find_map(|it| it.upgrade.as_ref())
 }
 
-/// Why an upgrade does not go on towards its point of no return: somebody wants another version, or the backup has grown old.
+/// Returns the reason why an upgrade must not proceed to its point of no return: another version
+/// awaits approval, or there is no recent backup.
 pub(super) fn why_halted(group: &Group<'_>) -> Option<Activity> {
     let upgrade = upgrade_of(group).filter(|it| {
         !it.point_of_no_return_passed && line(&it.to) == line(&group.wanted.manifest.version)
@@ -140,7 +147,7 @@ pub(super) fn why_halted(group: &Group<'_>) -> Option<Activity> {
     if group.wanted.is_superseded {
         return Some(paused(
             Reason::WaitingForApproval,
-            "the upgrade does not go on while a plan for another version waits",
+            "the upgrade is paused while a plan for another version awaits approval",
         ));
     }
     let is_near = matches!(
@@ -151,14 +158,15 @@ pub(super) fn why_halted(group: &Group<'_>) -> Option<Activity> {
     gates::lacks_backup(group.snapshot, &group.wanted.policy, &what).filter(|_| is_near)
 }
 
-fn passed(upgrade: &UpgradeRecord) -> Event {
+fn point_of_no_return_event(upgrade: &UpgradeRecord) -> Event {
     Event {
         reason: Reason::PointOfNoReturnPassed,
-        message: format!("members cannot go back to {} any more", upgrade.from),
+        message: format!("members can no longer be rolled back to {}", upgrade.from),
     }
 }
 
-/// Ends an upgrade whose members all run what is wanted. Called only when no group has anything else to do.
+/// Completes an upgrade once all members run the desired version. Called only when no group has
+/// other work.
 pub(super) fn finish(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan) -> Progress {
     let Some(upgrade) = group.record.upgrade.as_ref() else {
         return Progress::Settled;
@@ -167,18 +175,18 @@ pub(super) fn finish(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan)
     let is_ready = |member: &&MemberRecord| {
         member.state == MemberState::Joined && group.is_healthy(&member.name)
     };
-    // With nothing else to do, a healthy member runs the wanted revision.
-    if let Some(sick) = group.cluster_members().find(|member| !is_ready(member)) {
+    // No other change is pending, so every healthy member runs the desired revision.
+    if let Some(unhealthy) = group.cluster_members().find(|member| !is_ready(member)) {
         plan.activities.push(working(
             Reason::Upgrading,
-            format!("the upgrade ends when {} is healthy", sick.name),
+            format!("the upgrade completes when {} is healthy", unhealthy.name),
         ));
         return Progress::Busy;
     }
     let is_reverted = line(to) == line(&upgrade.from);
     if !is_reverted
         && upgrade.point_of_no_return == PointOfNoReturn::UpgradeStep
-        && !last_step(group, next, plan, upgrade)
+        && !run_last_step(group, next, plan, upgrade)
     {
         return Progress::Busy;
     }
@@ -194,18 +202,18 @@ pub(super) fn finish(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan)
     Progress::Settled
 }
 
-/// The last step as a person approves it.
-fn last_plan(group: &Group<'_>, from: &str) -> PendingPlan {
-    let (wanted, to) = (group.wanted, &group.wanted.manifest.version);
+/// Builds the plan that a user approves for the last step of an upgrade.
+fn last_step_plan(group: &Group<'_>, from: &str) -> PendingPlan {
+    let (desired, to) = (group.wanted, &group.wanted.manifest.version);
     PendingPlan {
         hash: gates::hash(&json!([
-            wanted.cluster_uid,
+            desired.cluster_uid,
             from,
-            wanted.image,
+            desired.image,
             group.revision
         ])),
         changes: vec![format!("the last step of the upgrade from {from}")],
-        point_of_no_return: wanted
+        point_of_no_return: desired
             .manifest
             .upgrade
             .from(from)
@@ -213,27 +221,27 @@ fn last_plan(group: &Group<'_>, from: &str) -> PendingPlan {
     }
 }
 
-/// Whether `upgrade-step` is done.
-fn last_step(
+/// Runs `upgrade-step` once it is allowed. Returns whether it has completed.
+fn run_last_step(
     group: &Group<'_>,
     next: &mut GroupStatus,
     plan: &mut Plan,
     upgrade: &UpgradeRecord,
 ) -> bool {
-    let (wanted, from) = (group.wanted, &upgrade.from);
-    let to = &wanted.manifest.version;
+    let (desired, from) = (group.wanted, &upgrade.from);
+    let to = &desired.manifest.version;
     if let Some(why) = why_halted(group) {
         plan.activities.push(why);
         return false;
     }
     if !upgrade.point_of_no_return_passed {
-        let held = last_plan(group, from);
-        if let Some(why) = gates::why_held(group.snapshot, &wanted.policy, &held) {
+        let held = last_step_plan(group, from);
+        if let Some(why) = gates::why_held(group.snapshot, &desired.policy, &held) {
             plan.activities.push(why);
             plan.held = Some(held);
             return false;
         }
-        plan.events.push(passed(upgrade));
+        plan.events.push(point_of_no_return_event(upgrade));
     }
     let id = format!(
         "upgrade-step/{}/{}/{}",
@@ -241,11 +249,11 @@ fn last_step(
         line(from),
         line(to)
     );
-    let asked = upgrade
+    let executor = upgrade
         .executor
         .as_ref()
-        .filter(|asked| group.is_running(asked));
-    let report = asked.and_then(|asked| group.operation_report(asked, &id));
+        .filter(|executor| group.is_running(executor));
+    let report = executor.and_then(|executor| group.operation_report(executor, &id));
     plan.activities.push(match report {
         Some(report) if report.state == OperationState::Done => return true,
         Some(report) if report.state == OperationState::Failed => {
@@ -253,16 +261,19 @@ fn last_step(
         }
         other => working(
             Reason::Upgrading,
-            format!("the cluster takes up the formats of {to}{}", how_far(other)),
+            format!(
+                "upgrading the cluster to the data formats of {to}{}",
+                how_far(other)
+            ),
         ),
     });
-    if let Some(asked) = asked {
+    if let Some(executor) = executor {
         let mut operation = group.operation(
-            asked,
+            executor,
             &id,
             Act::Verb(Verb::UpgradeStep),
             CallReason::Upgrade,
-            asked,
+            executor,
         );
         operation
             .request
@@ -271,12 +282,12 @@ fn last_step(
         plan.operations.push(operation);
     } else {
         let first = group.record.members.first().map(|it| &it.name);
-        let asked = first
+        let executor = first
             .and_then(|first| group.place(Verb::UpgradeStep, first))
             .or(first.cloned());
         next.upgrade = Some(UpgradeRecord {
             point_of_no_return_passed: true,
-            executor: asked,
+            executor,
             ..upgrade.clone()
         });
     }

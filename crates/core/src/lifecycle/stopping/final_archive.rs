@@ -1,7 +1,8 @@
 //! Delays a stop or a deletion until the archiver has stored the log and is waiting for its end.
 //!
-//! From then on, each terminating agent keeps running until the archiver has taken the last segment that its
-//! engine wrote. Invariant: an unreachable store delays the pods' deletion by at most [`TIMEOUT`].
+//! From then on, each terminating agent keeps running until the archiver has taken the last segment
+//! that its engine wrote. Invariant: an unreachable store delays the pods' deletion by at most
+//! [`TIMEOUT`].
 
 use backlot_api::Database;
 use backlot_api::Reason;
@@ -45,7 +46,8 @@ pub(crate) fn status(snapshot: &Snapshot) -> StopStatus {
     }
 }
 
-/// Whether the pods must keep running. Emits an event if they are about to stop with an unarchived log.
+/// Whether the pods must keep running. Emits an event if they are about to stop with an unarchived
+/// log.
 pub(crate) fn is_pending(snapshot: &Snapshot, requested_at: Timestamp, plan: &mut Plan) -> bool {
     if has_drain_failed(snapshot) {
         plan.events.push(not_archived_event());
@@ -105,7 +107,7 @@ fn is_draining(snapshot: &Snapshot) -> bool {
         && spooling.all(|member| member.archive.as_ref().is_some_and(|it| it.draining))
 }
 
-/// Whether a Database wants an archiver, if its type has a spool.
+/// Whether a Database needs a log archiver, provided that its image has a log spool.
 pub fn is_served(database: &Database) -> bool {
     let mut groups = database.status.iter().flat_map(|status| &status.groups);
     wants_archive(database).is_some()

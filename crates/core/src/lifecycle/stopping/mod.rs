@@ -1,7 +1,9 @@
-//! `spec.stopped`: pods go, everything else stays. Members that count on others go first; those of one component
-//! together, except for a leader that replicates asynchronously.
+//! Implements `spec.stopped`: deletes the pods and keeps everything else. Components stop before
+//! the components that they depend on. Members of a component stop together, except that a leader
+//! with asynchronous replication stops first.
 //!
-//! Invariants: no record and no volume changes; a change that had begun goes on after the start, as after a power cut.
+//! Invariants: records and volumes do not change. A change in progress resumes after the next
+//! start, as it would after a power failure.
 
 pub(crate) mod final_archive;
 
@@ -23,47 +25,48 @@ use crate::planning::cluster::comes_up;
 use crate::planning::desired::Wanted;
 use crate::planning::plan::{Plan, Target, Write};
 
-fn said(database: &Database) -> Option<Reason> {
+fn available_reason(database: &Database) -> Option<Reason> {
     let mut conditions = database.status.iter().flat_map(|status| &status.conditions);
     conditions
         .find(|it| it.type_ == "Available")
         .map(Reason::of)
 }
 
-/// Whether it has stopped, and is to stay so.
+/// Whether `spec.stopped` is set and all members have stopped.
 pub fn is_stopped(database: &Database) -> bool {
-    database.spec.stopped && said(database) == Some(Reason::Stopped)
+    database.spec.stopped && available_reason(database) == Some(Reason::Stopped)
 }
 
-/// Deletes the pods that are next; answers how it stands.
-pub(crate) fn stop(snapshot: &Snapshot, wanted: &Wanted, plan: &mut Plan) -> Activity {
+/// Deletes the next pods in shutdown order and returns the progress.
+pub(crate) fn stop(snapshot: &Snapshot, desired: &Wanted, plan: &mut Plan) -> Activity {
     let objects = &snapshot.objects;
     let own = objects
         .pods
         .iter()
-        .filter(|pod| belongs_to(*pod, &wanted.cluster_uid));
-    let rank = |pod: &Pod| depth(&wanted.manifest, label(pod, COMPONENT).unwrap_or_default());
+        .filter(|pod| belongs_to(*pod, &desired.cluster_uid));
+    let rank = |pod: &Pod| depth(&desired.manifest, label(pod, COMPONENT).unwrap_or_default());
     let Some(next) = own.clone().map(|pod| rank(pod)).max() else {
         return paused(
             Reason::Stopped,
-            "no member runs; volumes and credentials stay",
+            "no member is running; volumes and credentials are kept",
         );
     };
     let mut claims = objects
         .claims
         .iter()
-        .filter(|it| belongs_to(*it, &wanted.cluster_uid));
+        .filter(|it| belongs_to(*it, &desired.cluster_uid));
     if let Some(claim) = claims.find(|it| it.metadata.deletion_timestamp.is_some()) {
         let claim = claim.name_any();
         return stuck(
             Reason::VolumeTerminating,
             format!(
-                "nobody stops: claim {claim} was deleted and would go with its pod. Save its data, then delete the pod"
+                "cannot stop: claim {claim} was deleted and would be lost with its pod. Save \
+                 its data, then delete the pod"
             ),
         );
     }
     let requested_at = final_archive::status(snapshot).request_time.0;
-    if final_archive::applies(&snapshot.database, &wanted.manifest)
+    if final_archive::applies(&snapshot.database, &desired.manifest)
         && final_archive::is_pending(snapshot, requested_at, plan)
     {
         return working(Reason::Stopping, final_archive::WAITING.to_owned());
@@ -73,8 +76,8 @@ pub(crate) fn stop(snapshot: &Snapshot, wanted: &Wanted, plan: &mut Plan) -> Act
         .map(|pod| &**pod)
         .filter(|pod| rank(pod) == next)
         .collect();
-    if wanted.durability == Some(DurabilityLevel::Async) {
-        stop_leader_first(snapshot, wanted, &mut due);
+    if desired.durability == Some(DurabilityLevel::Async) {
+        stop_leader_first(snapshot, desired, &mut due);
     }
     for pod in due
         .into_iter()
@@ -82,7 +85,7 @@ pub(crate) fn stop(snapshot: &Snapshot, wanted: &Wanted, plan: &mut Plan) -> Act
     {
         plan.writes.push(Write::Delete {
             target: Target::of(Kind::Pod, pod),
-            why: "the Database is stopped; its volume stays",
+            why: "the Database is stopped; the volume is kept",
         });
     }
     let overdue = own.clone().find_map(|pod| pods::overdue(pod, snapshot.now));
@@ -94,14 +97,14 @@ pub(crate) fn stop(snapshot: &Snapshot, wanted: &Wanted, plan: &mut Plan) -> Act
     })
 }
 
-/// Keeps the followers running until the leader has shut down and sent them its last writes. Otherwise they could
-/// win the election after the next start without those writes.
-fn stop_leader_first(snapshot: &Snapshot, wanted: &Wanted, due: &mut Vec<&Pod>) {
+/// Keeps the followers running until the leader has shut down and sent them its last writes.
+/// Otherwise they could win the election after the next start without those writes.
+fn stop_leader_first(snapshot: &Snapshot, desired: &Wanted, due: &mut Vec<&Pod>) {
     let is_shutting_down = |pod: &&Pod| {
         pod.metadata.deletion_timestamp.is_some() && pods::overdue(pod, snapshot.now).is_none()
     };
     let leader =
-        routes::leader(snapshot, wanted).filter(|_| crate::planning::build::has_leader(wanted));
+        routes::leader(snapshot, desired).filter(|_| crate::planning::build::has_leader(desired));
     let is_leader = |pod: &&Pod| {
         pod.metadata.deletion_timestamp.is_none()
             && leader.is_some_and(|it| it.member == pod.name_any())
@@ -113,21 +116,21 @@ fn stop_leader_first(snapshot: &Snapshot, wanted: &Wanted, due: &mut Vec<&Pod>) 
     }
 }
 
-/// How many components lie under this one, which it joins or depends on.
+/// Returns the length of the longest chain of components that this component joins or depends on.
 fn depth(manifest: &Manifest, component: &str) -> usize {
     let declared = manifest.component(component).into_iter();
-    let under = declared.flat_map(|it| it.joins.iter().chain(&it.depends_on));
-    // A manifest has no circles.
-    under
+    let dependencies = declared.flat_map(|it| it.joins.iter().chain(&it.depends_on));
+    // The recursion ends because a valid manifest has no dependency cycles.
+    dependencies
         .map(|name| 1 + depth(manifest, name))
         .max()
         .unwrap_or(0)
 }
 
-/// After a stop members have the time to come up that they have after a join.
+/// Gives the members of a previously stopped Database the same startup time as after a join.
 pub(crate) fn start(snapshot: &Snapshot, next: &mut [GroupStatus]) {
     if !matches!(
-        said(&snapshot.database),
+        available_reason(&snapshot.database),
         Some(Reason::Stopping | Reason::Stopped)
     ) {
         return;

@@ -1,6 +1,8 @@
-//! A valid edit, judged by what it would do: refused, held for a person, or accepted.
+//! Decides from its effects whether a valid edit is refused, held for approval or accepted (ADR
+//! 20).
 //!
-//! Invariant: an edit is accepted whole or not at all, and in the same write of status as the revision that it causes.
+//! Invariant: an edit is accepted atomically, in the same status write as the revision that it
+//! causes.
 
 use backlot_api::DatabaseSpec;
 use backlot_api::Reason;
@@ -15,19 +17,20 @@ use crate::model::reason::{Activity, Refusal, refuse};
 use crate::model::snapshot::Snapshot;
 use crate::planning::desired::Wanted;
 
-/// A plan that has not begun.
+/// A plan that is not allowed to start yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Held {
-    /// The plan.
+    /// The plan as shown in `status.pendingPlan`.
     pub plan: PendingPlan,
-    /// What it waits for; nothing if only for the Database to go on.
+    /// What the plan is waiting for. `None` if it waits only for a paused or stopped Database to
+    /// resume.
     pub why: Option<Activity>,
-    /// Whether somebody has edited the spec; else the class names another image.
+    /// Whether a spec edit caused the plan, as opposed to a new image in the class.
     pub is_edit: bool,
 }
 
-/// A spec without what no plan is about.
-fn planned(spec: &DatabaseSpec) -> DatabaseSpec {
+/// Returns the spec without the fields that are never part of a plan.
+fn plan_fields(spec: &DatabaseSpec) -> DatabaseSpec {
     DatabaseSpec {
         paused: false,
         stopped: false,
@@ -46,22 +49,25 @@ fn accepted_spec(snapshot: &Snapshot) -> Option<&DatabaseSpec> {
 fn is_edited(snapshot: &Snapshot) -> bool {
     let spec = &snapshot.database.spec;
     accepted_spec(snapshot)
-        .is_some_and(|accepted| accepted != spec && planned(accepted) != planned(spec))
+        .is_some_and(|accepted| accepted != spec && plan_fields(accepted) != plan_fields(spec))
 }
 
-/// Whether there is anything to judge.
-pub(super) fn is_news(snapshot: &Snapshot, wanted: &Wanted) -> bool {
+/// Whether the spec or the image has changed since the spec was last accepted.
+pub(super) fn has_changes(snapshot: &Snapshot, desired: &Wanted) -> bool {
     is_edited(snapshot)
-        || version::accepted(snapshot).is_some_and(|image| image.pinned != wanted.image)
+        || version::accepted(snapshot).is_some_and(|image| image.pinned != desired.image)
 }
 
-/// What an edit would do, or why it cannot be done.
+/// Previews an edit and determines whether it needs approval.
+///
+/// # Errors
+/// Fails if the edit requires an impossible move, or a membership change that an upgrade forbids.
 pub(super) fn judge(
     snapshot: &Snapshot,
     before: Option<&Wanted>,
-    wanted: &Wanted,
+    desired: &Wanted,
 ) -> Result<Preview, Refusal> {
-    let mut preview = preview(snapshot, before, wanted);
+    let mut preview = preview(snapshot, before, desired);
     let Some(before) = before.filter(|_| !preview.changes.is_empty()) else {
         return Ok(preview);
     };
@@ -75,75 +81,80 @@ pub(super) fn judge(
         let what = step.why.first().cloned().unwrap_or_default();
         return Err(refuse(
             Reason::MoveRefused,
-            format!("spec.storage: {what} refused: {why}. Set it back"),
+            format!("spec.storage: {what} refused: {why}. Revert the change"),
         ));
     }
-    let begins = line(&before.manifest.version) != line(&wanted.manifest.version)
+    let begins = line(&before.manifest.version) != line(&desired.manifest.version)
         && version::upgrade(snapshot).is_none();
-    let forbids = [before, wanted]
+    let forbids = [before, desired]
         .iter()
         .any(|it| it.manifest.upgrade.forbids.contains(&Forbidden::Membership));
-    let numbers = |it: &Wanted| {
+    let member_counts = |it: &Wanted| {
         it.components
             .iter()
             .map(|it| it.members)
             .collect::<Vec<_>>()
     };
-    // One that is lost is replaced also amid an upgrade.
-    let counts = begins || numbers(before) != numbers(wanted);
+    // A lost member is replaced even during an upgrade.
+    let counts = begins || member_counts(before) != member_counts(desired);
     let is_forbidden =
         |step: &&Step| moves(step) || counts && matches!(step.action, Action::Add | Action::Remove);
     if forbids
         && (begins || version::upgrade(snapshot).is_some())
         && let Some(step) = preview.steps.iter().find(is_forbidden)
     {
-        let (engine, member) = (&wanted.manifest.engine, &step.member);
+        let (engine, member) = (&desired.manifest.engine, &step.member);
         let message = format!(
-            "spec.version: {engine} adds, removes and moves no member during an upgrade, as {member} would be. Make one edit after the other"
+            "spec.version: {engine} cannot add, remove or move a member during an upgrade, \
+             which this edit requires for {member}. Apply the changes one after the other"
         );
         return Err(refuse(Reason::BlockedByUpgrade, message));
     }
-    // An older file that lacks the policy does not get its other edits through by that.
-    if preview.is_grave
-        || [before, wanted]
+    // Check both policies, so that applying an older spec without the policy cannot bypass
+    // approval.
+    if preview.always_needs_approval
+        || [before, desired]
             .iter()
             .any(|it| it.policy.approval == Some(Approval::Manual))
     {
-        preview.approval = Some(hash(snapshot, before, wanted));
+        preview.approval = Some(hash(snapshot, before, desired));
     }
     Ok(preview)
 }
 
-fn hash(snapshot: &Snapshot, before: &Wanted, wanted: &Wanted) -> String {
-    // So that an approval counts once.
+fn hash(snapshot: &Snapshot, before: &Wanted, desired: &Wanted) -> String {
+    // Include the last approved hash, so that an approval is valid only once.
     let last = snapshot
         .database
         .status
         .as_ref()
         .and_then(|it| it.last_approved_plan.as_ref());
     let specs = (
-        accepted_spec(snapshot).map(planned),
-        planned(&snapshot.database.spec),
+        accepted_spec(snapshot).map(plan_fields),
+        plan_fields(&snapshot.database.spec),
     );
     gates::hash(&json!([
-        wanted.cluster_uid,
+        desired.cluster_uid,
         before.image,
-        wanted.image,
+        desired.image,
         specs,
         last
     ]))
 }
 
-/// The plan, while it must not begin.
-pub(super) fn hold(snapshot: &Snapshot, wanted: &Wanted, preview: Preview) -> Option<Held> {
+/// Returns the plan if it is not allowed to start yet.
+pub(super) fn hold(snapshot: &Snapshot, desired: &Wanted, preview: Preview) -> Option<Held> {
     let plan = PendingPlan {
         hash: preview.approval?,
         changes: preview.changes,
-        point_of_no_return: preview.point_of_no_return.filter(|_| preview.is_grave),
+        point_of_no_return: preview
+            .point_of_no_return
+            .filter(|_| preview.always_needs_approval),
     };
-    let why = gates::why_held(snapshot, &wanted.policy, &plan);
-    // At rest nothing is recorded, so the approval would be spent for nothing.
-    let rests = wanted.paused || wanted.stopped;
+    let why = gates::why_held(snapshot, &desired.policy, &plan);
+    // A paused or stopped Database records no changes, so the approval would be consumed without
+    // effect.
+    let is_inactive = desired.paused || desired.stopped;
     let is_edit = is_edited(snapshot);
-    (why.is_some() || rests).then_some(Held { plan, why, is_edit })
+    (why.is_some() || is_inactive).then_some(Held { plan, why, is_edit })
 }

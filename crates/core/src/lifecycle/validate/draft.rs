@@ -1,4 +1,4 @@
-//! The spec, parsed: every value with the field in which the user can change it.
+//! Parses the spec. Each value carries its field path for error messages.
 
 use std::collections::BTreeMap;
 
@@ -13,57 +13,57 @@ use crate::model::reason::Refusal;
 use crate::model::snapshot::{Snapshot, UsableImage};
 use crate::records::bootstrap_record::{self, FoundingRecord};
 
-/// Size of a volume when the user gives none.
+/// Volume size if the spec sets none.
 const DEFAULT_STORAGE_BYTES: u64 = 1 << 30;
 
-/// A spec beside the image that it is for and what is known of the cluster.
+/// A parsed spec with its image and the known state of the cluster.
 pub(super) struct Draft<'a> {
     pub(super) snapshot: &'a Snapshot,
     pub(super) spec: &'a DatabaseSpec,
     pub(super) image: &'a UsableImage,
     pub(super) identity: Identity,
-    pub(super) founding: Option<FoundingRecord>,
-    pub(super) parts: Vec<Part<'a>>,
-    /// What makes it doubtful whose data this is. Nothing is done while there is any.
-    pub(super) doubts: Vec<Refusal>,
+    pub(super) bootstrap: Option<FoundingRecord>,
+    pub(super) parts: Vec<ComponentDraft<'a>>,
+    /// Errors about the identity of the data. Any such error blocks all changes.
+    pub(super) identity_errors: Vec<Refusal>,
 }
 
-/// A value, and the field that gives it.
+/// A value and the path of the spec field that sets it.
 #[derive(Clone, Debug)]
-pub(super) struct Given<T> {
+pub(super) struct FieldValue<T> {
     pub(super) value: T,
     pub(super) field: String,
 }
 
-/// A component as the spec wants it.
-pub(super) struct Part<'a> {
+/// The parsed spec of one component.
+pub(super) struct ComponentDraft<'a> {
     pub(super) component: &'a Component,
-    pub(super) members: Given<u32>,
-    pub(super) memory: Given<Quantity>,
-    pub(super) memory_request: Given<Quantity>,
-    pub(super) cpu: Given<Quantity>,
-    pub(super) cpu_request: Given<Quantity>,
-    pub(super) storage: Given<Quantity>,
-    pub(super) config: BTreeMap<String, Given<String>>,
+    pub(super) members: FieldValue<u32>,
+    pub(super) memory: FieldValue<Quantity>,
+    pub(super) memory_request: FieldValue<Quantity>,
+    pub(super) cpu: FieldValue<Quantity>,
+    pub(super) cpu_request: FieldValue<Quantity>,
+    pub(super) storage: FieldValue<Quantity>,
+    pub(super) config: BTreeMap<String, FieldValue<String>>,
 }
 
-/// A quantity as typed and as read; `read` is `None` for text that is none.
+/// A quantity as written and as parsed. `parsed` is `None` if the text is not a valid quantity.
 #[derive(Clone, Debug)]
 pub(super) struct Quantity {
-    pub(super) typed: Option<Scalar>,
-    pub(super) read: Option<u64>,
+    pub(super) raw: Option<Scalar>,
+    pub(super) parsed: Option<u64>,
 }
 
 impl Quantity {
-    fn new(typed: Option<&Scalar>, default: u64, parse: fn(&Scalar) -> Option<u64>) -> Self {
+    fn new(raw: Option<&Scalar>, default: u64, parse: fn(&Scalar) -> Option<u64>) -> Self {
         Self {
-            typed: typed.cloned(),
-            read: typed.map_or(Some(default), parse),
+            raw: raw.cloned(),
+            parsed: raw.map_or(Some(default), parse),
         }
     }
 
     pub(super) fn text(&self) -> String {
-        self.typed
+        self.raw
             .as_ref()
             .map(ToString::to_string)
             .unwrap_or_default()
@@ -76,19 +76,19 @@ impl<'a> Draft<'a> {
         spec: &'a DatabaseSpec,
         image: &'a UsableImage,
     ) -> Self {
-        let mut doubts = vec![];
-        let identity = adoption::identity(snapshot).unwrap_or_else(|doubt| {
-            doubts.push(doubt);
+        let mut identity_errors = vec![];
+        let identity = adoption::identity(snapshot).unwrap_or_else(|error| {
+            identity_errors.push(error);
             Identity {
                 cluster_uid: snapshot.database.uid().unwrap_or_default(),
                 adopted: None,
             }
         });
-        let founding = bootstrap_record::read(snapshot).unwrap_or_else(|doubt| {
-            doubts.push(doubt);
+        let bootstrap = bootstrap_record::read(snapshot).unwrap_or_else(|error| {
+            identity_errors.push(error);
             None
         });
-        doubts.extend(adoption::check_adopted(
+        identity_errors.extend(adoption::check_adopted(
             snapshot,
             &image.manifest,
             &identity,
@@ -99,9 +99,9 @@ impl<'a> Draft<'a> {
             spec,
             image,
             identity,
-            founding,
+            bootstrap,
             parts: components.map(|component| part(spec, component)).collect(),
-            doubts,
+            identity_errors,
         }
     }
 
@@ -112,58 +112,61 @@ impl<'a> Draft<'a> {
     }
 }
 
-/// What a spec says of a component: its own deviations before what holds for all.
-pub(super) fn part<'a>(spec: &DatabaseSpec, component: &'a Component) -> Part<'a> {
+/// Parses the spec of a component. Its overrides take precedence over the top-level fields.
+pub(super) fn part<'a>(spec: &DatabaseSpec, component: &'a Component) -> ComponentDraft<'a> {
     let none = ComponentOverride::default();
-    let own = spec.component(&component.name).unwrap_or(&none);
-    let own_field = |field: &str| format!("spec.components[{}].{field}", component.name);
-    // The general number is for the parts that every cluster has.
+    let overrides = spec.component(&component.name).unwrap_or(&none);
+    let override_field = |field: &str| format!("spec.components[{}].{field}", component.name);
+    // `spec.members` applies only to mandatory components.
     let general = spec.members.filter(|_| component.members.min > 0);
-    let members = Given {
-        value: own.members.or(general).unwrap_or(component.members.default),
-        field: if own.members.is_some() || general.is_none() {
-            own_field("members")
+    let members = FieldValue {
+        value: overrides
+            .members
+            .or(general)
+            .unwrap_or(component.members.default),
+        field: if overrides.members.is_some() || general.is_none() {
+            override_field("members")
         } else {
             "spec.members".to_owned()
         },
     };
-    let (resources, resources_field) = match &own.resources {
-        Some(resources) => (resources, own_field("resources")),
+    let (resources, resources_field) = match &overrides.resources {
+        Some(resources) => (resources, override_field("resources")),
         None => (&spec.resources, "spec.resources".to_owned()),
     };
-    let least = component.minimum_memory_bytes;
+    let min_memory = component.minimum_memory_bytes;
     let (requests, limits) = (&resources.requests, &resources.limits);
-    let memory_request = Given {
-        value: Quantity::new(requests.memory.as_ref(), least, quantity::bytes),
+    let memory_request = FieldValue {
+        value: Quantity::new(requests.memory.as_ref(), min_memory, quantity::bytes),
         field: format!("{resources_field}.requests.memory"),
     };
     let memory = match &limits.memory {
-        Some(limit) => Given {
-            value: Quantity::new(Some(limit), least, quantity::bytes),
+        Some(limit) => FieldValue {
+            value: Quantity::new(Some(limit), min_memory, quantity::bytes),
             field: format!("{resources_field}.limits.memory"),
         },
         None => memory_request.clone(),
     };
-    let (size, storage_field) = match &own.storage.size {
-        Some(size) => (Some(size), own_field("storage.size")),
+    let (size, storage_field) = match &overrides.storage.size {
+        Some(size) => (Some(size), override_field("storage.size")),
         None => (spec.storage.size.as_ref(), "spec.storage.size".to_owned()),
     };
     let mut config = settings(&spec.config, "spec.config");
-    config.extend(settings(&own.config, &own_field("config")));
-    Part {
+    config.extend(settings(&overrides.config, &override_field("config")));
+    ComponentDraft {
         component,
         members,
         memory,
         memory_request,
-        cpu: Given {
+        cpu: FieldValue {
             value: Quantity::new(limits.cpu.as_ref(), 0, quantity::millis),
             field: format!("{resources_field}.limits.cpu"),
         },
-        cpu_request: Given {
+        cpu_request: FieldValue {
             value: Quantity::new(requests.cpu.as_ref(), 0, quantity::millis),
             field: format!("{resources_field}.requests.cpu"),
         },
-        storage: Given {
+        storage: FieldValue {
             value: Quantity::new(size, DEFAULT_STORAGE_BYTES, quantity::bytes),
             field: storage_field,
         },
@@ -171,9 +174,12 @@ pub(super) fn part<'a>(spec: &DatabaseSpec, component: &'a Component) -> Part<'a
     }
 }
 
-fn settings(values: &BTreeMap<String, Scalar>, field: &str) -> BTreeMap<String, Given<String>> {
+fn settings(
+    values: &BTreeMap<String, Scalar>,
+    field: &str,
+) -> BTreeMap<String, FieldValue<String>> {
     let given = |(key, value): (&String, &Scalar)| {
-        let given = Given {
+        let given = FieldValue {
             value: value.to_string(),
             field: format!("{field}.{key}"),
         };

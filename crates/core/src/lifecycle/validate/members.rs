@@ -1,4 +1,4 @@
-//! Rules of names, components, numbers of members, and what a write survives.
+//! Validates the name, components, member counts and durability.
 
 use backlot_api::Reason;
 use backlot_standard::manifest::{DurabilityLevel, Elections};
@@ -6,7 +6,7 @@ use backlot_standard::verb::Verb;
 use kube::ResourceExt;
 
 use super::bootstrap_member;
-use super::draft::{Draft, Part};
+use super::draft::{ComponentDraft, Draft};
 use crate::model::names;
 use crate::model::reason::{Refusal, refuse};
 
@@ -57,7 +57,7 @@ pub(super) fn numbers_are_allowed(draft: &Draft<'_>) -> Vec<Refusal> {
         .collect()
 }
 
-fn number_is_allowed(engine: &str, part: &Part<'_>) -> Option<Refusal> {
+fn number_is_allowed(engine: &str, part: &ComponentDraft<'_>) -> Option<Refusal> {
     let (count, members, field) = (
         part.component.members,
         part.members.value,
@@ -66,8 +66,8 @@ fn number_is_allowed(engine: &str, part: &Part<'_>) -> Option<Refusal> {
     let (min, max) = (count.min, count.max);
     let message = if members < min || members > max {
         format!(
-            "{field}: {members} refused: {engine} has {min} to {max} members. Use a number in that \
-             range"
+            "{field}: {members} refused: {engine} supports {min} to {max} members. Use a number \
+             in that range"
         )
     } else if count.odd && members.is_multiple_of(2) && members > 0 {
         let fewer = members - 1;
@@ -77,7 +77,7 @@ fn number_is_allowed(engine: &str, part: &Part<'_>) -> Option<Refusal> {
             String::new()
         };
         format!(
-            "{field}: {members} refused: {engine} keeps a quorum with odd numbers; {members} \
+            "{field}: {members} refused: {engine} needs an odd number for its quorum; {members} \
              members tolerate no more failures than {fewer}. Use {fewer}{more}"
         )
     } else {
@@ -111,7 +111,7 @@ pub(super) fn durability_is_offered(draft: &Draft<'_>) -> Vec<Refusal> {
         let levels = manifest.durability.iter();
         let known: Vec<_> = levels.map(|claim| format!("{:?}", claim.level)).collect();
         let known = if known.is_empty() {
-            "none; leave it out".to_owned()
+            "none; remove the field".to_owned()
         } else {
             known.join(", ")
         };
@@ -124,7 +124,7 @@ pub(super) fn durability_is_offered(draft: &Draft<'_>) -> Vec<Refusal> {
         ));
     }
     if level == DurabilityLevel::Quorum
-        && let Some(small) = voters_in_twos(draft)
+        && let Some(small) = two_voter_component(draft)
     {
         refusals.push(refuse(
             Reason::InvalidDurability,
@@ -138,25 +138,30 @@ pub(super) fn durability_is_offered(draft: &Draft<'_>) -> Vec<Refusal> {
     refusals
 }
 
-/// The level that holds: the one asked for, else the type's first. Two voters never need each other
-/// unless the type offers nothing else.
+/// Returns the effective durability: the level in the spec, or else the manifest's first level.
+/// With two voters the default is `Async` if offered, so that one failure does not stop writes.
 pub(super) fn durability(draft: &Draft<'_>) -> Option<DurabilityLevel> {
     let offered = &draft.image.manifest.durability;
-    let of_two = || {
-        voters_in_twos(draft)?;
+    let two_voter_default = || {
+        two_voter_component(draft)?;
         let mut levels = offered.iter().map(|claim| claim.level);
         levels.find(|level| *level == DurabilityLevel::Async)
     };
     let first = || Some(offered.first()?.level);
-    draft.spec.durability.or_else(of_two).or_else(first)
+    draft
+        .spec
+        .durability
+        .or_else(two_voter_default)
+        .or_else(first)
 }
 
-/// A component whose members vote and are two. Members that join do not vote.
-fn voters_in_twos<'a>(draft: &'a Draft<'_>) -> Option<&'a Part<'a>> {
-    let founds = |part: &&Part<'_>| bootstrap_member::founds(draft, &part.component.name);
+/// Returns a voting component with exactly two members. Joining components do not vote.
+fn two_voter_component<'a>(draft: &'a Draft<'_>) -> Option<&'a ComponentDraft<'a>> {
+    let bootstraps =
+        |part: &&ComponentDraft<'_>| bootstrap_member::bootstraps(draft, &part.component.name);
     draft
         .parts
         .iter()
-        .filter(founds)
+        .filter(bootstraps)
         .find(|part| part.members.value == 2)
 }

@@ -1,8 +1,7 @@
-//! From what was typed to what is meant, or every reason why not. Raw resources stop here.
+//! Validates a spec and converts it to the desired state that planning uses.
 //!
-//! First the spec is parsed into a [`Draft`], then a list of rules judges it. A refused edit changes
-//! nothing: members follow the spec that was accepted last, and only doubt about identity can take
-//! that away from them.
+//! The spec is parsed into a [`Draft`] and checked against a list of rules. A refused edit changes
+//! nothing: the last accepted spec stays in effect, unless the identity of the data is ambiguous.
 
 mod admission;
 mod bootstrap_member;
@@ -31,21 +30,21 @@ use crate::records::staging;
 pub use admission::Held;
 use draft::Draft;
 
-/// Refusals that are told at once; who made more mistakes sees the others afterwards.
-const MOST_REFUSALS: usize = 20;
+/// Maximum number of refusals reported at once. Further errors appear once these are fixed.
+const MAX_REFUSALS: usize = 20;
 
-/// Checks of a spec, in the order in which people should read them.
+/// The validation rules, in the order in which their errors are reported.
 const RULES: &[fn(&Draft<'_>) -> Vec<Refusal>] = &[
     members::name_fits,
     members::components_are_known,
     members::numbers_are_allowed,
     settings::are_known_and_valid,
-    settings::immutable_ones_stay,
+    settings::immutable_are_unchanged,
     sizes::are_quantities,
     sizes::memory_is_enough,
     sizes::memory_request_equals_limit,
     sizes::cpu_request_is_in_range,
-    bootstrap_member::stays,
+    bootstrap_member::is_unchanged,
     restore::is_possible,
     members::durability_is_offered,
     members::lease_applies,
@@ -53,33 +52,33 @@ const RULES: &[fn(&Draft<'_>) -> Vec<Refusal>] = &[
     tls::rotation_is_possible,
     exposure::is_possible,
     placement::is_allowed,
-    placement::is_made_of_labels,
-    placement::takes_no_privileges,
+    placement::has_valid_label_syntax,
+    placement::grants_no_privileges,
     placement::inherited_metadata_is_allowed,
     sizes::growth_is_possible,
-    quota::is_kept,
+    quota::is_within_limits,
     |draft| gates::check(&draft.spec.changes, draft.snapshot.now),
 ];
 
-/// What the spec of a Database comes to.
+/// The result of validating the spec of a Database.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Validation {
-    /// What members follow: the spec or, while that is refused, the one accepted last. `None` when
-    /// there is none that holds: then nothing is touched.
+    /// The desired state in effect: the current spec or, while that is refused or held, the last
+    /// accepted spec. `None` if neither is usable, in which case members are left unchanged.
     pub followed: Option<Wanted>,
     /// Why the spec is refused; empty when it is accepted.
     pub refusals: Vec<Refusal>,
-    /// The spec is valid and waits; members follow the one accepted last.
+    /// Set if the spec is valid but must wait. The last accepted spec stays in effect.
     pub held: Option<Held>,
-    /// Hash of the plan that is accepted now by its approval.
+    /// Hash of the approved plan that this reconcile accepts.
     pub approved: Option<String>,
 }
 
-/// Validates the spec: a refused edit changes nothing, and keeps nobody from healing what it would have
-/// changed.
+/// Validates the spec. A refused edit changes nothing, and the operator keeps repairing the
+/// Database according to the last accepted spec.
 pub fn validate(snapshot: &Snapshot) -> Validation {
     let refused = |refusals| Validation {
-        // Who closes a door is not held up by a mistake elsewhere.
+        // Removing external access takes effect even if another field is invalid.
         followed: accepted(snapshot).map(|mut it| {
             it.exposure.take_if(|_| {
                 snapshot.database.spec.exposure.is_none() || exposure::was_closed(snapshot)
@@ -90,12 +89,12 @@ pub fn validate(snapshot: &Snapshot) -> Validation {
         held: None,
         approved: None,
     };
-    let wanted = match check(snapshot) {
-        Ok(wanted) => wanted,
+    let desired = match check(snapshot) {
+        Ok(desired) => desired,
         Err(refusals) => return refused(refusals),
     };
-    let (mut followed, mut held, mut approved) = (wanted, None, None);
-    if let Some(before) = admission::is_news(snapshot, &followed)
+    let (mut followed, mut held, mut approved) = (desired, None, None);
+    if let Some(before) = admission::has_changes(snapshot, &followed)
         .then(|| accepted(snapshot))
         .flatten()
     {
@@ -123,24 +122,25 @@ pub fn validate(snapshot: &Snapshot) -> Validation {
     }
 }
 
-/// What the operator does when it sees this spec.
+/// Predicts what the operator will do with the snapshot's spec.
 ///
 /// # Errors
-/// Every refusal, at least one.
+/// Returns at least one refusal if the operator would refuse the spec.
 pub fn preview(snapshot: &Snapshot) -> Result<Preview, Vec<Refusal>> {
-    let mut wanted = check(snapshot)?;
+    let mut desired = check(snapshot)?;
     let before = accepted(snapshot);
-    // Who cannot read the founding record, or ask members, goes by the spec that they follow.
+    // A client that cannot read the bootstrap record or query agents uses the last accepted spec
+    // instead.
     if let (None, Some(before), Some(image)) = (
         &snapshot.objects.secret,
         &before,
-        snapshot.images.get(&wanted.image),
+        snapshot.images.get(&desired.image),
     ) {
         let chosen = before
             .components
             .iter()
             .map(|it| (it.declared.name.clone(), it.config.clone()));
-        let refusals = settings::immutable_ones_are(
+        let refusals = settings::check_immutable(
             &Draft::parse(snapshot, &snapshot.database.spec, image),
             &chosen.collect(),
         );
@@ -151,54 +151,54 @@ pub fn preview(snapshot: &Snapshot) -> Result<Preview, Vec<Refusal>> {
     if let Some(before) = before.as_ref().filter(|_| snapshot.agents.is_empty()) {
         let applied: Vec<_> = before.components.iter().map(|it| &it.config).collect();
         for (key, activity) in
-            settings::keep_as_applied(&wanted.manifest, &applied, &mut wanted.components)
+            settings::keep_as_applied(&desired.manifest, &applied, &mut desired.components)
         {
-            wanted.unapplied_settings.push(key);
-            wanted.kept.push(activity);
+            desired.unapplied_settings.push(key);
+            desired.kept.push(activity);
         }
     }
-    admission::judge(snapshot, before.as_ref(), &wanted).map_err(|refusal| vec![refusal])
+    admission::judge(snapshot, before.as_ref(), &desired).map_err(|refusal| vec![refusal])
 }
 
-/// Checks a snapshot's spec against its image and what exists.
+/// Checks the snapshot's spec against its image and the existing objects.
 ///
 /// # Errors
-/// Every refusal, at least one.
+/// Returns 1 to 20 distinct refusals if the spec, the image or the identity of the data is invalid.
 pub fn check(snapshot: &Snapshot) -> Result<Wanted, Vec<Refusal>> {
     let (image, kept) = version::choose(snapshot).map_err(|refusal| vec![refusal])?;
     let draft = Draft::parse(snapshot, &snapshot.database.spec, image);
-    let judged = RULES.iter().flat_map(|rule| rule(&draft));
+    let violations = RULES.iter().flat_map(|rule| rule(&draft));
     let mut refusals: Vec<Refusal> = vec![];
-    for refusal in draft.doubts.iter().cloned().chain(judged) {
-        // Components share settings: one mistake is told once.
-        if refusals.len() < MOST_REFUSALS && !refusals.contains(&refusal) {
+    for refusal in draft.identity_errors.iter().cloned().chain(violations) {
+        // Components share settings, so deduplicate their errors.
+        if refusals.len() < MAX_REFUSALS && !refusals.contains(&refusal) {
             refusals.push(refusal);
         }
     }
     if !refusals.is_empty() {
         return Err(refusals);
     }
-    let mut wanted = draft.accept();
-    wanted.kept.extend(kept);
-    Ok(wanted)
+    let mut desired = draft.accept();
+    desired.kept.extend(kept);
+    Ok(desired)
 }
 
-/// What routes need to know of a Database that was accepted once, whatever its spec says now. `None`
-/// when its identity or what it runs is in doubt.
+/// Returns the last accepted state for client routing, even if the current spec is invalid. `None`
+/// if no spec was accepted, or if the cluster identity or the running image is unknown.
 pub fn routed(snapshot: &Snapshot) -> Option<Wanted> {
     adoption::identity(snapshot).ok()?;
     accepted(snapshot)
 }
 
-/// What an acknowledged write survived by the spec that was accepted last, when it was another one.
+/// Returns the durability of the last accepted spec, if that spec differs from the current one.
 pub(crate) fn accepted_durability(snapshot: &Snapshot) -> Option<DurabilityLevel> {
     let status = snapshot.database.status.as_ref()?;
     let is_other = status.accepted_spec.as_deref() != Some(&snapshot.database.spec);
     accepted(snapshot).filter(|_| is_other)?.durability
 }
 
-/// The spec that was accepted last, on the image that runs. Whether the Database is paused or stopped and what
-/// becomes of the volumes are as the present spec says.
+/// Returns the desired state for the last accepted spec and its image. `paused`, `stopped` and
+/// `deletionPolicy` come from the current spec.
 fn accepted(snapshot: &Snapshot) -> Option<Wanted> {
     let image = version::accepted(snapshot)?;
     let accepted = snapshot.database.status.as_ref()?.accepted_spec.clone()?;
@@ -210,7 +210,7 @@ fn accepted(snapshot: &Snapshot) -> Option<Wanted> {
         ..*accepted
     };
     let draft = Draft::parse(snapshot, &spec, image);
-    draft.doubts.is_empty().then(|| draft.accept())
+    draft.identity_errors.is_empty().then(|| draft.accept())
 }
 
 impl Draft<'_> {
@@ -218,7 +218,7 @@ impl Draft<'_> {
         let database = &self.snapshot.database;
         let cluster_name = staging::cluster_name(database);
         let durability = members::durability(&self);
-        let (tls, exposure) = (tls::wanted(&self), exposure::wanted(&self));
+        let (tls, exposure) = (tls::desired(&self), exposure::desired(&self));
         let mut components: Vec<_> = self
             .parts
             .iter()
@@ -228,7 +228,8 @@ impl Draft<'_> {
             settings::keep_what_cannot_be_lowered(&self, &mut components)
                 .into_iter()
                 .unzip();
-        // Others join afterwards: no follower lags behind the mask, and no failover loses a part of it.
+        // Restore with the minimum number of members and add the others afterwards, so that no
+        // follower holds unmasked data and no failover loses part of the masking.
         let mut declared = self.image.manifest.components.iter();
         let has_followers = declared.any(|it| it.leader == Leadership::One)
             && !self.image.manifest.restores_running();
@@ -276,7 +277,7 @@ impl Draft<'_> {
             deletion_policy: self.spec.deletion_policy,
             paused: self.spec.paused,
             is_superseded: false,
-            // A restore from a snapshot cannot be begun twice.
+            // Defer a stop while data is loading: a restore from a snapshot cannot be restarted.
             stopped: self.spec.stopped && !crate::records::origin::is_loading(database)
                 || staging::is_verified(database),
             restart_ordered: database

@@ -1,4 +1,4 @@
-//! Rules of `spec.placement`, `spec.podMetadata` and `spec.inheritedMetadata`.
+//! Validates `spec.placement`, `spec.podMetadata` and `spec.inheritedMetadata`.
 
 use backlot_api::Reason;
 use k8s_openapi::api::core::v1::Toleration;
@@ -7,13 +7,13 @@ use super::draft::Draft;
 use crate::model::platform::{Allow, is_managed_key};
 use crate::model::reason::{Refusal, refuse};
 
-/// Taints of the nodes that run Kubernetes itself.
+/// Taints of control-plane nodes.
 const CONTROL_PLANE: [&str; 2] = [
     "node-role.kubernetes.io/control-plane",
     "node-role.kubernetes.io/master",
 ];
 
-/// Whether Kubernetes takes a text as the value of a label, or as the last part of its name.
+/// Whether the text is valid as a label value or as the name segment of a label key.
 fn is_label(text: &str) -> bool {
     let is_inner = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
     let has_good_ends = || {
@@ -33,8 +33,9 @@ fn is_label_name(text: &str) -> bool {
         && prefix.chars().all(is_domain)
 }
 
-/// The API server would refuse the pods, when the old ones are gone.
-pub(super) fn is_made_of_labels(draft: &Draft<'_>) -> Vec<Refusal> {
+/// Checks the syntax of node selectors and tolerations. Otherwise the API server would reject the
+/// new pods after the old pods were deleted.
+pub(super) fn has_valid_label_syntax(draft: &Draft<'_>) -> Vec<Refusal> {
     let placement = &draft.spec.placement;
     let selectors = placement.node_selector.iter();
     let selectors = selectors.map(|(name, value)| ("nodeSelector".to_owned(), &**name, &**value));
@@ -51,15 +52,16 @@ pub(super) fn is_made_of_labels(draft: &Draft<'_>) -> Vec<Refusal> {
         refuse(
             Reason::InvalidPlacement,
             format!(
-                "spec.placement.{field}: `{name}: {value}` refused: no node can have such a label or \
-                 taint. They are made of letters, digits, -, _ and ."
+                "spec.placement.{field}: `{name}: {value}` refused: not a valid label or taint. \
+                 Use only letters, digits, -, _ and ."
             ),
         )
     };
     bad.map(refusal).collect()
 }
 
-/// Who may make a Database is not therefore let onto the nodes of Kubernetes itself.
+/// Refuses tolerations for control-plane nodes unless the installation allows them. Permission to
+/// create a Database must not grant access to those nodes.
 pub(super) fn is_allowed(draft: &Draft<'_>) -> Vec<Refusal> {
     if draft.snapshot.operator.control_plane {
         return vec![];
@@ -84,7 +86,8 @@ pub(super) fn is_allowed(draft: &Draft<'_>) -> Vec<Refusal> {
     tolerations.filter_map(refusal).collect()
 }
 
-/// Domains of labels and annotations by which a pod gets networks, privileges or a sidecar, or is taken for another one.
+/// Domains of labels and annotations that can give a pod networks, privileges or a sidecar, or let
+/// it impersonate another pod.
 const RESERVED: [&str; 11] = [
     "backlot.dev",
     "kubernetes.io",
@@ -98,14 +101,14 @@ const RESERVED: [&str; 11] = [
     "istio.io",
     "linkerd.io",
 ];
-/// Of these, what does no harm.
+/// Keys in reserved domains that are safe to allow.
 const HARMLESS: [&str; 3] = [
     "app.kubernetes.io/part-of",
     "cluster-autoscaler.kubernetes.io/safe-to-evict",
     "kubectl.kubernetes.io/default-container",
 ];
 
-const INVALID_ENTRY: &str = "names, and values of labels, are made of letters, digits, -, _ and .";
+const INVALID_ENTRY: &str = "keys and label values may contain only letters, digits, -, _ and .";
 
 /// Whether Kubernetes, a network plugin, a mesh or a container runtime (`io.*`) acts on this key.
 fn is_reserved(key: &str) -> bool {
@@ -135,8 +138,8 @@ fn label_problem(key: &str, value: &str, allow: &Allow) -> Option<&'static str> 
     key_problem(key, is_reserved(key), allow).or((!is_label(value)).then_some(INVALID_ENTRY))
 }
 
-/// Every annotation is restricted here: third-party controllers expose Services, clone volumes and copy Secrets
-/// because of annotations in domains that no list could cover.
+/// Every annotation is restricted here: third-party controllers expose Services, clone volumes and
+/// copy Secrets because of annotations in domains that no list could cover.
 pub(super) fn inherited_metadata_is_allowed(draft: &Draft<'_>) -> Vec<Refusal> {
     let inherited = &draft.spec.inherited_metadata;
     let allow = &draft.snapshot.operator.platform.allow;
@@ -167,8 +170,9 @@ pub(super) fn inherited_metadata_is_allowed(draft: &Draft<'_>) -> Vec<Refusal> {
     refusals
 }
 
-/// Who may make a Database may not therefore make any pod.
-pub(super) fn takes_no_privileges(draft: &Draft<'_>) -> Vec<Refusal> {
+/// Refuses pod metadata and priority classes that would escalate privileges. Permission to create a
+/// Database must not amount to permission to create arbitrary pods.
+pub(super) fn grants_no_privileges(draft: &Draft<'_>) -> Vec<Refusal> {
     let placement = &draft.spec.placement;
     let refusal = |field: &str, what: &str, why: &str| {
         refuse(
@@ -187,8 +191,7 @@ pub(super) fn takes_no_privileges(draft: &Draft<'_>) -> Vec<Refusal> {
         refusals.extend(problem.map(|why| refusal("podMetadata.annotations", key, why)));
     }
     let zone = placement.zone_label.iter().filter(|it| !is_label_name(it));
-    refusals
-        .extend(zone.map(|it| refusal("placement.zoneLabel", it, "no node can have such a label")));
+    refusals.extend(zone.map(|it| refusal("placement.zoneLabel", it, "not a valid label key")));
     let priority = placement
         .priority_class_name
         .iter()
@@ -197,8 +200,8 @@ pub(super) fn takes_no_privileges(draft: &Draft<'_>) -> Vec<Refusal> {
         refusal(
             "placement.priorityClassName",
             it,
-            "it is for Kubernetes itself. Name another PriorityClass, or ask an administrator to add it \
-             to the chart value allow.priorityClasses",
+            "it is reserved for Kubernetes system pods. Use another PriorityClass, or ask an \
+             administrator to add it to the chart value allow.priorityClasses",
         )
     }));
     refusals

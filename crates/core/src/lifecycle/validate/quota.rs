@@ -1,58 +1,59 @@
-//! What a spec reserves, and whether the quotas of its namespace leave that.
+//! Computes the resources that a spec reserves and checks them against the namespace's quotas.
 //!
-//! Invariant: only asking for more is refused. A quota that is lowered takes nothing away and blocks no other edit.
+//! Invariant: only increases are refused. Lowering a quota removes no resources and blocks no other
+//! edit.
 
 use backlot_api::Reason;
 use backlot_api::database_quota::Footprint;
 use backlot_api::{DatabaseQuota, Scalar};
 use kube::ResourceExt as _;
 
-use super::draft::{Draft, Part};
+use super::draft::{ComponentDraft, Draft};
 use super::sizes;
 use crate::model::quantity::{self, show_bytes};
 use crate::model::reason::{Refusal, refuse};
 
 pub(super) fn footprint(draft: &Draft<'_>) -> Footprint {
     let grown = sizes::growth(draft.spec).map_or(0, |growth| growth.max);
-    let of = |part: &Part<'_>| {
+    let of = |part: &ComponentDraft<'_>| {
         let members = u64::from(part.members.value);
         let volumes = if part.component.stateless {
             0
         } else {
             draft.image.manifest.volumes.len() as u64
         };
-        let size = part.storage.value.read.unwrap_or(0).max(grown);
+        let size = part.storage.value.parsed.unwrap_or(0).max(grown);
         Footprint {
             members,
-            memory_bytes: members.saturating_mul(part.memory.value.read.unwrap_or(0)),
+            memory_bytes: members.saturating_mul(part.memory.value.parsed.unwrap_or(0)),
             storage_bytes: size.saturating_mul(members * volumes),
         }
     };
     draft.parts.iter().map(of).sum()
 }
 
-pub(super) fn is_kept(draft: &Draft<'_>) -> Vec<Refusal> {
+pub(super) fn is_within_limits(draft: &Draft<'_>) -> Vec<Refusal> {
     let status = draft.snapshot.database.status.as_ref();
-    // A Database from before there were footprints has none in its status.
+    // A status written by an older operator has no footprint.
     let accepted = || {
         let spec = status?.accepted_spec.as_ref()?;
         Some(footprint(&Draft::parse(draft.snapshot, spec, draft.image)))
     };
-    let judge = |quota: &DatabaseQuota| {
-        let has = status.and_then(|it| it.footprint).or_else(accepted);
-        let class = other_class(draft, quota).filter(|_| has.is_none());
+    let violations = |quota: &DatabaseQuota| {
+        let reserved = status.and_then(|it| it.footprint).or_else(accepted);
+        let class = disallowed_class(draft, quota).filter(|_| reserved.is_none());
         class
             .into_iter()
-            .chain(excesses(draft, quota, has.unwrap_or_default()))
+            .chain(excesses(draft, quota, reserved.unwrap_or_default()))
     };
     let quotas = draft.snapshot.objects.quotas.iter();
     quotas
-        .flat_map(|it| judge(it))
+        .flat_map(|it| violations(it))
         .map(|why| refuse(Reason::QuotaExceeded, why))
         .collect()
 }
 
-fn other_class(draft: &Draft<'_>, quota: &DatabaseQuota) -> Option<String> {
+fn disallowed_class(draft: &Draft<'_>, quota: &DatabaseQuota) -> Option<String> {
     let (class, name) = (&draft.spec.class_name, quota.name_any());
     let allowed = quota
         .spec
@@ -69,23 +70,23 @@ fn other_class(draft: &Draft<'_>, quota: &DatabaseQuota) -> Option<String> {
     ))
 }
 
-fn excesses(draft: &Draft<'_>, quota: &DatabaseQuota, has: Footprint) -> Vec<String> {
-    let (wants, others) = (footprint(draft), draft.snapshot.objects.taken_by_others);
-    let excess = |field: &str,
-                  limit: Option<u64>,
-                  amount: fn(Footprint) -> u64,
-                  show: fn(u64) -> String| {
-        let limit =
-            limit.filter(|limit| amount(wants) > amount(has) && amount(wants + others) > *limit)?;
-        let ([wants, limit, others], name) = (
-            [amount(wants), limit, amount(others)].map(show),
-            quota.name_any(),
-        );
-        Some(format!(
-            "{field}: {wants} in all refused: DatabaseQuota {name} allows {limit}, and other Databases have {others}. Ask for less, or for a larger quota"
-        ))
-    };
-    // One that is negative or beyond all numbers allows nothing, rather than everything.
+fn excesses(draft: &Draft<'_>, quota: &DatabaseQuota, reserved: Footprint) -> Vec<String> {
+    let (requested, others) = (footprint(draft), draft.snapshot.objects.taken_by_others);
+    let excess =
+        |field: &str, limit: Option<u64>, amount: fn(Footprint) -> u64, show: fn(u64) -> String| {
+            let limit = limit.filter(|limit| {
+                amount(requested) > amount(reserved) && amount(requested + others) > *limit
+            })?;
+            let ([requested, limit, others], name) = (
+                [amount(requested), limit, amount(others)].map(show),
+                quota.name_any(),
+            );
+            Some(format!(
+                "{field}: a total of {requested} refused: DatabaseQuota {name} allows {limit}, and \
+             other Databases use {others}. Request less, or ask for a larger quota"
+            ))
+        };
+    // Fail closed: a negative or overflowing limit counts as zero.
     let bytes = |limit: &Option<Scalar>| limit.as_ref().map(|it| quantity::bytes(it).unwrap_or(0));
     let limits = &quota.spec;
     let all = [

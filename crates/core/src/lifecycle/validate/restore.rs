@@ -1,4 +1,4 @@
-//! A Database that is to begin with a backup must be able to.
+//! Validates `spec.restoreFrom`.
 
 use backlot_api::Reason;
 use backlot_api::labels;
@@ -16,7 +16,7 @@ pub(super) fn is_possible(draft: &Draft<'_>) -> Vec<Refusal> {
     let (Some(from), database) = (&draft.spec.restore_from, &draft.snapshot.database) else {
         return vec![];
     };
-    // What it began with is history.
+    // `restoreFrom` no longer applies once it was carried out or an in-place restore superseded it.
     let restored = annotation(database, labels::RESTORED_CLUSTER);
     if origin::in_place(database).is_some() || restored == Some(&draft.identity.cluster_uid) {
         return vec![];
@@ -28,17 +28,21 @@ pub(super) fn is_possible(draft: &Draft<'_>) -> Vec<Refusal> {
         "this staging Database does not belong to a running in-place restore. Delete it".to_owned()
     } else if Some(&draft.identity.cluster_uid) != database.metadata.uid.as_ref() {
         format!(
-            "spec.restoreFrom: an earlier Database of this name has left its data. To take that back, leave out the \
-             field; to restore, choose another name, or first delete its claims and Secret {}",
+            "spec.restoreFrom: an earlier Database of this name has left its data. To adopt \
+             that data, remove the field; to restore, choose another name, or first delete its \
+             claims and Secret {}",
             names::cluster_secret(&database.name_any())
         )
     } else if backup.is_none() {
-        format!("spec.restoreFrom: the image of class {class} restores no backups")
+        format!("spec.restoreFrom: the image of class {class} cannot restore backups")
     } else if from.volume_snapshot_name.is_some() && !draft.image.manifest.has_volume_snapshots() {
-        format!("spec.restoreFrom.volumeSnapshotName: the image of class {class} restores none")
-    } else if !bootstrap_member::founds(draft, draft.image.manifest.bound_component()) {
-        "spec.restoreFrom: only a Database whose data members found it can begin with a backup; leave out the \
-         separate voters in spec.components"
+        format!(
+            "spec.restoreFrom.volumeSnapshotName: the image of class {class} cannot restore \
+             volume snapshots"
+        )
+    } else if !bootstrap_member::bootstraps(draft, draft.image.manifest.bound_component()) {
+        "spec.restoreFrom: a backup can be restored only if the data members bootstrap the \
+         cluster; remove the separate voters from spec.components"
             .to_owned()
     } else if from.target_position.is_some()
         && (from.backup_name.is_none() || from.target_time.is_some())
@@ -51,7 +55,9 @@ pub(super) fn is_possible(draft: &Draft<'_>) -> Vec<Refusal> {
         )
     } else if from.mask_statements.is_some() && backup.is_some_and(|backup| backup.masks.is_none())
     {
-        format!("spec.restoreFrom.maskStatements: the image of class {class} applies no masks")
+        format!(
+            "spec.restoreFrom.maskStatements: the image of class {class} does not support masking"
+        )
     } else {
         return vec![];
     };

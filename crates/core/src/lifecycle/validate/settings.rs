@@ -1,4 +1,4 @@
-//! Rules of the engine's settings.
+//! Validates the engine settings in `spec.config` (SPEC.md §8).
 
 use std::collections::BTreeMap;
 
@@ -8,14 +8,14 @@ use backlot_standard::manifest::{Elections, Manifest};
 use backlot_standard::result::Role;
 use backlot_standard::status::{EnginePhase, MemberStatus};
 
-use super::draft::{Draft, Part};
+use super::draft::{ComponentDraft, Draft};
 use super::sizes;
 use crate::class;
 use crate::model::reason::{Activity, Refusal, paused, refuse};
 use crate::model::snapshot::Observed;
 use crate::planning::desired::WantedComponent;
 
-fn values(part: &Part<'_>) -> BTreeMap<String, String> {
+fn values(part: &ComponentDraft<'_>) -> BTreeMap<String, String> {
     let config = part.config.iter();
     config
         .map(|(key, given)| (key.clone(), given.value.clone()))
@@ -25,7 +25,7 @@ fn values(part: &Part<'_>) -> BTreeMap<String, String> {
 pub(super) fn are_known_and_valid(draft: &Draft<'_>) -> Vec<Refusal> {
     let manifest = &draft.image.manifest;
     let image = class::image_name(&manifest.engine, &manifest.version, &draft.image.pinned);
-    let refusal = |part: &Part<'_>, key: &str, error: &SettingError| {
+    let refusal = |part: &ComponentDraft<'_>, key: &str, error: &SettingError| {
         let more = match error {
             SettingError::Unknown { nearest: None } => {
                 format!(". All settings: kubectl get databaseimage {image} -o yaml")
@@ -41,7 +41,7 @@ pub(super) fn are_known_and_valid(draft: &Draft<'_>) -> Vec<Refusal> {
             .map_or(key, |given| given.field.as_str());
         refuse(Reason::InvalidSetting, format!("{field}: {error}{more}"))
     };
-    let check = |part: &Part<'_>| -> Vec<Refusal> {
+    let check = |part: &ComponentDraft<'_>| -> Vec<Refusal> {
         let errors = config::check_all(&draft.image.manifest.config, &values(part));
         errors
             .iter()
@@ -51,17 +51,18 @@ pub(super) fn are_known_and_valid(draft: &Draft<'_>) -> Vec<Refusal> {
     draft.parts.iter().flat_map(check).collect()
 }
 
-/// What was chosen at the founding holds for ever.
-pub(super) fn immutable_ones_stay(draft: &Draft<'_>) -> Vec<Refusal> {
+/// Refuses changes to the immutable settings in the bootstrap record.
+pub(super) fn immutable_are_unchanged(draft: &Draft<'_>) -> Vec<Refusal> {
     draft
-        .founding
+        .bootstrap
         .as_ref()
-        .map(|it| immutable_ones_are(draft, &it.immutable))
+        .map(|it| check_immutable(draft, &it.immutable))
         .unwrap_or_default()
 }
 
-/// The same, given what was chosen, by component.
-pub(super) fn immutable_ones_are(
+/// Refuses immutable settings that differ from `chosen`, which holds the original values by
+/// component.
+pub(super) fn check_immutable(
     draft: &Draft<'_>,
     chosen: &BTreeMap<String, BTreeMap<String, String>>,
 ) -> Vec<Refusal> {
@@ -75,18 +76,19 @@ pub(super) fn immutable_ones_are(
             continue;
         };
         for (key, setting) in &immutable {
-            // What is not written stays as it was.
-            let Some(is) = part.config.get(*key) else {
+            // An omitted setting keeps its original value.
+            let Some(current) = part.config.get(*key) else {
                 continue;
             };
-            let was = chosen.get(*key);
-            if !setting.is_same(was.map(String::as_str), Some(&is.value)) {
-                let (field, is, was) = (&is.field, &is.value, show(setting, was));
+            let original = chosen.get(*key);
+            if !setting.is_same(original.map(String::as_str), Some(&current.value)) {
+                let (field, current, original) =
+                    (&current.field, &current.value, show(setting, original));
                 refusals.push(refuse(
                     Reason::SettingImmutable,
                     format!(
-                        "{field}: `{is}` refused: it cannot change after the cluster was founded with \
-                         {was}. Set it back"
+                        "{field}: `{current}` refused: it cannot change after the cluster was \
+                         bootstrapped with {original}. Revert the change"
                     ),
                 ));
             }
@@ -107,9 +109,9 @@ fn show(setting: &Setting, value: Option<&String>) -> String {
     )
 }
 
-/// Raises settings of `components` that cannot be lowered to what the spec says; says which. Where agents
-/// elect, an engine always starts as a follower, and one that refuses less than its leader had could
-/// never start again with a lowered value: not even the leader.
+/// Keeps the current value of each setting in `components` that cannot be lowered, and returns
+/// those settings. With agent elections every engine starts as a follower. An engine that rejects a
+/// lower value than its leader had could therefore never restart, even on the leader.
 pub(super) fn keep_what_cannot_be_lowered(
     draft: &Draft<'_>,
     components: &mut [WantedComponent],
@@ -121,14 +123,15 @@ pub(super) fn keep_what_cannot_be_lowered(
         let role = status.role.as_ref();
         role.is_some_and(|role| role.role == Role::Leader)
     };
-    // What only followers have can be lowered. Without a leader nobody knows what the last one had.
-    let is_led = running.iter().any(|status| leads(status));
-    let judged = running.iter().filter(|status| !is_led || leads(status));
-    let applied: Vec<_> = judged.map(|status| &status.config.applied).collect();
+    // A value that only followers have applied can be lowered. Without a leader, any member's value
+    // may have been the last leader's.
+    let has_leader = running.iter().any(|status| leads(status));
+    let relevant = running.iter().filter(|status| !has_leader || leads(status));
+    let applied: Vec<_> = relevant.map(|status| &status.config.applied).collect();
     keep_as_applied(&draft.image.manifest, &applied, components)
 }
 
-/// The same, given the settings that are in force.
+/// Like [`keep_what_cannot_be_lowered`], but takes the applied settings as an argument.
 pub(super) fn keep_as_applied(
     manifest: &Manifest,
     applied: &[&BTreeMap<String, String>],
@@ -142,23 +145,27 @@ pub(super) fn keep_as_applied(
     for (key, setting) in
         settings.filter(|(_, setting)| setting.raise_first_on == Some(RoleOrder::Followers))
     {
-        for wanted in components.iter_mut() {
+        for desired in components.iter_mut() {
             for before in applied.iter().map(|applied| applied.get(key)) {
-                let after = wanted.config.get(key).map(String::as_str);
+                let after = desired.config.get(key).map(String::as_str);
                 if setting.lowers(before.map(String::as_str), after) != Some(true) {
                     continue;
                 }
-                let (is, to) = (show(setting, before), show(setting, wanted.config.get(key)));
+                let (current, to) = (
+                    show(setting, before),
+                    show(setting, desired.config.get(key)),
+                );
                 kept.push((key.clone(), paused(
                     Reason::SettingNotLowered,
                     format!(
-                        "{key} stays {is}, not {to}: followers of this engine refuse less than their \
-                         leader had, and this operator cannot lower it yet"
+                        "{key} stays {current}, not {to}: followers of this engine reject a lower \
+                         value than their leader had, and the operator does not support \
+                         lowering it yet"
                     ),
 )));
                 match before {
-                    Some(value) => wanted.config.insert(key.clone(), value.clone()),
-                    None => wanted.config.remove(key),
+                    Some(value) => desired.config.insert(key.clone(), value.clone()),
+                    None => desired.config.remove(key),
                 };
             }
         }
@@ -166,12 +173,12 @@ pub(super) fn keep_as_applied(
     kept
 }
 
-/// The settings of a component. Immutable ones are as they were written when the cluster was founded:
-/// nobody restarts for a default that is written out.
-fn config(draft: &Draft<'_>, part: &Part<'_>) -> BTreeMap<String, String> {
+/// Returns the settings of a component. Immutable settings come from the bootstrap record, so
+/// setting one explicitly to its default causes no restart.
+fn config(draft: &Draft<'_>, part: &ComponentDraft<'_>) -> BTreeMap<String, String> {
     let mut config = values(part);
-    let founding = draft.founding.as_ref();
-    if let Some(chosen) = founding.and_then(|it| it.immutable.get(&part.component.name)) {
+    let bootstrap = draft.bootstrap.as_ref();
+    if let Some(chosen) = bootstrap.and_then(|it| it.immutable.get(&part.component.name)) {
         let settings = &draft.image.manifest.config;
         let is_immutable = |key: &String| {
             settings
@@ -179,7 +186,7 @@ fn config(draft: &Draft<'_>, part: &Part<'_>) -> BTreeMap<String, String> {
                 .is_some_and(|it| it.apply == Apply::Immutable)
         };
         config.retain(|key, _| !is_immutable(key));
-        // What the image does anyway is not told.
+        // Omit values that equal the image's default.
         let is_other = |key: &String, value: &str| {
             let setting = settings.get(key);
             setting.is_none_or(|setting| !setting.is_same(Some(value), None))
@@ -190,19 +197,19 @@ fn config(draft: &Draft<'_>, part: &Part<'_>) -> BTreeMap<String, String> {
     config
 }
 
-/// A component as the spec wants it.
-pub(super) fn component(draft: &Draft<'_>, part: &Part<'_>) -> WantedComponent {
+/// Builds the desired state of a component.
+pub(super) fn component(draft: &Draft<'_>, part: &ComponentDraft<'_>) -> WantedComponent {
     WantedComponent {
         declared: part.component.clone(),
         members: part.members.value,
         memory_bytes: part
             .memory
             .value
-            .read
+            .parsed
             .unwrap_or(part.component.minimum_memory_bytes),
-        cpu_millis: part.cpu.value.read.unwrap_or(0),
+        cpu_millis: part.cpu.value.parsed.unwrap_or(0),
         cpu_request_millis: sizes::distinct_cpu_request(part).unwrap_or(0),
-        storage_bytes: part.storage.value.read.unwrap_or(0),
+        storage_bytes: part.storage.value.parsed.unwrap_or(0),
         shrinks_volumes: sizes::is_lowered(draft, part),
         config: config(draft, part),
     }

@@ -1,4 +1,4 @@
-//! `spec.tls` and `spec.rotation`: what it comes to when it is silent, and what the image can do.
+//! Validates `spec.tls` and `spec.rotation` against the image's capabilities and applies defaults.
 
 use backlot_api::Reason;
 use backlot_api::database::{Tls, TlsMode};
@@ -12,7 +12,7 @@ use crate::planning::desired::{Schedule, WantedTls};
 use crate::records::keyring::Keyring;
 use crate::security::tls::goal;
 
-fn times(tls: &Tls) -> Result<(SignedDuration, Schedule), String> {
+fn parse_durations(tls: &Tls) -> Result<(SignedDuration, Schedule), String> {
     let duration = calendar::duration(tls.duration.as_deref().unwrap_or("90d"), "1m", "825d");
     Ok((
         duration.map_err(|why| format!("duration: {why}"))?,
@@ -32,18 +32,24 @@ pub(super) fn is_offered(draft: &Draft<'_>) -> Vec<Refusal> {
     let why = match tls.mode {
         _ if manifest.tls.is_some() => None,
         _ if status.is_some_and(|it| it.stage != Stage::Disabled || !it.applied) => Some(format!(
-            "mode: this image of {image} has no TLS. Go back to the one that runs, and set Disabled first"
+            "mode: this image of {image} has no TLS. Revert to the running image, and set \
+             Disabled first"
         )),
         Some(TlsMode::Required | TlsMode::Optional) => Some(format!(
-            "mode: this image of {image} has no TLS. Leave the field out"
+            "mode: this image of {image} has no TLS. Remove the field"
         )),
         Some(TlsMode::Disabled) | None => None,
     };
-    let takes_issuers = manifest.tls.as_ref().is_some_and(|it| it.shared_authority);
-    let unsafe_issuer = (tls.issuer_ref.is_some() && !takes_issuers).then(|| {
-        format!("issuerRef: this image of {image} is safe only with an authority of its own. Leave the field out")
+    let supports_issuers = manifest.tls.as_ref().is_some_and(|it| it.shared_authority);
+    let unsafe_issuer = (tls.issuer_ref.is_some() && !supports_issuers).then(|| {
+        format!(
+            "issuerRef: this image of {image} is safe only with a dedicated CA. Remove the field"
+        )
     });
-    let all = why.or(unsafe_issuer).into_iter().chain(times(tls).err());
+    let all = why
+        .or(unsafe_issuer)
+        .into_iter()
+        .chain(parse_durations(tls).err());
     all.map(|why| refuse(Reason::InvalidTls, format!("spec.tls.{why}")))
         .collect()
 }
@@ -53,7 +59,10 @@ pub(super) fn rotation_is_possible(draft: &Draft<'_>) -> Vec<Refusal> {
     let unfinished =
         secret.and_then(|it| crate::security::credentials::unfinished(it, &draft.image.manifest));
     let unfinished = unfinished.map(|name| {
-        format!("rotation: {name} is being replaced, which this image cannot finish. Members keep theirs until that is over")
+        format!(
+            "rotation: {name} is being rotated, which this image cannot finish. Members keep \
+             their current image until the rotation completes"
+        )
     });
     let why = Schedule::read(&draft.spec.rotation)
         .err()
@@ -63,24 +72,25 @@ pub(super) fn rotation_is_possible(draft: &Draft<'_>) -> Vec<Refusal> {
         .collect()
 }
 
-/// What is wanted, where the image has TLS. Clients of a cluster that has served without it are never locked out unasked.
-pub(super) fn wanted(draft: &Draft<'_>) -> Option<WantedTls> {
+/// Returns the desired TLS configuration if the image supports TLS. A cluster that has run without
+/// TLS never requires it by default, because that would lock out its clients.
+pub(super) fn desired(draft: &Draft<'_>) -> Option<WantedTls> {
     draft.image.manifest.tls.as_ref()?;
-    let (duration, rotation) = times(&draft.spec.tls).ok()?;
+    let (duration, rotation) = parse_durations(&draft.spec.tls).ok()?;
     let status = draft.snapshot.database.status.as_ref();
-    let mut recorded = draft.founding.iter().flat_map(|it| &it.groups);
-    let is_founded = recorded.any(|it| it.founded)
+    let mut recorded = draft.bootstrap.iter().flat_map(|it| &it.groups);
+    let is_bootstrapped = recorded.any(|it| it.founded)
         || status
             .iter()
             .flat_map(|it| &it.groups)
             .any(|it| it.bootstrapped);
     let status = status.and_then(|it| it.tls.as_ref());
-    let noted = || Keyring::of(draft.snapshot.objects.secret.as_deref()).map(|it| it.stage);
-    let told = status
+    let keyring_stage = || Keyring::of(draft.snapshot.objects.secret.as_deref()).map(|it| it.stage);
+    let current_stage = status
         .map(|it| it.stage)
-        .or_else(noted)
-        .or(is_founded.then_some(Stage::Disabled));
-    let default = match told {
+        .or_else(keyring_stage)
+        .or(is_bootstrapped.then_some(Stage::Disabled));
+    let default = match current_stage {
         None | Some(Stage::Required) => TlsMode::Required,
         Some(Stage::Preferred) => TlsMode::Optional,
         Some(Stage::Allowed | Stage::Disabled) => TlsMode::Disabled,
@@ -91,7 +101,7 @@ pub(super) fn wanted(draft: &Draft<'_>) -> Option<WantedTls> {
         .mode
         .or(status.map(|it| it.mode))
         .unwrap_or(default);
-    let stage = told.unwrap_or(goal(mode));
+    let stage = current_stage.unwrap_or(goal(mode));
     Some(WantedTls {
         mode,
         stage,

@@ -7,95 +7,101 @@
 //!                └─reseed──── Forced ◄────┘
 //! ```
 //!
-//! That is a mirror's. The other families go from `Proposed` to `Joined`, and each site does the rest.
+//! The diagram shows the Mirror topology. Stretch and Peer links move from `Proposed` to `Joined`,
+//! and each site performs the remaining steps.
 
 use backlot_api::Reason;
 use backlot_api::link::{Decision, Family, LinkRole, Phase, Side};
 use jiff::SignedDuration;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
-use super::scene::{Obstacle, Scene};
+use super::context::{Blocker, Context};
 
-/// Epochs that a forced decision skips. One site alone may know of it, and it must outrank what a hub that has forgotten it
-/// decides with the other.
-const FORCED_LEAP: u64 = 10;
+/// Epoch increment of a forced failover. The decision may reach only one site, and it must
+/// supersede decisions that a hub which lost its state makes with the other site.
+const FORCED_EPOCH_INCREMENT: u64 = 10;
 /// How long a confirmation token stays valid while its request cannot be carried out.
 const TOKEN_TIMEOUT: SignedDuration = SignedDuration::from_mins(1);
 
-/// Makes the next decision, if one is due, and pins who it is about.
-pub(super) fn decide(scene: &mut Scene<'_>) {
-    expire_pending_token(scene);
-    advance(scene);
-    if !matches!(scene.decision.phase, Phase::Proposed | Phase::Ended)
-        && scene.status.identities.is_empty()
+/// Makes the next decision if one is due, and pins both identities once the link has started.
+pub(super) fn decide(context: &mut Context<'_>) {
+    expire_pending_token(context);
+    advance(context);
+    if !matches!(context.decision.phase, Phase::Proposed | Phase::Ended)
+        && context.status.identities.is_empty()
     {
-        let identity = |side| scene.heard(side).ok()?.identity.clone();
+        let identity = |side| context.reported(side).ok()?.identity.clone();
         let both: Option<Vec<_>> = Side::BOTH.into_iter().map(identity).collect();
-        scene.status.identities = both.unwrap_or_default();
+        context.status.identities = both.unwrap_or_default();
     }
 }
 
-/// A confirmation is about the data as it was then. It must not lie in wait for a site that comes back, or for the next edit.
-fn expire_pending_token(scene: &mut Scene<'_>) {
-    let spec = &scene.link.spec;
-    let is_given = scene.is_confirmed(spec.force_failover.as_ref())
-        || scene.is_confirmed(spec.reseed.as_ref());
-    let since = scene
+/// Expires a token whose request stays blocked. A confirmation refers to the data at the time it
+/// was given, so it must not take effect later, when a site returns or the spec changes.
+fn expire_pending_token(context: &mut Context<'_>) {
+    let spec = &context.link.spec;
+    let has_confirmation = context.is_confirmed(spec.force_failover.as_ref())
+        || context.is_confirmed(spec.reseed.as_ref());
+    let since = context
         .status
         .confirmation_pending_time
         .take()
-        .unwrap_or(Time(scene.now));
-    if is_given && scene.now.duration_since(since.0) > TOKEN_TIMEOUT {
-        scene.status.expired_token_count += 1;
-    } else if is_given {
-        scene.status.confirmation_pending_time = Some(since);
+        .unwrap_or(Time(context.now));
+    if has_confirmation && context.now.duration_since(since.0) > TOKEN_TIMEOUT {
+        context.status.expired_token_count += 1;
+    } else if has_confirmation {
+        context.status.confirmation_pending_time = Some(since);
     }
 }
 
-fn advance(scene: &mut Scene<'_>) {
-    let (spec, Decision { writer, phase, .. }) = (&scene.link.spec, scene.decision.clone());
-    let told = Side::BOTH.map(|it| scene.half(it).ok().map(|it| &it.spec));
-    let epochs = told.iter().flatten().map(|it| it.decision.epoch);
-    let newest = epochs.fold(scene.decision.epoch, u64::max);
-    if scene.is_confirmed(spec.force_failover.as_ref()) && may_force(scene).is_ok() {
-        scene.decision.epoch = newest.saturating_add(FORCED_LEAP - 1);
-        return go(scene, spec.writer, Phase::Forced);
+fn advance(context: &mut Context<'_>) {
+    let (spec, Decision { writer, phase, .. }) = (&context.link.spec, context.decision.clone());
+    let sent = Side::BOTH.map(|it| context.local_link(it).ok().map(|it| &it.spec));
+    let epochs = sent.iter().flatten().map(|it| it.decision.epoch);
+    let newest = epochs.fold(context.decision.epoch, u64::max);
+    if context.is_confirmed(spec.force_failover.as_ref()) && check_forced_failover(context).is_ok()
+    {
+        context.decision.epoch = newest.saturating_add(FORCED_EPOCH_INCREMENT - 1);
+        return transition(context, spec.writer, Phase::Forced);
     }
     let (is_mirror, is_deleted) = (
         spec.topology == Family::Mirror,
-        scene.link.metadata.deletion_timestamp.is_some(),
+        context.link.metadata.deletion_timestamp.is_some(),
     );
-    // Where the writer never changes, nothing that a site knows can speak against the end.
-    if !is_mirror && is_deleted && (phase != Phase::Ended || scene.ahead().is_some()) {
-        scene.decision.epoch = newest;
-        return go(scene, writer, Phase::Ended);
+    // The writer of a Stretch or Peer link never changes, so the link can end regardless of the
+    // decisions that the sites hold.
+    if !is_mirror && is_deleted && (phase != Phase::Ended || context.ahead().is_some()) {
+        context.decision.epoch = newest;
+        return transition(context, writer, Phase::Ended);
     }
-    if let Some(side) = scene.ahead() {
-        // There is only this one decision to have forgotten, and the other site looks for itself whether it may follow.
-        if let Some(it) = told[side.index()].filter(|it| {
+    if let Some(side) = context.ahead() {
+        // `Joined` is the only decision that the hub can have lost here. The other site checks
+        // independently whether it may join.
+        if let Some(it) = sent[side.index()].filter(|it| {
             !is_mirror
                 && phase == Phase::Proposed
                 && (it.decision.phase, it.decision.writer) == (Phase::Joined, writer)
         }) {
-            scene.decision = it.decision.clone();
+            context.decision = it.decision.clone();
         }
-        // One site's word is not enough: by it that site could have the other's data replaced.
-        if let [Some(source), Some(target)] = told
+        // Adopt a decision only if both sites hold it. Otherwise one site could cause the other
+        // site's data to be replaced.
+        if let [Some(source), Some(target)] = sent
             && source.decision == target.decision
         {
-            scene.decision = source.decision.clone();
-            // The spec is as old as the status was.
-            scene.status.abandoned_generation = scene.link.metadata.generation;
+            context.decision = source.decision.clone();
+            // The spec is as outdated as the status was, so it must not trigger a switchover.
+            context.status.abandoned_generation = context.link.metadata.generation;
         }
         return;
     }
-    let is_wanted = spec.writer == writer;
+    let is_desired_writer = spec.writer == writer;
     match phase {
         Phase::Ended => {}
-        _ if is_deleted => go(scene, writer, Phase::Ended),
-        Phase::Proposed if is_wanted && scene.compatible().is_ok() => {
-            go(
-                scene,
+        _ if is_deleted => transition(context, writer, Phase::Ended),
+        Phase::Proposed if is_desired_writer && context.check_compatible().is_ok() => {
+            transition(
+                context,
                 writer,
                 if is_mirror {
                     Phase::Seeding
@@ -104,97 +110,103 @@ fn advance(scene: &mut Scene<'_>) {
                 },
             );
         }
-        Phase::Switching => conclude(scene),
-        _ if scene.is_confirmed(spec.reseed.as_ref()) && may_reseed(scene).is_ok() => {
-            go(scene, writer, Phase::Seeding);
+        Phase::Switching => finish_switchover(context),
+        _ if context.is_confirmed(spec.reseed.as_ref()) && check_reseed(context).is_ok() => {
+            transition(context, writer, Phase::Seeding);
         }
-        Phase::Seeding if scene.flowing().is_ok() => go(scene, writer, Phase::Mirroring),
-        Phase::Mirroring if !is_wanted && scene.may_switch().is_ok() => {
-            go(scene, writer, Phase::Switching);
+        Phase::Seeding if context.replicating_mirror().is_ok() => {
+            transition(context, writer, Phase::Mirroring)
+        }
+        Phase::Mirroring if !is_desired_writer && context.check_switchover().is_ok() => {
+            transition(context, writer, Phase::Switching);
         }
         Phase::Proposed | Phase::Seeding | Phase::Mirroring | Phase::Forced | Phase::Joined => {}
     }
 }
 
-fn go(scene: &mut Scene<'_>, writer: Side, phase: Phase) {
-    scene.status.confirmation_pending_time = None;
-    let epoch = scene.decision.epoch.saturating_add(1);
-    scene.decision = Decision {
+fn transition(context: &mut Context<'_>, writer: Side, phase: Phase) {
+    context.status.confirmation_pending_time = None;
+    let epoch = context.decision.epoch.saturating_add(1);
+    context.decision = Decision {
         epoch,
         writer,
         phase,
-        start_time: Time(scene.now),
+        start_time: Time(context.now),
     };
 }
 
-/// Ends a switchover one way or the other.
-fn conclude(scene: &mut Scene<'_>) {
-    let (spec, writer) = (&scene.link.spec, scene.decision.writer);
-    let reached = scene
+/// Completes or abandons a switchover when possible.
+fn finish_switchover(context: &mut Context<'_>) {
+    let (spec, writer) = (&context.link.spec, context.decision.writer);
+    let reached = context
         .current(writer.other())
         .ok()
         .and_then(|it| it.reached.as_ref());
     let timeout = SignedDuration::from_secs(spec.switchover_timeout_seconds.into());
-    let is_late = scene.now.duration_since(scene.decision.start_time.0) > timeout;
-    if spec.writer != writer && reached.is_some() && reached == scene.token() {
-        go(scene, writer.other(), Phase::Mirroring);
-    } else if (spec.writer == writer || is_late && !scene.may_be_released(writer.other()))
-        && scene.half(writer).is_ok()
+    let has_timed_out = context.now.duration_since(context.decision.start_time.0) > timeout;
+    if spec.writer != writer && reached.is_some() && reached == context.token() {
+        transition(context, writer.other(), Phase::Mirroring);
+    } else if (spec.writer == writer || has_timed_out && !context.may_be_released(writer.other()))
+        && context.local_link(writer).is_ok()
     {
-        scene.status.abandoned_generation = scene.link.metadata.generation;
-        go(scene, writer, Phase::Mirroring);
+        context.status.abandoned_generation = context.link.metadata.generation;
+        transition(context, writer, Phase::Mirroring);
     }
 }
 
-/// Whether `spec.writer` can be made to take writes without the other's help, and needs that.
-pub(super) fn may_force(scene: &Scene<'_>) -> Result<(), Obstacle> {
-    let (side, decision) = (scene.link.spec.writer, &scene.decision);
-    let refuse = |why| Err(scene.obstacle(side, Reason::ForceRefused, why));
-    let told = &scene.half(side)?.spec.decision;
-    let status = scene.heard(side)?;
-    let newest = if told.epoch >= decision.epoch {
-        told
+/// Checks that a forced failover to `spec.writer` is both possible and necessary.
+pub(super) fn check_forced_failover(context: &Context<'_>) -> Result<(), Blocker> {
+    let (side, decision) = (context.link.spec.writer, &context.decision);
+    let refuse = |message| Err(context.blocker(side, Reason::ForceRefused, message));
+    let sent = &context.local_link(side)?.spec.decision;
+    let status = context.reported(side)?;
+    let newest = if sent.epoch >= decision.epoch {
+        sent
     } else {
         decision
     };
-    // An earlier word may be about data that is being replaced.
+    // A status from an earlier epoch may describe data that is being replaced.
     let is_seeded = (status.epoch, status.role) == (Some(newest.epoch), Some(LinkRole::Mirror));
-    let is_whole = status.consistent && (is_seeded || newest.phase != Phase::Seeding);
+    let is_consistent = status.consistent && (is_seeded || newest.phase != Phase::Seeding);
     match newest.phase {
-        _ if scene.link.spec.topology != Family::Mirror => refuse("it takes writes already"),
+        _ if context.link.spec.topology != Family::Mirror => {
+            refuse("the Database already accepts writes")
+        }
         _ if newest.writer != side && !status.reversible => {
-            refuse("its LinkGrant needs send and receive")
+            refuse("the LinkGrant must allow send and receive")
         }
         Phase::Ended => {
             refuse("the link is deleted; delete its LocalDatabaseLink and confirm the promotion")
         }
-        _ if newest.writer != side && !is_whole => refuse("it has no whole copy yet"),
-        _ if decision.writer == side && told.writer == side && scene.ahead().is_none() => {
-            refuse("it is the writer already. Set spec.writer, too")
+        _ if newest.writer != side && !is_consistent => {
+            refuse("the Database has no complete copy of the data yet")
+        }
+        _ if decision.writer == side && sent.writer == side && context.ahead().is_none() => {
+            refuse("the Database is already the writer. Also set spec.writer")
         }
         _ => Ok(()),
     }
 }
 
-/// Whether the other's data may be replaced: only while the writer's is there to be copied.
-pub(super) fn may_reseed(scene: &Scene<'_>) -> Result<(), Obstacle> {
-    let writer = scene.decision.writer;
-    if scene.link.spec.writer != writer
-        || matches!(scene.decision.phase, Phase::Proposed | Phase::Joined)
+/// Checks that the mirror's data may be replaced, which requires the writer's data to be available.
+pub(super) fn check_reseed(context: &Context<'_>) -> Result<(), Blocker> {
+    let writer = context.decision.writer;
+    if context.link.spec.writer != writer
+        || matches!(context.decision.phase, Phase::Proposed | Phase::Joined)
     {
-        return Err(scene.obstacle(
+        return Err(context.blocker(
             writer.other(),
             Reason::ReseedRefused,
-            "it is no mirror, or spec.writer names it",
+            "the Database is not a mirror, or spec.writer names it",
         ));
     }
-    scene.applied(writer)?;
-    if scene.current(writer.other())?.confirmed {
+    context.applied(writer)?;
+    if context.current(writer.other())?.confirmed {
         return Ok(());
     }
-    Err(scene.obstacle(
+    Err(context.blocker(
         writer.other(),
         Reason::MembersNotReady,
-        "a reseed needs every member",
+        "a reseed requires all members to be reachable",
     ))
 }

@@ -1,10 +1,12 @@
-//! What the hub does about a link: `scene` → `decide` → `verdict` and halves.
+//! The hub's link logic. `context` validates the inputs, `decide` advances the state machine,
+//! `verdict` builds the status, and this module builds the LocalDatabaseLinks.
 //!
-//! Invariants: a decision is in the link's status before any site hears of it; who gives up the writes hears so before who gets
-//! them, so that a hub which has lost its memory finds out there.
+//! Invariants: a decision is stored in the link's status before any site receives it. The old
+//! writer receives a planned writer change before the new writer, so a hub that lost its state
+//! learns of the change from the old writer's site.
 
+mod context;
 mod decide;
-mod scene;
 mod verdict;
 
 use std::time::Duration;
@@ -21,25 +23,28 @@ use kube::ResourceExt as _;
 
 use crate::model::snapshot::Observed;
 use crate::network::link_endpoint::ADDRESSES;
-use scene::Scene;
+use context::Context;
 
-/// What is to be written.
+/// The writes that result from one reconcile of a link.
 #[derive(Clone, Debug)]
 pub struct Step {
-    /// The link's status; first, and only over the very state that was read.
+    /// The link's status. It must be written first, conditional on the resource version that was
+    /// read.
     pub status: DatabaseLinkStatus,
-    /// Then these, each at the site of its side: created without a resource version, else replaced.
+    /// The LocalDatabaseLinks to write next, each at the site of its side. An object without a
+    /// resource version is created, and any other is replaced.
     pub halves: Vec<LocalDatabaseLink>,
-    /// Whether the link is deleted, and both sites know.
+    /// Whether the link has ended and both sites have been notified.
     pub is_over: bool,
-    /// When to look again.
+    /// Delay until the next reconcile.
     pub pause: Duration,
 }
 
-/// Decides about a link. `halves` are what the sites of source and target have under the Databases' names; `now` is in whole seconds.
+/// Plans the next step of a link. `local_links` holds the LocalDatabaseLinks of the source and the
+/// target, in that order. `now` must be in whole seconds.
 pub fn step(
     link: &DatabaseLink,
-    halves: &[Observed<LocalDatabaseLink>; 2],
+    local_links: &[Observed<LocalDatabaseLink>; 2],
     now: Timestamp,
 ) -> Step {
     let status = link.status.clone().unwrap_or_default();
@@ -50,92 +55,96 @@ pub fn step(
         start_time: Time(now),
     };
     let decision = status.decision.clone().unwrap_or(first);
-    let mut scene = Scene {
+    let mut context = Context {
         now,
         link,
-        halves,
+        local_links,
         status,
         decision,
     };
-    decide::decide(&mut scene);
+    decide::decide(&mut context);
     let written: Vec<_> = Side::BOTH
         .into_iter()
-        .filter_map(|it| half(&scene, it))
+        .filter_map(|it| local_link(&context, it))
         .collect();
-    let are_heard = !halves.iter().any(|it| matches!(it, Observed::Unknown(_)));
+    let are_reachable = !local_links
+        .iter()
+        .any(|it| matches!(it, Observed::Unknown(_)));
     let (phase, age) = (
-        scene.decision.phase,
-        now.duration_since(scene.decision.start_time.0).as_secs(),
+        context.decision.phase,
+        now.duration_since(context.decision.start_time.0).as_secs(),
     );
-    let is_told = |side| {
-        scene
-            .half(side)
-            .is_ok_and(|it| it.spec.decision == scene.decision)
+    let has_decision = |side| {
+        context
+            .local_link(side)
+            .is_ok_and(|it| it.spec.decision == context.decision)
     };
-    // Nobody writes meanwhile.
-    let is_urgent = phase == Phase::Switching || !is_told(scene.decision.writer);
+    // Poll quickly while neither side accepts writes.
+    let is_urgent = phase == Phase::Switching || !has_decision(context.decision.writer);
     let milliseconds = match age {
-        0..10 if is_urgent && are_heard => 25,
-        // Another replica's clock may be a little ahead; a site may say any date.
-        -10..60 if is_urgent && are_heard => 100,
+        0..10 if is_urgent && are_reachable => 25,
+        // Another replica's clock may be slightly ahead. A time far in the future can come from a
+        // site and must not cause fast polling.
+        -10..60 if is_urgent && are_reachable => 100,
         ..60 => 1000,
         _ if phase == Phase::Switching => 1000,
         _ => 10_000,
     };
     Step {
-        status: verdict::status(&scene),
+        status: verdict::status(&context),
         is_over: phase == Phase::Ended
-            && are_heard
+            && are_reachable
             && written.is_empty()
-            && scene.ahead().is_none(),
+            && context.ahead().is_none(),
         halves: written,
         pause: Duration::from_millis(milliseconds),
     }
 }
 
-/// The decision that a side may hear now, which `knows` this one.
-fn told(scene: &Scene<'_>, side: Side, knows: Option<&Decision>) -> Option<Decision> {
-    let (mut decision, other) = (scene.decision.clone(), side.other());
-    let knows_writer = |it: &Decision| it.writer == side;
-    let gains_writes = decision.writer == side && !knows.is_some_and(knows_writer);
+/// Returns the decision that may be sent to `side` now. `held` is the decision that it already has.
+fn decision_for(context: &Context<'_>, side: Side, held: Option<&Decision>) -> Option<Decision> {
+    let (mut decision, other) = (context.decision.clone(), side.other());
+    let names_side_as_writer = |it: &Decision| it.writer == side;
+    let gains_writes = decision.writer == side && !held.is_some_and(names_side_as_writer);
     let regains_writes =
-        decision.writer == side && knows.is_some_and(|it| it.phase == Phase::Switching);
-    let has_let_go = scene
-        .half(other)
-        .is_ok_and(|it| knows_writer(&it.spec.decision))
-        && !scene.is_ahead(other)
-        && !scene.may_be_released(other);
+        decision.writer == side && held.is_some_and(|it| it.phase == Phase::Switching);
+    let has_stepped_down = context
+        .local_link(other)
+        .is_ok_and(|it| names_side_as_writer(&it.spec.decision))
+        && !context.is_ahead(other)
+        && !context.may_be_released(other);
     match decision.phase {
-        _ if scene.is_ahead(side) => return None,
-        Phase::Ended if knows.is_some_and(|it| it.phase == Phase::Ended) => return None,
-        // The end makes no second writer. In doubt both stay fenced, and a person releases one.
-        Phase::Ended if (gains_writes || regains_writes) && scene.may_be_released(other) => {
+        _ if context.is_ahead(side) => return None,
+        Phase::Ended if held.is_some_and(|it| it.phase == Phase::Ended) => return None,
+        // Ending a link must not create a second writer. If in doubt, both sides stay fenced until
+        // a user promotes one.
+        Phase::Ended if (gains_writes || regains_writes) && context.may_be_released(other) => {
             decision.writer = other;
         }
-        Phase::Mirroring if regains_writes && scene.may_be_released(other) => return None,
-        Phase::Mirroring | Phase::Ended if gains_writes && !has_let_go => return None,
+        Phase::Mirroring if regains_writes && context.may_be_released(other) => return None,
+        Phase::Mirroring | Phase::Ended if gains_writes && !has_stepped_down => return None,
         _ => {}
     }
     Some(decision)
 }
 
-/// The half of a side, if it is to be written now.
-fn half(scene: &Scene<'_>, side: Side) -> Option<LocalDatabaseLink> {
-    let link = scene.link;
-    let present = match &scene.halves[side.index()] {
-        Observed::Absent if scene.decision.phase != Phase::Ended => None,
-        _ => Some(scene.half(side).ok()?),
+/// Returns the desired LocalDatabaseLink of a side, if it needs to be written now.
+fn local_link(context: &Context<'_>, side: Side) -> Option<LocalDatabaseLink> {
+    let link = context.link;
+    let existing = match &context.local_links[side.index()] {
+        Observed::Absent if context.decision.phase != Phase::Ended => None,
+        _ => Some(context.local_link(side).ok()?),
     };
-    let decision = told(scene, side, present.map(|it| &it.spec.decision))?;
-    // What a site says must not keep the other from being told a decision.
-    let is_fit = |all: &&Vec<String>| {
+    let decision = decision_for(context, side, existing.map(|it| &it.spec.decision))?;
+    // Invalid addresses from one site must not prevent the other site from receiving a decision.
+    let is_valid = |all: &&Vec<String>| {
         (1..=ADDRESSES).contains(&all.len()) && all.iter().all(|it| it.len() <= 260)
     };
-    let addresses = scene
-        .heard(side.other())
+    let addresses = context
+        .reported(side.other())
         .ok()
         .map(|it| &it.addresses)
-        .filter(is_fit);
+        .filter(is_valid);
     let awaits = decision.phase == Phase::Switching && decision.writer != side;
     let spec = LocalDatabaseLinkSpec {
         link_name: link.name_any(),
@@ -144,28 +153,28 @@ fn half(scene: &Scene<'_>, side: Side) -> Option<LocalDatabaseLink> {
         include: link.spec.include.clone(),
         side,
         peer: link.spec.at(side.other()).clone(),
-        peer_identity: scene.status.identities.get(side.other().index()).cloned(),
+        peer_identity: context.status.identities.get(side.other().index()).cloned(),
         peer_addresses: addresses
-            .or(present.map(|it| &it.spec.peer_addresses))
+            .or(existing.map(|it| &it.spec.peer_addresses))
             .cloned()
             .unwrap_or_default(),
         decision,
-        token: scene.token().filter(|it| awaits && is_token(it)).cloned(),
+        token: context.token().filter(|it| awaits && is_token(it)).cloned(),
     };
-    let at = link.spec.at(side);
-    match present {
-        Some(present) => (present.spec != spec).then(|| LocalDatabaseLink {
+    let address = link.spec.at(side);
+    match existing {
+        Some(existing) => (existing.spec != spec).then(|| LocalDatabaseLink {
             spec,
-            ..present.clone()
+            ..existing.clone()
         }),
-        None => Some(new_half(&at.namespace, &at.name, spec)),
+        None => Some(new_half(&address.namespace, &address.name, spec)),
     }
 }
 
-/// A half that cannot go unnoticed by its site.
+/// Creates a LocalDatabaseLink with a finalizer, so that the site's operator observes its deletion.
 pub fn new_half(namespace: &str, name: &str, spec: LocalDatabaseLinkSpec) -> LocalDatabaseLink {
-    let mut half = LocalDatabaseLink::new(name, spec);
-    half.metadata.namespace = Some(namespace.to_owned());
-    half.finalizers_mut().push(UNLINK.to_owned());
-    half
+    let mut local_link = LocalDatabaseLink::new(name, spec);
+    local_link.metadata.namespace = Some(namespace.to_owned());
+    local_link.finalizers_mut().push(UNLINK.to_owned());
+    local_link
 }

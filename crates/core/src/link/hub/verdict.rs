@@ -1,61 +1,68 @@
-//! What a link's status says.
+//! Builds the status of a DatabaseLink.
 
 use backlot_api::Reason;
 use backlot_api::link::{DatabaseLinkStatus, Family, Flow, Lag, LinkRole, Phase, Side};
 use jiff::SignedDuration;
 
-use super::decide::{may_force, may_reseed};
-use super::scene::{Obstacle, Scene};
+use super::context::{Blocker, Context};
+use super::decide::{check_forced_failover, check_reseed};
 use crate::database::status::{conditions, verdict};
 use crate::fleet::summary::line;
 
-/// Time that sites have to take up a decision.
-const STEP: SignedDuration = SignedDuration::from_secs(30);
-/// Time that a switchover takes when all is well.
-const SWITCHOVER: SignedDuration = SignedDuration::from_secs(10);
+/// Time that the sites are given to apply a decision.
+const APPLY_GRACE_PERIOD: SignedDuration = SignedDuration::from_secs(30);
+/// Expected upper bound on the duration of a healthy switchover.
+const EXPECTED_SWITCHOVER_DURATION: SignedDuration = SignedDuration::from_secs(10);
 
-pub(super) fn status(scene: &Scene<'_>) -> DatabaseLinkStatus {
-    let (ready, risk) = (ready(scene), split_brain(scene));
+pub(super) fn status(context: &Context<'_>) -> DatabaseLinkStatus {
+    let (ready, risk) = (ready(context), split_brain(context));
     let is_ready = ready.is_ok();
     let (reason, message) = ready.map_or_else(|it| it, |message| (Reason::Replicating, message));
-    // Parts of it are the words of a site.
+    // Parts of the message come from a site and are untrusted.
     let message = message.replace(char::is_control, " ");
-    let (family, generation) = (scene.link.spec.topology, scene.link.metadata.generation);
-    let (safe, how) = match family {
+    let (topology, generation) = (context.link.spec.topology, context.link.metadata.generation);
+    let (safe, explanation) = match topology {
         Family::Mirror => (
             Reason::SingleWriter,
-            "at most one takes writes to the link's data",
+            "at most one side accepts writes to the replicated data",
         ),
-        Family::Stretch | Family::Peer => {
-            (Reason::MultipleWriters, "both are meant to take writes")
-        }
+        Family::Stretch | Family::Peer => (
+            Reason::MultipleWriters,
+            "both sides accept writes in this topology",
+        ),
     };
     let risk = match risk {
-        Some(why) => verdict("SplitBrainRisk", true, Reason::NotFenced, why),
-        None => verdict("SplitBrainRisk", false, safe, how),
+        Some(message) => verdict("SplitBrainRisk", true, Reason::NotFenced, message),
+        None => verdict("SplitBrainRisk", false, safe, explanation),
     };
     let verdicts = vec![verdict("Ready", is_ready, reason, message), risk];
-    let conditions = conditions(&scene.status.conditions, verdicts, generation, scene.now);
+    let conditions = conditions(
+        &context.status.conditions,
+        verdicts,
+        generation,
+        context.now,
+    );
     let ready = conditions.iter().find(|it| it.type_ == "Ready");
     DatabaseLinkStatus {
         observed_generation: generation,
         summary: ready
             .map(|it| format!("{}: {}", it.reason, it.message))
             .unwrap_or_default(),
-        decision: Some(scene.decision.clone()),
-        confirmation_token: scene.confirmation_token(),
-        lag: scene.lag().map(storable),
-        writer: match family {
-            Family::Mirror => format!("{:?}", scene.decision.writer),
+        decision: Some(context.decision.clone()),
+        confirmation_token: context.confirmation_token(),
+        lag: context.lag().map(sanitize_lag),
+        writer: match topology {
+            Family::Mirror => format!("{:?}", context.decision.writer),
             Family::Stretch | Family::Peer => "Both".to_owned(),
         },
         conditions,
-        ..scene.status.clone()
+        ..context.status.clone()
     }
 }
 
-/// No number of a site may keep the status, and so a decision, from being written.
-fn storable(lag: &Lag) -> Lag {
+/// Sanitizes a reported lag, so that a site cannot prevent the status and its decision from being
+/// stored.
+fn sanitize_lag(lag: &Lag) -> Lag {
     let [seconds, amount] =
         [lag.seconds, lag.amount].map(|it| it.filter(|it| i64::try_from(*it).is_ok()));
     Lag {
@@ -65,184 +72,211 @@ fn storable(lag: &Lag) -> Lag {
     }
 }
 
-fn with_way_out(scene: &Scene<'_>, (reason, why): Obstacle) -> Obstacle {
-    // Loss is offered only where the other is in trouble, and not for the moments that each step takes.
-    let is_new = scene.now.duration_since(scene.decision.start_time.0) < STEP;
-    let other = scene.link.spec.writer.other();
-    let is_well = scene.applied(other).is_ok() || scene.heard(other).is_ok_and(|it| it.available);
+fn with_failover_hint(context: &Context<'_>, (reason, message): Blocker) -> Blocker {
+    // A forced failover loses data. Suggest it only if the other side has a problem, and not during
+    // the brief delay that follows each decision.
+    let is_new = context.now.duration_since(context.decision.start_time.0) < APPLY_GRACE_PERIOD;
+    let other = context.link.spec.writer.other();
+    let is_healthy =
+        context.applied(other).is_ok() || context.reported(other).is_ok_and(|it| it.available);
     let is_stuck =
-        [Reason::SiteUnreachable, Reason::HubOutdated].contains(&reason) || !is_new && !is_well;
-    if !is_stuck || may_force(scene).is_err() {
-        return (reason, why);
+        [Reason::SiteUnreachable, Reason::HubOutdated].contains(&reason) || !is_new && !is_healthy;
+    if !is_stuck || check_forced_failover(context).is_err() {
+        return (reason, message);
     }
-    let (wanted, confirmation) = (
-        scene.link.spec.at(scene.link.spec.writer),
-        scene.confirmation_yaml(),
+    let (desired, confirmation) = (
+        context.link.spec.at(context.link.spec.writer),
+        context.confirmation_yaml(),
     );
     (
         reason,
         format!(
-            "{why}. To let {wanted} write without what it lacks, set spec.forceFailover: {confirmation}"
+            "{message}. To fail over to {desired} and lose unreplicated writes, set spec.forceFailover: {confirmation}"
         ),
     )
 }
 
-fn with_release(scene: &Scene<'_>, (reason, why): Obstacle) -> Obstacle {
-    let spec = &scene.link.spec;
-    let is_left_alone = scene.current(Side::Target).is_ok_and(|it| {
+fn with_promotion_hint(context: &Context<'_>, (reason, message): Blocker) -> Blocker {
+    let spec = &context.link.spec;
+    let is_isolated = context.current(Side::Target).is_ok_and(|it| {
         it.consistent
             && !matches!(
                 it.replication_state,
                 Some(Flow::Replicating | Flow::CatchingUp)
             )
     });
-    if spec.topology != Family::Stretch || reason != Reason::SiteUnreachable || !is_left_alone {
-        return (reason, why);
+    if spec.topology != Family::Stretch || reason != Reason::SiteUnreachable || !is_isolated {
+        return (reason, message);
     }
-    let how = format!(
-        "If it is lost, delete the LocalDatabaseLink {} and confirm the promotion: that Database then goes on alone, for good",
+    let explanation = format!(
+        "If the source is lost, delete the LocalDatabaseLink {} and confirm the promotion, which makes that Database permanently independent",
         spec.target
     );
-    (reason, format!("{why}. {how}"))
+    (reason, format!("{message}. {explanation}"))
 }
 
-/// Why the hub does not act on what a person has ordered.
-fn check_orders(scene: &Scene<'_>) -> Result<(), Obstacle> {
-    let spec = &scene.link.spec;
-    if scene.is_confirmed(spec.force_failover.as_ref()) {
-        may_force(scene)?;
+/// Checks whether a requested failover or reseed is blocked, or the hub's state is outdated.
+fn check_requests(context: &Context<'_>) -> Result<(), Blocker> {
+    let spec = &context.link.spec;
+    if context.is_confirmed(spec.force_failover.as_ref()) {
+        check_forced_failover(context)?;
     }
-    if let Some(side) = scene.ahead() {
-        let why = "it knows a later decision than the hub, which waits until both sites say the same; only deleting a LinkGrant stops the data meanwhile";
-        return Err(with_way_out(
-            scene,
-            scene.obstacle(side, Reason::HubOutdated, why),
+    if let Some(side) = context.ahead() {
+        let message = "the site has a newer decision than the hub, which waits until both sites agree; until then, only deleting a LinkGrant stops replication";
+        return Err(with_failover_hint(
+            context,
+            context.blocker(side, Reason::HubOutdated, message),
         ));
     }
-    if scene.is_confirmed(spec.reseed.as_ref()) {
-        may_reseed(scene)?;
+    if context.is_confirmed(spec.reseed.as_ref()) {
+        check_reseed(context)?;
     }
     Ok(())
 }
 
-fn ready(scene: &Scene<'_>) -> Result<String, Obstacle> {
+fn ready(context: &Context<'_>) -> Result<String, Blocker> {
     let (spec, writer, confirmation) = (
-        &scene.link.spec,
-        scene.decision.writer,
-        scene.confirmation_yaml(),
+        &context.link.spec,
+        context.decision.writer,
+        context.confirmation_yaml(),
     );
     let (from, to) = (spec.at(writer), spec.at(writer.other()));
-    let not = |reason: Reason, why: String| Err((reason, why));
-    let or_force = |it| with_way_out(scene, it);
-    let lag = scene.lag().cloned().unwrap_or_default();
-    let well = |way| format!("{from} {way} {to}, lag {lag}");
-    check_orders(scene)?;
-    match scene.decision.phase {
-        Phase::Proposed if spec.writer != writer => not(
+    let not_ready = |reason: Reason, message: String| Err((reason, message));
+    let or_force = |it| with_failover_hint(context, it);
+    let lag = context.lag().cloned().unwrap_or_default();
+    let healthy_message = |direction| format!("{from} {direction} {to}, lag {lag}");
+    check_requests(context)?;
+    match context.decision.phase {
+        Phase::Proposed if spec.writer != writer => not_ready(
             Reason::NotStarted,
-            "set spec.writer back, or make the link anew".to_owned(),
+            "revert spec.writer, or recreate the link".to_owned(),
         ),
-        Phase::Proposed => scene
-            .compatible()
-            .and(not(Reason::NotStarted, "both are fit".to_owned())),
-        Phase::Seeding => scene
-            .flowing()
-            .and(not(Reason::Seeding, format!("{to} has its copy"))),
+        Phase::Proposed => context.check_compatible().and(not_ready(
+            Reason::NotStarted,
+            "both Databases passed validation".to_owned(),
+        )),
+        Phase::Seeding => context.replicating_mirror().and(not_ready(
+            Reason::Seeding,
+            format!("{to} has finished the initial copy"),
+        )),
         Phase::Ended => {
-            let away = Side::BOTH.into_iter().find_map(|it| {
-                scene
-                    .half(it)
+            let unreachable = Side::BOTH.into_iter().find_map(|it| {
+                context
+                    .local_link(it)
                     .err()
                     .filter(|it| it.0 == Reason::SiteUnreachable)
             });
-            not(
+            not_ready(
                 Reason::LinkDeleted,
                 format!(
-                    "it goes when both sites were told{}",
-                    away.map(|it| format!("; {}", it.1)).unwrap_or_default()
+                    "the link is removed once both sites are notified{}",
+                    unreachable
+                        .map(|it| format!("; {}", it.1))
+                        .unwrap_or_default()
                 ),
             )
         }
         Phase::Switching => {
             Side::BOTH
                 .into_iter()
-                .try_for_each(|it| scene.heard(it).map(drop))
+                .try_for_each(|it| context.reported(it).map(drop))
                 .map_err(or_force)?;
-            not(Reason::SwitchingOver, format!("{from} {}", progress(scene)))
+            not_ready(
+                Reason::SwitchingOver,
+                format!("{from} {}", progress(context)),
+            )
         }
         Phase::Forced => {
-            scene.applied(writer).map_err(or_force)?;
-            let other = split_brain(scene).unwrap_or_else(|| {
+            context.applied(writer).map_err(or_force)?;
+            let other = split_brain(context).unwrap_or_else(|| {
                 format!(
-                    "{to} is fenced. Save what only it has, then set spec.reseed: {confirmation}"
+                    "{to} is fenced. Save its unreplicated data, then set spec.reseed: {confirmation}"
                 )
             });
-            not(Reason::NeedsReseed, format!("{from} takes writes; {other}"))
+            not_ready(
+                Reason::NeedsReseed,
+                format!("{from} accepts writes; {other}"),
+            )
         }
         Phase::Mirroring if spec.writer != writer => {
-            scene.may_switch().map_err(or_force)?;
-            not(Reason::SwitchingOver, format!("{from} is to be fenced"))
+            context.check_switchover().map_err(or_force)?;
+            not_ready(
+                Reason::SwitchingOver,
+                format!("{from} is about to be fenced"),
+            )
         }
-        Phase::Mirroring => scene.flowing().map_err(or_force).map(|_| well("to")),
-        Phase::Joined => scene
-            .exchanging()
-            .map_err(|it| with_release(scene, it))
-            .map(|()| well("and")),
+        Phase::Mirroring => context
+            .replicating_mirror()
+            .map_err(or_force)
+            .map(|_| healthy_message("to")),
+        Phase::Joined => context
+            .check_bidirectional()
+            .map_err(|it| with_promotion_hint(context, it))
+            .map(|()| healthy_message("and")),
     }
 }
 
-/// How far the writer of a switchover is; and who is waited for, once that takes longer than usual.
-fn progress(scene: &Scene<'_>) -> String {
-    let writer = scene.decision.writer;
-    let (step, awaited) = match scene.token() {
-        Some(_) => ("is fenced, and the last data moves", writer.other()),
+/// Describes the writer's progress in a switchover. Adds the blocker if the switchover is slow.
+fn progress(context: &Context<'_>) -> String {
+    let writer = context.decision.writer;
+    let (step, awaited) = match context.token() {
+        Some(_) => (
+            "is fenced, and the remaining data is being replicated",
+            writer.other(),
+        ),
         None => ("is being fenced", writer),
     };
-    match scene.applied(awaited) {
-        Err((_, why)) if scene.now.duration_since(scene.decision.start_time.0) > SWITCHOVER => {
-            format!("{step}; {why}. To give up, set spec.writer back")
+    match context.applied(awaited) {
+        Err((_, message))
+            if context.now.duration_since(context.decision.start_time.0)
+                > EXPECTED_SWITCHOVER_DURATION =>
+        {
+            format!("{step}; {message}. To cancel, revert spec.writer")
         }
         _ => step.to_owned(),
     }
 }
 
-/// Why the other may take writes, too.
-fn split_brain(scene: &Scene<'_>) -> Option<String> {
-    let (phase, other) = (scene.decision.phase, scene.decision.writer.other());
+/// Returns a warning if the side that is not the writer may also accept writes.
+fn split_brain(context: &Context<'_>) -> Option<String> {
+    let (phase, other) = (context.decision.phase, context.decision.writer.other());
     let writes = |role: Option<LinkRole>| role.is_none_or(LinkRole::takes_writes);
     let has_left = |side| {
-        scene
-            .heard(side)
+        context
+            .reported(side)
             .is_err_and(|it| [Reason::Released, Reason::Replaced].contains(&it.0))
     };
-    let was_at_risk = scene.status.is("SplitBrainRisk");
+    let was_at_risk = context.status.is("SplitBrainRisk");
     let is_just_forced =
-        phase == Phase::Forced && scene.status.decision.as_ref() != Some(&scene.decision);
-    let is_at_risk = match scene.heard(other) {
-        _ if phase == Phase::Proposed || scene.link.spec.topology == Family::Peer => false,
+        phase == Phase::Forced && context.status.decision.as_ref() != Some(&context.decision);
+    let is_at_risk = match context.reported(other) {
+        _ if phase == Phase::Proposed || context.link.spec.topology == Family::Peer => false,
         _ if has_left(other) => true,
-        // Guests go on confirming writes that a source which has left never gets.
-        heard if scene.link.spec.topology == Family::Stretch => {
-            let is_fenced = heard.is_ok_and(|it| !writes(it.role) && it.confirmed);
-            let is_silent = Side::BOTH.into_iter().any(|it| scene.heard(it).is_err());
+        // Stretch members keep acknowledging writes that a source which left the link never
+        // receives.
+        reported if context.link.spec.topology == Family::Stretch => {
+            let is_fenced = reported.is_ok_and(|it| !writes(it.role) && it.confirmed);
+            let lacks_status = Side::BOTH
+                .into_iter()
+                .any(|it| context.reported(it).is_err());
             !is_fenced
-                && (phase == Phase::Ended || has_left(Side::Source) || was_at_risk && is_silent)
+                && (phase == Phase::Ended || has_left(Side::Source) || was_at_risk && lacks_status)
         }
         Ok(it) if writes(it.role) && !matches!(phase, Phase::Seeding | Phase::Ended) => true,
-        Ok(it) if !writes(it.role) && it.confirmed && it.epoch == Some(scene.decision.epoch) => {
+        Ok(it) if !writes(it.role) && it.confirmed && it.epoch == Some(context.decision.epoch) => {
             false
         }
         _ => was_at_risk || is_just_forced,
     };
     let (other, has_left) = (
-        scene.link.spec.at(other),
+        context.link.spec.at(other),
         Side::BOTH.into_iter().any(has_left),
     );
     is_at_risk.then(|| {
         if has_left || phase == Phase::Ended {
-            format!("{other} may take writes on its own: let clients use only one of the two")
+            format!("{other} may accept writes independently: direct all clients to only one of the two Databases")
         } else {
-            format!("{other} is not known to be fenced: keep clients away from it")
+            format!("{other} is not known to be fenced: do not let clients connect to it")
         }
     })
 }

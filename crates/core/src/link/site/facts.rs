@@ -1,4 +1,4 @@
-//! What a site knows when it looks at a half.
+//! The inputs for reconciling a LocalDatabaseLink at a site.
 
 use backlot_api::Reason;
 use backlot_api::labels::PROMOTE;
@@ -21,21 +21,21 @@ use crate::planning::desired::Wanted;
 use crate::records::link_record::LinkRecord;
 use crate::records::origin;
 
-/// Reason and message.
+/// The reason and message that explain why a LocalDatabaseLink is not applied.
 pub(super) type Refusal = (Reason, String);
 
-/// Everything that a step depends on.
+/// The inputs of one reconcile step.
 #[derive(Clone, Copy)]
 pub struct Facts<'a> {
-    /// The time.
+    /// The current time.
     pub now: Timestamp,
-    /// The half.
+    /// The LocalDatabaseLink being reconciled.
     pub half: &'a LocalDatabaseLink,
     /// The grant that [`select_grant`] returned.
     pub grant: Option<&'a LinkGrantSpec>,
-    /// The Database of its name.
+    /// The Database with the same name, if it exists.
     pub end: Option<&'a End>,
-    /// For a key.
+    /// Random bytes from which the key of a new link is generated.
     pub random: [u8; 32],
 }
 
@@ -57,61 +57,61 @@ pub fn select_grant<'a>(
         .map(|it| &it.spec)
 }
 
-/// A Database, as far as its link cares.
+/// The state of a Database that is relevant to its link.
 #[derive(Clone, Debug, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct End {
-    /// UID of its cluster.
+    /// UID of the database cluster.
     pub cluster_uid: String,
-    /// Name of its engine.
+    /// Name of the engine.
     pub engine: String,
-    /// Version of that.
+    /// Version of the engine.
     pub version: String,
-    /// What its image offers.
+    /// The link topologies that the image supports.
     pub links: Links,
-    /// Whether its agents elect a leader, who may be any member.
+    /// Whether the agents elect the leader, in which case any member can become leader.
     pub elects: bool,
-    /// Why no link can begin now.
+    /// The reason why a link cannot start now, if any.
     pub unfit: Option<&'static str>,
-    /// What its Secret holds.
+    /// The link record in the cluster Secret.
     pub record: Option<LinkRecord>,
-    /// Whether that has one which cannot be read.
+    /// Whether the cluster Secret contains a link record that cannot be parsed.
     pub is_record_unreadable: bool,
     /// Value of the Database's [`PROMOTE`] annotation.
     pub promoted_link_uid: Option<String>,
-    /// Whether it serves clients.
+    /// Whether the Database is available to clients.
     pub is_available: bool,
-    /// Whether members hold log that its archive should have by now.
+    /// Whether any member has log segments that are overdue for archiving.
     pub is_log_behind: bool,
-    /// Which doors may be opened.
+    /// The policy that restricts how the replication endpoint may be exposed.
     pub policy: ExposurePolicy,
-    /// Where its door is.
+    /// Addresses of the replication endpoint.
     pub addresses: Vec<String>,
-    /// All that are not gone for good.
+    /// All members that have not permanently left.
     pub members: Vec<Member>,
 }
 
-/// One of its members.
+/// A member of a linked Database.
 #[derive(Clone, Debug, Default)]
 pub struct Member {
-    /// Its name.
+    /// Name of the member.
     pub name: String,
-    /// Its component.
+    /// Name of the member's component.
     pub component: String,
-    /// Whether that is the binding's.
+    /// Whether the member belongs to the component to which clients connect.
     pub has_data: bool,
-    /// Whether it says that it leads.
+    /// Whether the member reports the leader role.
     pub leads: bool,
-    /// Whether it has joined, and serves.
+    /// Whether the member has joined and is ready.
     pub is_ready: bool,
-    /// What it says of its link; absent while it is not heard.
+    /// The link state that the member reports. `None` while the member is unreachable.
     pub report: Option<LinkReport>,
 }
 
 impl End {
-    /// Of a Database whose members follow a spec.
-    pub fn of(snapshot: &Snapshot, wanted: &Wanted) -> Self {
-        let (manifest, record) = (&wanted.manifest, LinkRecord::within(snapshot));
+    /// Collects the state of a Database that has an accepted spec.
+    pub fn of(snapshot: &Snapshot, desired: &Wanted) -> Self {
+        let (manifest, record) = (&desired.manifest, LinkRecord::within(snapshot));
         let groups = snapshot
             .database
             .status
@@ -140,16 +140,18 @@ impl End {
         let unfit = if !groups.iter().any(|it| it.bootstrapped)
             || origin::unfinished(&snapshot.database).is_some()
         {
-            Some("the Database is still being made")
+            Some("the Database is still being created")
         } else if elects && groups.iter().all(|it| it.lease_milliseconds.is_none()) {
-            Some("it was founded without elections. Restore a backup into a new Database")
+            Some(
+                "the Database was bootstrapped without leader election. Restore a backup into a new Database",
+            )
         } else {
-            (wanted.paused || wanted.stopped)
-                .then_some("the Database is paused or stopped, so its members are told nothing")
+            (desired.paused || desired.stopped)
+                .then_some("the Database is paused or stopped, so its members receive no updates")
         };
-        let door = record.as_ref().and_then(|it| it.door.as_ref());
+        let endpoint = record.as_ref().and_then(|it| it.door.as_ref());
         Self {
-            cluster_uid: wanted.cluster_uid.clone(),
+            cluster_uid: desired.cluster_uid.clone(),
             engine: manifest.engine.clone(),
             version: manifest.version.clone(),
             links: manifest.links.clone().unwrap_or_default(),
@@ -169,46 +171,51 @@ impl End {
                 .filter_map(|it| it.known()?.log)
                 .any(|it| matches!(it.state, LogState::Behind(_))),
             policy: snapshot.operator.exposure.clone(),
-            addresses: door
-                .and_then(|it| link_endpoint::addresses(it, snapshot, wanted))
+            addresses: endpoint
+                .and_then(|it| link_endpoint::addresses(it, snapshot, desired))
                 .unwrap_or_default(),
             record,
             members: members.collect(),
         }
     }
 
-    /// How its image does what the half asks for.
-    pub(super) fn offer(&self, half: &LocalDatabaseLinkSpec) -> Result<&Mechanism, Refusal> {
-        let (engine, family) = (&self.engine, half.topology);
-        let Some((_, offer)) = self.links.offered().find(|it| it.0 == family) else {
+    /// Returns the image's replication mechanism for the requested topology, or `Unsupported`.
+    pub(super) fn supported_mechanism(
+        &self,
+        spec: &LocalDatabaseLinkSpec,
+    ) -> Result<&Mechanism, Refusal> {
+        let (engine, topology) = (&self.engine, spec.topology);
+        let Some((_, offer)) = self.links.offered().find(|it| it.0 == topology) else {
             let other = self
                 .links
                 .offered()
                 .next()
-                .map(|it| format!("Make the link anew, with topology: {:?}", it.0));
+                .map(|it| format!("Recreate the link with topology: {:?}", it.0));
             let instead = self
                 .links
                 .instead
-                .get(&family)
+                .get(&topology)
                 .or(other.as_ref())
-                .map_or("Restore its backups at the other site", |it| it);
-            return Err((
-                Reason::Unsupported,
-                format!("spec.topology: this image of {engine} has no {family:?}. {instead}"),
-            ));
-        };
-        if offer.selects.is_none() && !half.include.is_empty() {
+                .map_or("Restore a backup at the other site instead", |it| it);
             return Err((
                 Reason::Unsupported,
                 format!(
-                    "spec.include: {engine} replicates all or nothing. Make the link without it"
+                    "spec.topology: this image of {engine} does not support {topology:?}. {instead}"
+                ),
+            ));
+        };
+        if offer.selects.is_none() && !spec.include.is_empty() {
+            return Err((
+                Reason::Unsupported,
+                format!(
+                    "spec.include: {engine} cannot filter replication. Recreate the link without this field"
                 ),
             ));
         }
         Ok(offer)
     }
 
-    /// What the peer must have, too.
+    /// Returns the identifier of the engine and mechanism, which must be equal on both sides.
     pub(super) fn mechanism(&self, offer: &Mechanism) -> String {
         let line = offer.same_line.then(|| format!(" {}", line(&self.version)));
         format!(
@@ -219,22 +226,27 @@ impl End {
         )
     }
 
-    /// Whether every member is as the link says. One that is not heard may come back with an older view.
+    /// Whether every member has applied `link`. An unreachable member counts as unconfirmed,
+    /// because it may return with an older view.
     pub(super) fn has_confirmed(&self, link: &Link) -> bool {
-        !self.members.is_empty() && self.members.iter().all(|it| it.answer(link).is_some())
+        !self.members.is_empty() && self.members.iter().all(|it| it.output_for(link).is_some())
     }
 
-    /// What members say, once all have confirmed: no if one does, else yes if one does.
-    pub(super) fn says(
+    /// Combines a flag from all members: false if any reports false, otherwise true if any reports
+    /// true. Returns `None` until all members have applied `link`.
+    pub(super) fn combined_flag(
         &self,
         link: &Link,
-        word: impl Fn(&LinkOutput) -> Option<bool>,
+        flag: impl Fn(&LinkOutput) -> Option<bool>,
     ) -> Option<bool> {
-        let words = self.members.iter().filter_map(|it| word(it.answer(link)?));
-        words.min().filter(|_| self.has_confirmed(link))
+        let flags = self
+            .members
+            .iter()
+            .filter_map(|it| flag(it.output_for(link)?));
+        flags.min().filter(|_| self.has_confirmed(link))
     }
 
-    /// A member that has yet to do this seed.
+    /// Returns a member that has not completed `seed` yet.
     pub(super) fn unseeded(&self, seed: &Seed) -> Option<&Member> {
         self.members.iter().find(|it| {
             seed.is_for(&it.name)
@@ -245,7 +257,7 @@ impl End {
         })
     }
 
-    /// Whether a member says that a link keeps it from writing on its own.
+    /// Whether any member reports a link role that prevents it from accepting writes independently.
     pub(super) fn is_held(&self) -> bool {
         self.members
             .iter()
@@ -253,7 +265,8 @@ impl End {
             .any(|it| !it.link.role.stands_alone())
     }
 
-    /// For a link that begins or ends at this time. It goes by the clock, to be above what members hold also where the record was lost.
+    /// Returns the serial for a link that starts or ends at `at`. It is derived from the clock, so
+    /// it exceeds the members' serials even if the record was lost.
     pub(super) fn serial(&self, at: Timestamp) -> u64 {
         let recorded = self.record.as_ref().map_or(0, |it| it.view.serial + 1);
         recorded.max(at.as_millisecond().unsigned_abs())
@@ -261,20 +274,21 @@ impl End {
 }
 
 impl Member {
-    /// What it says to this very link, epoch and token.
-    pub(super) fn answer(&self, link: &Link) -> Option<&LinkOutput> {
+    /// Returns the member's output if it has applied exactly this link, including epoch and token.
+    pub(super) fn output_for(&self, link: &Link) -> Option<&LinkOutput> {
         let report = self.report.as_ref()?;
         (report.applied && report.link == *link).then_some(&report.output)
     }
 }
 
 impl<'a> Facts<'a> {
-    /// The grant, if it is for the peer of this half.
-    pub(super) fn grant_for(&self, half: &LocalDatabaseLinkSpec) -> Option<&'a LinkGrantSpec> {
-        self.grant.filter(|it| it.peer == half.peer)
+    /// Returns the grant if it names the peer in `spec`.
+    pub(super) fn grant_for(&self, spec: &LocalDatabaseLinkSpec) -> Option<&'a LinkGrantSpec> {
+        self.grant.filter(|it| it.peer == spec.peer)
     }
 
-    /// Gives a record its own door if that is open, and the peer's if it dials.
+    /// Sets the record's local endpoint if `is_open`, and the peer's addresses if this side
+    /// connects to the peer.
     pub(super) fn connect(&self, end: &End, record: &mut LinkRecord, is_open: bool) {
         let granted = self
             .grant_for(&record.half)
@@ -288,13 +302,13 @@ impl<'a> Facts<'a> {
         };
     }
 
-    /// Whether the owner allows what a half asks for.
-    pub(super) fn check_grant(&self, half: &LocalDatabaseLinkSpec) -> Result<(), Refusal> {
+    /// Checks that the LinkGrant allows the replication direction that `spec` requires.
+    pub(super) fn check_grant(&self, spec: &LocalDatabaseLinkSpec) -> Result<(), Refusal> {
         let (sends, receives) = self
-            .grant_for(half)
+            .grant_for(spec)
             .map_or((false, false), |it| (it.send, it.receive));
-        let (is_granted, right) = match half.topology {
-            Family::Mirror if half.is_seeded() => (receives, "receive"),
+        let (is_granted, permission) = match spec.topology {
+            Family::Mirror if spec.is_seeded() => (receives, "receive"),
             Family::Mirror => (sends, "send"),
             Family::Stretch | Family::Peer => (sends && receives, "both send and receive"),
         };
@@ -303,12 +317,12 @@ impl<'a> Facts<'a> {
         }
         let (name, peer) = (
             self.half.metadata.name.as_deref().unwrap_or_default(),
-            &half.peer,
+            &spec.peer,
         );
         Err((
             Reason::NotGranted,
             format!(
-                "a LinkGrant with databaseName {name}, peer {peer} and {right}: true is required. If several name this peer, only the oldest applies"
+                "a LinkGrant with databaseName {name}, peer {peer} and {permission}: true is required. If several name this peer, only the oldest applies"
             ),
         ))
     }

@@ -1,7 +1,8 @@
-//! What a cluster is to be in a link whose ends both take writes (SPEC §5.13).
+//! Determines a Database's role in a link in which both sides accept writes (SPEC.md §5.13).
 //!
-//! Invariants: only the target of a stretch ever stops its writes or loses data, whoever the hub calls the writer; it is seeded once,
-//! after every member was fenced and it was then found empty; the serial rises with each step that cannot be taken back.
+//! Invariants: only the target of a Stretch is ever fenced or loses data, regardless of which side
+//! the hub names as the writer. The target is seeded once, after all members were fenced and it was
+//! then found empty. The serial increases with every irreversible step.
 
 use backlot_api::link::{Flow, LinkRole, Phase};
 use backlot_standard::link::{LinkReport, Seed};
@@ -10,11 +11,11 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use super::facts::{End, Facts};
 use crate::records::link_record::{JOINED, LinkRecord};
 
-/// The record one step on.
+/// Returns the record advanced by one step.
 pub(super) fn advance(facts: &Facts<'_>, end: &End, mut next: LinkRecord) -> LinkRecord {
-    let (phase, is_guest) = (next.half.decision.phase, next.half.is_seeded());
-    if is_guest && phase != Phase::Proposed {
-        recall(end, &mut next);
+    let (phase, is_stretch_target) = (next.half.decision.phase, next.half.is_seeded());
+    if is_stretch_target && phase != Phase::Proposed {
+        recover_from_reports(end, &mut next);
     }
     if phase == Phase::Ended && !next.has_joined {
         return next.ended();
@@ -22,15 +23,17 @@ pub(super) fn advance(facts: &Facts<'_>, end: &End, mut next: LinkRecord) -> Lin
     let is_open = facts.check_grant(&next.half).is_ok() && phase != Phase::Ended;
     let has_begun = is_open && phase != Phase::Proposed;
     let role = match phase {
-        // Half of it must not start as the cluster that it was.
-        _ if next.role() == LinkRole::Seeding => guest(end, &mut next),
+        // Finish seeding, so that some of the members cannot restart as the original cluster.
+        _ if next.role() == LinkRole::Seeding => next_target_role(end, &mut next),
         Phase::Ended => LinkRole::Fenced,
-        _ if is_guest && (has_begun || next.has_joined) => guest(end, &mut next),
+        _ if is_stretch_target && (has_begun || next.has_joined) => {
+            next_target_role(end, &mut next)
+        }
         _ => LinkRole::Writer,
     };
     let link = &mut next.view.link;
     (link.role, link.epoch) = (role, next.half.decision.epoch);
-    link.serves = has_begun && (!is_guest || role == LinkRole::Guest);
+    link.serves = has_begun && (!is_stretch_target || role == LinkRole::Guest);
     if next.has_joined {
         next.guest_of = Some(link.id.clone());
         next.view.seed.get_or_insert(Seed {
@@ -39,17 +42,17 @@ pub(super) fn advance(facts: &Facts<'_>, end: &End, mut next: LinkRecord) -> Lin
             member: None,
         });
     }
-    let flows = end.says(link, |it| Some(it.flow? == Flow::Replicating));
-    if role == LinkRole::Guest && !next.is_whole && flows == Some(true) {
+    let is_replicating = end.combined_flag(link, |it| Some(it.flow? == Flow::Replicating));
+    if role == LinkRole::Guest && !next.is_whole && is_replicating == Some(true) {
         (next.is_whole, next.seeded_at) = (true, Some(Time(facts.now)));
     }
     facts.connect(end, &mut next, is_open);
     next
 }
 
-/// Takes the members' word that they are further: the record is then of a backup. It counts when none of the others takes writes or
-/// has data.
-fn recall(end: &End, record: &mut LinkRecord) {
+/// Catches up a record that was restored from a backup with members that report a later state. The
+/// reports are trusted only if no other member accepts writes or has data.
+fn recover_from_reports(end: &End, record: &mut LinkRecord) {
     let view = &mut record.view;
     let is_later = |it: &&LinkReport| {
         it.link.id == view.link.id
@@ -76,11 +79,12 @@ fn recall(end: &End, record: &mut LinkRecord) {
     }
 }
 
-/// The way to a guest: all are fenced, all set their data aside, all start as a part of the peer.
-fn guest(end: &End, record: &mut LinkRecord) -> LinkRole {
+/// Returns the next role of a Stretch target. All members are fenced, then move their data away,
+/// and then start as members of the peer's cluster.
+fn next_target_role(end: &End, record: &mut LinkRecord) -> LinkRole {
     let view = &mut record.view;
     let is_seeded = |seed: &Seed| end.unseeded(seed).is_none();
-    let further = match (view.link.role, end.says(&view.link, |it| it.empty)) {
+    let next_role = match (view.link.role, end.combined_flag(&view.link, |it| it.empty)) {
         (LinkRole::Seeding, _) if view.seed.as_ref().is_some_and(is_seeded) => LinkRole::Guest,
         (role, empty) if record.has_joined || empty.is_none() => return role,
         (LinkRole::Fenced, Some(true)) => LinkRole::Seeding,
@@ -89,5 +93,5 @@ fn guest(end: &End, record: &mut LinkRecord) -> LinkRole {
     };
     view.serial += JOINED;
     record.has_joined = true;
-    further
+    next_role
 }

@@ -1,7 +1,7 @@
-//! What an end of a mirror is to be, by the hub's decision and its owner's grant.
+//! Determines a Database's role in a Mirror link from the hub's decision and the LinkGrant.
 //!
-//! Invariants: data that was never the link's is replaced only after every member was fenced and it was then found empty; a grant
-//! that is withdrawn stops the data, and lets no copy take writes.
+//! Invariants: a Database that has not joined the link is seeded only after all members were fenced
+//! and it was then found empty. Revoking a grant stops replication and never makes a copy writable.
 
 use backlot_api::link::{Flow, LinkRole, Phase};
 use backlot_standard::link::{Seed, is_token};
@@ -11,9 +11,9 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use super::facts::{End, Facts};
 use crate::records::link_record::{JOINED, LinkRecord};
 
-/// The record one step on.
+/// Returns the record advanced by one step.
 pub(super) fn advance(facts: &Facts<'_>, end: &End, mut next: LinkRecord) -> LinkRecord {
-    recall(end, &mut next);
+    recover_from_reports(end, &mut next);
     let (grant, decision) = (facts.grant_for(&next.half), next.half.decision.clone());
     let (sends, receives) = grant.map_or((false, false), |it| (it.send, it.receive));
     let (phase, is_writer) = (decision.phase, decision.writer == next.half.side);
@@ -24,14 +24,14 @@ pub(super) fn advance(facts: &Facts<'_>, end: &End, mut next: LinkRecord) -> Lin
     if is_writer && sends && phase != Phase::Proposed {
         join(&mut next);
     }
-    let was = next.role();
+    let previous_role = next.role();
     let role = match phase {
-        Phase::Proposed => was,
-        _ if may_write || !receives && was.takes_writes() => LinkRole::Writer,
+        Phase::Proposed => previous_role,
+        _ if may_write || !receives && previous_role.takes_writes() => LinkRole::Writer,
         _ if !receives || is_writer => LinkRole::Fenced,
         Phase::Seeding => seed(end, &mut next),
-        // Its data is its own, until a seed.
-        _ if !next.has_joined => was,
+        // Until it is seeded, the Database holds independent data and keeps its role.
+        _ if !next.has_joined => previous_role,
         Phase::Mirroring | Phase::Switching => LinkRole::Mirror,
         Phase::Forced | Phase::Joined | Phase::Ended => LinkRole::Fenced,
     };
@@ -39,19 +39,21 @@ pub(super) fn advance(facts: &Facts<'_>, end: &End, mut next: LinkRecord) -> Lin
     let awaits = role == LinkRole::Mirror && phase == Phase::Switching;
     let link = &mut next.view.link;
     link.role = role;
-    // Writes that the decision does not allow get no new epoch: members that know a later one than the record must refuse them.
+    // A writable role that the decision does not allow keeps the old epoch, so that members which
+    // have seen a later epoch reject it.
     if may_write || !role.takes_writes() || !next.has_joined {
         link.epoch = decision.epoch;
     }
     link.serves = is_open && is_writer && !matches!(phase, Phase::Proposed | Phase::Forced);
     link.token = next.half.token.clone().filter(|it| awaits && is_token(it));
     facts.connect(end, &mut next, is_open);
-    note_data(end, &mut next, facts.now);
+    record_data_state(end, &mut next, facts.now);
     next
 }
 
-/// Takes the members' word that they have joined: the record is then of a backup, and its role of no worth.
-fn recall(end: &End, record: &mut LinkRecord) {
+/// Marks the record as joined if a member reports having joined. Such a record was restored from a
+/// backup and its role cannot be trusted, so the Database is fenced.
+fn recover_from_reports(end: &End, record: &mut LinkRecord) {
     let (mut reports, view) = (
         end.members.iter().filter_map(|it| it.report.as_ref()),
         &record.view,
@@ -64,18 +66,18 @@ fn recall(end: &End, record: &mut LinkRecord) {
     }
 }
 
-/// Notes whose data the cluster has, and whether all of it.
-fn note_data(end: &End, record: &mut LinkRecord, now: Timestamp) {
+/// Records whether the Database holds a copy of the peer's data, and whether its data is complete.
+fn record_data_state(end: &End, record: &mut LinkRecord, now: Timestamp) {
     let (role, half) = (record.role(), &record.half);
-    let mut answers = end
+    let mut outputs = end
         .members
         .iter()
-        .filter_map(|it| it.answer(&record.view.link));
-    let is_in_step = half.decision.writer == half.side
+        .filter_map(|it| it.output_for(&record.view.link));
+    let is_in_sync = half.decision.writer == half.side
         || matches!(half.decision.phase, Phase::Mirroring | Phase::Switching)
-        || role == LinkRole::Mirror && answers.any(|it| it.flow == Some(Flow::Replicating));
+        || role == LinkRole::Mirror && outputs.any(|it| it.flow == Some(Flow::Replicating));
     let is_whole =
-        record.has_joined && role != LinkRole::Seeding && (record.is_whole || is_in_step);
+        record.has_joined && role != LinkRole::Seeding && (record.is_whole || is_in_sync);
     if is_whole && !record.is_whole && record.view.seed.is_some() {
         record.seeded_at = Some(Time(now));
     }
@@ -89,14 +91,15 @@ fn join(record: &mut LinkRecord) {
     }
 }
 
-/// The way to a mirror: all are fenced, one member copies, all follow.
+/// Returns the next role of a mirror that is being seeded. All members are fenced, then one member
+/// copies the data, and then all members replicate.
 fn seed(end: &End, record: &mut LinkRecord) -> LinkRole {
     let (view, epoch) = (&mut record.view, record.half.decision.epoch);
-    let (link, begun) = (
+    let (link, started) = (
         &view.link,
         view.seed.as_ref().filter(|it| it.epoch == epoch),
     );
-    if let Some(seed) = begun {
+    if let Some(seed) = started {
         let seeder = end.members.iter().find(|it| seed.is_for(&it.name));
         if link.role == LinkRole::Mirror
             || seeder.and_then(|it| it.report.as_ref()?.seeded.as_ref()) == Some(seed)
@@ -108,14 +111,14 @@ fn seed(end: &End, record: &mut LinkRecord) -> LinkRole {
         }
     }
     if !record.has_joined {
-        match end.says(link, |it| it.empty) {
+        match end.combined_flag(link, |it| it.empty) {
             Some(true) => {}
             Some(false) => return LinkRole::Writer,
             None => return link.role,
         }
     }
     let is_fenced = (link.role, link.epoch) == (LinkRole::Fenced, epoch) && end.has_confirmed(link);
-    // A follower leaves the others their leader meanwhile.
+    // Prefer a follower, so that the other members keep their leader during the copy.
     let seeder = end
         .members
         .iter()

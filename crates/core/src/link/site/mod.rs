@@ -1,6 +1,8 @@
-//! What a site does about a half, with or without the hub: `facts` → `role` (`mirror` or `joint`) → record → `report`.
+//! A site's link logic, which also works while the hub is unreachable. `facts` collects the inputs,
+//! `role` advances the link record (using `mirror` or `joint`), and `report` builds the status.
 //!
-//! Invariants: a half of an older epoch changes nothing; status tells only of a record that is stored.
+//! Invariants: a LocalDatabaseLink with an older epoch has no effect. The status only describes a
+//! record that has been stored.
 
 mod facts;
 mod joint;
@@ -16,26 +18,26 @@ use crate::records::link_record::{Keys, LinkRecord};
 use facts::Refusal;
 pub use facts::{End, Facts, Member, select_grant};
 
-/// The one write that is due.
+/// The next write to perform.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Step {
-    /// This record goes into the cluster's Secret.
+    /// Stores this record in the cluster Secret.
     Store(Box<LinkRecord>),
-    /// The half gets this status.
+    /// Updates the status of the LocalDatabaseLink.
     Tell(Box<LocalDatabaseLinkStatus>),
-    /// The half holds nothing any more, and goes.
+    /// Removes the LocalDatabaseLink, which no longer has any effect.
     Remove,
-    /// None.
+    /// No write is needed.
     Rest,
 }
 
-/// Decides what is to be written next.
+/// Plans the next write for a LocalDatabaseLink.
 pub fn step(facts: &Facts<'_>) -> Step {
-    let half = facts.half;
+    let local_link = facts.half;
     let stored = facts.end.and_then(|it| it.record.as_ref());
-    let is_own = |it: &&LinkRecord| it.half.link_uid == half.spec.link_uid;
+    let is_own = |it: &&LinkRecord| it.half.link_uid == local_link.spec.link_uid;
     let live = stored.filter(|it| !it.is_over());
-    let deleted = half.metadata.deletion_timestamp.as_ref();
+    let deleted = local_link.metadata.deletion_timestamp.as_ref();
     let deleted = deleted.filter(|_| !promotion::blocks_deletion(facts));
     let next = match (facts.end, live, deleted) {
         (Some(end), _, Some(at)) if live.is_none_or(|it| is_own(&it)) => {
@@ -43,10 +45,10 @@ pub fn step(facts: &Facts<'_>) -> Step {
         }
         (Some(end), Some(record), _) => Ok(role::advance(facts, end, record)),
         (Some(end), ..) if end.is_record_unreadable => {
-            let why = "its Secret's record of the link cannot be read; the Database's status says what to do";
-            return tell(facts, Err((Reason::SecretUnreadable, why.to_owned())));
+            let message = "the link record in the cluster Secret cannot be read; see the Database's status for the next step";
+            return status_step(facts, Err((Reason::SecretUnreadable, message.to_owned())));
         }
-        _ => begin(facts),
+        _ => new_record(facts),
     };
     let next = next.map(|mut it| {
         it.guest_of = it.guest_of.or_else(|| stored?.guest_of.clone());
@@ -56,26 +58,26 @@ pub fn step(facts: &Facts<'_>) -> Step {
     if let Some(record) = next.as_ref().ok().filter(|it| Some(*it) != stored) {
         return Step::Store(Box::new(record.clone()));
     }
-    // People need a half to release members that are fenced.
-    let is_spent = half.spec.decision.phase == Phase::Ended
+    // Keep the LocalDatabaseLink while members are fenced, because users need it for a promotion.
+    let is_obsolete = local_link.spec.decision.phase == Phase::Ended
         && (live.is_some() || !facts.end.is_some_and(End::is_held));
-    if (deleted.is_some() || is_spent) && !live.is_some_and(|it| is_own(&it)) {
+    if (deleted.is_some() || is_obsolete) && !live.is_some_and(|it| is_own(&it)) {
         return Step::Remove;
     }
     let own = next.and_then(|it| {
         let other = (
             Reason::AlreadyLinked,
             format!(
-                "it is part of the link {}, and can have only one",
+                "the Database is already part of the link {} and can have only one link",
                 it.half.link_name
             ),
         );
         if is_own(&&it) { Ok(it) } else { Err(other) }
     });
-    tell(facts, own)
+    status_step(facts, own)
 }
 
-fn tell(facts: &Facts<'_>, own: Result<LinkRecord, Refusal>) -> Step {
+fn status_step(facts: &Facts<'_>, own: Result<LinkRecord, Refusal>) -> Step {
     let status = report::status(facts, own);
     if facts.half.status.as_ref() == Some(&status) {
         Step::Rest
@@ -84,39 +86,42 @@ fn tell(facts: &Facts<'_>, own: Result<LinkRecord, Refusal>) -> Step {
     }
 }
 
-/// The record of a new link.
-fn begin(facts: &Facts<'_>) -> Result<LinkRecord, Refusal> {
-    let (half, refuse) = (&facts.half.spec, |reason, why: &str| {
-        Err((reason, why.to_owned()))
+/// Validates a new link and creates its record.
+fn new_record(facts: &Facts<'_>) -> Result<LinkRecord, Refusal> {
+    let (spec, refuse) = (&facts.half.spec, |reason, message: &str| {
+        Err((reason, message.to_owned()))
     });
     let record = facts.end.and_then(|it| it.record.as_ref());
-    if record.is_some_and(|it| it.half.link_uid == half.link_uid) {
+    if record.is_some_and(|it| it.half.link_uid == spec.link_uid) {
         return refuse(
             Reason::Released,
-            "its LocalDatabaseLink was deleted, so it has left the link and takes writes. Delete the link",
+            "the LocalDatabaseLink was deleted, so the Database has left the link and accepts writes. Delete the link",
         );
     }
-    facts.check_grant(half)?;
+    facts.check_grant(spec)?;
     let Some(end) = facts.end else {
-        return refuse(Reason::DatabaseNotFound, "no Database of this name runs");
+        return refuse(
+            Reason::DatabaseNotFound,
+            "no running Database has this name",
+        );
     };
-    if half.decision.phase != Phase::Proposed {
+    if spec.decision.phase != Phase::Proposed {
         return refuse(
             Reason::Replaced,
-            "it is not the Database that was linked, or has lost its Secret. Force a failover to or promote the one with the data, then link anew from that",
+            "this is not the Database that was linked, or its Secret was lost. Force a failover to the Database that has the data, or promote it, then create a new link from it",
         );
     }
-    end.offer(half)?;
+    end.supported_mechanism(spec)?;
     if end.is_held() {
         return refuse(
             Reason::AlreadyLinked,
-            "members are still held by an earlier link. To release them, delete this LocalDatabaseLink and confirm the promotion",
+            "members still have their role from an earlier link. To release them, delete this LocalDatabaseLink and confirm the promotion",
         );
     }
     match end.unfit {
-        Some(why) => refuse(Reason::DatabaseNotReady, why),
+        Some(message) => refuse(Reason::DatabaseNotReady, message),
         None => Ok(LinkRecord::new(
-            half,
+            spec,
             end.serial(facts.now),
             Some(Keys::new(facts.random)),
         )),

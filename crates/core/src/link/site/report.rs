@@ -1,4 +1,5 @@
-//! The status of a half. The hub moves writes on its word, so a token is told only when every member stands for it.
+//! Builds the status of a LocalDatabaseLink. The hub changes the writer based on this status, so a
+//! replication position is reported only when all members have confirmed it.
 
 use backlot_api::Reason;
 use backlot_api::link::{Family, Flow, Identity, Lag, LinkRole, LocalDatabaseLinkStatus, Phase};
@@ -12,8 +13,9 @@ use crate::database::status::{conditions, verdict};
 use crate::network::link_endpoint;
 use crate::records::link_record::LinkRecord;
 
-/// After so long a status is written although it says the same: the hub must tell a quiet site from a dead operator.
-const HEARTBEAT: SignedDuration = SignedDuration::from_mins(1);
+/// Interval at which an unchanged status is rewritten, so that the hub can distinguish an idle site
+/// from a failed operator.
+const HEARTBEAT_INTERVAL: SignedDuration = SignedDuration::from_mins(1);
 
 pub(super) fn status(
     facts: &Facts<'_>,
@@ -45,7 +47,7 @@ pub(super) fn status(
     status.last_heartbeat_time = before
         .last_heartbeat_time
         .clone()
-        .filter(|it| facts.now.duration_since(it.0) < HEARTBEAT);
+        .filter(|it| facts.now.duration_since(it.0) < HEARTBEAT_INTERVAL);
     if status != before {
         status.last_heartbeat_time = Some(Time(facts.now));
     }
@@ -53,10 +55,14 @@ pub(super) fn status(
 }
 
 fn observed(facts: &Facts<'_>, end: &End, record: &LinkRecord) -> LocalDatabaseLinkStatus {
-    let (link, offer) = (&record.view.link, end.offer(&record.half).ok());
-    let copier = worst(end, link);
-    // Any member may be elected next, so silence is a no.
-    let has_reached = end.says(link, |it| it.reached.or(end.elects.then_some(false))) == Some(true);
+    let (link, offer) = (
+        &record.view.link,
+        end.supported_mechanism(&record.half).ok(),
+    );
+    let replication = worst_output(end, link);
+    // Any member may be elected next, so a missing value counts as false.
+    let has_reached =
+        end.combined_flag(link, |it| it.reached.or(end.elects.then_some(false))) == Some(true);
     LocalDatabaseLinkStatus {
         identity: record.keys.as_ref().map(|it| Identity {
             cluster_uid: end.cluster_uid.clone(),
@@ -75,8 +81,8 @@ fn observed(facts: &Facts<'_>, end: &End, record: &LinkRecord) -> LocalDatabaseL
         confirmed: end.has_confirmed(link),
         token: token(end, link),
         reached: link.token.clone().filter(|_| has_reached),
-        replication_state: copier.and_then(|it| it.flow),
-        lag: copier.zip(offer).map(|(it, offer)| Lag {
+        replication_state: replication.and_then(|it| it.flow),
+        lag: replication.zip(offer).map(|(it, offer)| Lag {
             seconds: it.lag_seconds,
             amount: it.lag,
             unit: offer.lag_unit.clone(),
@@ -85,11 +91,11 @@ fn observed(facts: &Facts<'_>, end: &End, record: &LinkRecord) -> LocalDatabaseL
     }
 }
 
-/// The answer of the member at which data arrives worst.
-fn worst<'a>(end: &'a End, link: &Link) -> Option<&'a LinkOutput> {
+/// Returns the output of the member with the worst replication state or the highest lag.
+fn worst_output<'a>(end: &'a End, link: &Link) -> Option<&'a LinkOutput> {
     let receives = link.role == LinkRole::Mirror || link.family != Family::Mirror && link.serves;
-    let answers = end.members.iter().filter_map(|it| it.answer(link));
-    answers
+    let outputs = end.members.iter().filter_map(|it| it.output_for(link));
+    outputs
         .filter(|it| receives && it.flow.is_some())
         .max_by_key(|it| {
             (
@@ -105,38 +111,41 @@ fn token(end: &End, link: &Link) -> Option<String> {
         .members
         .iter()
         .filter(|it| it.has_data)
-        .map(|it| it.answer(link)?.token.as_ref());
+        .map(|it| it.output_for(link)?.token.as_ref());
     let first = tokens.next()?.filter(|it| is_token(it))?;
     let is_fenced = link.role == LinkRole::Fenced && link.serves && end.has_confirmed(link);
     (is_fenced && tokens.all(|it| it == Some(first))).then(|| first.clone())
 }
 
 fn check_spec(facts: &Facts<'_>, end: &End, record: &LinkRecord) -> Result<(), Refusal> {
-    let (half, grant) = (&record.half, facts.grant_for(&record.half));
-    if half.decision.phase == Phase::Ended && record.role() != LinkRole::Seeding {
+    let (spec, grant) = (&record.half, facts.grant_for(&record.half));
+    if spec.decision.phase == Phase::Ended && record.role() != LinkRole::Seeding {
         return Err((
             Reason::LinkDeleted,
-            "the link is deleted. To let this copy take writes, delete this LocalDatabaseLink and confirm the promotion"
+            "the link is deleted. To make this copy writable, delete this LocalDatabaseLink and confirm the promotion"
                 .to_owned(),
         ));
     }
-    facts.check_grant(half)?;
-    if half.decision != facts.half.spec.decision {
-        let (told, kept) = (facts.half.spec.decision.epoch, half.decision.epoch);
+    facts.check_grant(spec)?;
+    if spec.decision != facts.half.spec.decision {
+        let (received, recorded) = (facts.half.spec.decision.epoch, spec.decision.epoch);
         return Err((
             Reason::EpochMismatch,
             format!(
-                "epoch {told} of its LocalDatabaseLink does not follow from epoch {kept}, which it keeps"
+                "epoch {received} of the LocalDatabaseLink cannot replace the recorded epoch {recorded}, which stays in effect"
             ),
         ));
     }
-    if let Some(why) =
+    if let Some(message) =
         grant.and_then(|it| link_endpoint::why_not(it.endpoint.as_ref()?, &end.policy))
     {
-        return Err((Reason::InvalidEndpoint, format!("its LinkGrant, {why}")));
+        return Err((
+            Reason::InvalidEndpoint,
+            format!("invalid LinkGrant: {message}"),
+        ));
     }
     let worker = end
-        .offer(half)?
+        .supported_mechanism(spec)?
         .worker
         .as_ref()
         .filter(|_| grant.is_some_and(|it| it.receive));
@@ -146,35 +155,36 @@ fn check_spec(facts: &Facts<'_>, end: &End, record: &LinkRecord) -> Result<(), R
         return Err((
             Reason::WorkerMissing,
             format!(
-                "set spec.components[{worker}].members of the Database to 1: that member copies"
+                "set spec.components[{worker}].members of the Database to 1: that member performs the replication"
             ),
         ));
     }
-    if let Some(why) = end.unfit {
-        return Err((Reason::DatabaseNotReady, why.to_owned()));
+    if let Some(message) = end.unfit {
+        return Err((Reason::DatabaseNotReady, message.to_owned()));
     }
     if record.door.is_some() && end.addresses.is_empty() {
         return Err((
             Reason::EndpointPending,
-            "its endpoint has no address yet; if this lasts, see the events of its Services"
+            "the replication endpoint has no address yet; if this persists, check the events of its Services"
                 .to_owned(),
         ));
     }
     Ok(())
 }
 
-/// What members say, if all are as they should be.
+/// Checks that all members are ready in their role, and returns the `Applied` message.
 fn check_members(end: &End, record: &LinkRecord) -> Result<String, Refusal> {
     let (link, role) = (&record.view.link, record.role());
-    let words = |it: &Member| {
+    let detail_of = |it: &Member| {
         Some(format!(
             ": {}",
             it.report.as_ref()?.output.message.as_ref()?
         ))
     };
-    let of_flow = worst(end, link).and_then(|it| Some(format!(": {}", it.message.as_ref()?)));
-    let any_words = of_flow
-        .or_else(|| end.members.iter().find_map(words))
+    let replication_detail =
+        worst_output(end, link).and_then(|it| Some(format!(": {}", it.message.as_ref()?)));
+    let detail = replication_detail
+        .or_else(|| end.members.iter().find_map(detail_of))
         .unwrap_or_default();
     if let Some(seed) = record
         .view
@@ -185,39 +195,42 @@ fn check_members(end: &End, record: &LinkRecord) -> Result<String, Refusal> {
         return Err((
             Reason::Seeding,
             match &seed.member {
-                Some(member) => format!("{member} copies the peer's data{any_words}"),
+                Some(member) => format!("{member} is copying the peer's data{detail}"),
                 None => format!(
-                    "all members stop, to start as guests; if {} is lost, make the Database anew{any_words}",
-                    end.unseeded(seed).map_or("one", |it| &it.name)
+                    "all members are restarting to join the peer's cluster; if {} is lost, recreate the Database{detail}",
+                    end.unseeded(seed).map_or("a member", |it| &it.name)
                 ),
             },
         ));
     }
-    if let Some(late) = end
+    if let Some(unready) = end
         .members
         .iter()
-        .find(|it| it.answer(link).is_none() || !it.is_ready)
+        .find(|it| it.output_for(link).is_none() || !it.is_ready)
     {
-        let said = words(late).unwrap_or_default();
+        let member_detail = detail_of(unready).unwrap_or_default();
         return Err((
             Reason::MembersNotReady,
-            format!("{} is not yet ready as {role:?}{said}", late.name),
+            format!(
+                "{} is not yet ready as {role:?}{member_detail}",
+                unready.name
+            ),
         ));
     }
     if !record.has_joined && record.half.is_seeded() {
-        return match end.says(link, |it| it.empty) {
-            Some(true) => Ok("it is empty".to_owned()),
+        return match end.combined_flag(link, |it| it.empty) {
+            Some(true) => Ok("the Database is empty".to_owned()),
             Some(false) => Err((
                 Reason::NotEmpty,
                 format!(
-                    "a link replaces no data that clients have made; use a new Database, with new volumes{any_words}"
+                    "a link does not overwrite client data; use a new Database with new volumes{detail}"
                 ),
             )),
             None => Err((
                 Reason::MembersNotReady,
-                format!("no member has said that it is empty{any_words}"),
+                format!("no member has reported whether the Database is empty{detail}"),
             )),
         };
     }
-    Ok(format!("it is {role:?}{any_words}"))
+    Ok(format!("the link role is {role:?}{detail}"))
 }

@@ -1,4 +1,4 @@
-//! What becomes of a record, in every family.
+//! Link record transitions that are common to all topologies.
 
 use backlot_api::link::{Family, LinkRole, Phase};
 use jiff::Timestamp;
@@ -7,7 +7,7 @@ use super::facts::{End, Facts};
 use super::{joint, mirror};
 use crate::records::link_record::LinkRecord;
 
-/// The record one step on.
+/// Returns the record advanced by one step.
 pub(super) fn advance(facts: &Facts<'_>, end: &End, stored: &LinkRecord) -> LinkRecord {
     let mut next = stored.clone();
     accept(facts, &mut next);
@@ -17,7 +17,7 @@ pub(super) fn advance(facts: &Facts<'_>, end: &End, stored: &LinkRecord) -> Link
     }
 }
 
-/// The record after a person has deleted the half at this time.
+/// Returns the next record after the LocalDatabaseLink was deleted at time `at`.
 pub(super) fn release(facts: &Facts<'_>, end: &End, at: Timestamp) -> LinkRecord {
     let may_seed = |record: &LinkRecord| {
         let seed = record
@@ -29,20 +29,22 @@ pub(super) fn release(facts: &Facts<'_>, end: &End, at: Timestamp) -> LinkRecord
             .members
             .iter()
             .filter(|it| seed.is_some_and(|seed| seed.is_for(&it.name)));
-        seeders
-            .any(|it| record.role() == LinkRole::Seeding || it.answer(&record.view.link).is_none())
+        seeders.any(|it| {
+            record.role() == LinkRole::Seeding || it.output_for(&record.view.link).is_none()
+        })
     };
     match end.record.clone() {
         Some(done) if done.is_over() && done.view.serial >= at.as_millisecond().unsigned_abs() => {
             done
         }
-        // The seed of a stretch needs no peer, and is seen through.
+        // Seeding a Stretch target does not need the peer, so it runs to completion.
         Some(record)
             if record.half.topology == Family::Stretch && record.role() == LinkRole::Seeding =>
         {
             joint::advance(facts, end, record)
         }
-        // A seed that ends later would replace what clients have written by then.
+        // Stop the seed first. If it finished after the promotion, it would overwrite client
+        // writes.
         Some(mut record) if may_seed(&record) => {
             record.view.link.role = LinkRole::Fenced;
             record
@@ -51,24 +53,30 @@ pub(super) fn release(facts: &Facts<'_>, end: &End, at: Timestamp) -> LinkRecord
     }
 }
 
-/// Takes from the half what may change, unless it is old. The peer's first identity is pinned.
+/// Copies the mutable fields of the LocalDatabaseLink to the record, unless the decision is stale.
+/// Pins the first identity of the peer.
 fn accept(facts: &Facts<'_>, record: &mut LinkRecord) {
-    let (told, kept) = (&facts.half.spec, &mut record.half);
+    let (received, recorded) = (&facts.half.spec, &mut record.half);
     let Some(keys) = &mut record.keys else { return };
-    let is_current = told.decision == kept.decision || told.decision.epoch > kept.decision.epoch;
-    if told.link_uid == kept.link_uid && is_current && kept.decision.phase != Phase::Ended {
-        if let Some(peer) = told
+    let is_current =
+        received.decision == recorded.decision || received.decision.epoch > recorded.decision.epoch;
+    if received.link_uid == recorded.link_uid
+        && is_current
+        && recorded.decision.phase != Phase::Ended
+    {
+        if let Some(peer) = received
             .peer_identity
             .as_ref()
             .filter(|_| record.view.peer.is_empty())
             && keys.agree(&peer.public_key).is_some()
         {
             record.view.peer.clone_from(&peer.cluster_uid);
-            kept.peer_identity = Some(peer.clone());
+            recorded.peer_identity = Some(peer.clone());
         }
-        if !record.view.peer.is_empty() || told.decision.phase == Phase::Ended {
-            (kept.decision, kept.token) = (told.decision.clone(), told.token.clone());
-            kept.peer_addresses.clone_from(&told.peer_addresses);
+        if !record.view.peer.is_empty() || received.decision.phase == Phase::Ended {
+            (recorded.decision, recorded.token) =
+                (received.decision.clone(), received.token.clone());
+            recorded.peer_addresses.clone_from(&received.peer_addresses);
         }
     }
     if keys.renew(facts.now) || record.view.trusted.is_empty() {

@@ -1,6 +1,7 @@
 //! Inherited labels and annotations.
 //!
-//! Each object records what it inherited, so that entries can be removed without touching those of other tools.
+//! Each object records what it inherited, so that entries can be removed without touching those of
+//! other tools.
 
 use std::collections::BTreeMap;
 
@@ -30,7 +31,8 @@ pub(crate) fn is_managed_key(key: &str) -> bool {
 }
 
 impl Platform {
-    /// Adds inherited metadata to a new object. Only the accepted spec of `database` is used, never a refused one.
+    /// Adds inherited metadata to a new object. Only the accepted spec of `database` is used, never
+    /// a refused one.
     pub fn add_metadata(&self, object: &mut ObjectMeta, kind: &str, database: Option<&Database>) {
         let accepted = database.and_then(|it| it.status.as_ref()?.accepted_spec.as_ref());
         let own = accepted.map(|spec| spec.inherited_metadata.clone());
@@ -49,7 +51,8 @@ impl Platform {
         }
     }
 
-    /// What an object of this kind inherits. The Database's `own` entries override the installation's.
+    /// What an object of this kind inherits. The Database's `own` entries override the
+    /// installation's.
     pub(crate) fn metadata(&self, kind: &str, own: &InheritedMetadata) -> Metadata {
         let mut metadata = self.inherited_metadata.for_kind(kind);
         if kind == "Pod" {
@@ -86,9 +89,9 @@ pub fn last_inherited(object: &ObjectMeta) -> Metadata {
         .unwrap_or_default()
 }
 
-/// The merge patch that makes an object inherit exactly `wanted`; `None` if it already does.
-pub(crate) fn metadata_patch(object: &ObjectMeta, wanted: Metadata) -> Option<Value> {
-    let changes = Changes::new(object, wanted);
+/// The merge patch that makes an object inherit exactly `desired`; `None` if it already does.
+pub(crate) fn metadata_patch(object: &ObjectMeta, desired: Metadata) -> Option<Value> {
+    let changes = Changes::new(object, desired);
     let is_current = changes.labels.is_empty() && changes.annotations.is_empty();
     (!is_current).then(|| json!({"metadata": changes}))
 }
@@ -105,23 +108,24 @@ struct Changes {
 }
 
 impl Changes {
-    fn new(object: &ObjectMeta, mut wanted: Metadata) -> Self {
+    fn new(object: &ObjectMeta, mut desired: Metadata) -> Self {
         let mut previous = last_inherited(object);
-        // The annotations that expose a Service are reconciled with the Service, and take precedence.
+        // The annotations that expose a Service are reconciled with the Service, and take
+        // precedence.
         let exposed = annotation(object, labels::EXPOSED);
         for key in exposed.into_iter().flat_map(|keys| keys.split(',')) {
             previous.annotations.remove(key);
-            wanted.annotations.remove(key);
+            desired.annotations.remove(key);
         }
         let mut changes = Self {
-            labels: diff(object.labels.as_ref(), &previous.labels, &wanted.labels),
+            labels: diff(object.labels.as_ref(), &previous.labels, &desired.labels),
             annotations: diff(
                 object.annotations.as_ref(),
                 &previous.annotations,
-                &wanted.annotations,
+                &desired.annotations,
             ),
         };
-        let record = (!wanted.is_empty()).then(|| json!(wanted).to_string());
+        let record = (!desired.is_empty()).then(|| json!(desired).to_string());
         if annotation(object, labels::INHERITED) != record.as_ref() {
             changes
                 .annotations
@@ -134,13 +138,13 @@ impl Changes {
 fn diff(
     live: Option<&BTreeMap<String, String>>,
     previous: &BTreeMap<String, String>,
-    wanted: &BTreeMap<String, String>,
+    desired: &BTreeMap<String, String>,
 ) -> BTreeMap<String, Option<String>> {
     previous
         .keys()
-        .chain(wanted.keys())
+        .chain(desired.keys())
         .filter(|key| !is_managed_key(key))
-        .filter(|key| live.and_then(|live| live.get(*key)) != wanted.get(*key))
-        .map(|key| (key.clone(), wanted.get(key).cloned()))
+        .filter(|key| live.and_then(|live| live.get(*key)) != desired.get(*key))
+        .map(|key| (key.clone(), desired.get(key).cloned()))
         .collect()
 }

@@ -1,6 +1,7 @@
 //! Installation-wide settings that adapt Backlot to the policies of a cluster (ADR 31).
 //!
-//! Invariant: these settings are not part of a revision, so changing them restarts no running member.
+//! Invariant: these settings are not part of a revision, so changing them restarts no running
+//! member.
 
 mod metadata;
 mod pod;

@@ -1,7 +1,8 @@
 //! Pod defaults, and the function that completes every pod.
 //!
-//! Invariant: only [`Platform::complete_pod`] sets security contexts. A pod built without it is rejected by the chart's
-//! admission policy and by Pod Security `restricted`, so a new kind of pod cannot miss the defaults unnoticed.
+//! Invariant: only [`Platform::complete_pod`] sets security contexts. A pod built without it is
+//! rejected by the chart's admission policy and by Pod Security `restricted`, so a new kind of pod
+//! cannot miss the defaults unnoticed.
 
 use std::collections::BTreeMap;
 
@@ -44,7 +45,8 @@ struct Resources {
     limits: BTreeMap<String, Value>,
 }
 
-/// Without a request, a member has the lowest CPU weight on its node, and its own backup can starve it.
+/// Without a request, a member has the lowest CPU weight on its node, and its own backup can starve
+/// it.
 const MEMBER_CPU_REQUEST: &str = "50m";
 
 /// What a pod is for, which determines the defaults it receives.
@@ -55,7 +57,7 @@ pub(crate) enum Workload {
         /// False if the default node selector would separate the member from its volumes.
         use_default_nodes: bool,
     },
-    /// An inspection, mover, mask or shell.
+    /// An inspection, mover, masking or shell pod.
     Auxiliary,
 }
 
@@ -110,7 +112,7 @@ impl Platform {
         pod.annotations().get(POD_DEFAULTS) == self.pod_hash(pull_secrets).as_ref()
     }
 
-    /// `None` if nothing is configured.
+    /// Hashes the pod defaults and pull Secrets. Returns `None` if neither is configured.
     fn pod_hash(&self, pull_secrets: &[String]) -> Option<String> {
         let secrets = union(pull_secrets, &self.image_pull_secrets);
         if secrets.is_empty() && self.pod_defaults == PodDefaults::default() {
@@ -182,8 +184,8 @@ impl PodDefaults {
 }
 
 impl Resources {
-    /// Replaces request and limit of each named resource together, so that a built-in value never contradicts a
-    /// configured one.
+    /// Replaces request and limit of each named resource together, so that a built-in value never
+    /// contradicts a configured one.
     fn apply(&self, resources: &mut Value, workload: Workload) {
         for name in self.requests.keys().chain(self.limits.keys()) {
             let is_member = workload != Workload::Auxiliary;

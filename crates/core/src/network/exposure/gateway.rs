@@ -1,6 +1,7 @@
-//! The `TLSRoute`s of a Database: one for each Service that says so.
+//! The `TLSRoute`s of a Database: one for each Service with the Gateway annotation.
 //!
-//! Invariant: a Service says so before its route is made and until that is gone, so none is left behind, whatever becomes of the installation's values.
+//! Invariant: the annotation is set before the route is created and removed after the route is
+//! deleted. No route is therefore orphaned, even if the chart values change.
 
 use backlot_api::labels::GATEWAY;
 use backlot_api::tls_route::TlsRoute;
@@ -15,8 +16,9 @@ pub(super) fn is_routed(service: &Service) -> bool {
     annotation(service, GATEWAY).is_some()
 }
 
-/// What a Service says of its route: another Gateway or domain is another way in.
-pub(super) fn mark(policy: &ExposurePolicy) -> String {
+/// Value of a Service's Gateway annotation. It changes with the Gateway and the domain, because
+/// either change produces a different external endpoint.
+pub(super) fn annotation_value(policy: &ExposurePolicy) -> String {
     let Gateway {
         namespace,
         name,
@@ -28,17 +30,18 @@ pub(super) fn mark(policy: &ExposurePolicy) -> String {
 fn removal(route: &TlsRoute) -> Write {
     Write::Delete {
         target: Target::of(Kind::TlsRoute, route),
-        why: "the Gateway is to lead there no more",
+        why: "the Service is no longer exposed through the Gateway",
     }
 }
 
-/// Removes routes of which no Service knows: one may have been made just as its Service gave it up.
-pub(super) fn strays(snapshot: &Snapshot) -> impl Iterator<Item = Write> {
+/// Deletes routes without an annotated Service. A route can be orphaned if its creation races with
+/// the removal of the annotation.
+pub(super) fn orphans(snapshot: &Snapshot) -> impl Iterator<Item = Write> {
     let objects = &snapshot.objects;
     let routes = objects.tls_routes.iter().flatten();
-    let strays =
+    let orphans =
         routes.filter(|it| !named(&objects.services, &it.name_any()).is_some_and(is_routed));
-    strays.map(|it| removal(it))
+    orphans.map(|it| removal(it))
 }
 
 /// The route of this name, if routes are known.
@@ -46,8 +49,8 @@ fn live<'a>(snapshot: &'a Snapshot, name: &str) -> Option<&'a TlsRoute> {
     named(snapshot.objects.tls_routes.as_ref()?, name)
 }
 
-/// The write that a route needs, if any.
-pub(super) fn keep(snapshot: &Snapshot, route: Object) -> Option<Write> {
+/// Returns the write that creates or updates a route, if one is required.
+pub(super) fn reconcile(snapshot: &Snapshot, route: Object) -> Option<Write> {
     snapshot.objects.tls_routes.as_ref()?;
     named(&snapshot.objects.services, &route.name).filter(|it| is_routed(it))?;
     let Some(live) = live(snapshot, &route.name) else {
@@ -57,7 +60,7 @@ pub(super) fn keep(snapshot: &Snapshot, route: Object) -> Option<Write> {
     (!build::covers(&live, &route.body)).then(|| Write::Apply(route.at(&live)))
 }
 
-/// For a Service that is to have no route: `then`, once it has none.
+/// Deletes the route of a Service first, and returns the write `then` only once the route is gone.
 pub(super) fn after_removal(
     snapshot: &Snapshot,
     service: &Service,
@@ -70,24 +73,24 @@ pub(super) fn after_removal(
     live(snapshot, &service.name_any()).map(removal).or(then)
 }
 
-/// Why the Gateway does not lead to the Service with this name, as far as it says.
+/// Explains, from the route's status, why the Gateway does not route to the Service `name`.
 pub(super) fn unreachable(snapshot: &Snapshot, name: &str) -> Option<String> {
     let Some(route) = live(snapshot, name) else {
         return Some(format!(
-            "TLSRoute {name} is not there yet. If this lasts: it needs the Gateway API 1.5 or later"
+            "TLSRoute {name} does not exist yet. If this persists, check that Gateway API 1.5 or later is installed"
         ));
     };
     let parents = route.status.iter().flat_map(|it| &it.parents);
-    let said = parents.flat_map(|it| &it.conditions);
-    let said = said.filter(|it| it.observed_generation == route.metadata.generation);
+    let conditions = parents.flat_map(|it| &it.conditions);
+    let conditions = conditions.filter(|it| it.observed_generation == route.metadata.generation);
     ["Accepted", "ResolvedRefs"].into_iter().find_map(|kind| {
-        match said.clone().find(|it| it.type_ == kind) {
+        match conditions.clone().find(|it| it.type_ == kind) {
             Some(it) if it.status == "True" => None,
             Some(it) => Some(format!(
-                "the Gateway refuses TLSRoute {name}: {} {}",
+                "the Gateway rejected TLSRoute {name}: {} {}",
                 it.reason, it.message
             )),
-            None => Some(format!("the Gateway has not taken TLSRoute {name} yet")),
+            None => Some(format!("the Gateway has not accepted TLSRoute {name} yet")),
         }
     })
 }

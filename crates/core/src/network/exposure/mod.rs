@@ -1,7 +1,9 @@
-//! Services, and the way through them from outside Kubernetes (docs/exposure.md, ADR 22). The Database's own Service is exposed,
-//! so that a failover reaches clients outside by the same write as those inside. DNS records are external-dns's.
+//! Services and external access to them (docs/exposure.md, ADR 22). The Database's main Service is
+//! exposed, so that one write redirects both internal and external clients after a failover.
+//! external-dns manages the DNS records.
 //!
-//! Invariant: nothing is opened before the mode of TLS is in force, and nothing leads to members before a restore is over.
+//! Invariant: no Service is exposed before the TLS mode is applied, and no client traffic reaches
+//! members before a restore has finished.
 
 mod gateway;
 mod services;
@@ -24,31 +26,31 @@ pub(crate) use services::{close_what_is_forbidden, services};
 
 type Member<'a> = (&'a GroupStatus, &'a MemberRecord);
 
-fn bound<'a>(wanted: &Wanted, groups: &'a [GroupStatus]) -> Vec<Member<'a>> {
+fn client_members<'a>(desired: &Wanted, groups: &'a [GroupStatus]) -> Vec<Member<'a>> {
     let groups = groups
         .iter()
-        .filter(|it| it.component == wanted.manifest.bound_component());
+        .filter(|it| it.component == desired.manifest.bound_component());
     let members = groups.flat_map(|group| group.members.iter().map(move |member| (group, member)));
     members
         .filter(|(_, it)| it.state != MemberState::Left)
         .collect()
 }
 
-fn service_name(wanted: &Wanted, member: Option<&str>) -> String {
-    member.map_or_else(|| names::service(&wanted.name), names::member_service)
+fn service_name(desired: &Wanted, member: Option<&str>) -> String {
+    member.map_or_else(|| names::service(&desired.name), names::member_service)
 }
 
 /// The Service of a member, or of the Database, if it is exposed.
 fn exposed<'a>(
     snapshot: &'a Snapshot,
-    wanted: &Wanted,
+    desired: &Wanted,
     member: Option<&str>,
 ) -> Option<&'a Service> {
-    named(&snapshot.objects.services, &service_name(wanted, member))
+    named(&snapshot.objects.services, &service_name(desired, member))
         .filter(|it| annotation(*it, EXPOSED).is_some())
 }
 
-/// How a Service that is exposed is so.
+/// The exposure type of an exposed Service.
 fn kind_of(service: &Service) -> ExposureType {
     match service.spec.as_ref().and_then(|it| it.type_.as_deref()) {
         Some("LoadBalancer") => ExposureType::LoadBalancer,
@@ -58,33 +60,35 @@ fn kind_of(service: &Service) -> ExposureType {
     }
 }
 
-/// What is to be open now. What is open stays so while the mode of TLS changes; `validate` lets it get no wider meanwhile.
-fn open<'a>(snapshot: &Snapshot, wanted: &'a Wanted) -> Option<&'a WantedExposure> {
-    let is_in_force = wanted
+/// The exposure to apply now. An exposed Database stays exposed while its TLS mode changes;
+/// validation prevents widening the exposure during that time.
+fn active_exposure<'a>(snapshot: &Snapshot, desired: &'a Wanted) -> Option<&'a WantedExposure> {
+    let is_in_force = desired
         .tls
         .as_ref()
         .is_none_or(|it| tls::is_in_force(snapshot, it));
-    wanted
+    desired
         .exposure
         .as_ref()
-        .filter(|_| is_in_force || exposed(snapshot, wanted, None).is_some())
+        .filter(|_| is_in_force || exposed(snapshot, desired, None).is_some())
 }
 
-/// The engine's port for clients outside.
-fn outer_port(wanted: &Wanted) -> Option<&Port> {
-    let advertised = wanted.manifest.advertised_port();
-    advertised.or_else(|| wanted.bound_port())
+/// The engine's port for external clients.
+fn external_port(desired: &Wanted) -> Option<&Port> {
+    let advertised = desired.manifest.advertised_port();
+    advertised.or_else(|| desired.bound_port())
 }
 
-/// Host and port at which clients outside reach a member, or the Database. That of a node is known when Kubernetes has chosen it.
-fn address(snapshot: &Snapshot, wanted: &Wanted, member: Option<&str>) -> Option<(String, u16)> {
-    let exposure = wanted.exposure.as_ref()?;
-    let own = outer_port(wanted)?;
+/// The external host and port of a member or of the Database. A node port is unknown until
+/// Kubernetes has allocated it.
+fn address(snapshot: &Snapshot, desired: &Wanted, member: Option<&str>) -> Option<(String, u16)> {
+    let exposure = desired.exposure.as_ref()?;
+    let own = external_port(desired)?;
     let port = match exposure.kind {
         ExposureType::LoadBalancer | ExposureType::PodAddress => own.port,
         ExposureType::TLSRoute => snapshot.operator.exposure.gateway.port,
         ExposureType::NodePort => {
-            let mut ports = exposed(snapshot, wanted, member)?
+            let mut ports = exposed(snapshot, desired, member)?
                 .spec
                 .as_ref()?
                 .ports
@@ -100,35 +104,35 @@ fn address(snapshot: &Snapshot, wanted: &Wanted, member: Option<&str>) -> Option
     Some((exposure.host_of(member), port))
 }
 
-/// What a member's engine is to tell clients outside, if it tells them anything.
+/// The address that a member advertises to external clients, if its engine advertises addresses.
 pub(crate) fn advertised(
     snapshot: &Snapshot,
-    wanted: &Wanted,
+    desired: &Wanted,
     group: &GroupStatus,
     member: &str,
 ) -> Option<String> {
-    wanted
+    desired
         .manifest
         .advertised_port()
-        .filter(|_| group.component == wanted.manifest.bound_component())?;
-    address(snapshot, wanted, Some(member)).map(|(host, port)| format!("{host}:{port}"))
+        .filter(|_| group.component == desired.manifest.bound_component())?;
+    address(snapshot, desired, Some(member)).map(|(host, port)| format!("{host}:{port}"))
 }
 
-/// Where bindings lead: inside, and outside while that is open.
+/// The addresses for binding Secrets: internal and, while the Database is exposed, external.
 pub(crate) fn addresses(
     snapshot: &Snapshot,
-    wanted: &Wanted,
+    desired: &Wanted,
     groups: &[GroupStatus],
 ) -> Option<(Addresses, Option<Addresses>)> {
-    let members: Vec<_> = bound(wanted, groups)
+    let members: Vec<_> = client_members(desired, groups)
         .iter()
         .map(|(_, it)| &*it.name)
         .collect();
-    let outside = open(snapshot, wanted).and_then(|exposure| {
-        let host = address(snapshot, wanted, None)?;
+    let outside = active_exposure(snapshot, desired).and_then(|exposure| {
+        let host = address(snapshot, desired, None)?;
         let members = members.iter().filter(|_| exposure.per_member);
         let mut members: Vec<_> = members
-            .filter_map(|it| address(snapshot, wanted, Some(it)))
+            .filter_map(|it| address(snapshot, desired, Some(it)))
             .collect();
         if members.is_empty() {
             members.push(host.clone());
@@ -136,36 +140,37 @@ pub(crate) fn addresses(
         Some(Addresses { host, members })
     });
     Some((
-        Addresses::inside(wanted, &members, &snapshot.operator.cluster_domain)?,
+        Addresses::inside(desired, &members, &snapshot.operator.cluster_domain)?,
         outside,
     ))
 }
 
-/// How far the way in is.
+/// The readiness of external access.
 #[derive(Default)]
 pub(crate) struct Verdict {
-    /// `host:port`, once members were seen to serve it. It stays while one more gets its load balancer.
+    /// `host:port`, once members have confirmed that they serve it. The address stays set while an
+    /// added member waits for its load balancer.
     pub(crate) address: Option<String>,
-    /// What is missing.
+    /// What external access is still waiting for.
     pub(crate) awaited: Option<String>,
 }
 
-/// Judges the way in; there is nothing to say where none is wanted.
-pub(crate) fn verdict(snapshot: &Snapshot, wanted: &Wanted, groups: &[GroupStatus]) -> Verdict {
-    let Some(exposure) = &wanted.exposure else {
+/// Evaluates external access. The result is empty if the Database has no desired exposure.
+pub(crate) fn verdict(snapshot: &Snapshot, desired: &Wanted, groups: &[GroupStatus]) -> Verdict {
+    let Some(exposure) = &desired.exposure else {
         return Verdict::default();
     };
-    let unreachable = |member| unreachable(snapshot, wanted, exposure, member);
-    let whole = address(snapshot, wanted, None).filter(|_| unreachable(None).is_none());
-    let whole = whole.map(|(host, port)| format!("{host}:{port}"));
-    let told = snapshot
+    let unreachable = |member| unreachable(snapshot, desired, exposure, member);
+    let main_address = address(snapshot, desired, None).filter(|_| unreachable(None).is_none());
+    let main_address = main_address.map(|(host, port)| format!("{host}:{port}"));
+    let published = snapshot
         .database
         .status
         .as_ref()
         .and_then(|it| it.external_address.as_ref());
-    // Later certificates have the name, too.
-    let was_served = told.is_some() && told == whole.as_ref();
-    let members = bound(wanted, groups);
+    // Once the host name was served, all later certificates include it.
+    let was_served = published.is_some() && published == main_address.as_ref();
+    let members = client_members(desired, groups);
     let own = members
         .iter()
         .filter(|_| exposure.per_member)
@@ -179,27 +184,27 @@ pub(crate) fn verdict(snapshot: &Snapshot, wanted: &Wanted, groups: &[GroupStatu
             members.find_map(|member| {
                 unconfirmed(
                     snapshot,
-                    wanted,
+                    desired,
                     *member,
                     Some(&exposure.host).filter(|_| !was_served),
                 )
             })
         });
     Verdict {
-        address: whole.filter(|_| was_served || awaited.is_none()),
+        address: main_address.filter(|_| was_served || awaited.is_none()),
         awaited,
     }
 }
 
 fn unreachable(
     snapshot: &Snapshot,
-    wanted: &Wanted,
+    desired: &Wanted,
     exposure: &WantedExposure,
     member: Option<&str>,
 ) -> Option<String> {
-    let name = service_name(wanted, member);
+    let name = service_name(desired, member);
     let Some(service) =
-        exposed(snapshot, wanted, member).filter(|_| address(snapshot, wanted, member).is_some())
+        exposed(snapshot, desired, member).filter(|_| address(snapshot, desired, member).is_some())
     else {
         return Some(format!("Service {name} is not exposed yet"));
     };
@@ -207,7 +212,7 @@ fn unreachable(
     let ranges = spec.and_then(|it| it.load_balancer_source_ranges.as_deref());
     if kind_of(service) != kind || ranges.unwrap_or_default() != exposure.source_ranges {
         return Some(format!(
-            "Service {name} still has another type or other source ranges"
+            "Service {name} does not have the desired type and source ranges yet"
         ));
     }
     if kind == ExposureType::TLSRoute {
@@ -218,13 +223,14 @@ fn unreachable(
         .as_ref()
         .and_then(|it| it.load_balancer.as_ref()?.ingress.as_ref());
     (kind == ExposureType::LoadBalancer && balancer.is_none_or(Vec::is_empty))
-        .then(|| format!("Service {name} waits for its load balancer. If this lasts, see its events: the cluster may have none to give"))
+        .then(|| format!("Service {name} is waiting for its load balancer. If this persists, check its events: the Kubernetes cluster may be unable to provision one"))
 }
 
-/// What a member has not said yet: that it tells clients its address, and serves a certificate with a `new` name.
+/// Describes what a member has yet to confirm: that it advertises its external address, and that it
+/// serves a certificate for the `new` host name.
 fn unconfirmed(
     snapshot: &Snapshot,
-    wanted: &Wanted,
+    desired: &Wanted,
     (group, member): Member<'_>,
     new: Option<&String>,
 ) -> Option<String> {
@@ -232,7 +238,7 @@ fn unconfirmed(
         &member.name,
         cluster::member_status(snapshot, member).map(|it| &it.config),
     );
-    let stage = wanted
+    let stage = desired
         .tls
         .as_ref()
         .map(|it| it.stage)
@@ -247,7 +253,7 @@ fn unconfirmed(
             ));
         }
     }
-    let own = advertised(snapshot, wanted, group, name)?;
+    let own = advertised(snapshot, desired, group, name)?;
     (config.and_then(|it| it.advertised.as_ref()) != Some(&own))
-        .then(|| format!("{name} tells clients of {own} from its next start on"))
+        .then(|| format!("{name} will advertise {own} after its next restart"))
 }

@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::Service;
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
-use super::{Member, bound, gateway, kind_of, open, outer_port};
+use super::{Member, active_exposure, client_members, external_port, gateway, kind_of};
 use crate::model::snapshot::{Snapshot, annotation, label, named};
 use crate::model::{names, pods};
 use crate::network::link_endpoint;
@@ -18,44 +18,48 @@ use crate::planning::plan::{Plan, Target, Write};
 use crate::records::link_record::LinkRecord;
 use crate::records::{origin, staging};
 
-/// Seconds that a resolver may keep the address of a pod.
+/// DNS TTL in seconds for records that point to pod addresses.
 const POD_TTL: &str = "5";
 
-/// Plans all of them. Amid a restore they lead nowhere, and keep their load balancers and ports.
+/// Plans all Services and `TLSRoute`s. During a restore, client Services have no endpoints but keep
+/// their load balancers and ports.
 pub(crate) fn services(
     snapshot: &Snapshot,
-    wanted: &Wanted,
+    desired: &Wanted,
     groups: &[GroupStatus],
     plan: &mut Plan,
 ) {
-    let lets_in = !origin::is_closed(&snapshot.database, &wanted.manifest);
+    let admits_clients = !origin::is_closed(&snapshot.database, &desired.manifest);
     let has_staging = staging::is_announced(&snapshot.database);
-    let (mut all, mut routes) = (build::services(wanted, lets_in, has_staging), vec![]);
-    if let Some(exposure) = open(snapshot, wanted) {
-        let port = outer_port(wanted).filter(|_| exposure.kind == ExposureType::TLSRoute);
+    let (mut all, mut routes) = (
+        build::services(desired, admits_clients, has_staging),
+        vec![],
+    );
+    if let Some(exposure) = active_exposure(snapshot, desired) {
+        let port = external_port(desired).filter(|_| exposure.kind == ExposureType::TLSRoute);
         let mut route = |service: &str, member| {
             let (gateway, host) = (
                 &snapshot.operator.exposure.gateway,
                 exposure.host_of(member),
             );
             routes.extend(
-                port.map(|it| build::tls_route(wanted, gateway, (service, it.port), &host)),
+                port.map(|it| build::tls_route(desired, gateway, (service, it.port), &host)),
             );
         };
-        let members = bound(wanted, groups);
-        let mut serving = serving(snapshot, wanted, &members);
-        serving.retain(|_| lets_in);
+        let members = client_members(desired, groups);
+        let mut serving = serving(snapshot, desired, &members);
+        serving.retain(|_| admits_clients);
         for service in all
             .iter_mut()
-            .filter(|it| it.name == names::service(&wanted.name))
+            .filter(|it| it.name == names::service(&desired.name))
         {
             expose(snapshot, service, (exposure, None), &serving);
             route(&service.name, None);
         }
         for (group, member) in members.into_iter().filter(|_| exposure.per_member) {
-            // Before the founding an engine may have no passwords yet.
-            let pod = Some(&*member.name).filter(|_| lets_in && group.bootstrapped);
-            let mut service = build::member_service(wanted, group, member, pod.is_some());
+            // Before bootstrap, an engine may not require passwords yet.
+            let pod = Some(&*member.name).filter(|_| admits_clients && group.bootstrapped);
+            let mut service = build::member_service(desired, group, member, pod.is_some());
             expose(
                 snapshot,
                 &mut service,
@@ -66,58 +70,64 @@ pub(crate) fn services(
             all.push(service);
         }
     }
-    all.extend(door(snapshot, wanted));
-    plan.writes.extend(gateway::strays(snapshot));
-    let unwanted = snapshot
+    all.extend(link_service(snapshot, desired));
+    plan.writes.extend(gateway::orphans(snapshot));
+    let obsolete = snapshot
         .objects
         .services
         .iter()
         .filter(|live| all.iter().all(|it| it.name != live.name_any()));
     plan.writes
-        .extend(unwanted.filter_map(|it| close(snapshot, it)));
+        .extend(obsolete.filter_map(|it| close(snapshot, it)));
     plan.writes.extend(all.into_iter().filter_map(|service| {
         let live = named(&snapshot.objects.services, &service.name);
         match live.filter(|_| routes.iter().all(|it| it.name != service.name)) {
-            Some(live) => gateway::after_removal(snapshot, live, keep(Some(live), service)),
-            None => keep(live, service),
+            Some(live) => gateway::after_removal(snapshot, live, reconcile(Some(live), service)),
+            None => reconcile(live, service),
         }
     }));
     plan.writes.extend(
         routes
             .into_iter()
-            .filter_map(|it| gateway::keep(snapshot, it)),
+            .filter_map(|it| gateway::reconcile(snapshot, it)),
     );
 }
 
-/// The Service for the peer of a link, while that is granted.
-fn door(snapshot: &Snapshot, wanted: &Wanted) -> Option<Object> {
-    let (door, mut service) = (LinkRecord::within(snapshot)?.door?, build::door(wanted));
-    if let Some(exposure) = link_endpoint::exposure(&door, wanted, &snapshot.operator.exposure) {
+/// The Service for the peer of a link, while the link is granted.
+fn link_service(snapshot: &Snapshot, desired: &Wanted) -> Option<Object> {
+    let (endpoint, mut service) = (LinkRecord::within(snapshot)?.door?, build::door(desired));
+    if let Some(exposure) = link_endpoint::exposure(&endpoint, desired, &snapshot.operator.exposure)
+    {
         expose(snapshot, &mut service, (&exposure, None), &[]);
     }
     Some(service)
 }
 
-/// For a Database of which nothing else is changed: no tenant keeps open what the installation has taken away.
+/// Withdraws exposure that the installation no longer allows, for a Database that is otherwise not
+/// reconciled. This prevents a tenant from keeping a forbidden endpoint open.
 pub(crate) fn close_what_is_forbidden(snapshot: &Snapshot) -> Vec<Write> {
     let (services, policy) = (
         snapshot.objects.services.iter(),
         &snapshot.operator.exposure,
     );
-    let is_elsewhere =
-        |it: &Service| annotation(it, GATEWAY).is_some_and(|it| it != gateway::mark(policy));
+    let has_other_gateway = |it: &Service| {
+        annotation(it, GATEWAY).is_some_and(|it| it != gateway::annotation_value(policy))
+    };
     services
         .filter(|it| {
-            !policy.allows(kind_of(it)) || is_elsewhere(it) || is_ungranted_door(snapshot, it)
+            !policy.allows(kind_of(it))
+                || has_other_gateway(it)
+                || is_ungranted_link_service(snapshot, it)
         })
         .filter_map(|it| close(snapshot, it))
-        .chain(gateway::strays(snapshot))
+        .chain(gateway::orphans(snapshot))
         .collect()
 }
 
-/// The write that closes a Service which Backlot has exposed. That of a member has no other use.
+/// Returns the write that withdraws the exposure of a Service. Per-member and link Services have no
+/// other purpose and are deleted.
 fn close(snapshot: &Snapshot, live: &Service) -> Option<Write> {
-    if is_ungranted_door(snapshot, live) {
+    if is_ungranted_link_service(snapshot, live) {
         let target = Target::of(Kind::Service, live);
         return Some(Write::Delete {
             target,
@@ -127,7 +137,7 @@ fn close(snapshot: &Snapshot, live: &Service) -> Option<Write> {
     gateway::after_removal(snapshot, live, withdraw(live))
 }
 
-fn is_ungranted_door(snapshot: &Snapshot, live: &Service) -> bool {
+fn is_ungranted_link_service(snapshot: &Snapshot, live: &Service) -> bool {
     live.name_any() == names::door(&snapshot.database.name_any())
         && live.metadata.deletion_timestamp.is_none()
         && !LinkRecord::is_unreadable(snapshot)
@@ -140,11 +150,11 @@ fn withdraw(live: &Service) -> Option<Write> {
         let target = Target::of(Kind::Service, live);
         return Some(Write::Delete {
             target,
-            why: "the member is not exposed any more",
+            why: "the member is no longer exposed",
         });
     }
     let body = json!({"spec": {"type": "ClusterIP"}});
-    keep(
+    reconcile(
         Some(live),
         Object {
             kind: Kind::Service,
@@ -154,10 +164,10 @@ fn withdraw(live: &Service) -> Option<Write> {
     )
 }
 
-/// The members that the Database's own name leads to.
-fn serving<'a>(snapshot: &'a Snapshot, wanted: &Wanted, members: &[Member<'a>]) -> Vec<&'a str> {
-    if build::has_leader(wanted) {
-        let slice = named(&snapshot.objects.slices, &names::service(&wanted.name));
+/// The members that the Database's main Service routes to.
+fn serving<'a>(snapshot: &'a Snapshot, desired: &Wanted, members: &[Member<'a>]) -> Vec<&'a str> {
+    if build::has_leader(desired) {
+        let slice = named(&snapshot.objects.slices, &names::service(&desired.name));
         let endpoints = slice.into_iter().flat_map(|it| &it.endpoints);
         return endpoints
             .filter_map(|it| it.target_ref.as_ref()?.name.as_deref())
@@ -169,7 +179,7 @@ fn serving<'a>(snapshot: &'a Snapshot, wanted: &Wanted, members: &[Member<'a>]) 
         .collect()
 }
 
-/// Gives a Service its type and its name in DNS; `pods` are whom it leads to.
+/// Sets the type and DNS annotations of a Service. `pods` names the Service's backends.
 fn expose(
     snapshot: &Snapshot,
     service: &mut Object,
@@ -191,7 +201,7 @@ fn expose(
         ExposureType::TLSRoute => {
             // external-dns takes the name from the route.
             dns.clear();
-            annotations.insert(GATEWAY.to_owned(), gateway::mark(policy));
+            annotations.insert(GATEWAY.to_owned(), gateway::annotation_value(policy));
         }
         ExposureType::PodAddress => {
             let pods = pods.iter().filter_map(|it| snapshot.objects.pod(it));
@@ -200,7 +210,8 @@ fn expose(
                 ("target", Vec::from_iter(addresses.clone()).join(",")),
                 ("ttl", POD_TTL.to_owned()),
             ]);
-            // An address that no pod has any more may be a stranger's.
+            // Remove the DNS record, because the former address may be reassigned to an unrelated
+            // pod.
             dns.retain(|_| !addresses.is_empty());
         }
     }
@@ -213,8 +224,9 @@ fn expose(
     service.body["metadata"]["annotations"] = json!(annotations);
 }
 
-/// The write that a Service needs, if any. It takes away what an earlier exposure has left.
-fn keep(live: Option<&Service>, mut service: Object) -> Option<Write> {
+/// Returns the write that creates or updates a Service, if one is required. The write also removes
+/// fields that an earlier exposure set.
+fn reconcile(live: Option<&Service>, mut service: Object) -> Option<Write> {
     let Some(live) = live else {
         return Some(Write::Create(service));
     };
@@ -222,7 +234,7 @@ fn keep(live: Option<&Service>, mut service: Object) -> Option<Write> {
     let keys = earlier
         .into_iter()
         .flat_map(|keys| keys.split(',').chain([EXPOSED]));
-    // Indexing leaves a null where there is nothing, and that removes.
+    // Mutable indexing inserts null for a missing key, and null deletes the key in a merge patch.
     let remove = |place: &mut Value| *place = place.take();
     for key in keys.filter(|key| !key.is_empty()) {
         remove(&mut service.body["metadata"]["annotations"][key]);

@@ -1,5 +1,5 @@
-//! The binding Secret: everything an application needs to connect, by the Service Binding
-//! specification.
+//! The binding Secret, which has an application's connection details in the format of the Service
+//! Binding specification.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ use crate::planning::desired::{Wanted, WantedTls};
 use crate::records::keyring::Keyring;
 use crate::records::link_record::LinkRecord;
 
-/// Who connects by a binding.
+/// The credentials and database name in a binding.
 pub(crate) struct Login {
     pub(crate) username: Option<String>,
     pub(crate) password: Option<String>,
@@ -25,9 +25,9 @@ pub(crate) struct Login {
 }
 
 impl Login {
-    /// The user that the type itself makes, once the cluster's Secret has its password.
-    pub(crate) fn of_type(wanted: &Wanted, secret: &Secret) -> Option<Self> {
-        let binding = &wanted.manifest.binding;
+    /// The default user that the image creates; `None` until the cluster Secret has its password.
+    pub(crate) fn of_type(desired: &Wanted, secret: &Secret) -> Option<Self> {
+        let binding = &desired.manifest.binding;
         let password = match &binding.password_secret {
             None => None,
             Some(name) => {
@@ -43,24 +43,28 @@ impl Login {
     }
 }
 
-/// What the keys for clients outside begin with.
+/// Prefix of the keys for external clients.
 const EXTERNAL: &str = "external-";
 
-/// Where a binding leads: hosts with their ports.
+/// The hosts and ports in a binding.
 pub struct Addresses {
-    /// That for writes.
+    /// The address for writes.
     pub(crate) host: (String, u16),
-    /// Those of members.
+    /// The addresses of individual members.
     pub(crate) members: Vec<(String, u16)>,
 }
 
 impl Addresses {
-    /// Those inside Kubernetes.
-    pub fn inside(wanted: &Wanted, members: &[&str], cluster_domain: &str) -> Option<Self> {
-        let (name, namespace, port) = (&wanted.name, &wanted.namespace, wanted.bound_port()?.port);
+    /// Returns the addresses inside the Kubernetes cluster.
+    pub fn inside(desired: &Wanted, members: &[&str], cluster_domain: &str) -> Option<Self> {
+        let (name, namespace, port) = (
+            &desired.name,
+            &desired.namespace,
+            desired.bound_port()?.port,
+        );
         let dns = |member: &&str| {
             (
-                names::dns(member, &wanted.cluster_name, namespace, cluster_domain),
+                names::dns(member, &desired.cluster_name, namespace, cluster_domain),
                 port,
             )
         };
@@ -74,47 +78,49 @@ impl Addresses {
     }
 }
 
-/// The Database's own binding Secret, once the cluster's Secret has all for it; `None` before.
+/// Builds the Database's binding Secret; `None` until the cluster Secret has all required entries.
 pub fn binding(
-    wanted: &Wanted,
+    desired: &Wanted,
     inside: &Addresses,
     outside: Option<&Addresses>,
     secret: &Secret,
 ) -> Option<Object> {
     let own = (
-        names::binding_secret(&wanted.name),
-        Login::of_type(wanted, secret)?,
+        names::binding_secret(&desired.name),
+        Login::of_type(desired, secret)?,
     );
-    binding_of(wanted, own, (inside, outside), secret)
+    binding_of(desired, own, (inside, outside), secret)
 }
 
-/// A binding Secret with this name, for this user. What is different for clients outside has keys of its own.
+/// Builds the binding Secret `name` for a user. Values that differ for external clients get
+/// separate keys with the prefix `external-`.
 pub(crate) fn binding_of(
-    wanted: &Wanted,
+    desired: &Wanted,
     (name, login): (String, Login),
     (inside, outside): (&Addresses, Option<&Addresses>),
     secret: &Secret,
 ) -> Option<Object> {
-    let mut data = binding_entries(wanted, &login, inside, secret)?;
-    let outside = outside.and_then(|it| binding_entries(wanted, &login, it, secret));
+    let mut data = binding_entries(desired, &login, inside, secret)?;
+    let outside = outside.and_then(|it| binding_entries(desired, &login, it, secret));
     for (key, value) in outside.into_iter().flatten() {
         if key == "port" || data.get(&key) != Some(&value) {
             data.insert(format!("{EXTERNAL}{key}"), value);
         }
     }
-    let mut metadata = meta(wanted);
+    let mut metadata = meta(desired);
     metadata["labels"][backlot_api::labels::EXCLUDE_FROM_BACKUP] = json!("true");
     let body = json!({
         "metadata": metadata,
-        "type": format!("servicebinding.io/{}", wanted.manifest.binding.kind),
+        "type": format!("servicebinding.io/{}", desired.manifest.binding.kind),
         "data": data,
     });
     Some(Object::new(Kind::Secret, name, body))
 }
 
-/// A binding as a patch of `live` that also removes what only one with TLS, or for clients outside, has.
-pub(crate) fn without_leftovers(mut binding: Object, wanted: &Wanted, live: &Value) -> Object {
-    let tls = wanted.manifest.tls.iter();
+/// Turns a binding into a merge patch of `live` that also removes obsolete TLS and external
+/// entries.
+pub(crate) fn without_leftovers(mut binding: Object, desired: &Wanted, live: &Value) -> Object {
+    let tls = desired.manifest.tls.iter();
     let of_tls = tls.flat_map(|it| it.extra.keys().map(String::as_str).chain([AUTHORITIES]));
     let present = live["data"]
         .as_object()
@@ -130,15 +136,15 @@ pub(crate) fn without_leftovers(mut binding: Object, wanted: &Wanted, live: &Val
 
 /// The entries of a binding.
 pub(crate) fn binding_entries(
-    wanted: &Wanted,
+    desired: &Wanted,
     login: &Login,
     addresses: &Addresses,
     secret: &Secret,
 ) -> Option<BTreeMap<String, ByteString>> {
-    let is_encrypted = wanted.tls.as_ref().is_some_and(WantedTls::is_bound);
-    let mut binding = wanted.manifest.binding_with(is_encrypted);
+    let is_encrypted = desired.tls.as_ref().is_some_and(WantedTls::is_bound);
+    let mut binding = desired.manifest.binding_with(is_encrypted);
     let guest_of = LinkRecord::of(Some(secret)).and_then(|it| it.guest_of);
-    if let Some((id, (_, link))) = guest_of.zip(wanted.manifest.link()) {
+    if let Some((id, (_, link))) = guest_of.zip(desired.manifest.link()) {
         let own = link.guest_binding.iter();
         binding
             .extra

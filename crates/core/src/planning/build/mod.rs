@@ -1,5 +1,5 @@
-//! Objects as they should be: pure functions of the wanted state, written the way a person would
-//! write them in YAML.
+//! Builders for Kubernetes objects. Each is a pure function of the desired state, written as a JSON
+//! literal that resembles the YAML manifest.
 
 mod binding;
 mod network_policy;
@@ -56,7 +56,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// How the API server calls it.
+    /// The API resource of this kind.
     pub fn resource(self) -> ApiResource {
         match self {
             Self::Pod => ApiResource::erase::<Pod>(&()),
@@ -72,13 +72,13 @@ impl Kind {
         }
     }
 
-    /// Whether such objects live in namespaces.
+    /// Whether objects of this kind are namespaced.
     pub fn is_namespaced(self) -> bool {
         self != Self::Volume
     }
 }
 
-/// An object as it should be.
+/// The desired state of a Kubernetes object.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Object {
     /// Kind.
@@ -99,16 +99,18 @@ impl Object {
         Self { kind, name, body }
     }
 
-    /// The same as a merge patch of the live object, and of no other state of it: it replaces lists and
-    /// selectors whole.
+    /// Converts the object to a merge patch that is guarded by the UID and resourceVersion of
+    /// `live`. The patch replaces lists and selectors entirely.
     #[must_use]
     pub fn at(mut self, live: &Value) -> Self {
         for key in ["uid", "resourceVersion"] {
             self.body["metadata"][key] = live["metadata"][key].clone();
         }
         for key in SELECTORS {
-            let wanted = self.body["spec"].get(key);
-            if let Some(patch) = wanted.map(|wanted| exactly(&live["spec"][key], wanted)) {
+            let desired = self.body["spec"].get(key);
+            if let Some(patch) =
+                desired.map(|desired| replacement_patch(&live["spec"][key], desired))
+            {
                 self.body["spec"][key] = patch;
             }
         }
@@ -116,95 +118,98 @@ impl Object {
     }
 }
 
-/// Fields of a `spec` that mean something else with one more entry.
+/// Selector fields of a `spec`. They must match exactly, because an extra entry changes their
+/// meaning.
 const SELECTORS: [&str; 2] = ["selector", "podSelector"];
 
-/// The merge patch that leaves in `live` nothing but what `wanted` has.
-fn exactly(live: &Value, wanted: &Value) -> Value {
-    let (Some(has), Some(wants)) = (live.as_object(), wanted.as_object()) else {
-        return wanted.clone();
+/// Returns the merge patch that makes `live` equal to `desired`, removing all other keys.
+fn replacement_patch(live: &Value, desired: &Value) -> Value {
+    let (Some(live_fields), Some(desired_fields)) = (live.as_object(), desired.as_object()) else {
+        return desired.clone();
     };
-    let strange = has.keys().filter(|key| !wants.contains_key(*key));
-    let gone = strange.map(|key| (key.clone(), Value::Null));
-    let kept = wants
+    let extra = live_fields
+        .keys()
+        .filter(|key| !desired_fields.contains_key(*key));
+    let removed = extra.map(|key| (key.clone(), Value::Null));
+    let kept = desired_fields
         .iter()
-        .map(|(key, value)| (key.clone(), exactly(&live[key], value)));
-    gone.chain(kept).collect()
+        .map(|(key, value)| (key.clone(), replacement_patch(&live[key], value)));
+    removed.chain(kept).collect()
 }
 
-/// Whether every field of `wanted` is in `live` with the same value; lists must have the same
-/// length, selectors the same entries. Fields that only `live` has are defaults or belong to others,
-/// unless they are null in `wanted`.
-pub fn covers(live: &Value, wanted: &Value) -> bool {
-    match (live, wanted) {
-        (Value::Object(live), Value::Object(wanted)) => wanted.iter().all(|(key, value)| {
-            let is_whole = SELECTORS.contains(&key.as_str());
+/// Whether every field of `desired` is in `live` with the same value; lists must have the same
+/// length, selectors the same entries. Fields that only `live` has are defaults or belong to
+/// others, unless they are null in `desired`.
+pub fn covers(live: &Value, desired: &Value) -> bool {
+    match (live, desired) {
+        (Value::Object(live), Value::Object(desired)) => desired.iter().all(|(key, value)| {
+            let is_selector = SELECTORS.contains(&key.as_str());
             live.get(key).map_or(value.is_null(), |live| {
-                covers(live, value) && (!is_whole || live == value)
+                covers(live, value) && (!is_selector || live == value)
             })
         }),
-        (Value::Array(live), Value::Array(wanted)) => {
-            live.len() == wanted.len()
+        (Value::Array(live), Value::Array(desired)) => {
+            live.len() == desired.len()
                 && live
                     .iter()
-                    .zip(wanted)
-                    .all(|(live, wanted)| covers(live, wanted))
+                    .zip(desired)
+                    .all(|(live, desired)| covers(live, desired))
         }
-        (live, wanted) => live == wanted,
+        (live, desired) => live == desired,
     }
 }
 
-/// What whoever prunes by labels must leave alone: GitOps tools take objects without an owner that
-/// carry an application's name for leftovers of it.
+/// Annotation that prevents pruning. GitOps tools otherwise treat an object that has an
+/// application's label but no owner as obsolete.
 const NEVER_PRUNED: (&str, &str) = (
     "argocd.argoproj.io/sync-options",
     "Prune=false,Delete=false",
 );
 
-fn labels(wanted: &Wanted) -> Value {
+fn labels(desired: &Wanted) -> Value {
     use backlot_api::labels::{CLASS, CLUSTER_UID, DATABASE, MANAGED_BY, MANAGED_BY_VALUE, NAME};
     json!({
         MANAGED_BY: MANAGED_BY_VALUE,
-        NAME: wanted.manifest.engine,
-        DATABASE: wanted.name,
-        CLASS: wanted.class,
-        CLUSTER_UID: wanted.cluster_uid,
+        NAME: desired.manifest.engine,
+        DATABASE: desired.name,
+        CLASS: desired.class,
+        CLUSTER_UID: desired.cluster_uid,
     })
 }
 
-fn member_labels(wanted: &Wanted, component: &str, shard: u32, ordinal: u32) -> Value {
+fn member_labels(desired: &Wanted, component: &str, shard: u32, ordinal: u32) -> Value {
     use backlot_api::labels::{COMPONENT, ORDINAL, SHARD};
-    let mut labels = labels(wanted);
+    let mut labels = labels(desired);
     labels[COMPONENT] = json!(component);
     labels[SHARD] = json!(shard.to_string());
     labels[ORDINAL] = json!(ordinal.to_string());
     labels
 }
 
-pub(crate) fn owner(wanted: &Wanted) -> Value {
+pub(crate) fn owner(desired: &Wanted) -> Value {
     json!([{
         "apiVersion": "backlot.dev/v1beta1",
         "kind": "Database",
-        "name": wanted.name,
-        "uid": wanted.owner_uid,
+        "name": desired.name,
+        "uid": desired.owner_uid,
         "controller": true,
         "blockOwnerDeletion": false,
     }])
 }
 
-/// Metadata of what goes with the Database.
-fn meta(wanted: &Wanted) -> Value {
-    let mut labels = labels(wanted);
-    labels[INSTANCE] = json!(wanted.name);
+/// Metadata for objects that are garbage-collected with the Database.
+fn meta(desired: &Wanted) -> Value {
+    let mut labels = labels(desired);
+    labels[INSTANCE] = json!(desired.name);
     json!({
-        "namespace": wanted.namespace,
+        "namespace": desired.namespace,
         "labels": labels,
-        "ownerReferences": owner(wanted),
+        "ownerReferences": owner(desired),
     })
 }
 
-/// Metadata of what outlives the Database: the data and its keys.
-fn lasting_meta(namespace: &str, labels: &Value) -> Value {
+/// Metadata for objects that outlive the Database: volume claims and the cluster Secret.
+fn retained_meta(namespace: &str, labels: &Value) -> Value {
     let (key, value) = NEVER_PRUNED;
     json!({"namespace": namespace, "labels": labels, "annotations": {key: value}})
 }

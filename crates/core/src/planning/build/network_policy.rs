@@ -1,5 +1,6 @@
-//! Who may connect to members: applications to the ports for clients, members and the operator to the
-//! rest. Many engines let whoever reaches a peer port rewrite the data.
+//! The `NetworkPolicy` for members. Applications can reach client ports, the operator and movers
+//! the agent port, and members all ports. Many engines allow any connection to a peer port to
+//! modify data.
 
 use backlot_api::labels::{CLUSTER_UID, MOVER, NAME};
 use backlot_standard::layout::{AGENT_PORT, DOOR_PORT, METRICS_PORT};
@@ -13,15 +14,15 @@ use crate::planning::desired::Wanted;
 /// Value of the label `app.kubernetes.io/name` of the operator's own pods.
 const OPERATOR: &str = "backlot-operator";
 
-/// The network policy of a Database. Networks that know no policies ignore it.
-pub fn network_policy(wanted: &Wanted, operator: &OperatorFacts) -> Object {
-    let members = json!({"matchLabels": {CLUSTER_UID: wanted.cluster_uid}});
-    // With a monitor, metrics are read through the agent, which asks for its certificate.
+/// Builds the network policy of a Database. Network plugins without policy support ignore it.
+pub fn network_policy(desired: &Wanted, operator: &OperatorFacts) -> Object {
+    let members = json!({"matchLabels": {CLUSTER_UID: desired.cluster_uid}});
+    // With a monitor, metrics are served by the agent, which requires the monitor's certificate.
     let is_open = |port: &&Port| {
         port.purpose == PortPurpose::Client
             || port.purpose == PortPurpose::Metrics && operator.monitor.is_none()
     };
-    let open = wanted.manifest.ports.iter().filter(is_open);
+    let open = desired.manifest.ports.iter().filter(is_open);
     let open: Vec<Value> = open
         .map(|port| json!({"port": port.port, "protocol": port.protocol}))
         .chain(
@@ -30,9 +31,9 @@ pub fn network_policy(wanted: &Wanted, operator: &OperatorFacts) -> Object {
                 .iter()
                 .map(|_| json!({"port": METRICS_PORT, "protocol": "TCP"})),
         )
-        // Agents listen there only for a link, and to its key.
+        // Agents listen on this port only while linked, and require the link's key.
         .chain(
-            wanted
+            desired
                 .manifest
                 .link()
                 .map(|_| json!({"port": DOOR_PORT, "protocol": "TCP"})),
@@ -56,9 +57,9 @@ pub fn network_policy(wanted: &Wanted, operator: &OperatorFacts) -> Object {
         .collect();
     Object::new(
         Kind::Policy,
-        &wanted.name,
+        &desired.name,
         json!({
-            "metadata": meta(wanted),
+            "metadata": meta(desired),
             "spec": {
                 "podSelector": members,
                 "policyTypes": ["Ingress"],

@@ -1,6 +1,7 @@
-//! Pods: members, the inspection of an image, and shells. A member's pod is a pure function of the wanted
-//! state, its record and the agent's image; the template is never compared with a live pod, so that
-//! a new operator restarts nothing.
+//! Builders for member, image inspection and shell pods.
+//!
+//! A member's pod is a pure function of the desired state, the member's record and the agent image.
+//! The template is never compared with a live pod, so an operator upgrade restarts no member.
 
 use backlot_api::database::{MemberRecord, Placement, Revision, Spread};
 use backlot_api::database_class::PullSecretRef;
@@ -21,40 +22,40 @@ use crate::model::platform::{Platform, PodDraft, Workload};
 use crate::model::snapshot::{OperatorFacts, UsableImage};
 use crate::planning::desired::{Wanted, WantedComponent};
 
-/// User id of members when neither the image nor the platform gives one.
+/// User ID of members when neither the image nor the platform specifies one.
 const DEFAULT_UID: u32 = 999;
-/// Seconds that the agent needs on top of the engine's own stop.
+/// Seconds that the agent needs to shut down, in addition to the engine's stop timeout.
 const STOP_MARGIN_SECONDS: u32 = 30;
 
-/// What a member's pod is made from.
+/// The inputs for building a member's pod.
 pub struct MemberPod<'a> {
-    /// The Database.
+    /// The desired state of the Database.
     pub wanted: &'a Wanted,
     /// The member's component.
     pub component: &'a WantedComponent,
     /// The member.
     pub member: &'a MemberRecord,
-    /// Its shard.
+    /// The member's shard.
     pub shard: u32,
-    /// The revision that it runs, which may be another one than the wanted.
+    /// The revision that the member runs, which may differ from the desired revision.
     pub revision: &'a Revision,
     /// The image of that revision.
     pub image: &'a UsableImage,
-    /// The operator.
+    /// The operator's configuration.
     pub operator: &'a OperatorFacts,
-    /// Whether the member's volume was made from a snapshot.
+    /// Whether the member's volume was created from a snapshot.
     pub is_from_snapshot: bool,
-    /// Ordinal of the member whose place it takes.
+    /// Ordinal of the member that this member replaces.
     pub succeeds: Option<u32>,
-    /// Whether the installation's default node selector applies to it.
+    /// Whether the installation's default node selector applies to the pod.
     pub use_default_nodes: bool,
 }
 
 /// The pod of a member.
-pub fn pod(of: &MemberPod<'_>) -> Object {
-    let member = of.member;
-    // What is wanted may be ahead of the revision. Every field is named, so that a new one is decided
-    // about here.
+pub fn pod(input: &MemberPod<'_>) -> Object {
+    let member = input.member;
+    // The desired state may be newer than the revision. Destructure exhaustively, so that the
+    // compiler requires a new field to be handled here.
     let Revision {
         number,
         image,
@@ -66,67 +67,72 @@ pub fn pod(of: &MemberPod<'_>) -> Object {
         version: _,
         volume_bytes: _,
         restart_request_time: _,
-    } = of.revision;
-    let wanted = &Wanted {
+    } = input.revision;
+    let desired = &Wanted {
         image: image.clone(),
-        pull_secrets: of.image.pull_secrets.clone(),
-        manifest: of.image.manifest.clone(),
-        verbs: of.image.verbs.clone(),
-        ..of.wanted.clone()
+        pull_secrets: input.image.pull_secrets.clone(),
+        manifest: input.image.manifest.clone(),
+        verbs: input.image.verbs.clone(),
+        ..input.wanted.clone()
     };
-    let declared = wanted.manifest.component(&of.component.declared.name);
+    let declared = desired.manifest.component(&input.component.declared.name);
     let component = &WantedComponent {
-        declared: declared.unwrap_or(&of.component.declared).clone(),
+        declared: declared.unwrap_or(&input.component.declared).clone(),
         memory_bytes: *memory_bytes,
         cpu_millis: *cpu_millis,
-        ..of.component.clone()
+        ..input.component.clone()
     };
     let name = &member.name;
-    let mut labels = member_labels(wanted, &component.declared.name, of.shard, member.ordinal);
-    labels[INSTANCE] = json!(wanted.cluster_name);
-    labels[VERSION] = json!(wanted.manifest.version);
+    let mut labels = member_labels(
+        desired,
+        &component.declared.name,
+        input.shard,
+        member.ordinal,
+    );
+    labels[INSTANCE] = json!(desired.cluster_name);
+    labels[VERSION] = json!(desired.manifest.version);
     labels[REVISION] = json!(number.to_string());
-    let resources = resources(of.revision);
+    let resources = resources(input.revision);
     let mut body = json!({
         "metadata": {
-            "namespace": wanted.namespace,
+            "namespace": desired.namespace,
             "labels": labels,
-            "annotations": {AGENT: of.operator.agent_image},
-            "ownerReferences": owner(wanted),
+            "annotations": {AGENT: input.operator.agent_image},
+            "ownerReferences": owner(desired),
         },
         "spec": {
             "hostname": name,
-            "subdomain": names::members_service(&wanted.cluster_name),
+            "subdomain": names::members_service(&desired.cluster_name),
             "restartPolicy": "Always",
-            "terminationGracePeriodSeconds": grace_seconds(wanted),
-            "initContainers": [install(&of.operator.agent_image, &resources)],
-            "containers": [engine(wanted, component, of, &resources)],
-            "volumes": volumes(wanted, component, name),
+            "terminationGracePeriodSeconds": grace_seconds(desired),
+            "initContainers": [install(&input.operator.agent_image, &resources)],
+            "containers": [engine(desired, component, input, &resources)],
+            "volumes": volumes(desired, component, name),
         },
     });
-    spread(&mut body, of);
-    let body = of.operator.platform.complete_pod(PodDraft {
+    spread(&mut body, input);
+    let body = input.operator.platform.complete_pod(PodDraft {
         body,
         workload: Workload::Member {
-            use_default_nodes: of.use_default_nodes,
+            use_default_nodes: input.use_default_nodes,
         },
-        uid: wanted.manifest.security.uid.unwrap_or(DEFAULT_UID),
-        pull_secrets: &wanted.pull_secrets,
+        uid: desired.manifest.security.uid.unwrap_or(DEFAULT_UID),
+        pull_secrets: &desired.pull_secrets,
         placement,
         pod_metadata,
-        inherited: &wanted.inherited_metadata,
+        inherited: &desired.inherited_metadata,
     });
     Object::new(Kind::Pod, name, body)
 }
 
-/// Time for `pre-stop`, the engine's own stop and the agent.
-fn grace_seconds(wanted: &Wanted) -> u32 {
-    let pre_stop = if wanted.has(Verb::PreStop) {
-        wanted.manifest.rule(Verb::PreStop).timeout_seconds
+/// The termination grace period, which covers `pre-stop`, engine shutdown and agent shutdown.
+fn grace_seconds(desired: &Wanted) -> u32 {
+    let pre_stop = if desired.has(Verb::PreStop) {
+        desired.manifest.rule(Verb::PreStop).timeout_seconds
     } else {
         0
     };
-    pre_stop + wanted.manifest.stop.total_seconds() + STOP_MARGIN_SECONDS
+    pre_stop + desired.manifest.stop.total_seconds() + STOP_MARGIN_SECONDS
 }
 
 /// Requests and limits of a member's containers.
@@ -143,29 +149,30 @@ pub(crate) fn resources(revision: &Revision) -> Value {
 }
 
 /// Adds the rules that spread members over nodes and zones.
-fn spread(pod: &mut Value, of: &MemberPod<'_>) {
-    let (placement, cluster) = (&of.revision.placement, &of.wanted.cluster_uid);
-    let alike =
-        json!({"matchLabels": {CLUSTER_UID: cluster, COMPONENT: of.component.declared.name}});
-    let apart = |selector: &Value| json!({"topologyKey": "kubernetes.io/hostname", "labelSelector": selector});
-    let preferred = json!([{"weight": 100, "podAffinityTerm": apart(&json!({"matchLabels": {CLUSTER_UID: cluster}}))}]);
-    let mut avoids = json!({"preferredDuringSchedulingIgnoredDuringExecution": preferred});
+fn spread(pod: &mut Value, input: &MemberPod<'_>) {
+    let (placement, cluster) = (&input.revision.placement, &input.wanted.cluster_uid);
+    let same_component =
+        json!({"matchLabels": {CLUSTER_UID: cluster, COMPONENT: input.component.declared.name}});
+    let per_node_term = |selector: &Value| json!({"topologyKey": "kubernetes.io/hostname", "labelSelector": selector});
+    let preferred = json!([{"weight": 100, "podAffinityTerm": per_node_term(&json!({"matchLabels": {CLUSTER_UID: cluster}}))}]);
+    let mut anti_affinity = json!({"preferredDuringSchedulingIgnoredDuringExecution": preferred});
     if placement.spread.is_some() {
-        avoids["requiredDuringSchedulingIgnoredDuringExecution"] = json!([apart(&alike)]);
+        anti_affinity["requiredDuringSchedulingIgnoredDuringExecution"] =
+            json!([per_node_term(&same_component)]);
     }
-    let mut counted = alike;
-    if let Some(ordinal) = of.succeeds {
-        // So that zones are even when that one has left.
-        counted["matchExpressions"] =
+    let mut spread_selector = same_component;
+    if let Some(ordinal) = input.succeeds {
+        // Exclude the replaced member, so that zones are balanced after its removal.
+        spread_selector["matchExpressions"] =
             json!([{"key": ORDINAL, "operator": "NotIn", "values": [ordinal.to_string()]}]);
     }
     let spec = &mut pod["spec"];
-    spec["affinity"] = json!({"podAntiAffinity": avoids});
+    spec["affinity"] = json!({"podAntiAffinity": anti_affinity});
     spec["topologySpreadConstraints"] = json!([{
         "maxSkew": 1,
         "topologyKey": placement.zone_label(),
         "whenUnsatisfiable": if placement.spread == Some(Spread::Zones) { "DoNotSchedule" } else { "ScheduleAnyway" },
-        "labelSelector": counted,
+        "labelSelector": spread_selector,
     }]);
 }
 
@@ -181,28 +188,29 @@ fn install(agent_image: &str, resources: &Value) -> Value {
 }
 
 fn engine(
-    wanted: &Wanted,
+    desired: &Wanted,
     component: &WantedComponent,
-    of: &MemberPod<'_>,
+    input: &MemberPod<'_>,
     resources: &Value,
 ) -> Value {
     let mut variables = vec![
-        json!({"name": env::MEMBER, "value": of.member.name}),
-        json!({"name": env::DATABASE, "value": wanted.name}),
-        json!({"name": env::CLUSTER_UID, "value": wanted.cluster_uid}),
+        json!({"name": env::MEMBER, "value": input.member.name}),
+        json!({"name": env::DATABASE, "value": desired.name}),
+        json!({"name": env::CLUSTER_UID, "value": desired.cluster_uid}),
         json!({"name": env::NAMESPACE, "valueFrom": {"fieldRef": {"fieldPath": "metadata.namespace"}}}),
         json!({"name": env::POD_IP, "valueFrom": {"fieldRef": {"fieldPath": "status.podIP"}}}),
         json!({"name": env::MEMORY_LIMIT, "valueFrom": {"resourceFieldRef": {"resource": "limits.memory", "divisor": "1"}}}),
     ];
     variables.extend(
-        of.is_from_snapshot
+        input
+            .is_from_snapshot
             .then(|| json!({"name": env::FROM_SNAPSHOT, "value": "true"})),
     );
     let own = [
         ("agent", layout::AGENT_PORT),
         ("agent-metrics", layout::METRICS_PORT),
     ];
-    let ports: Vec<_> = wanted
+    let ports: Vec<_> = desired
         .manifest
         .ports
         .iter()
@@ -211,7 +219,7 @@ fn engine(
         .collect();
     json!({
         "name": "engine",
-        "image": wanted.image,
+        "image": desired.image,
         "imagePullPolicy": "IfNotPresent",
         "command": [layout::AGENT_BINARY, "keeper"],
         "env": variables,
@@ -222,8 +230,8 @@ fn engine(
             "timeoutSeconds": 3,
             "failureThreshold": 2,
         },
-        // The pilot is restarted by the keeper within seconds; only a wedged container is the
-        // kubelet's business. Not over the network: who floods a port must not restart members.
+        // The supervisor restarts the runtime within seconds, so the kubelet only has to detect a
+        // hung container. An exec probe ensures that flooding a port cannot restart members.
         "livenessProbe": {
             "exec": {"command": [layout::AGENT_BINARY, "probe"]},
             "periodSeconds": 20,
@@ -231,25 +239,25 @@ fn engine(
             "failureThreshold": 6,
         },
         "resources": resources,
-        "volumeMounts": mounts(wanted, component),
+        "volumeMounts": mounts(desired, component),
     })
 }
 
-fn mounts(wanted: &Wanted, component: &WantedComponent) -> Vec<Value> {
+fn mounts(desired: &Wanted, component: &WantedComponent) -> Vec<Value> {
     let mut mounts = vec![
         json!({"name": "agent", "mountPath": layout::AGENT_DIR}),
         json!({"name": "identity", "mountPath": layout::IDENTITY_DIR, "readOnly": true}),
         json!({"name": "credentials", "mountPath": layout::CREDENTIALS_DIR, "readOnly": true}),
         json!({"name": "run", "mountPath": layout::RUN_DIR}),
     ];
-    for (index, path) in wanted.manifest.security.scratch.iter().enumerate() {
+    for (index, path) in desired.manifest.security.scratch.iter().enumerate() {
         mounts.push(json!({"name": format!("scratch-{index}"), "mountPath": path}));
     }
-    if wanted.manifest.security.shared_memory_bytes > 0 {
+    if desired.manifest.security.shared_memory_bytes > 0 {
         mounts.push(json!({"name": "shared-memory", "mountPath": "/dev/shm"}));
     }
     if !component.declared.stateless {
-        for volume in &wanted.manifest.volumes {
+        for volume in &desired.manifest.volumes {
             mounts
                 .push(json!({"name": format!("volume-{}", volume.name), "mountPath": volume.path}));
         }
@@ -257,10 +265,10 @@ fn mounts(wanted: &Wanted, component: &WantedComponent) -> Vec<Value> {
     mounts
 }
 
-fn volumes(wanted: &Wanted, component: &WantedComponent, member: &str) -> Vec<Value> {
-    let secret = names::cluster_secret(&wanted.name);
+fn volumes(desired: &Wanted, component: &WantedComponent, member: &str) -> Vec<Value> {
+    let secret = names::cluster_secret(&desired.name);
     let item = |key: String, path: String| json!({"key": key, "path": path});
-    let secrets = &wanted.manifest.secrets;
+    let secrets = &desired.manifest.secrets;
     let version = |version: &str, suffix: &str| -> Vec<Value> {
         secrets
             .iter()
@@ -297,11 +305,11 @@ fn volumes(wanted: &Wanted, component: &WantedComponent, member: &str) -> Vec<Va
         credentials,
         json!({"name": "run", "emptyDir": {"medium": "Memory", "sizeLimit": "64Mi"}}),
     ];
-    for index in 0..wanted.manifest.security.scratch.len() {
+    for index in 0..desired.manifest.security.scratch.len() {
         volumes
             .push(json!({"name": format!("scratch-{index}"), "emptyDir": {"sizeLimit": "256Mi"}}));
     }
-    let shared = wanted.manifest.security.shared_memory_bytes;
+    let shared = desired.manifest.security.shared_memory_bytes;
     if shared > 0 {
         // Only pages in use count against the memory limit.
         let shared = shared.max(component.memory_bytes);
@@ -309,7 +317,7 @@ fn volumes(wanted: &Wanted, component: &WantedComponent, member: &str) -> Vec<Va
             .push(json!({"name": "shared-memory", "emptyDir": {"medium": "Memory", "sizeLimit": shared.to_string()}}));
     }
     if !component.declared.stateless {
-        for (volume, claim) in names::claims(&wanted.manifest, member) {
+        for (volume, claim) in names::claims(&desired.manifest, member) {
             volumes.push(json!({"name": format!("volume-{volume}"), "persistentVolumeClaim": {"claimName": claim}}));
         }
     }
@@ -376,7 +384,7 @@ pub fn inspection_pod(
     Object::new(Kind::Pod, name, body)
 }
 
-/// A pod in which a person runs `binding.shell` (SPEC §3). It ends by itself after a working day.
+/// Builds a pod in which a user runs `binding.shell` (SPEC §3). The pod terminates after 8 hours.
 pub fn shell_pod(database: &Database, image: &DatabaseImageSpec, platform: &Platform) -> Value {
     let (name, placement) = (database.name_any(), &database.spec.placement);
     let resources = json!({"limits": {"cpu": "1", "memory": "512Mi"}, "requests": {"cpu": "50m", "memory": "128Mi"}});
@@ -409,7 +417,7 @@ pub fn shell_pod(database: &Database, image: &DatabaseImageSpec, platform: &Plat
         workload: Workload::Auxiliary,
         uid: image.manifest.security.uid.unwrap_or(DEFAULT_UID),
         pull_secrets: &PullSecretRef::names(&image.image_pull_secrets),
-        // It runs the members' image, so it needs their kind of node.
+        // The shell runs the members' image, so it needs the same kind of node.
         placement: &Placement {
             node_selector: placement.node_selector.clone(),
             tolerations: placement.tolerations.clone(),

@@ -1,8 +1,8 @@
-//! The cluster's Secret: per-database CA, certificates of operator and members, generated
+//! The cluster Secret: the per-database CA, operator and member certificates, and generated
 //! credentials.
 //!
-//! What is to be in it is decided here; keys and passwords are generated where the write is done.
-//! It has no owner, because retained volumes are worth nothing without it.
+//! This module determines the required entries. The operator generates keys and passwords when it
+//! applies the write. The Secret has no owner, because retained volumes are unusable without it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,22 +11,22 @@ use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt;
 use serde_json::{Value, json};
 
-use super::{Kind, Object, labels, lasting_meta};
+use super::{Kind, Object, labels, retained_meta};
 use crate::model::names;
 use crate::planning::desired::Wanted;
 
-/// Entries that the cluster's Secret lacks.
+/// A request to generate the entries that the cluster Secret lacks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SecretOrder {
     /// Name of the Secret.
     pub name: String,
-    /// Identity in certificates.
+    /// Cluster UID to embed in certificates.
     pub cluster_uid: String,
-    /// Whether the Secret, its CA and the operator's certificate are to be made.
+    /// Whether to create the Secret, its CA and the operator's certificate.
     pub is_new: bool,
     /// Members that need a certificate.
     pub members: Vec<String>,
-    /// Whether a second authority is to be made for a rotation, with a key for everybody who has one.
+    /// Whether to generate a second CA for a rotation, and a new key for every existing identity.
     pub other_keys: bool,
     /// Labels of the Secret.
     pub labels: Value,
@@ -41,25 +41,25 @@ pub fn password_key(name: &str) -> String {
     format!("secret.{name}")
 }
 
-/// What must be added to the Secret, if anything.
+/// Returns the request for missing Secret entries; `None` if the Secret is complete.
 pub fn secret_order(
     live: Option<&Secret>,
-    wanted: &Wanted,
+    desired: &Wanted,
     members: Vec<String>,
 ) -> Option<SecretOrder> {
-    let has: BTreeSet<String> = live
+    let existing_keys: BTreeSet<String> = live
         .and_then(|secret| secret.data.as_ref())
         .map(|data| data.keys().cloned().collect())
         .unwrap_or_default();
     let members: Vec<_> = members
         .into_iter()
-        .filter(|member| !has.contains(&format!("{member}.crt")))
+        .filter(|member| !existing_keys.contains(&format!("{member}.crt")))
         .collect();
-    let passwords: BTreeMap<_, _> = wanted
+    let passwords: BTreeMap<_, _> = desired
         .manifest
         .secrets
         .iter()
-        .filter(|secret| !has.contains(&password_key(&secret.name)))
+        .filter(|secret| !existing_keys.contains(&password_key(&secret.name)))
         .map(|secret| (secret.name.clone(), secret.generate))
         .collect();
     let is_new = live.is_none();
@@ -67,36 +67,36 @@ pub fn secret_order(
         is_new,
         members,
         passwords,
-        ..empty_order(wanted)
+        ..empty_order(desired)
     })
 }
 
-pub(crate) fn empty_order(wanted: &Wanted) -> SecretOrder {
+pub(crate) fn empty_order(desired: &Wanted) -> SecretOrder {
     SecretOrder {
-        name: names::cluster_secret(&wanted.name),
-        cluster_uid: wanted.cluster_uid.clone(),
-        labels: labels(wanted),
+        name: names::cluster_secret(&desired.name),
+        cluster_uid: desired.cluster_uid.clone(),
+        labels: labels(desired),
         ..SecretOrder::default()
     }
 }
 
-/// The Secret's object around its generated entries (base64).
+/// Builds the cluster Secret from base64-encoded entries.
 pub fn cluster_secret(
     namespace: &str,
     metadata_labels: &Value,
     name: &str,
     data: &BTreeMap<String, String>,
 ) -> Object {
-    let metadata = lasting_meta(namespace, metadata_labels);
+    let metadata = retained_meta(namespace, metadata_labels);
     let body = json!({"metadata": metadata, "type": "Opaque", "data": data});
     Object::new(Kind::Secret, name, body)
 }
 
-/// A Secret that was deleted, as it was.
+/// Rebuilds a deleted Secret from its last observed state.
 pub fn restored_secret(deleted: &Secret) -> Option<Object> {
     let old = serde_json::to_value(deleted).ok()?;
     let namespace = old["metadata"]["namespace"].as_str()?;
-    let mut metadata = lasting_meta(namespace, &old["metadata"]["labels"]);
+    let mut metadata = retained_meta(namespace, &old["metadata"]["labels"]);
     for (key, value) in deleted.annotations() {
         metadata["annotations"][key] = json!(value);
     }

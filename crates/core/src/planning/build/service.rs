@@ -1,4 +1,4 @@
-//! Services, endpoint slices of routes, disruption budgets.
+//! Builders for Services, EndpointSlices, `TLSRoute`s and disruption budgets.
 
 use backlot_api::database::{GroupStatus, MemberRecord};
 use backlot_api::labels::{
@@ -13,92 +13,100 @@ use crate::model::names;
 use crate::model::snapshot::Gateway;
 use crate::planning::desired::{Wanted, WantedComponent};
 
-/// Keeps Kubernetes from making slices of a Service's older kind of endpoints.
+/// Label that stops Kubernetes from mirroring a Service's legacy Endpoints to EndpointSlices.
 const SKIP_MIRROR: &str = "endpointslice.kubernetes.io/skip-mirror";
 
-/// Every Service of a Database: members' names, and one or two for applications, which lead somewhere only if it
-/// `is_open` to them. While it `has_staging`, the members of the staging Database get their DNS names here too.
-pub fn services(wanted: &Wanted, is_open: bool, has_staging: bool) -> Vec<Object> {
+/// Builds the headless Service for member DNS names and one or two client Services.
+///
+/// A client Service with a selector matches pods only if `is_open`. With `has_staging`, the
+/// headless Service also selects the members of the staging Database.
+pub fn services(desired: &Wanted, is_open: bool, has_staging: bool) -> Vec<Object> {
     let members = if has_staging {
-        json!({MANAGED_BY: MANAGED_BY_VALUE, INSTANCE: wanted.name})
+        json!({MANAGED_BY: MANAGED_BY_VALUE, INSTANCE: desired.name})
     } else {
-        json!({CLUSTER_UID: wanted.cluster_uid})
+        json!({CLUSTER_UID: desired.cluster_uid})
     };
-    let ports = ports(wanted);
+    let ports = ports(desired);
     let mut services = vec![Object::new(
         Kind::Service,
-        names::members_service(&wanted.name),
+        names::members_service(&desired.name),
         json!({
-            "metadata": meta(wanted),
+            "metadata": meta(desired),
             "spec": {
                 "clusterIP": "None",
                 "publishNotReadyAddresses": true,
                 "selector": members,
-                "ports": all_ports(wanted),
+                "ports": all_ports(desired),
             },
         }),
     )];
     let service = |name: String, selector: Value| {
         let spec = json!({"type": "ClusterIP", "ports": ports, "selector": selector});
-        let body = json!({"metadata": meta(wanted), "spec": spec});
+        let body = json!({"metadata": meta(desired), "spec": spec});
         Object::new(Kind::Service, name, body)
     };
-    if has_leader(wanted) {
+    if has_leader(desired) {
         let names = [
-            names::service(&wanted.name),
-            names::read_only_service(&wanted.name),
+            names::service(&desired.name),
+            names::read_only_service(&desired.name),
         ];
-        // A selector that somebody gives them would send writes to followers, also when it is gone:
-        // Kubernetes copies the endpoints that it left, unless the Service says that they are none.
+        // A manually added selector would send writes to followers even after its removal, because
+        // Kubernetes mirrors the leftover Endpoints unless the Service has this label.
         services.extend(names.map(|name| {
             let mut service = service(name, Value::Null);
             service.body["metadata"]["labels"][SKIP_MIRROR] = json!("true");
             service
         }));
     } else {
-        let selector = json!({CLUSTER_UID: cluster(wanted, is_open), COMPONENT: wanted.manifest.bound_component()});
-        services.push(service(names::service(&wanted.name), selector));
+        let selector = json!({CLUSTER_UID: selected_cluster_uid(desired, is_open), COMPONENT: desired.manifest.bound_component()});
+        services.push(service(names::service(&desired.name), selector));
     }
     services
 }
 
-/// What a Service selects pods by. It matches none unless it `is_open`.
-fn cluster(wanted: &Wanted, is_open: bool) -> &str {
-    if is_open { &wanted.cluster_uid } else { "none" }
+/// The cluster UID for a Service's selector. Unless `is_open`, the value matches no pod.
+fn selected_cluster_uid(desired: &Wanted, is_open: bool) -> &str {
+    if is_open {
+        &desired.cluster_uid
+    } else {
+        "none"
+    }
 }
 
-/// The Service of one member, for clients outside. They find it also while it is not ready, as those inside do.
+/// Builds the external Service of one member. Like the headless Service, it also publishes a member
+/// that is not ready.
 pub(crate) fn member_service(
-    wanted: &Wanted,
+    desired: &Wanted,
     group: &GroupStatus,
     member: &MemberRecord,
     is_open: bool,
 ) -> Object {
     let (shard, ordinal) = (group.shard.to_string(), member.ordinal.to_string());
-    let selector = json!({CLUSTER_UID: cluster(wanted, is_open), COMPONENT: group.component, SHARD: shard, ORDINAL: ordinal});
-    let spec = json!({"type": "ClusterIP", "ports": ports(wanted), "selector": selector, "publishNotReadyAddresses": true});
-    let mut body = json!({"metadata": meta(wanted), "spec": spec});
+    let selector = json!({CLUSTER_UID: selected_cluster_uid(desired, is_open), COMPONENT: group.component, SHARD: shard, ORDINAL: ordinal});
+    let spec = json!({"type": "ClusterIP", "ports": ports(desired), "selector": selector, "publishNotReadyAddresses": true});
+    let mut body = json!({"metadata": meta(desired), "spec": spec});
     body["metadata"]["labels"][ORDINAL] = json!(ordinal);
     Object::new(Kind::Service, names::member_service(&member.name), body)
 }
 
-/// The Service for the peer of a link. Any member passes it on to the one that it wants.
-pub(crate) fn door(wanted: &Wanted) -> Object {
+/// Builds the Service for the peer of a link. Any member forwards a connection to the member that
+/// the peer requests.
+pub(crate) fn door(desired: &Wanted) -> Object {
     let selector =
-        json!({CLUSTER_UID: wanted.cluster_uid, COMPONENT: wanted.manifest.bound_component()});
+        json!({CLUSTER_UID: desired.cluster_uid, COMPONENT: desired.manifest.bound_component()});
     let ports = json!([{"name": "link", "port": DOOR_PORT, "protocol": "TCP"}]);
-    // Amid a switchover no engine may be ready for a moment; agents answer all the same.
+    // Agents must stay reachable during a switchover, when briefly no engine may be ready.
     let spec = json!({"type": "ClusterIP", "ports": ports, "selector": selector, "publishNotReadyAddresses": true});
     Object::new(
         Kind::Service,
-        names::door(&wanted.name),
-        json!({"metadata": meta(wanted), "spec": spec}),
+        names::door(&desired.name),
+        json!({"metadata": meta(desired), "spec": spec}),
     )
 }
 
-/// What has a Gateway pass connections for `host` on to a port of the Service with this name.
+/// Builds the `TLSRoute` that forwards connections for `host` to a port of the Service `name`.
 pub(crate) fn tls_route(
-    wanted: &Wanted,
+    desired: &Wanted,
     gateway: &Gateway,
     (name, port): (&str, u16),
     host: &str,
@@ -110,13 +118,13 @@ pub(crate) fn tls_route(
     Object::new(
         Kind::TlsRoute,
         name,
-        json!({"metadata": meta(wanted), "spec": spec}),
+        json!({"metadata": meta(desired), "spec": spec}),
     )
 }
 
-/// Whether applications must find a leader.
-pub(crate) fn has_leader(wanted: &Wanted) -> bool {
-    wanted
+/// Whether clients must be routed to a single leader.
+pub(crate) fn has_leader(desired: &Wanted) -> bool {
+    desired
         .components
         .iter()
         .any(|component| component.declared.leader == Leadership::One)
@@ -126,8 +134,8 @@ fn port(port: &backlot_standard::manifest::Port) -> Value {
     json!({"name": port.name, "port": port.port, "protocol": port.protocol})
 }
 
-fn ports(wanted: &Wanted) -> Value {
-    wanted
+fn ports(desired: &Wanted) -> Value {
+    desired
         .manifest
         .ports
         .iter()
@@ -136,28 +144,28 @@ fn ports(wanted: &Wanted) -> Value {
         .collect()
 }
 
-fn all_ports(wanted: &Wanted) -> Value {
-    wanted.manifest.ports.iter().map(port).collect()
+fn all_ports(desired: &Wanted) -> Value {
+    desired.manifest.ports.iter().map(port).collect()
 }
 
-/// Where a Service leads.
+/// A backend of a Service.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Endpoint {
-    /// Member's pod.
+    /// Name of the member's pod.
     pub member: String,
-    /// Its IP address.
+    /// The pod's IP address.
     pub address: String,
 }
 
 /// An endpoint slice of a selectorless Service. `family` is its immutable `addressType`.
 pub fn slice(
-    wanted: &Wanted,
+    desired: &Wanted,
     service: &str,
     epoch: &str,
     family: &str,
     endpoints: &[Endpoint],
 ) -> Object {
-    let mut metadata = meta(wanted);
+    let mut metadata = meta(desired);
     metadata["labels"]["kubernetes.io/service-name"] = json!(service);
     metadata["labels"]["endpointslice.kubernetes.io/managed-by"] = json!(MANAGED_BY_VALUE);
     metadata["labels"][backlot_api::labels::EXCLUDE_FROM_BACKUP] = json!("true");
@@ -169,7 +177,7 @@ pub fn slice(
             json!({
                 "addresses": [endpoint.address],
                 "conditions": {"ready": true, "serving": true, "terminating": false},
-                "targetRef": {"kind": "Pod", "name": endpoint.member, "namespace": wanted.namespace},
+                "targetRef": {"kind": "Pod", "name": endpoint.member, "namespace": desired.namespace},
             })
         })
         .collect();
@@ -180,22 +188,22 @@ pub fn slice(
             "metadata": metadata,
             "addressType": family,
             "endpoints": endpoints,
-            "ports": ports(wanted),
+            "ports": ports(desired),
         }),
     )
 }
 
-/// The disruption budget of a component: how many members an eviction must leave.
-pub fn budget(wanted: &Wanted, component: &WantedComponent, least: usize) -> Object {
+/// Builds the disruption budget of a component. Evictions must leave `min_available` members.
+pub fn budget(desired: &Wanted, component: &WantedComponent, min_available: usize) -> Object {
     let name = &component.declared.name;
     Object::new(
         Kind::Budget,
-        names::budget(&wanted.name, name),
+        names::budget(&desired.name, name),
         json!({
-            "metadata": meta(wanted),
+            "metadata": meta(desired),
             "spec": {
-                "minAvailable": least,
-                "selector": {"matchLabels": {CLUSTER_UID: wanted.cluster_uid, COMPONENT: name}},
+                "minAvailable": min_available,
+                "selector": {"matchLabels": {CLUSTER_UID: desired.cluster_uid, COMPONENT: name}},
             },
         }),
     )

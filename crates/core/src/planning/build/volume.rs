@@ -1,44 +1,44 @@
-//! Claims of members. They have no owner: what becomes of them is decided by `deletionPolicy`
-//! alone.
+//! Builders for members' volume claims. Claims have no owner, so only `deletionPolicy` determines
+//! whether they are deleted.
 
 use backlot_api::database::MemberRecord;
 use backlot_api::labels::VOLUME;
 use k8s_openapi::api::core::v1::PersistentVolume;
 use serde_json::{Value, json};
 
-use super::{Kind, Object, lasting_meta, member_labels};
+use super::{Kind, Object, member_labels, retained_meta};
 use crate::planning::desired::{Wanted, WantedComponent};
 
 /// The claim for one volume of a member.
 pub fn claim(
-    wanted: &Wanted,
+    desired: &Wanted,
     component: &WantedComponent,
     member: &MemberRecord,
     shard: u32,
     volume: &str,
     name: &str,
 ) -> Object {
-    let mut labels = member_labels(wanted, &component.declared.name, shard, member.ordinal);
+    let mut labels = member_labels(desired, &component.declared.name, shard, member.ordinal);
     labels[VOLUME] = json!(volume);
     let mut body = json!({
-        "metadata": lasting_meta(&wanted.namespace, &labels),
+        "metadata": retained_meta(&desired.namespace, &labels),
         "spec": {
-            "accessModes": [wanted.access_mode],
+            "accessModes": [desired.access_mode],
             "resources": {"requests": {"storage": component.storage_bytes.to_string()}},
         },
     });
-    if let Some(class) = &wanted.storage_class {
+    if let Some(class) = &desired.storage_class {
         body["spec"]["storageClassName"] = json!(class);
     }
     Object::new(Kind::Claim, name, body)
 }
 
-/// The claim that a retained volume had.
+/// Rebuilds the claim that a retained volume was bound to.
 pub fn claim_for_volume(volume: &PersistentVolume) -> Value {
     let spec = volume.spec.clone().unwrap_or_default();
     let claim = spec.claim_ref.unwrap_or_default();
     let body = json!({
-        "metadata": lasting_meta(&claim.namespace.unwrap_or_default(), &json!(volume.metadata.labels)),
+        "metadata": retained_meta(&claim.namespace.unwrap_or_default(), &json!(volume.metadata.labels)),
         "spec": {
             "volumeName": volume.metadata.name,
             "storageClassName": spec.storage_class_name.unwrap_or_default(),

@@ -1,7 +1,8 @@
-//! The credentials of a link. Both sites derive them from a secret on which they agree by X25519 (RFC 7748), so none passes the
-//! hub, and the tunnel's key changes with the calendar, without a word between them.
+//! The credentials of a link. Both sites derive them from an X25519 shared secret (RFC 7748), so no
+//! credential passes through the hub. The tunnel key rotates by date, without communication between
+//! the sites.
 //!
-//! Invariant: members get what is derived, never the secret itself.
+//! Invariant: members receive only derived credentials, never the shared secret.
 
 use std::collections::BTreeMap;
 
@@ -15,10 +16,10 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use x25519_dalek::{PublicKey, StaticSecret};
 
-/// For so many seconds a key of the tunnel is used: 30 days.
-const PERIOD: i64 = 30 * 86_400;
+/// Rotation period of the tunnel key in seconds (30 days).
+const PERIOD_SECONDS: i64 = 30 * 86_400;
 
-/// One end's keys.
+/// The keys of one side of a link.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Keys {
     private: [u8; 32],
@@ -41,7 +42,8 @@ impl Keys {
         self.public.clone()
     }
 
-    /// Agrees with the holder of a public key; `None` if that is none, or one that makes the secret known.
+    /// Computes the shared secret from the peer's base64 public key. Returns `None` if that key is
+    /// malformed or would make the secret predictable.
     pub(crate) fn agree(&mut self, peer: &str) -> Option<()> {
         let peer: [u8; 32] = BASE64.decode(peer).ok()?.try_into().ok()?;
         let shared = StaticSecret::from(self.private).diffie_hellman(&peer.into());
@@ -50,9 +52,9 @@ impl Keys {
             .then(|| self.shared = Some(shared.to_bytes()))
     }
 
-    /// Answers whether another period has begun.
+    /// Updates the rotation period and returns whether it changed.
     pub(crate) fn renew(&mut self, now: Timestamp) -> bool {
-        std::mem::replace(&mut self.period, now.as_second() / PERIOD) != self.period
+        std::mem::replace(&mut self.period, now.as_second() / PERIOD_SECONDS) != self.period
     }
 
     fn derive(&self, purpose: &str) -> Option<hmac::Tag> {
@@ -64,7 +66,8 @@ impl Keys {
         self.derive(&format!("backlot link tunnel {period}"))
     }
 
-    /// Also those of the neighbouring periods: clocks differ, and an operator may be away.
+    /// The trusted public tunnel keys. The previous and next periods are included to tolerate clock
+    /// skew and operator downtime.
     pub(crate) fn trusted(&self) -> Vec<String> {
         let public = |period| {
             let pair = Ed25519KeyPair::from_seed_unchecked(self.tunnel(period)?.as_ref()).ok()?;
@@ -75,7 +78,7 @@ impl Keys {
             .collect()
     }
 
-    /// What members get.
+    /// The credential files to send to members; `None` before key agreement.
     pub(crate) fn files(&self) -> Option<BTreeMap<String, String>> {
         let password = Sha256::digest(self.derive("backlot link password")?);
         let key = BASE64.encode(self.tunnel(self.period)?);
@@ -93,29 +96,29 @@ impl Keys {
 mod tests {
     use super::*;
 
-    fn end(own: u8, peer: u8, period: i64) -> Keys {
+    fn agreed_keys(own: u8, peer: u8, period: i64) -> Keys {
         let mut keys = Keys::new([own; 32]);
         keys.agree(&Keys::new([peer; 32]).public()).unwrap();
-        keys.renew(Timestamp::from_second(period * PERIOD).unwrap());
+        keys.renew(Timestamp::from_second(period * PERIOD_SECONDS).unwrap());
         keys
     }
 
     #[test]
-    fn both_ends_and_no_third_have_the_same_credentials() {
-        assert_eq!(end(1, 2, 9).files(), end(2, 1, 9).files());
+    fn only_the_two_peers_derive_the_same_credentials() {
+        assert_eq!(agreed_keys(1, 2, 9).files(), agreed_keys(2, 1, 9).files());
         assert_ne!(
-            end(1, 2, 9).files().unwrap()[PASSWORD],
-            end(3, 1, 9).files().unwrap()[PASSWORD]
+            agreed_keys(1, 2, 9).files().unwrap()[PASSWORD],
+            agreed_keys(3, 1, 9).files().unwrap()[PASSWORD]
         );
         assert_eq!(Keys::new([1; 32]).agree(&BASE64.encode([0; 32])), None);
     }
 
     #[test]
     fn a_key_expires_after_the_next_period() {
-        let used = &end(1, 2, 9).trusted()[1];
-        let is_taken = |period| end(2, 1, period).trusted().contains(used);
+        let used = &agreed_keys(1, 2, 9).trusted()[1];
+        let is_trusted = |period| agreed_keys(2, 1, period).trusted().contains(used);
         assert_eq!(
-            [7, 8, 9, 10, 11].map(is_taken),
+            [7, 8, 9, 10, 11].map(is_trusted),
             [false, true, true, true, false]
         );
     }

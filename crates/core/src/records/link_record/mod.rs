@@ -1,4 +1,5 @@
-//! A cluster's link as its site has accepted it. It is kept in the cluster's Secret, so that it stays with the data.
+//! The link state that a site has accepted for a cluster (ADR 26). It is stored in the cluster
+//! Secret, so that it is retained with the data.
 
 mod keys;
 
@@ -16,36 +17,40 @@ use crate::model::gates;
 use crate::model::snapshot::{Snapshot, annotation, entry};
 pub(crate) use keys::Keys;
 
-/// How much the serial rises when a cluster joins: members then refuse a record of before, and the end of that, too.
+/// Increment of the serial when a cluster joins a link. Members then reject both an earlier record
+/// and the record that ends it, whose serial is higher by one.
 pub(crate) const JOINED: u64 = 2;
 
-/// The last link of a cluster. It stays when that is over: a member that was away must hear so.
+/// The most recent link of a cluster. The record remains after the link ends, so that members that
+/// were unreachable still receive the change.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct LinkRecord {
-    /// The newest half.
+    /// The latest spec of the LocalDatabaseLink.
     pub half: LocalDatabaseLinkSpec,
-    /// What members are told.
+    /// The link section of the cluster view.
     pub view: LinkView,
-    /// The door, while it is granted.
+    /// The link endpoint, while it is granted.
     pub(crate) door: Option<LinkEndpoint>,
-    /// Whether all its data is the link's: it was the writer, or was seen empty while it was fenced.
+    /// Whether all of the cluster's data belongs to the link: the cluster was the writer, or was
+    /// observed to be empty while fenced.
     pub(crate) has_joined: bool,
     pub(crate) is_whole: bool,
     pub(crate) is_copy: bool,
     pub(crate) seeded_at: Option<Time>,
-    /// Id of the last link, this or an earlier one, in which it became a guest.
+    /// ID of the most recent link in which this cluster's members became stretch members of the
+    /// peer.
     pub(crate) guest_of: Option<String>,
-    /// Absent when the link is over.
+    /// The link's keys; `None` after the link has ended.
     pub(crate) keys: Option<Keys>,
 }
 
 impl LinkRecord {
-    /// Its key in the cluster's Secret. It does not pass to a cluster that is restored in place.
+    /// Key of the record in the cluster Secret. An in-place restore does not carry the entry over.
     pub const ENTRY: &str = "link.json";
 
-    /// The one that a cluster's Secret has. In a Secret that was copied from another namespace the link is over,
-    /// so the copy gets neither the tunnel's keys nor the peer's address.
+    /// Reads the record from a cluster Secret. If the Secret was copied from another namespace, the
+    /// link counts as ended, so the copy gets neither the tunnel keys nor the peer's address.
     pub fn of(secret: Option<&Secret>) -> Option<Self> {
         let secret = secret?;
         let record: Self = serde_json::from_slice(entry(secret, Self::ENTRY)?).ok()?;
@@ -59,33 +64,34 @@ impl LinkRecord {
         Self::of(snapshot.objects.secret.as_deref())
     }
 
-    /// Whether the cluster's Secret has one that cannot be read. That is not taken for none.
+    /// Whether the cluster Secret has an unreadable record, which must not be treated as absent.
     pub(crate) fn is_unreadable(snapshot: &Snapshot) -> bool {
         let secret = snapshot.objects.secret.as_deref();
         secret.is_some_and(|it| entry(it, Self::ENTRY).is_some()) && Self::of(secret).is_none()
     }
 
-    /// What follows it when the link ends here.
+    /// Returns the record that replaces this one when the link ends at this site.
     pub(crate) fn ended(&self) -> Self {
         Self::new(&self.half, self.view.serial + 1, None)
     }
 
-    /// One that changes nothing yet; without keys, one that is over.
-    pub(crate) fn new(half: &LocalDatabaseLinkSpec, serial: u64, keys: Option<Keys>) -> Self {
+    /// Creates an initial record that does not affect the cluster yet. Without `keys`, the record
+    /// describes an ended link.
+    pub(crate) fn new(spec: &LocalDatabaseLinkSpec, serial: u64, keys: Option<Keys>) -> Self {
         let link = Link {
-            id: gates::hash(&json!(half.link_uid)),
-            family: half.topology,
-            epoch: half.decision.epoch,
+            id: gates::hash(&json!(spec.link_uid)),
+            family: spec.topology,
+            epoch: spec.decision.epoch,
             role: if keys.is_some() {
                 LinkRole::Writer
             } else {
                 LinkRole::Unlinked
             },
-            include: half.include.clone(),
+            include: spec.include.clone(),
             ..Link::default()
         };
         Self {
-            half: half.clone(),
+            half: spec.clone(),
             view: LinkView {
                 link,
                 serial,
@@ -101,17 +107,17 @@ impl LinkRecord {
         }
     }
 
-    /// What the cluster is.
+    /// The cluster's role in the link.
     pub fn role(&self) -> LinkRole {
         self.view.link.role
     }
 
-    /// Whether the link is over.
+    /// Whether the link has ended.
     pub fn is_over(&self) -> bool {
         self.role() == LinkRole::Unlinked
     }
 
-    /// What the Database's status says.
+    /// The value of the Database's `status.link`.
     pub(crate) fn status(self) -> Option<Linked> {
         (!self.is_over()).then_some(Linked {
             role: self.role(),
@@ -122,7 +128,7 @@ impl LinkRecord {
         })
     }
 
-    /// The files that members get.
+    /// The credential files to send to members.
     pub(crate) fn files(&self) -> Option<BTreeMap<String, String>> {
         self.keys.as_ref()?.files()
     }

@@ -1,8 +1,9 @@
-//! Rotation of what a cluster's Secret begins with: first the keys between operator and agents, then the passwords of the type's
-//! own users, so that these never travel under a key that has leaked (docs/rotation.md, SPEC §5.11).
+//! Rotation of the generated credentials in the cluster Secret (docs/rotation.md, SPEC §5.11). The
+//! operator and agent keys are rotated before the built-in users' passwords, so that new passwords
+//! are never sent under a leaked key.
 //!
-//! Invariant: every step is one write of the Secret, made when all members have confirmed the files of the one before. So no two
-//! of them are more than a step apart, and each step is made to work with its neighbours.
+//! Invariant: each step is one write of the Secret, made after all members have confirmed the
+//! previous step. Members are therefore at most one step apart, and adjacent steps are compatible.
 
 mod record;
 
@@ -28,45 +29,46 @@ use crate::planning::cluster;
 use crate::planning::desired::Wanted;
 use crate::planning::plan::{Event, Plan, Target, Write, stuck, working};
 use crate::records::{origin, staging};
-use record::{AUTHORITIES, Changes, Phase, both, bytes, others, signer, version_key};
+use record::{CA_BUNDLE, Changes, Phase, bytes, ca_bundle, others, signing_ca, version_key};
 pub use record::{Record, SERIAL, serial};
 pub(crate) use record::{highest_serial, outdated, unfinished, view};
 
 struct Rotation<'a> {
     snapshot: &'a Snapshot,
-    wanted: &'a Wanted,
+    desired: &'a Wanted,
     groups: &'a [GroupStatus],
     secret: &'a Secret,
     record: Record,
 }
 
 /// Plans the next step, if one is due.
-pub(crate) fn advance(snapshot: &Snapshot, wanted: &Wanted, groups: &[GroupStatus]) -> Plan {
+pub(crate) fn advance(snapshot: &Snapshot, desired: &Wanted, groups: &[GroupStatus]) -> Plan {
     let mut plan = Plan::default();
     let Some(secret) = snapshot.objects.secret.as_deref() else {
         return plan;
     };
     let rotation = Rotation {
         snapshot,
-        wanted,
+        desired,
         groups,
         secret,
         record: Record::of(secret).unwrap_or_default(),
     };
     let message = match rotation.record.phase {
-        // A restore waits for all work to end, and its mover has the keys of its start.
-        _ if rotation.is_restored() => None,
+        // Do not rotate during a restore: the restore waits for all activities to finish, and its
+        // mover keeps the keys that it started with.
+        _ if rotation.is_restoring() => None,
         None => rotation.begin(&mut plan),
-        Some(phase) => Some(rotation.go_on(phase, &mut plan)),
+        Some(phase) => Some(rotation.continue_phase(phase, &mut plan)),
     };
     let before = snapshot.database.status.as_ref();
     let before = before.and_then(|it| it.rotation.as_ref()?.last_rotation_time.clone());
-    let over = Some(&rotation.record).filter(|it| it.phase.is_none());
+    let finished = Some(&rotation.record).filter(|it| it.phase.is_none());
     plan.rotation = message.map(|message| RotationStatus {
         message,
         steps: rotation.record.steps,
-        last_rotation_time: over.and_then(|it| it.since).map(Time).or(before),
-        keys: crate::model::gates::hash(&json!(entry(secret, AUTHORITIES))),
+        last_rotation_time: finished.and_then(|it| it.since).map(Time).or(before),
+        keys: crate::model::gates::hash(&json!(entry(secret, CA_BUNDLE))),
     });
     plan
 }
@@ -86,8 +88,8 @@ impl Rotation<'_> {
         });
     }
 
-    fn tell(&self, message: String, plan: &mut Plan) -> String {
-        let schedule = &self.wanted.rotation;
+    fn report_progress(&self, message: String, plan: &mut Plan) -> String {
+        let schedule = &self.desired.rotation;
         let is_asked = self.record.is_asked || schedule.is_asked(self.record.request_id.as_ref());
         let reason = if is_asked {
             Reason::RotationRequested
@@ -98,20 +100,21 @@ impl Rotation<'_> {
         message
     }
 
-    fn is_founded(&self) -> bool {
+    fn is_bootstrapped(&self) -> bool {
         self.groups.iter().any(|it| it.bootstrapped)
     }
 
-    fn is_restored(&self) -> bool {
+    fn is_restoring(&self) -> bool {
         let database = &self.snapshot.database;
         // Both clusters of an in-place restore must keep the same passwords.
         staging::is_announced(database)
             || staging::target(database).is_some()
-            || self.is_founded()
-                && origin::is_closed(&self.snapshot.database, &self.wanted.manifest)
+            || self.is_bootstrapped()
+                && origin::is_closed(&self.snapshot.database, &self.desired.manifest)
     }
 
-    /// Members that have joined, and others whose pods have begun: one that begins later finds the newest files.
+    /// The members that must confirm each step: joined members and those whose pods have an
+    /// address. A pod that starts later mounts the latest files.
     fn members(&self) -> impl Iterator<Item = &MemberRecord> {
         let members = self.groups.iter().flat_map(|group| &group.members);
         members.filter(|it| match it.state {
@@ -127,10 +130,10 @@ impl Rotation<'_> {
     }
 
     fn begin(&self, plan: &mut Plan) -> Option<String> {
-        let (schedule, record) = (&self.wanted.rotation, &self.record);
+        let (schedule, record) = (&self.desired.rotation, &self.record);
         let is_asked = schedule.is_asked(record.request_id.as_ref());
-        let made = self.secret.metadata.creation_timestamp.as_ref();
-        let since = record.since.or(made.map(|it| it.0));
+        let created = self.secret.metadata.creation_timestamp.as_ref();
+        let since = record.since.or(created.map(|it| it.0));
         let due = since.zip(schedule.every).map(|it| after(it.0, it.1));
         if !is_asked && due.is_none_or(|it| it > self.snapshot.now) {
             plan.due = due;
@@ -141,23 +144,23 @@ impl Rotation<'_> {
             is_asked,
             ..Record::default()
         };
-        // All is as new as can be.
-        if !self.is_founded() {
+        // Before bootstrap, all credentials are new and need no rotation.
+        if !self.is_bootstrapped() {
             if is_asked && annotation(self.secret, labels::BOOTSTRAPPED).is_none() {
                 next.is_asked = false;
                 self.write(&next, Changes::new(), plan);
             }
             return None;
         }
-        if let Some(why) = self.old_agent() {
-            plan.activities.push(stuck(Reason::RotationPending, &why));
-            return Some(self.tell(why, plan));
+        if let Some(cause) = self.old_agent() {
+            plan.activities.push(stuck(Reason::RotationPending, &cause));
+            return Some(self.report_progress(cause, plan));
         }
         next.phase = Some(Phase::Trust);
         let mut changes = self.without_others();
-        changes.insert(AUTHORITIES.to_owned(), Some(signer(self.secret)));
+        changes.insert(CA_BUNDLE.to_owned(), Some(signing_ca(self.secret)));
         self.write(&next, changes, plan);
-        Some(self.tell("a rotation begins".to_owned(), plan))
+        Some(self.report_progress("starting credential rotation".to_owned(), plan))
     }
 
     fn old_agent(&self) -> Option<String> {
@@ -165,9 +168,9 @@ impl Rotation<'_> {
             let status = cluster::member_status(self.snapshot, it);
             status.is_some_and(|it| !backlot_standard::covers(&it.standard, "0.9"))
         };
-        let (member, name) = (&self.members().find(is_old)?.name, &self.wanted.name);
+        let (member, name) = (&self.members().find(is_old)?.name, &self.desired.name);
         Some(format!(
-            "spec.rotation: the agent of {member} is too old for it. Renew it by kubectl backlot restart {name}"
+            "spec.rotation: the agent of {member} is too old to support rotation. Update it with kubectl backlot restart {name}"
         ))
     }
 
@@ -177,9 +180,10 @@ impl Rotation<'_> {
             .collect()
     }
 
-    /// The secrets that can be replaced. Clients are cut off only by who has said that they need no overlap.
+    /// Names of the secrets that can be rotated. A cutover of the binding's password locks clients
+    /// out, so it requires an explicit overlap of zero.
     fn rotatable(&self) -> Vec<String> {
-        let (manifest, overlap) = (&self.wanted.manifest, self.wanted.rotation.overlap);
+        let (manifest, overlap) = (&self.desired.manifest, self.desired.rotation.overlap);
         let secrets = manifest.secrets.iter().filter(|it| match it.rotation {
             Some(Method::Cutover) => overlap.is_zero() || !self.is_bound(&it.name),
             method => method.is_some(),
@@ -188,20 +192,20 @@ impl Rotation<'_> {
     }
 
     fn is_bound(&self, name: &String) -> bool {
-        self.wanted.manifest.binding.password_secret.as_ref() == Some(name)
+        self.desired.manifest.binding.password_secret.as_ref() == Some(name)
     }
 
     fn outcome(&self) -> String {
         let names = &self.record.names;
         let replaced = names.iter().flat_map(|it| [", ", it]).collect::<String>();
-        let kept = self.wanted.manifest.secrets.iter();
+        let kept = self.desired.manifest.secrets.iter();
         let kept = kept.filter(|it| !names.contains(&it.name)).map(|it| {
-            let why = match it.rotation {
-                None => "the image cannot",
+            let cause = match it.rotation {
+                None => "not supported by the image",
                 Some(Method::Cutover) if self.is_bound(&it.name) => "only with overlap: 0s",
-                Some(_) => "next time",
+                Some(_) => "included in the next rotation",
             };
-            format!("; not {} ({why})", it.name)
+            format!("; skipped {} ({cause})", it.name)
         });
         let request = self
             .record
@@ -212,54 +216,54 @@ impl Rotation<'_> {
         format!("replaced: the agents' keys{replaced}{kept}{request}")
     }
 
-    fn go_on(&self, phase: Phase, plan: &mut Plan) -> String {
-        let doing = match phase {
+    fn continue_phase(&self, phase: Phase, plan: &mut Plan) -> String {
+        let progress = match phase {
             Phase::Trust | Phase::Switch | Phase::Retire => "the agents' keys".to_owned(),
             _ => self.record.names.join(", "),
         };
-        let doing = format!("rotation of {doing}, step {phase:?}");
+        let progress = format!("rotation of {progress}, step {phase:?}");
         let Some(view) = view(self.secret) else {
-            self.make(phase, plan);
-            return self.tell(doing, plan);
+            self.generate_credentials(phase, plan);
+            return self.report_progress(progress, plan);
         };
         if phase == Phase::Overlap {
             let since = self.record.since.unwrap_or(self.snapshot.now);
-            let end = after(since, self.wanted.rotation.overlap);
+            let end = after(since, self.desired.rotation.overlap);
             if end > self.snapshot.now {
                 plan.due = Some(end);
                 let message =
                     format!("the binding has a new password, and the old one works until {end}");
                 if self
-                    .wanted
+                    .desired
                     .rotation
                     .is_asked(self.record.request_id.as_ref())
                 {
-                    self.tell(
-                        format!("the rotation waits: {message}. Or shorten spec.rotation.overlap"),
+                    self.report_progress(
+                        format!("the requested rotation is pending: {message}. To start sooner, shorten spec.rotation.overlap"),
                         plan,
                     );
                 }
                 return message;
             }
         }
-        let awaited = self
+        let blocker = self
             .unconfirmed(&view, plan)
-            .or_else(|| self.awaited(phase));
-        if let Some(why) = awaited {
-            return self.tell(format!("{doing}: {why}"), plan);
+            .or_else(|| self.blocker(phase));
+        if let Some(cause) = blocker {
+            return self.report_progress(format!("{progress}: {cause}"), plan);
         }
         self.step(phase, plan);
-        self.tell(doing, plan)
+        self.report_progress(progress, plan)
     }
 
-    /// Has keys or passwords generated, which adds entries and changes none.
-    fn make(&self, phase: Phase, plan: &mut Plan) {
-        if let Some(both) = both(self.secret).filter(|_| phase == Phase::Trust) {
-            let changes = [(AUTHORITIES.to_owned(), Some(both))].into();
+    /// Plans the generation of new keys or passwords. Existing credentials are not replaced.
+    fn generate_credentials(&self, phase: Phase, plan: &mut Plan) {
+        if let Some(ca_bundle) = ca_bundle(self.secret).filter(|_| phase == Phase::Trust) {
+            let changes = [(CA_BUNDLE.to_owned(), Some(ca_bundle))].into();
             return self.write(&self.record, changes, plan);
         }
         let next = |name: &String| {
-            let mut secrets = self.wanted.manifest.secrets.iter();
+            let mut secrets = self.desired.manifest.secrets.iter();
             let known = secrets.find(|it| it.name == *name);
             (
                 format!("{name}.next"),
@@ -269,29 +273,30 @@ impl Rotation<'_> {
         plan.writes.push(Write::ClusterSecret(SecretOrder {
             other_keys: phase == Phase::Trust,
             passwords: self.record.names.iter().map(next).collect(),
-            ..build::empty_order(self.wanted)
+            ..build::empty_order(self.desired)
         }));
     }
 
-    /// The first member that has not confirmed. The kubelets of all such are woken.
+    /// Describes the first member that has not confirmed the step. Annotates the pods of all such
+    /// members, which makes their kubelets refresh the mounted Secret.
     fn unconfirmed(&self, view: &RotationView, plan: &mut Plan) -> Option<String> {
         let mut first = self
             .members()
             .next()
             .is_none()
-            .then(|| "no member is there".to_owned());
+            .then(|| "no member is running".to_owned());
         for member in self.members() {
-            let said = cluster::member_status(self.snapshot, member);
-            let said = said.and_then(|it| it.config.rotation.as_ref());
-            let why = match said.filter(|it| it.digest == view.digest) {
-                Some(said) => said.error.as_ref().map(|it| format!("says: {it}")),
+            let reported = cluster::member_status(self.snapshot, member);
+            let reported = reported.and_then(|it| it.config.rotation.as_ref());
+            let cause = match reported.filter(|it| it.digest == view.digest) {
+                Some(reported) => reported.error.as_ref().map(|it| format!("reports: {it}")),
                 None => Some("has not confirmed it".to_owned()),
             };
-            let Some(why) = why else { continue };
-            first.get_or_insert(format!("{} {why}", member.name));
+            let Some(cause) = cause else { continue };
+            first.get_or_insert(format!("{} {cause}", member.name));
             let (pod, mark) = (self.snapshot.objects.pod(&member.name), &view.digest[..12]);
-            let asleep = pod.filter(|it| annotation(*it, labels::ROTATION) != Some(mark));
-            plan.writes.extend(asleep.map(|pod| Write::Patch {
+            let stale_pod = pod.filter(|it| annotation(*it, labels::ROTATION) != Some(mark));
+            plan.writes.extend(stale_pod.map(|pod| Write::Patch {
                 target: Target::of(Kind::Pod, pod),
                 patch: json!({"metadata": {"annotations": {labels::ROTATION: mark}}}),
             }));
@@ -299,13 +304,13 @@ impl Rotation<'_> {
         first
     }
 
-    /// What else the next step needs.
-    fn awaited(&self, phase: Phase) -> Option<String> {
-        let (objects, manifest) = (&self.snapshot.objects, &self.wanted.manifest);
+    /// Describes an unmet precondition of the next step, other than member confirmation.
+    fn blocker(&self, phase: Phase) -> Option<String> {
+        let (objects, manifest) = (&self.snapshot.objects, &self.desired.manifest);
         let revisions = self.groups.iter().flat_map(|it| &it.revisions);
         let mut images = revisions.filter_map(|it| self.snapshot.images.get(&it.image));
         if phase == Phase::Retire && images.any(|it| it.manifest.secrets != manifest.secrets) {
-            return Some("members are to run one image first".to_owned());
+            return Some("waiting for all members to run the same image".to_owned());
         }
         let name = self.record.names.iter().find(|it| self.is_bound(it))?;
         let bound = objects
@@ -330,19 +335,22 @@ impl Rotation<'_> {
                     changes.insert(format!("{OTHER}{key}"), bytes(secret, key));
                     changes.insert(key.to_owned(), Some(other.to_vec()));
                 }
-                let new = changes.remove(AUTHORITIES).flatten().unwrap_or_default();
-                changes.insert(AUTHORITIES.to_owned(), Some([new, signer(secret)].concat()));
-                changes.insert(format!("{OTHER}{AUTHORITIES}"), Some(signer(secret)));
+                let new = changes.remove(CA_BUNDLE).flatten().unwrap_or_default();
+                changes.insert(
+                    CA_BUNDLE.to_owned(),
+                    Some([new, signing_ca(secret)].concat()),
+                );
+                changes.insert(format!("{OTHER}{CA_BUNDLE}"), Some(signing_ca(secret)));
                 Some(Phase::Switch)
             }
             Phase::Switch => {
                 changes = self.without_others();
-                changes.insert(AUTHORITIES.to_owned(), Some(signer(secret)));
+                changes.insert(CA_BUNDLE.to_owned(), Some(signing_ca(secret)));
                 Some(Phase::Retire)
             }
             Phase::Retire => {
                 next.names = self.rotatable();
-                // Whoever had the old Secret may know one that was left there.
+                // Discard leftover passwords, which may have leaked with the old Secret.
                 set(&next.names, "next", None);
                 set(&next.names, "previous", None);
                 (!next.names.is_empty()).then_some(Phase::Add)
@@ -378,8 +386,8 @@ impl Rotation<'_> {
     }
 
     fn has_overlap(&self) -> bool {
-        let mut secrets = self.wanted.manifest.secrets.iter();
-        !self.wanted.rotation.overlap.is_zero()
+        let mut secrets = self.desired.manifest.secrets.iter();
+        !self.desired.rotation.overlap.is_zero()
             && secrets.any(|it| {
                 let is_rotated = self.record.names.contains(&it.name);
                 is_rotated && self.is_bound(&it.name) && it.rotation == Some(Method::Overlap)

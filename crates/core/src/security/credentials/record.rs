@@ -1,4 +1,4 @@
-//! What a rotation keeps in the cluster's Secret: how far it is, and the keys and passwords that come or go.
+//! Rotation state in the cluster Secret: the current phase, and the old and new credentials.
 
 use backlot_api::Reason;
 use backlot_api::labels;
@@ -16,44 +16,45 @@ use crate::model::snapshot::{Snapshot, annotation, belongs_to, entry, label};
 use crate::planning::build::password_key;
 use crate::planning::plan::{Activity, stuck};
 
-/// Entry with whom operator and agents trust; the first of them signs.
-pub(super) const AUTHORITIES: &str = "ca.crt";
+/// Secret entry with the CA bundle of the operator and agents. The first CA signs.
+pub(super) const CA_BUNDLE: &str = "ca.crt";
 const END_OF_CERTIFICATE: &str = "-----END CERTIFICATE-----\n";
 
-/// How far it is. It lies in the Secret, and changes with the entries that it tells of.
+/// The progress of a rotation. It is stored in the cluster Secret, so that it is updated atomically
+/// with the entries that it describes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Record {
-    /// Absent when none goes on.
+    /// The current phase; `None` if no rotation is in progress.
     pub(super) phase: Option<Phase>,
-    /// The secrets that it is about, or was.
+    /// Names of the secrets in the current or last rotation.
     pub(super) names: Vec<String>,
     pub(super) request_id: Option<String>,
-    /// Whether a person waits for it: until the overlap begins, or the end.
+    /// Whether a user requested the rotation. Cleared when the overlap starts or the rotation ends.
     pub(super) is_asked: bool,
-    /// Writes of this record so far.
+    /// Number of times that this record has been written.
     pub(super) steps: u32,
-    /// When the overlap began; afterwards, when all was over.
+    /// Time of the last phase change, such as the start of the overlap or the end of the rotation.
     pub(super) since: Option<Timestamp>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Phase {
-    /// A second authority is trusted.
+    /// A new CA is trusted in addition to the old CA.
     Trust,
-    /// That one signs, and everybody has another key.
+    /// The new CA signs, and the operator and all agents have new keys.
     Switch,
-    /// The old one is trusted no more.
+    /// The old CA is no longer trusted.
     Retire,
     Add,
     Use,
-    /// Clients have time to read their binding.
+    /// Both passwords are valid, so that clients have time to reload their binding.
     Overlap,
     Drop,
 }
 
 impl Record {
-    /// Its key in the cluster's Secret.
+    /// Key of the record in the cluster Secret.
     pub const ENTRY: &str = "secret.rotation.json";
 
     pub(super) fn of(secret: &Secret) -> Option<Self> {
@@ -75,31 +76,32 @@ pub(super) fn bytes(secret: &Secret, key: &str) -> Option<Vec<u8>> {
     entry(secret, key).map(<[u8]>::to_vec)
 }
 
-/// The entries with [`OTHER`], by the names that they have without.
+/// The entries whose keys have the prefix [`OTHER`], with the prefix removed.
 pub(super) fn others(secret: &Secret) -> impl Iterator<Item = (&str, &[u8])> {
     let entries = secret.data.iter().flatten();
     entries.filter_map(|(key, value)| Some((key.strip_prefix(OTHER)?, &*value.0)))
 }
 
-/// The certificate of the authority that signs.
-pub(super) fn signer(secret: &Secret) -> Vec<u8> {
-    let all = String::from_utf8_lossy(entry(secret, AUTHORITIES).unwrap_or_default());
+/// The certificate of the signing CA.
+pub(super) fn signing_ca(secret: &Secret) -> Vec<u8> {
+    let all = String::from_utf8_lossy(entry(secret, CA_BUNDLE).unwrap_or_default());
     let first = all.split_inclusive(END_OF_CERTIFICATE).next();
     first.unwrap_or_default().into()
 }
 
-/// That, and the other one.
-pub(super) fn both(secret: &Secret) -> Option<Vec<u8>> {
-    let other = bytes(secret, &format!("{OTHER}{AUTHORITIES}"))?;
-    Some([signer(secret), other].concat())
+/// The certificates of the signing CA and of the other CA in a rotation.
+pub(super) fn ca_bundle(secret: &Secret) -> Option<Vec<u8>> {
+    let other = bytes(secret, &format!("{OTHER}{CA_BUNDLE}"))?;
+    Some([signing_ca(secret), other].concat())
 }
 
-/// What members are to confirm, once the Secret has all that the phase needs.
+/// The rotation state that members must confirm; `None` until the Secret has all entries that the
+/// phase requires.
 pub(crate) fn view(secret: &Secret) -> Option<RotationView> {
     let Record { phase, names, .. } = Record::of(secret)?;
     let has_next = |name: &String| entry(secret, &version_key(name, "next")).is_some();
     let (phase, names) = match phase? {
-        Phase::Trust if both(secret) != bytes(secret, AUTHORITIES) => return None,
+        Phase::Trust if ca_bundle(secret) != bytes(secret, CA_BUNDLE) => return None,
         Phase::Add if !names.iter().all(has_next) => return None,
         Phase::Trust | Phase::Switch | Phase::Retire => (None, vec![]),
         Phase::Add => (Some("add"), names),
@@ -108,7 +110,7 @@ pub(crate) fn view(secret: &Secret) -> Option<RotationView> {
     };
     let read = |name: &str, version: &str| bytes(secret, &version_key(name, version));
     Some(RotationView {
-        digest: rotation::digest(entry(secret, AUTHORITIES)?, &names, read),
+        digest: rotation::digest(entry(secret, CA_BUNDLE)?, &names, read),
         phase: phase.map(str::to_owned),
         names,
     })
@@ -133,7 +135,8 @@ pub(crate) fn highest_serial(snapshot: &Snapshot) -> Option<u64> {
         .max(snapshot.objects.secret.as_deref().and_then(serial))
 }
 
-/// Reports an older copy of the Secret. It reaches neither members nor bindings, because it would revive revoked credentials.
+/// Reports an older copy of the Secret. It reaches neither members nor bindings, because it would
+/// revive revoked credentials.
 pub(crate) fn outdated(snapshot: &Snapshot) -> Option<Activity> {
     let secret = snapshot.objects.secret.as_deref()?;
     let status = snapshot.database.status.as_ref();
@@ -152,19 +155,20 @@ pub(crate) fn outdated(snapshot: &Snapshot) -> Option<Activity> {
     })
 }
 
-/// A secret that is half replaced, and that an image with this manifest could not go on with.
+/// Returns a secret that is being rotated and that an image with this manifest cannot rotate.
 pub(crate) fn unfinished(secret: &Secret, manifest: &Manifest) -> Option<String> {
     let record = Record::of(secret).filter(|it| it.phase.is_some())?;
-    let can = |name: &String| {
+    let can_rotate = |name: &String| {
         manifest
             .secrets
             .iter()
             .any(|it| it.name == *name && it.rotation.is_some())
     };
-    record.names.into_iter().find(|name| !can(name))
+    record.names.into_iter().find(|name| !can_rotate(name))
 }
 
-/// The highest serial number among the copies of the cluster's Secret. It survives the loss of the status.
+/// The highest serial number among the copies of the cluster's Secret. It survives the loss of the
+/// status.
 fn highest_escrowed_serial(snapshot: &Snapshot) -> Option<u64> {
     let cluster_uid = label(snapshot.objects.secret.as_deref()?, labels::CLUSTER_UID)?;
     let volumes = snapshot.objects.volumes.values();

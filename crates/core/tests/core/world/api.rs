@@ -1,5 +1,5 @@
-//! The API server's part: writes are carried out with the guards of `crates/operator`, and must
-//! keep the laws.
+//! The simulated API server. It applies writes with the preconditions that `crates/operator` uses
+//! and asserts the invariants.
 
 use backlot_api::Database;
 use backlot_api::database::{DeletionPolicy, MemberRecord};
@@ -43,7 +43,7 @@ fn changed<K: Serialize + DeserializeOwned>(object: &K, patch: &Value, version: 
     serde_json::from_value(value).unwrap()
 }
 
-/// The object as Kubernetes reads it. A field that its type does not have would vanish without a word.
+/// Parses an object into its type. Panics on unknown fields, which Kubernetes would silently drop.
 pub fn typed<K: Serialize + DeserializeOwned>(body: &Value) -> K {
     let object: K = serde_json::from_value(body.clone()).unwrap();
     let read = serde_json::to_value(&object).unwrap();
@@ -79,9 +79,9 @@ fn put<K: kube::Resource<DynamicType = ()> + Serialize + DeserializeOwned>(
             let is_same = |ours: &Value, theirs: &Option<String>| {
                 ours.is_null() || ours.as_str() == theirs.as_deref()
             };
-            let wanted = &object.body["metadata"];
-            if is_same(&wanted["uid"], &live.uid)
-                && is_same(&wanted["resourceVersion"], &live.resource_version)
+            let desired = &object.body["metadata"];
+            if is_same(&desired["uid"], &live.uid)
+                && is_same(&desired["resourceVersion"], &live.resource_version)
             {
                 list[index] = changed(&list[index], &object.body, version);
             }
@@ -90,11 +90,13 @@ fn put<K: kube::Resource<DynamicType = ()> + Serialize + DeserializeOwned>(
 }
 
 impl World {
-    /// Carries out one write that was decided for `database`.
+    /// Applies one write that was planned for `database`.
     pub fn write(&mut self, database: &Database, write: &Write) {
         match write {
             Write::Succession(_) => panic!("the tests of the operator do this"),
-            Write::Keyring { target, order } => self.patch(target, &super::doors::keyring(order)),
+            Write::Keyring { target, order } => {
+                self.patch(target, &super::security::keyring(order))
+            }
             Write::ClusterSecret(order) => self.fill_secret(order),
             Write::Create(object) => self.put(object, true),
             Write::Apply(object) => self.put(object, false),
@@ -278,11 +280,11 @@ impl World {
             Kind::Secret => {
                 assert!(
                     self.is_deleted_with_volumes(),
-                    "the Secret goes while the Database stays"
+                    "the Secret was deleted while its data is retained"
                 );
                 assert!(
                     self.objects.claims.is_empty(),
-                    "the Secret goes before the volumes"
+                    "the Secret was deleted before the volumes"
                 );
                 self.objects.secret = None;
             }
@@ -310,7 +312,7 @@ impl World {
         is_deleting && self.database.spec.deletion_policy == DeletionPolicy::Delete
     }
 
-    /// The member that a claim or pod is of, by its name.
+    /// The state that the status records for `member`.
     fn record_state(&self, member: &str) -> Option<MemberState> {
         let groups = self
             .database
@@ -343,21 +345,21 @@ impl World {
             return;
         }
         let is_stray = self.record_state(name).is_none() && !self.engine.members.contains(name);
-        if is_stray || self.takes_up_a_revision(name) {
+        if is_stray || self.is_updating(name) {
             return;
         }
         assert_eq!(
             self.record_state(name),
             Some(MemberState::Left),
-            "pod {name} goes without proof that its member left"
+            "pod {name} was deleted before its member left"
         );
         assert!(
             !self.engine.members.contains(name) || self.has_lost_volume(name),
-            "pod {name} goes, but the engine counts on it"
+            "pod {name} was deleted while the engine lists its member"
         );
     }
 
-    /// Whether the member's agent found another volume than the cluster knows, or none can.
+    /// Whether the member's volume was replaced or its node is permanently lost.
     fn has_lost_volume(&self, name: &str) -> bool {
         let volume = self.volume_name(name);
         if volume.is_some_and(|volume| self.stranded.get(&volume) == Some(&Observed::Absent)) {
@@ -370,9 +372,9 @@ impl World {
         blocked.is_some_and(|blocked| blocked.reason == "VolumeReplaced")
     }
 
-    /// Whether status records that the member is to run another revision than its pod; then the pod
-    /// may go, and nobody else may be down by the operator's hand.
-    fn takes_up_a_revision(&mut self, name: &str) -> bool {
+    /// Whether the member's recorded revision differs from that of its pod, which permits deleting
+    /// the pod. Asserts that the operator has not disrupted another member.
+    fn is_updating(&mut self, name: &str) -> bool {
         let groups = self
             .database
             .status
@@ -391,7 +393,10 @@ impl World {
         }
         if self.is_up(name) {
             let others = &self.disrupted;
-            assert!(others.is_empty(), "{name} is taken down beside {others:?}");
+            assert!(
+                others.is_empty(),
+                "{name} was stopped while {others:?} are down"
+            );
             self.disrupted.insert(name.to_owned());
             self.stopped.push(name.to_owned());
         }
@@ -402,7 +407,7 @@ impl World {
         assert_eq!(
             self.database.spec.deletion_policy,
             DeletionPolicy::Delete,
-            "claim {name} goes against the policy"
+            "claim {name} was deleted against the deletion policy"
         );
         if self.is_deleted_with_volumes() {
             return;
@@ -411,26 +416,26 @@ impl World {
         assert_eq!(
             self.record_state(member),
             Some(MemberState::Left),
-            "claim {name} goes without proof"
+            "claim {name} was deleted before its member left"
         );
         assert!(
             !self.engine.members.contains(member) || self.has_lost_volume(member),
-            "claim {name} goes, but the engine counts on it"
+            "claim {name} was deleted while the engine lists its member"
         );
         assert!(
             self.objects.pod(member).is_none(),
-            "claim {name} goes before its pod"
+            "claim {name} was deleted before its pod"
         );
     }
 
-    /// A user deletes the Database; what it owns is collected, volumes and the cluster's Secret
-    /// have no owner.
+    /// Marks the Database for deletion. Volumes and the cluster Secret have no owner reference and
+    /// are not garbage collected.
     pub fn delete_database(&mut self) {
         self.database.metadata.deletion_timestamp = Some(Time(self.now));
         self.touch_database();
     }
 
-    /// Whether the Database is gone; what it owned then goes too.
+    /// Removes the Database's dependents if its deletion is complete. Returns whether it is.
     pub fn collect_garbage(&mut self) -> bool {
         if self.database.metadata.deletion_timestamp.is_none()
             || !self.database.finalizers().is_empty()
@@ -456,7 +461,7 @@ impl World {
     }
 }
 
-/// No route goes back to an earlier leader.
+/// Asserts that the epoch of a route never decreases.
 fn check_epoch(objects: &backlot_core::model::snapshot::Objects, object: &Object) {
     let epoch = |text: &str| {
         text.split('.')

@@ -1,5 +1,4 @@
-//! The engine's own truth: who founded, who is a member, who leads. The operator must find it out
-//! by asking.
+//! The simulated engine's bootstrap, membership and leader state, which the operator must query.
 
 use std::collections::BTreeSet;
 
@@ -14,29 +13,29 @@ use backlot_standard::verb::{RunsOn, Verb};
 
 use super::World;
 
-/// What the engine knows.
+/// The actual state of the engine's cluster.
 #[derive(Clone, Debug, Default)]
 pub struct Engine {
-    /// Every founding: member and incarnation. More than one is two clusters.
-    pub foundings: Vec<(String, String)>,
+    /// The member and incarnation of each bootstrap. More than one entry means split brain.
+    pub bootstraps: Vec<(String, String)>,
     /// The engine's members.
     pub members: BTreeSet<String>,
-    /// Members that it let go by somebody else's hand.
+    /// Members that were removed from the engine without the operator.
     pub retired: BTreeSet<String>,
-    /// Whether it calls its cluster degraded for a reason that keeps nobody from restarting.
+    /// Whether the engine reports a degraded cluster for a reason that does not block restarts.
     pub alarm: bool,
     leader: Option<String>,
     term: u64,
-    /// Who votes, where agents elect.
+    /// The voters in agent elections.
     pub voters: BTreeSet<String>,
-    /// What their leader promises of writes.
-    pub promises: Option<DurabilityLevel>,
-    /// Whether too few members have all data for another promise.
+    /// The durability that the elected leader guarantees.
+    pub guaranteed_durability: Option<DurabilityLevel>,
+    /// Whether too few members have caught up to change the guaranteed durability.
     pub lags: bool,
 }
 
 impl World {
-    /// Answers what a plan wants to know.
+    /// Adds the results of a plan's queries to the snapshot.
     pub(super) fn ask(&self, snapshot: &mut Snapshot, questions: &[Question]) {
         for question in questions {
             match question {
@@ -83,7 +82,8 @@ impl World {
         }
     }
 
-    /// Whether a member votes: keepers if the engine has any, else all but fronts.
+    /// Whether a member votes. If `keeper` members exist, only they vote. Otherwise all but `front`
+    /// members do.
     fn votes(&self, member: &str) -> bool {
         let is = |name: &str, part: &str| name.starts_with(&format!("{}-{part}-", super::NAME));
         let has_keepers = self.engine.members.iter().any(|known| is(known, "keeper"));
@@ -105,7 +105,7 @@ impl World {
         !self.image.manifest.membership.quorum || up > voters().count() / 2
     }
 
-    /// Adds or removes a member, when the engine can decide.
+    /// Adds or removes a member. Returns `false` if the engine has no quorum.
     pub(super) fn change(&mut self, subject: &str, joins: bool) -> bool {
         if !self.has_quorum() {
             return false;
@@ -151,13 +151,13 @@ impl World {
         }
     }
 
-    /// Another member leads.
+    /// Makes `to` the leader in a new term.
     pub fn hand_over(&mut self, to: &str) {
         self.engine.leader = Some(to.to_owned());
         self.engine.term += 1;
     }
 
-    /// Whether agents elect among each other.
+    /// Whether the agents elect the leader.
     pub(super) fn members_elect(&self) -> bool {
         self.image.verbs.contains(&Verb::Fence)
     }
@@ -166,7 +166,7 @@ impl World {
         self.image.manifest.elections == Elections::Engine || self.members_elect()
     }
 
-    /// The leader goes one step towards the voters of its own view.
+    /// Moves the voter set one step towards the voters in the leader's view.
     fn change_voters(&mut self) {
         if self.engine.voters.is_empty() {
             self.engine.voters.clone_from(&self.engine.members);
@@ -178,20 +178,20 @@ impl World {
             .filter(|leader| self.is_up(leader));
         let view = leader.and_then(|leader| self.volumes[&self.volume_name(&leader)?].view.clone());
         let Some(view) = view else { return };
-        let wanted = view.members.iter().filter(|member| member.vote);
-        let wanted: BTreeSet<_> = wanted.map(|member| member.id.clone()).collect();
+        let desired = view.members.iter().filter(|member| member.vote);
+        let desired: BTreeSet<_> = desired.map(|member| member.id.clone()).collect();
         let voters = &self.engine.voters;
-        if let Some(gone) = voters.difference(&wanted).next().cloned() {
+        if let Some(gone) = voters.difference(&desired).next().cloned() {
             self.engine.voters.remove(&gone);
-        } else if let Some(new) = wanted.difference(voters).find(|new| self.is_up(new)) {
+        } else if let Some(new) = desired.difference(voters).find(|new| self.is_up(new)) {
             let new = new.clone();
             self.engine.voters.insert(new);
         } else if !self.engine.lags {
-            self.engine.promises = view.durability;
+            self.engine.guaranteed_durability = view.durability;
         }
     }
 
-    /// What an agent reports of the newest election.
+    /// The latest election as an agent reports it.
     pub(super) fn election(&self) -> Option<ElectionStatus> {
         self.members_elect().then_some(())?;
         Some(ElectionStatus {
@@ -202,10 +202,10 @@ impl World {
         })
     }
 
-    /// What a member promises of writes, if it is an elected leader.
-    pub(super) fn promises(&self, name: &str) -> Option<DurabilityLevel> {
+    /// The durability that a member guarantees, if it is the elected leader.
+    pub(super) fn guaranteed_durability(&self, name: &str) -> Option<DurabilityLevel> {
         let leads = self.members_elect() && self.engine.leader.as_deref() == Some(name);
-        self.engine.promises.filter(|_| leads)
+        self.engine.guaranteed_durability.filter(|_| leads)
     }
 
     /// The leader that the view of a member names, or that the engine elected.
@@ -253,7 +253,7 @@ impl World {
         let has_data = self
             .volume_name(name)
             .is_some_and(|volume| self.volumes[&volume].has_data);
-        // Without its leader a follower does not know how old its data is.
+        // Without a leader, a follower cannot determine how stale its data is.
         let (leader, _) = self.leader_for(name);
         let follows = self.image.manifest.elections != Elections::Agent
             || leader.is_some_and(|leader| self.is_up(&leader));
@@ -277,7 +277,7 @@ impl World {
     }
 
     fn can_answer(&self, member: &str, verb: Verb) -> Result<bool, String> {
-        if self.silent.contains_key(member) || !self.is_up(member) {
+        if self.unresponsive.contains_key(member) || !self.is_up(member) {
             return Err(format!("{member} does not answer"));
         }
         let pod = self.objects.pod(member).and_then(|pod| pod.spec.as_ref());
@@ -288,13 +288,12 @@ impl World {
         if !self.has_quorum() {
             return Err(format!("{member} has no quorum"));
         }
-        // Who was promoted leads until it is told otherwise, also while no view names a leader.
+        // A promoted member remains leader until it is demoted, even if no view names a leader.
         let is_leader = self.role(member).role == Role::Leader;
         Ok(is_leader || self.image.manifest.rule(verb).runs_on != RunsOn::Leader)
     }
 
-    /// The engine's member list as one member tells it. One that is not the leader may know just
-    /// itself.
+    /// The member list as reported by `member`. A follower may list only itself.
     pub(super) fn membership(&self, member: &str) -> Observed<MembershipOutput> {
         let knows_all = match self.can_answer(member, Verb::Membership) {
             Err(why) => return Observed::Unknown(why),

@@ -1,5 +1,4 @@
-//! The rest of Kubernetes: claims are bound, pods start and end, deleted things go in the right
-//! order.
+//! Simulated Kubernetes controllers: volume binding, pod lifecycle and ordered deletion.
 
 use backlot_core::model::pods;
 use backlot_core::model::snapshot::{Observed, OperatorFacts};
@@ -11,18 +10,18 @@ use serde_json::{Value, json};
 use super::members::{Agent, Volume};
 use super::{World, api};
 
-/// What a storage driver does when a claim asks for more.
+/// How the storage driver handles volume expansion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Driver {
-    /// It gives it while the volume is in use.
+    /// The volume expands while it is in use.
     Online,
     /// The file system grows when the volume is mounted.
     AtMount,
-    /// It says no.
+    /// The driver rejects the expansion.
     Refuses,
 }
 
-/// The operator's own facts in one epoch.
+/// The operator's configuration in the given epoch.
 pub fn operator(epoch: u64) -> OperatorFacts {
     OperatorFacts {
         epoch,
@@ -59,12 +58,12 @@ impl World {
         }
     }
 
-    /// The claim of a member's first volume, when it is bound.
+    /// The name of the persistent volume bound to a member's first claim.
     pub fn volume_name(&self, member: &str) -> Option<String> {
         volume_of(self.objects.claim(member)?)
     }
 
-    /// The volume of a member that has one.
+    /// The contents of a member's volume. Panics if the member has none.
     pub fn volume(&mut self, member: &str) -> &mut Volume {
         let name = self.volume_name(member).unwrap();
         self.volumes.get_mut(&name).unwrap()
@@ -90,7 +89,7 @@ impl World {
         self.start_pods();
     }
 
-    /// The kubelet gives a running pod what it asks for, if it has room.
+    /// Resizes a pod in place. The kubelet applies the change only if the node has capacity.
     pub(super) fn resize(&mut self, target: &Target, resources: &Value) {
         let version = self.next().to_string();
         let is_it = |pod: &Pod| pod.resource_version().as_ref() == Some(&target.resource_version);
@@ -98,7 +97,7 @@ impl World {
             assert_eq!(
                 pods::revision(pod),
                 pods::BETWEEN_REVISIONS,
-                "a pod does not have what it names"
+                "a pod must be marked as between revisions before a resize"
             );
             let mut value = json!(pod);
             value["metadata"]["resourceVersion"] = json!(version);
@@ -111,7 +110,7 @@ impl World {
         }
     }
 
-    /// The memory that a member's container was given after its start.
+    /// The memory limit of a member's container after an in-place resize, in bytes.
     pub(super) fn raised_memory(&self, member: &str) -> Option<u64> {
         let containers = self
             .objects
@@ -126,13 +125,13 @@ impl World {
             .ok()
     }
 
-    /// A pod is lost: its container ends, its volume stays.
+    /// Removes a pod and its agent but keeps its volume.
     pub fn remove_pod(&mut self, name: &str) {
         self.objects.pods.retain(|pod| pod.name_any() != name);
         self.agents.remove(name);
     }
 
-    /// A member's node is gone, with the member's volumes; what the API server says of it.
+    /// Simulates losing a member's node and volumes. `answer` is the result of looking up the node.
     pub fn lose_node(&mut self, member: &str, answer: &Observed<()>) {
         let pod = self.objects.pod(member).unwrap();
         let claims = claims_of(pod).into_iter();
@@ -144,7 +143,7 @@ impl World {
         self.remove_pod(member);
     }
 
-    /// A claim is deleted together with whatever its volume's policy says.
+    /// Removes a claim and applies the reclaim policy of its volume.
     pub fn remove_claim(&mut self, name: &str) {
         let claim = self.objects.claim(name).cloned();
         self.objects.claims.retain(|claim| claim.name_any() != name);
@@ -210,18 +209,18 @@ impl World {
         }
     }
 
-    /// Nothing happens for some minutes.
+    /// Advances the clock without running the simulation.
     pub fn wait(&mut self, minutes: i64) {
         self.now += jiff::SignedDuration::from_mins(minutes);
     }
 
-    /// The storage driver gives what claims ask for, one tick later, or says why not.
+    /// Expands volumes to their requested size, or sets a condition that explains why not.
     fn grow_volumes(&mut self) {
         for claim in &mut self.objects.claims {
             let mut value = serde_json::to_value(&*claim).unwrap();
-            let wanted = value["spec"]["resources"]["requests"].clone();
+            let desired = value["spec"]["resources"]["requests"].clone();
             let is_new = value["status"]["capacity"].is_null();
-            if value["status"]["capacity"] == wanted {
+            if value["status"]["capacity"] == desired {
                 continue;
             }
             let condition = match self.driver {
@@ -231,7 +230,7 @@ impl World {
                 Driver::Refuses => Some(("ControllerResizeError", "the pool has 1Gi")),
             };
             match condition {
-                None => value["status"] = json!({"capacity": wanted}),
+                None => value["status"] = json!({"capacity": desired}),
                 Some((kind, message)) if value["status"]["conditions"].is_null() => {
                     value["status"]["conditions"] = json!([{"type": kind, "status": "True",
                         "message": message, "lastTransitionTime": self.now.to_string()}]);
@@ -242,7 +241,7 @@ impl World {
         }
     }
 
-    /// What a driver left for the next mount is done.
+    /// Completes the file system expansions that were waiting for a mount.
     fn mount(&mut self, claims: &[String]) {
         for claim in &mut self.objects.claims {
             if self.driver == Driver::AtMount && claims.contains(&claim.name_any()) {
@@ -301,7 +300,7 @@ impl World {
     }
 }
 
-/// Status of a pod that no node takes.
+/// The status of an unschedulable pod.
 fn no_node(message: &str) -> Value {
     let why = json!([{"type": "PodScheduled", "status": "False", "reason": "Unschedulable",
         "message": message}]);

@@ -1,5 +1,4 @@
-//! Agents: each member follows the view it holds, by the decisions of the real agent; the engine
-//! that they are carried out on is the world's.
+//! Simulated agents. Each applies the real agent's decisions for its view to the simulated engine.
 
 use std::time::Duration;
 
@@ -23,14 +22,14 @@ use super::World;
 /// Content of a member's first volume.
 #[derive(Clone, Debug, Default)]
 pub struct Volume {
-    /// For whom an agent took it.
+    /// The identity that an agent stamped on the volume.
     pub stamp: Option<Stamp>,
-    /// Whether the engine's data is there.
+    /// Whether the volume contains engine data.
     pub has_data: bool,
     pub is_corrupt: bool,
-    /// The last view that its agent took.
+    /// The last view that the agent accepted.
     pub view: Option<ClusterView>,
-    /// Operations that its agent took.
+    /// The operations that the agent accepted.
     pub journal: Vec<(OperationRequest, OperationReport)>,
 }
 
@@ -51,10 +50,10 @@ impl Volume {
 pub struct Agent {
     boot_id: String,
     address: String,
-    /// Where the engine is.
+    /// The lifecycle phase of the engine.
     pub phase: EnginePhase,
     starts: u32,
-    /// Whether the engine was stopped since the newest order came.
+    /// Whether the engine has stopped since the latest restart request.
     stopped: bool,
     /// Whether the agent made its engine the leader.
     pub promoted: bool,
@@ -104,7 +103,7 @@ impl World {
             if agent.phase == EnginePhase::Starting {
                 agent.phase = EnginePhase::Running;
             }
-            self.live(name);
+            self.run_lifecycle(name);
         }
         self.elect();
         for name in &names {
@@ -112,8 +111,8 @@ impl World {
         }
     }
 
-    /// Takes one step after the other, up to one that takes time.
-    fn live(&mut self, name: &str) {
+    /// Runs lifecycle steps until a step has to wait for the next tick.
+    fn run_lifecycle(&mut self, name: &str) {
         let Some(view) = self.volume(name).view.clone() else {
             return;
         };
@@ -125,7 +124,7 @@ impl World {
         }
     }
 
-    /// The oldest order that is not done, by its place in the journal.
+    /// The oldest running lifecycle operation and its index in the journal.
     fn oldest_order(&self, name: &str) -> Option<(usize, Order)> {
         let manifest = Some(&*self.image.manifest);
         let journal = &self.volumes[&self.volume_name(name)?].journal;
@@ -165,12 +164,12 @@ impl World {
                 name,
                 self.role(name).writable,
             ),
-            founds_together: self.founds_together(),
+            founds_together: self.bootstraps_together(),
             ..facts
         })
     }
 
-    /// Whether the next step may follow at once.
+    /// Executes one lifecycle step. Returns whether the next step may follow immediately.
     fn take_step(&mut self, name: &str, view: &ClusterView) -> bool {
         let order = self.oldest_order(name);
         let step = self.next_step(name, view, order.map(|(_, order)| order));
@@ -204,7 +203,7 @@ impl World {
         is_quick
     }
 
-    /// Data comes from whoever has it; whether the member has it now.
+    /// Copies data from any running member that has it. Returns whether there was such a member.
     fn replicate(&mut self, name: &str) -> bool {
         let has_data = |member: &String| {
             let volume = self.volume_name(member);
@@ -215,7 +214,7 @@ impl World {
         is_there
     }
 
-    /// Tells the engine who leads, when agents decide on it.
+    /// Promotes or demotes the engine if the operator assigns the leader.
     fn lead(&mut self, name: &str, view: &ClusterView) {
         if self.image.manifest.elections != Elections::Agent || self.has_elections() {
             return;
@@ -236,20 +235,19 @@ impl World {
             act == leadership::Act::Promote || (promoted && act == leadership::Act::Nothing);
     }
 
-    /// Tells the engine its settings.
+    /// Applies the view's settings to the engine.
     fn configure(&mut self, name: &str, view: &ClusterView) {
         let manifest = &self.image.manifest;
-        let wanted = config::wanted(view, name, manifest);
+        let desired = config::wanted(view, name, manifest);
         let config = &mut self.agents.get_mut(name).unwrap().config;
         (config.applied, config.pending_restart) =
-            config::settle(&config.applied, &wanted, &manifest.config, Some(&[]));
+            config::settle(&config.applied, &desired, &manifest.config, Some(&[]));
         config.applied_generation = Some(view.generation);
     }
 
-    /// A member's agent takes an operation, unless it is silent, gone or does not hold the view
-    /// that was decided on.
+    /// Delivers an operation, unless the agent is unreachable, missing or has an outdated view.
     pub fn operate(&mut self, member: &str, request: &OperationRequest) {
-        if !self.agents.contains_key(member) || self.silent.contains_key(member) {
+        if !self.agents.contains_key(member) || self.unresponsive.contains_key(member) {
             return;
         }
         let request = &OperationRequest {
@@ -282,7 +280,7 @@ impl World {
             self.disrupted.insert(member.to_owned());
             self.stopped.push(member.to_owned());
             self.agents.get_mut(member).unwrap().stopped = false;
-            self.live(member);
+            self.run_lifecycle(member);
         }
     }
 
@@ -297,7 +295,7 @@ impl World {
                 assert_eq!(
                     self.disrupted.len(),
                     0,
-                    "{member} is taken down beside {:?}",
+                    "{member} was stopped while {:?} are down",
                     self.disrupted
                 );
             }
@@ -305,31 +303,37 @@ impl World {
         }
     }
 
-    /// Founding is asked of nobody but the member, and the volume, that status names.
+    /// Asserts that bootstrap is requested only for the member and volume recorded in the status.
     fn check_found(&self, member: &str) {
         let status = self.database.status.as_ref().unwrap();
         let mut groups = status
             .groups
             .iter()
             .filter_map(|group| Some((group, group.bootstrap_member.as_ref()?)));
-        let (group, founder) = groups.next().unwrap();
-        assert!(groups.next().is_none(), "two components found");
+        let (group, bootstrap_member) = groups.next().unwrap();
+        assert!(
+            groups.next().is_none(),
+            "two components have a bootstrap member"
+        );
         let stamp = self.volumes[&self.volume_name(member).unwrap()]
             .stamp
             .as_ref()
             .unwrap();
         assert_eq!(
-            (founder.member.as_str(), &founder.incarnation),
+            (
+                bootstrap_member.member.as_str(),
+                &bootstrap_member.incarnation
+            ),
             (member, &stamp.incarnation),
-            "who founds"
+            "wrong bootstrap member or volume"
         );
         assert!(
-            !group.bootstrapped || self.engine.foundings.len() == 1,
-            "founded twice"
+            !group.bootstrapped || self.engine.bootstraps.len() == 1,
+            "bootstrapped twice"
         );
     }
 
-    /// Where members change one at a time, no change is begun beside another.
+    /// Asserts that membership changes do not overlap if the engine allows only one at a time.
     fn check_change(&self, subject: &str, request: &OperationRequest) {
         if self.image.manifest.membership.change
             == backlot_standard::manifest::MembershipChange::Set
@@ -341,10 +345,10 @@ impl World {
             let journal = &self.volumes[&self.volume_name(name).unwrap()].journal;
             for (other, report) in journal {
                 let other_subject = other.subject.as_deref().unwrap_or(name);
-                let is_at_work = report.state == OperationState::Running && is_change(other.act);
+                let is_running = report.state == OperationState::Running && is_change(other.act);
                 assert!(
-                    !is_at_work || other_subject == subject,
-                    "{} begins beside {} ({:?})",
+                    !is_running || other_subject == subject,
+                    "{} started while {} is running ({:?})",
                     request.id,
                     other.id,
                     agent.phase
@@ -353,11 +357,11 @@ impl World {
         }
     }
 
-    /// Goes on with the operations of one member that are no orders.
+    /// Advances a member's operations other than bootstrap, restart and stop.
     fn work(&mut self, name: &str) {
         for index in 0..self.volume(name).journal.len() {
             let (request, report) = self.volume(name).journal[index].clone();
-            if report.state == OperationState::Running && self.carry_on(name, &request) {
+            if report.state == OperationState::Running && self.try_operation(name, &request) {
                 self.conclude(name, index, Exit::Done);
             }
         }
@@ -376,8 +380,8 @@ impl World {
         }
     }
 
-    /// Whether the operation is done now.
-    fn carry_on(&mut self, name: &str, request: &OperationRequest) -> bool {
+    /// Attempts an operation. Returns whether it completed.
+    fn try_operation(&mut self, name: &str, request: &OperationRequest) -> bool {
         let subject = request.subject.as_deref().unwrap_or(name).to_owned();
         match request.act {
             Act::Verb(Verb::Found) | Act::Restart | Act::Stop => false,
@@ -391,36 +395,36 @@ impl World {
         }
     }
 
-    /// Whether the engine's cluster is there now.
+    /// Attempts to bootstrap the cluster. Returns whether it succeeded.
     fn found(&mut self, name: &str) -> bool {
-        if self.founds_together() {
+        if self.bootstraps_together() {
             let up = self.agents.keys().filter(|member| self.is_up(member));
             let up: Vec<_> = up.cloned().collect();
             if up.len() < 2 {
                 return false;
             }
-            // Their agreement is the cluster.
+            // All running members form the cluster together.
             self.engine.members.extend(up);
         }
         let volume = self.volume(name);
         volume.has_data = true;
         let incarnation = volume.stamp.clone().unwrap().incarnation;
-        self.engine.foundings.push((name.to_owned(), incarnation));
+        self.engine.bootstraps.push((name.to_owned(), incarnation));
         assert_eq!(
-            self.engine.foundings.len(),
+            self.engine.bootstraps.len(),
             1,
-            "founded twice: {:?}",
-            self.engine.foundings
+            "bootstrapped twice: {:?}",
+            self.engine.bootstraps
         );
         self.engine.members.insert(name.to_owned());
         true
     }
 
-    fn founds_together(&self) -> bool {
+    fn bootstraps_together(&self) -> bool {
         self.image.manifest.membership.founding == Founding::Together
     }
 
-    /// What a member's agent reports.
+    /// The status that a member's agent reports.
     pub fn report(&self, name: &str) -> MemberStatus {
         let agent = &self.agents[name];
         let volume = self
@@ -466,7 +470,7 @@ impl World {
             election: self.election(),
             health: is_up.then(|| self.health(name)),
             config: ConfigStatus {
-                durability: self.promises(name),
+                durability: self.guaranteed_durability(name),
                 memory_bytes: self.raised_memory(name),
                 ..agent.config.clone()
             },

@@ -1,14 +1,14 @@
-//! A small deterministic world around the core: it carries out plans, lets pods, volumes, agents
-//! and an engine answer, and breaks wherever it is told to. Laws that must hold at every single act
-//! are asserted where the act is carried out.
+//! A deterministic simulation for `backlot-core`. It executes plans against simulated pods,
+//! volumes, agents and an engine, and injects faults on request. Each action asserts its own
+//! invariants.
 
 mod api;
-mod doors;
 mod engine;
 mod kubernetes;
 mod members;
-mod people;
+mod security;
 mod shapes;
+mod user;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -35,61 +35,61 @@ pub use shapes::{Shape, manifest};
 /// Name of the Database.
 pub const NAME: &str = "orders";
 
-/// What goes wrong in one pass.
+/// The faults to inject into one reconcile.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Fault {
-    /// The pass decides on what the one before had seen.
+    /// Whether to reconcile the snapshot of the previous reconcile.
     pub stale: bool,
-    /// The operator dies after this many acts.
+    /// Number of actions after which the operator crashes.
     pub crash_after: Option<usize>,
-    /// Every answer to an operation is lost, and every second request too.
+    /// Whether every second operation request is lost.
     pub lossy: bool,
 }
 
-/// The world.
+/// A simulated Kubernetes cluster with one Database.
 #[derive(Clone)]
 pub struct World {
     /// Image of the Database's class.
     pub image: UsableImage,
     /// Images that were inspected, by pinned reference.
     pub images: BTreeMap<String, UsableImage>,
-    /// The class itself, where a test is about it.
+    /// The `DatabaseClass`, for tests that need it.
     pub class: Option<backlot_api::Shared<backlot_api::DatabaseClass>>,
-    /// Volumes that no node with a wanted label can have.
+    /// Volumes that cannot be mounted on any node that matches the desired labels.
     pub unreachable: BTreeSet<String>,
     /// Whether kubelets have room to resize pods.
     pub has_room: bool,
-    /// Members whose volume is nearly full: percent, and the size that their agent has measured.
+    /// Volume usage by member: percent used, and the size in bytes that the agent measured.
     pub full: BTreeMap<String, (u8, u64)>,
-    /// Engines that were stopped by an act of the operator, in order.
+    /// Members that the operator stopped, in order.
     pub stopped: Vec<String>,
     /// The Database as stored.
     pub database: Database,
     /// Objects as stored.
     pub objects: Objects,
-    /// The engine's own truth.
+    /// The actual state of the engine's cluster.
     pub engine: Engine,
     /// Agents by member.
     pub agents: BTreeMap<String, Agent>,
     /// Content of volumes, by name of the persistent volume.
     pub volumes: BTreeMap<String, Volume>,
-    /// Members whose agent does not answer, and for how many more ticks.
-    pub silent: BTreeMap<String, u32>,
-    /// Claims that no watch shows, because somebody took their labels away.
+    /// Members whose agent is unreachable, with the number of remaining ticks.
+    pub unresponsive: BTreeMap<String, u32>,
+    /// Claims that are missing from watches because their labels were removed.
     pub hidden: BTreeSet<String>,
-    /// Members whose pods no node takes.
+    /// Members whose pods are unschedulable.
     pub unschedulable: BTreeSet<String>,
-    /// Volumes whose node is gone, and whether anybody can tell that it is gone for good.
+    /// Volumes on a lost node, with the result of looking up that node.
     pub stranded: BTreeMap<String, Observed<()>>,
-    /// Why Kubernetes would refuse new pods.
+    /// If set, the error with which Kubernetes would reject new pods.
     pub refused_pods: Option<String>,
-    /// Whether the API server tells where nodes are.
+    /// Whether the zones of nodes can be read.
     pub is_zone_known: bool,
-    /// Whether members say that they have a whole backup.
+    /// Whether members report a completely restored backup.
     pub restored: bool,
     /// How volumes grow.
     pub driver: Driver,
-    /// Members that an act of the operator has taken down and that are not back yet.
+    /// Members that the operator stopped and that have not recovered yet.
     pub disrupted: BTreeSet<String>,
     /// How Databases may be reached from outside.
     pub exposure: backlot_core::model::snapshot::ExposurePolicy,
@@ -101,7 +101,7 @@ pub struct World {
     /// Writes that were carried out.
     pub written: Vec<String>,
     acts: usize,
-    /// The time.
+    /// The simulated time.
     pub now: Timestamp,
     counter: u64,
     seen: Option<Snapshot>,
@@ -109,22 +109,23 @@ pub struct World {
     generation: u64,
 }
 
-/// What a pass came to.
+/// The result of one reconcile.
 #[derive(Debug)]
 pub struct Outcome {
-    /// Its plan.
+    /// The plan that was computed.
     pub plan: Plan,
-    /// Whether it changed status, wrote, asked for an operation or gave out a view.
+    /// Whether the reconcile changed the status, wrote an object, or sent an operation or a view.
     pub acted: bool,
 }
 
 impl World {
-    /// A world with one new Database; `spec` is merged over a spec that names the class only.
+    /// Creates a simulation with a new Database. `spec` is merged into a spec with only a class
+    /// name.
     pub fn new(shape: Shape, spec: Value) -> Self {
         Self::of(shape.image(), spec)
     }
 
-    /// The same for any image.
+    /// Like [`Self::new`], with a custom image.
     pub fn of(image: UsableImage, spec: Value) -> Self {
         let mut world = Self {
             images: [(image.pinned.clone(), image.clone())].into(),
@@ -144,7 +145,7 @@ impl World {
             engine: Engine::default(),
             agents: BTreeMap::new(),
             volumes: BTreeMap::new(),
-            silent: BTreeMap::new(),
+            unresponsive: BTreeMap::new(),
             hidden: BTreeSet::new(),
             unschedulable: BTreeSet::new(),
             stranded: BTreeMap::new(),
@@ -167,7 +168,7 @@ impl World {
         world
     }
 
-    /// A world whose Database is ready.
+    /// Creates a simulation and runs it until the Database is ready.
     pub fn ready(shape: Shape, spec: Value) -> Self {
         let mut world = Self::new(shape, spec);
         let plan = world.settle();
@@ -176,7 +177,7 @@ impl World {
         world
     }
 
-    /// Makes the Database, e.g. once more after it was deleted.
+    /// Creates or recreates the Database.
     pub fn create_database(&mut self, spec: Value) {
         let mut database = Database::new(
             NAME,
@@ -222,13 +223,15 @@ impl World {
         self.counter
     }
 
-    /// What an operator sees now.
+    /// The state that the operator currently observes.
     pub fn snapshot(&self) -> Snapshot {
         let agents = self.objects.pods.iter().map(|pod| {
             let name = pod.name_any();
             let observed = match self.agents.get(&name) {
                 None => Observed::Absent,
-                Some(_) if self.silent.contains_key(&name) => Observed::Unknown("timeout".into()),
+                Some(_) if self.unresponsive.contains_key(&name) => {
+                    Observed::Unknown("timeout".into())
+                }
                 Some(_) => Observed::Known(self.report(&name)),
             };
             (name, observed)
@@ -250,7 +253,7 @@ impl World {
         }
     }
 
-    /// One pass of the operator, as `crates/operator` does it.
+    /// Runs one reconcile in the same way as `crates/operator`.
     pub fn pass(&mut self, fault: Fault) -> Outcome {
         let fresh = self.snapshot();
         let mut snapshot = if fault.stale {
@@ -335,7 +338,7 @@ impl World {
             let lacks = status
                 .known()
                 .is_some_and(|status| status.view_generation != Some(generation));
-            if lacks && !self.silent.contains_key(member) {
+            if lacks && !self.unresponsive.contains_key(member) {
                 self.take_view(
                     member,
                     &ClusterView {
@@ -349,27 +352,27 @@ impl World {
         pushed
     }
 
-    /// The class names another image for the version that the Database runs.
+    /// Replaces the class's image for the Database's version.
     pub fn publish(&mut self, image: UsableImage) {
         self.images.insert(image.pinned.clone(), image.clone());
         self.image = image;
     }
 
-    /// Routes, as every replica of the operator keeps them.
+    /// Reconciles routes, as every operator replica does.
     pub fn route(&mut self) {
         let snapshot = self.snapshot();
         if snapshot.objects.services.is_empty() {
             return;
         }
-        let Some(wanted) = validate::routed(&snapshot) else {
+        let Some(desired) = validate::routed(&snapshot) else {
             return;
         };
-        for write in routes::routes(&snapshot, &wanted) {
+        for write in routes::routes(&snapshot, &desired) {
             self.write(&snapshot.database, &write);
         }
     }
 
-    /// The operator restarts or another one takes over: its memory is gone, its epoch rises.
+    /// Simulates an operator restart or failover, which clears its memory and increments its epoch.
     pub fn restart_operator(&mut self) {
         self.epoch += 1;
         self.view = None;
@@ -377,12 +380,12 @@ impl World {
         self.seen = None;
     }
 
-    /// Time goes on for everything but the operator.
+    /// Advances Kubernetes, members and routes by one second, without reconciling the Database.
     pub fn tick(&mut self) {
         self.now += jiff::SignedDuration::from_secs(1);
         self.tick_kubernetes();
         self.tick_members();
-        self.tick_doors();
+        self.tick_security();
         let is_up = |name: &String| self.agents.get(name).is_some_and(Agent::is_up);
         self.disrupted = self
             .disrupted
@@ -390,26 +393,26 @@ impl World {
             .filter(|name| !is_up(name))
             .cloned()
             .collect();
-        self.silent.retain(|_, ticks| {
+        self.unresponsive.retain(|_, ticks| {
             *ticks = ticks.saturating_sub(1);
             *ticks > 0
         });
         self.route();
     }
 
-    /// A pass without faults, then time goes on.
+    /// Runs one reconcile without faults, then one tick.
     pub fn step(&mut self) -> Outcome {
         let outcome = self.pass(Fault::default());
         self.tick();
         outcome
     }
 
-    /// Steps until nothing is done for three passes; answers the last plan.
+    /// Steps until three consecutive reconciles do nothing, and returns the last plan.
     pub fn settle(&mut self) -> Plan {
         let (mut quiet, mut last) = (0, None);
         for _ in 0..400 {
             let outcome = self.step();
-            quiet = if outcome.acted || !self.silent.is_empty() {
+            quiet = if outcome.acted || !self.unresponsive.is_empty() {
                 0
             } else {
                 quiet + 1
@@ -427,7 +430,8 @@ impl World {
         );
     }
 
-    /// Steps until it is settled, while the operator dies after every `acts` acts and sees old states in between.
+    /// Settles while the operator crashes after every `acts` actions and reconciles stale snapshots
+    /// in between.
     pub fn settle_with_crashes(&mut self, acts: usize) {
         for round in 0..150 {
             self.pass(Fault {
@@ -448,25 +452,25 @@ impl World {
         self.settle();
     }
 
-    /// Acts of the operator so far: writes and operations.
+    /// Number of writes and operations that the operator has performed.
     pub fn acts(&self) -> usize {
         self.acts
     }
 
-    /// Steps for a while, whatever stands in the way.
+    /// Runs 20 steps without requiring convergence.
     pub fn settle_with_obstacles(&mut self) {
         (0..20).for_each(|_| drop(self.step()));
     }
 
-    /// What a pass would do now, with its questions answered.
+    /// The plan for the current state, with its queries resolved.
     pub fn plan(&self) -> Plan {
         let mut snapshot = self.snapshot();
-        let wanted = validate::check(&snapshot).unwrap();
+        let desired = validate::check(&snapshot).unwrap();
         for _ in 0..6 {
-            let questions = reconcile::follow(&snapshot, &wanted).questions;
+            let questions = reconcile::follow(&snapshot, &desired).questions;
             self.ask(&mut snapshot, &questions);
         }
-        reconcile::follow(&snapshot, &wanted)
+        reconcile::follow(&snapshot, &desired)
     }
 
     /// Why the spec is refused, as `reason: message`.
@@ -478,8 +482,7 @@ impl World {
             .collect()
     }
 
-    /// Deletes the Database, waits until it and what it owned is gone, and makes one of the same
-    /// name.
+    /// Deletes the Database, waits for garbage collection, and creates one of the same name.
     pub fn recreate(&mut self, spec: Value) {
         self.delete_database();
         for _ in 0..20 {
@@ -488,6 +491,6 @@ impl World {
             }
             self.step();
         }
-        panic!("the Database does not go");
+        panic!("the Database was not deleted");
     }
 }

@@ -1,4 +1,4 @@
-//! Images of four shapes; between them every branch of the core is taken.
+//! Test images that cover the election and membership models that the core supports.
 
 use std::collections::BTreeSet;
 
@@ -71,19 +71,19 @@ volumes: [{name: data, path: /data}]
 verbs: {found: {engine: running, long: true}}
 ";
 
-/// A shape of image.
+/// The election and membership model of a test image.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Shape {
-    /// The engine elects its leader and counts votes; odd numbers.
+    /// The engine elects its leader by quorum and needs an odd member count.
     Quorum,
-    /// The operator names who leads.
+    /// The operator assigns the leader.
     Agent,
-    /// Members elect who leads, by their agents.
+    /// The agents elect the leader.
     Elected,
-    /// Members are equal, join and leave in sets, and data is spread.
+    /// Members are peers that join and leave in sets, and data is partitioned.
     Leaderless,
-    /// Components that join the cluster of another one, which a cluster may have or not.
+    /// Components join the cluster of another, optional component.
     Parts,
     /// No member can create the engine's cluster alone.
     Together,
@@ -99,7 +99,7 @@ impl Shape {
         }
     }
 
-    /// A spec with this many members of `data`, and of other components what the shape is about.
+    /// A spec with `members` members of `data`, plus the shape's other components.
     pub fn spec(self, members: u32) -> serde_json::Value {
         let components = match self {
             Self::Parts => {
@@ -110,7 +110,7 @@ impl Shape {
         serde_json::json!({"members": members, "components": components})
     }
 
-    /// A member by number; numbers from 4 on are those of other components, where there are any.
+    /// The name of a member. For `Parts`, numbers from 4 select members of the other components.
     pub fn member(self, number: u8) -> String {
         match (self, number) {
             (Self::Parts, 4) => "orders-front-0".to_owned(),
@@ -119,7 +119,7 @@ impl Shape {
         }
     }
 
-    /// Its image.
+    /// The image for this shape.
     pub fn image(self) -> UsableImage {
         use Verb::{
             CanDisrupt, Clone, Fence, Follow, Forget, Found, Health, Join, Leave, Membership,
@@ -150,7 +150,7 @@ impl Shape {
     }
 }
 
-/// A manifest from its own lines and those that all shapes share.
+/// Parses a manifest from `own` and the fields common to all shapes.
 pub fn manifest(own: &str) -> Manifest {
     let manifest: Manifest = serde_norway::from_str(&format!("{COMMON}{own}")).unwrap();
     assert_eq!(manifest.check(), []);

@@ -1,4 +1,5 @@
-//! Carries out what `backlot_core::backup` decides: [`Protection`] for each Database, [`Stores`] for all stores.
+//! Applies the actions planned by `backlot_core::backup`: [`BackupController`] for each Database,
+//! and [`StoreController`] for all stores.
 
 pub(crate) mod mover_keys;
 pub(crate) mod outcomes;
@@ -33,32 +34,37 @@ use serde::de::DeserializeOwned;
 
 use crate::agent_client::agents::Agents;
 use crate::controllers::backup::mover_keys::keyring;
-use crate::controllers::backup::outcomes::{FailedActs, restored};
+use crate::controllers::backup::outcomes::{FailedActions, restored};
 use crate::controllers::database::queries;
 use crate::runtime::caches::Caches;
 use crate::runtime::context::Operator;
 
 use crate::runtime::status;
 
-/// Pause while caches fill, and between two looks at all archivers; those ask nobody.
-const PAUSE: Duration = Duration::from_secs(3);
+/// Retry delay while caches sync, and interval of the archiver check, which reads only caches.
+const POLL_INTERVAL: Duration = Duration::from_secs(3);
 
-/// The controller of each Database's backups; its keys are those of Databases.
-pub struct Protection<A> {
+/// The backup and restore controller. Its queue is keyed by Database.
+pub struct BackupController<A> {
     operator: Arc<Operator<A>>,
-    /// Why movers could not be started.
-    troubles: Mutex<BTreeMap<Key, String>>,
+    /// The last error from starting a mover, by Database.
+    start_errors: Mutex<BTreeMap<Key, String>>,
 }
 
-impl<A> Protection<A> {
-    /// The controller.
+impl<A> BackupController<A> {
+    /// Creates the controller.
     pub fn new(operator: Arc<Operator<A>>) -> Self {
-        let troubles = Mutex::default();
-        Self { operator, troubles }
+        let start_errors = Mutex::default();
+        Self {
+            operator,
+            start_errors,
+        }
     }
 
-    fn troubles(&self) -> std::sync::MutexGuard<'_, BTreeMap<Key, String>> {
-        self.troubles.lock().unwrap_or_else(PoisonError::into_inner)
+    fn start_errors(&self) -> std::sync::MutexGuard<'_, BTreeMap<Key, String>> {
+        self.start_errors
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -86,7 +92,8 @@ impl Caches {
         here.filter_map(|it| it.1.map(str::to_owned)).collect()
     }
 
-    /// Decides with the stores as a namespace sees them; `None` while that is not known.
+    /// Calls `decide` with the stores offered to a namespace. Returns `None` if the namespace is
+    /// not in the cache.
     fn with_offers<T>(&self, namespace: &str, decide: impl FnOnce(Offers<'_>) -> T) -> Option<T> {
         let stores: Vec<Shared<BackupStore>> = shared(self.stores.all());
         let known = self.namespaces.get(&Key::global(namespace))?;
@@ -99,7 +106,7 @@ impl Caches {
     }
 }
 
-impl<A: Agents> Protection<A> {
+impl<A: Agents> BackupController<A> {
     fn decide(&self, key: &Key, epoch: u64, offers: Offers<'_>) -> backup::Step {
         let (operator, caches) = (&self.operator, &self.operator.caches);
         let mut backups = shared(caches.backups.group(key));
@@ -108,7 +115,7 @@ impl<A: Agents> Protection<A> {
             namespace: operator.facts(epoch).namespace,
             name: names::mover(&key.namespace, &key.name),
         });
-        let is_concerned = |database: Arc<Database>| {
+        let uses_backups = |database: Arc<Database>| {
             let mut conditions = database.status.iter().flat_map(|status| &status.conditions);
             database.spec.backup.is_some()
                 || database.spec.restore_from.is_some()
@@ -122,7 +129,7 @@ impl<A: Agents> Protection<A> {
         if backups.is_empty()
             && operations.is_empty()
             && mover.is_none()
-            && !caches.databases.get(key).is_some_and(is_concerned)
+            && !caches.databases.get(key).is_some_and(uses_backups)
         {
             return backup::Step::default();
         }
@@ -130,9 +137,9 @@ impl<A: Agents> Protection<A> {
         let has_members = snapshot
             .as_ref()
             .is_some_and(|it| it.database.status.as_ref().is_some_and(|it| it.members > 0));
-        // Silence says nothing yet.
-        let is_known = !has_members || operator.agents.is_acquainted(key);
-        let wanted = snapshot
+        // Before the initial reports arrive, a missing report does not indicate a failure.
+        let is_known = !has_members || operator.agents.has_initial_reports(key);
+        let desired = snapshot
             .as_ref()
             .filter(|_| is_known)
             .and_then(validate::routed);
@@ -151,36 +158,36 @@ impl<A: Agents> Protection<A> {
             volume_snapshots: volume_snapshots.as_deref(),
             now: Timestamp::now(),
             snapshot: snapshot.as_ref(),
-            wanted: wanted.as_ref(),
+            wanted: desired.as_ref(),
             offers,
             backups: &backups,
             operations: &operations,
             mover: mover.as_deref(),
             movers: &shared(caches.movers.all()),
             trial: trial.as_deref(),
-            trouble: self.troubles().get(key).map(String::as_str),
+            trouble: self.start_errors().get(key).map(String::as_str),
         })
     }
 }
 
-impl<A: Agents> Controller for Protection<A> {
+impl<A: Agents> Controller for BackupController<A> {
     const NAME: &'static str = "protection";
     const LEADER_ONLY: bool = true;
     type Error = anyhow::Error;
 
     async fn reconcile(&self, key: &Key, epoch: u64) -> Result<Option<Duration>> {
         let (operator, caches) = (&self.operator, &self.operator.caches);
-        if !caches.know_backups(&key.namespace, &operator.facts(epoch).namespace) {
-            return Ok(Some(PAUSE));
+        if !caches.has_synced_backups(&key.namespace, &operator.facts(epoch).namespace) {
+            return Ok(Some(POLL_INTERVAL));
         }
         if Box::pin(receipts::sync_database(operator, key)).await? {
-            return Ok(Some(PAUSE));
+            return Ok(Some(POLL_INTERVAL));
         }
         let decide = |offers: Offers<'_>| self.decide(key, epoch, offers);
         let step = match caches.with_offers(&key.namespace, decide) {
             Some(step) => step,
-            None if caches.databases.get(key).is_some() => return Ok(Some(PAUSE)),
-            // A namespace that is gone may have left a mover.
+            None if caches.databases.get(key).is_some() => return Ok(Some(POLL_INTERVAL)),
+            // A deleted namespace may have left a mover pod behind.
             None => decide(Offers {
                 stores: &[],
                 namespace: &key.namespace,
@@ -191,9 +198,9 @@ impl<A: Agents> Controller for Protection<A> {
         if step.needs_volume_snapshots {
             caches.snapshots_needed.notify_one();
         }
-        let (mut trouble, mut failed) = (None, FailedActs::default());
+        let (mut trouble, mut failed) = (None, FailedActions::default());
         for act in &step.acts {
-            let Err(error) = carry_out(operator, act).await else {
+            let Err(error) = apply_action(operator, act).await else {
                 continue;
             };
             failed.add(act, &error);
@@ -208,15 +215,15 @@ impl<A: Agents> Controller for Protection<A> {
             }
         }
         match trouble {
-            Some(trouble) => self.troubles().insert(key.clone(), trouble),
-            None => self.troubles().remove(key),
+            Some(trouble) => self.start_errors().insert(key.clone(), trouble),
+            None => self.start_errors().remove(key),
         };
         failed.report(operator, key, true).await?;
         Ok(step.again)
     }
 }
 
-/// Whether the acts after a failed one are skipped. A result must be recorded before its mover is
+/// Whether a failed action skips the remaining ones. A result must be recorded before its mover is
 /// deleted, but a rejected cleanup or verification must not block backups.
 fn ends_step(act: &Act, error: &anyhow::Error) -> bool {
     match act {
@@ -228,49 +235,55 @@ fn ends_step(act: &Act, error: &anyhow::Error) -> bool {
     }
 }
 
-/// The controller of all stores, with their probes and archivers; it has one key, which means nothing.
-pub struct Stores<A> {
+/// Reconciles all stores, their probes and the log archivers under a single placeholder key.
+pub struct StoreController<A> {
     operator: Arc<Operator<A>>,
-    /// Why probes could not be started, by their names.
-    troubles: tokio::sync::Mutex<BTreeMap<String, String>>,
+    /// The last error from starting a probe, by pod name.
+    start_errors: tokio::sync::Mutex<BTreeMap<String, String>>,
 }
 
-impl<A> Stores<A> {
-    /// The controller.
+impl<A> StoreController<A> {
+    /// Creates the controller.
     pub fn new(operator: Arc<Operator<A>>) -> Self {
-        let troubles = tokio::sync::Mutex::default();
-        Self { operator, troubles }
+        let start_errors = tokio::sync::Mutex::default();
+        Self {
+            operator,
+            start_errors,
+        }
     }
 
-    /// Looks after the probes of stores, and takes their pods out of `pods`.
+    /// Reconciles the probe of each store, and removes the probe pods from `pods`.
     async fn probe(&self, pods: &mut Vec<Shared<Pod>>) {
-        let mut troubles = self.troubles.lock().await;
-        let before = std::mem::take(&mut *troubles);
+        let mut start_errors = self.start_errors.lock().await;
+        let before = std::mem::take(&mut *start_errors);
         for store in shared(self.operator.caches.stores.all()) {
             let name = names::probe(&store.name_any());
             let pod = pods.extract_if(.., |pod| pod.name_any() == name).next();
             let trouble = before.get(&name).map(String::as_str);
             let mut outcome = WriteOutcome::default();
             for act in probes::acts(&store, pod.as_deref(), trouble, Timestamp::now()) {
-                let Err(error) = carry_out(&self.operator, &act).await else {
+                let Err(error) = apply_action(&self.operator, &act).await else {
                     continue;
                 };
                 outcome.merge(WriteOutcome::of_error(&*error));
                 if matches!(act, Act::Start(_)) {
-                    troubles.insert(name.clone(), describe(&*error));
+                    start_errors.insert(name.clone(), describe(&*error));
                 } else {
-                    tracing::warn!(error = describe(&*error), "store not probed");
+                    tracing::warn!(error = describe(&*error), "failed to probe the BackupStore");
                 }
             }
             let reported = status::report(&self.operator.client, &*store, Source::Main, &outcome);
             if let Err(error) = reported.await {
-                tracing::info!(error = describe(&error), "store status not written");
+                tracing::info!(
+                    error = describe(&error),
+                    "failed to update the BackupStore status"
+                );
             }
         }
     }
 }
 
-impl<A: Agents> Controller for Stores<A> {
+impl<A: Agents> Controller for StoreController<A> {
     const NAME: &'static str = "store";
     const LEADER_ONLY: bool = true;
     type Error = kube::Error;
@@ -280,7 +293,7 @@ impl<A: Agents> Controller for Stores<A> {
         let mut pods = shared(caches.movers.all());
         pods.retain(|pod| names::moved(&pod.name_any()).is_none());
         if pods.is_empty() && caches.stores.keys().is_empty() {
-            FailedActs::default()
+            FailedActions::default()
                 .report_archivers(&self.operator)
                 .await?;
             return Ok(None);
@@ -305,10 +318,10 @@ impl<A: Agents> Controller for Stores<A> {
             .iter()
             .filter_map(ResourceExt::namespace)
             .collect();
-        let mut wanted = vec![];
+        let mut desired = vec![];
         for namespace in namespaces {
-            if !caches.know_backups(&namespace, &facts.namespace) {
-                return Ok(Some(PAUSE));
+            if !caches.has_synced_backups(&namespace, &facts.namespace) {
+                return Ok(Some(POLL_INTERVAL));
             }
             let own = databases
                 .iter()
@@ -316,26 +329,30 @@ impl<A: Agents> Controller for Stores<A> {
             let own: Vec<_> = own.cloned().collect();
             let archivers =
                 caches.with_offers(&namespace, |offers| archiver::wanted(&own, offers, &facts));
-            wanted.extend(archivers.into_iter().flatten());
+            desired.extend(archivers.into_iter().flatten());
         }
         let members = shared(caches.pods.all());
         let (namespaces, now) = (shared(caches.namespaces.all()), Timestamp::now());
-        archiver::defer_replacement(&mut wanted, &pods, &members, now);
-        archiver::keep_during_cascade(&mut wanted, &pods, &databases, &namespaces, now);
-        let mut failed = FailedActs::default();
-        for act in archiver::acts(wanted, &pods) {
-            // One that fails holds up no other; its Databases say that their log is behind.
-            if let Err(error) = carry_out(&self.operator, &act).await {
-                tracing::warn!(error = describe(&*error), "archiver not as wanted");
+        archiver::defer_replacement(&mut desired, &pods, &members, now);
+        archiver::keep_during_cascade(&mut desired, &pods, &databases, &namespaces, now);
+        let mut failed = FailedActions::default();
+        for act in archiver::acts(desired, &pods) {
+            // A failed archiver does not block the others. Its Databases report a lagging log
+            // archive.
+            if let Err(error) = apply_action(&self.operator, &act).await {
+                tracing::warn!(
+                    error = describe(&*error),
+                    "failed to reconcile a log archiver"
+                );
                 failed.add(&act, &error);
             }
         }
         failed.report_archivers(&self.operator).await?;
-        Ok(Some(PAUSE))
+        Ok(Some(POLL_INTERVAL))
     }
 }
 
-/// What is written here.
+/// A namespaced resource that this module writes.
 trait Object:
     Resource<Scope = NamespaceResourceScope, DynamicType = ()>
     + Clone
@@ -354,7 +371,7 @@ impl<K> Object for K where
 {
 }
 
-async fn carry_out<A>(operator: &Operator<A>, act: &Act) -> Result<()> {
+async fn apply_action<A>(operator: &Operator<A>, act: &Act) -> Result<()> {
     let client = &operator.client;
     match act {
         Act::Tell(database) => Ok(status::write(client, &**database).await.map(drop)?),
@@ -403,18 +420,19 @@ fn action<K: Object>(verb: &str, object: &K) -> String {
     format!("{verb} {} {}", K::kind(&()), Key::of(object))
 }
 
-/// Answers the object, unless there was one of its name already.
+/// Creates an object. Returns `None` if it already exists.
 async fn create<A, K: Object>(operator: &Operator<A>, object: &K) -> Result<Option<K>> {
     match api(operator, object)
         .create(&PostParams::default(), object)
         .await
     {
         Err(kube::Error::Api(status)) if status.code == 409 => Ok(None),
-        made => made.map(Some).with_context(|| action("create", object)),
+        created => created.map(Some).with_context(|| action("create", object)),
     }
 }
 
-/// Creates an object with the metadata that it inherits from the installation and the named Database.
+/// Creates an object with the metadata that it inherits from the installation and the named
+/// Database.
 async fn create_for<A, K: Object>(
     operator: &Operator<A>,
     object: &K,

@@ -1,6 +1,7 @@
 //! The keys that a mover receives.
 //!
-//! Invariant: the password of a store stays here; a mover gets those of the repositories that it works on.
+//! Invariant: a store's password never leaves the operator. A mover receives only the derived
+//! passwords of the repositories that it uses.
 
 use anyhow::{Result, ensure};
 use backlot_api::backup_store::PASSWORD;
@@ -16,7 +17,7 @@ use crate::runtime::context::Operator;
 use crate::security::pki;
 
 /// Minimum length of a store's password, in bytes.
-const SHORTEST_PASSWORD: usize = 16;
+const MIN_PASSWORD_BYTES: usize = 16;
 
 /// Derives the keys for each cluster of a task. `namespace` contains the store's Secret.
 pub(crate) async fn keyring<A>(
@@ -33,23 +34,24 @@ pub(crate) async fn keyring<A>(
         .unwrap_or_default();
     let password = password.0.trim_ascii();
     ensure!(
-        password.len() >= SHORTEST_PASSWORD,
+        password.len() >= MIN_PASSWORD_BYTES,
         "BackupStore {store} needs a Secret {name} in namespace {namespace}, with a `{PASSWORD}` of at least \
-         {SHORTEST_PASSWORD} characters"
+         {MIN_PASSWORD_BYTES} characters"
     );
     let mut keys = Keyring::new();
-    // One that has lost its Secret is without keys, and holds up no other.
+    // A cluster without a Secret gets no keys, and does not block the other clusters.
     for cluster in task.clusters() {
         let key = Key {
             namespace: mover.namespace.clone(),
             name: cluster.name.clone(),
         };
         let mut secrets = operator.caches.secrets.group(&key).into_iter();
-        let own = secrets.find(|it| {
+        let cluster_secret = secrets.find(|it| {
             it.name_any() == names::cluster_secret(&cluster.name) && belongs_to(&**it, &cluster.uid)
         });
-        let made = own.and_then(|secret| pki::mover_keys(&secret, cluster, password).ok());
-        keys.extend(made.map(|made| (cluster.uid.clone(), made)));
+        let derived =
+            cluster_secret.and_then(|secret| pki::mover_keys(&secret, cluster, password).ok());
+        keys.extend(derived.map(|derived| (cluster.uid.clone(), derived)));
     }
     Ok(keys)
 }

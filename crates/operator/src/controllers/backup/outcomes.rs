@@ -14,7 +14,7 @@ use kube::ResourceExt as _;
 use crate::runtime::context::Operator;
 use crate::runtime::status;
 
-/// The Database that an Operation restores, if it does.
+/// The target Database of a restore, or `None` for any other DatabaseOperation.
 pub(crate) fn restored(operation: &DatabaseOperation) -> Option<Key> {
     operation.spec.restore.as_ref().map(|_| Key {
         name: operation.spec.database_name.clone(),
@@ -22,33 +22,34 @@ pub(crate) fn restored(operation: &DatabaseOperation) -> Option<Key> {
     })
 }
 
-/// The acts of one reconcile that failed.
+/// The actions that failed in one reconcile.
 #[derive(Default)]
-pub(crate) struct FailedActs(Vec<(Act, WriteOutcome)>);
+pub(crate) struct FailedActions(Vec<(Act, WriteOutcome)>);
 
-impl FailedActs {
-    /// Adds a failed act.
-    pub(crate) fn add(&mut self, act: &Act, error: &anyhow::Error) {
-        self.0.push((act.clone(), WriteOutcome::of_error(&**error)));
+impl FailedActions {
+    /// Adds a failed action.
+    pub(crate) fn add(&mut self, action: &Act, error: &anyhow::Error) {
+        self.0
+            .push((action.clone(), WriteOutcome::of_error(&**error)));
     }
 
-    /// Removes the matching acts and returns their combined outcome.
+    /// Removes the matching actions and returns their combined outcome.
     fn take(&mut self, matches: impl Fn(&Act) -> bool) -> WriteOutcome {
         let outcome = self.outcome(&matches);
-        self.0.retain(|(act, _)| !matches(act));
+        self.0.retain(|(action, _)| !matches(action));
         outcome
     }
 
-    /// The combined outcome of the matching acts.
+    /// The combined outcome of the matching actions.
     pub(crate) fn outcome(&self, matches: impl Fn(&Act) -> bool) -> WriteOutcome {
         let mut combined = WriteOutcome::default();
-        for (_, outcome) in self.0.iter().filter(|(act, _)| matches(act)) {
+        for (_, outcome) in self.0.iter().filter(|(action, _)| matches(action)) {
             combined.merge(outcome.clone());
         }
         combined
     }
 
-    /// Reports on the DatabaseBackups and restore Operations of a Database, and the rest on the Database.
+    /// Reports each failure on its DatabaseBackup or DatabaseOperation, or else on the Database.
     ///
     /// Unless the step `is_complete`, some writes were not attempted and no rejection is cleared.
     pub(crate) async fn report<A>(
@@ -64,17 +65,17 @@ impl FailedActs {
         };
         let mut result = Ok(());
         for backup in caches.backups.group(key) {
-            let outcome = take(&|act| match act {
+            let outcome = take(&|action| match action {
                 Act::Snapshot(snapshot) => snapshot.name_any() == backup.name_any(),
                 Act::Approve(snapshot, _) => snapshot.name_any() == backup.name_any(),
-                _ => is_for(act, backup.uid()),
+                _ => is_for(action, backup.uid()),
             });
             result = result.and(status::report(client, &*backup, Source::Main, &outcome).await);
         }
         let mut restores = caches.operations.in_namespace(&key.namespace);
         restores.retain(|it| restored(it).as_ref() == Some(key));
         for restore in restores {
-            let outcome = take(&|act| !restore.is_over() && is_for(act, restore.uid()));
+            let outcome = take(&|action| !restore.is_over() && is_for(action, restore.uid()));
             result = result.and(status::report(client, &*restore, Source::Main, &outcome).await);
         }
         if let Some(database) = caches.databases.get(key) {
@@ -85,11 +86,11 @@ impl FailedActs {
         result
     }
 
-    /// Reports on every Database the writes for the archiver of its log.
+    /// Reports the outcome of writes for log archivers on the Databases that they serve.
     pub(crate) async fn report_archivers<A>(&self, operator: &Operator<A>) -> kube::Result<()> {
         let mut result = Ok(());
         for database in operator.caches.databases.all() {
-            let outcome = self.outcome(|act| is_for_archiver_of(act, &database));
+            let outcome = self.outcome(|action| is_for_archiver_of(action, &database));
             let reported = status::report(&operator.client, &*database, Source::Archive, &outcome);
             result = result.and(reported.await);
         }
@@ -97,9 +98,9 @@ impl FailedActs {
     }
 }
 
-/// Whether an act writes the status, or starts the mover, of the object with this UID.
-fn is_for(act: &Act, uid: Option<String>) -> bool {
-    match act {
+/// Whether an action writes the status, or starts the mover, of the object with this UID.
+fn is_for(action: &Act, uid: Option<String>) -> bool {
+    match action {
         Act::Record(backup) => backup.uid() == uid,
         Act::Answer(operation) => operation.uid() == uid,
         Act::Try(database) => uid.is_some() && staging::operation(database) == uid.as_deref(),
@@ -108,9 +109,9 @@ fn is_for(act: &Act, uid: Option<String>) -> bool {
     }
 }
 
-fn is_for_archiver_of(act: &Act, database: &Database) -> bool {
+fn is_for_archiver_of(action: &Act, database: &Database) -> bool {
     let Key { namespace, name } = Key::of(database);
-    match act {
+    match action {
         Act::Start(mover) if mover.namespace == namespace => {
             matches!(&mover.work, Work::Task(Task::Archive(all)) if all.iter().any(|it| it.name == name))
         }

@@ -1,4 +1,5 @@
-//! Writes the receipts of Operations and DatabaseBackups, and restores their status from them (`backlot_core::records::receipt`).
+//! Writes the receipts of DatabaseOperations and DatabaseBackups, and restores a lost status from
+//! them (`backlot_core::records::receipt`).
 
 use std::fmt::Debug;
 
@@ -17,7 +18,8 @@ use crate::controllers::backup::outcomes::restored;
 use crate::runtime::context::Operator;
 use crate::runtime::status;
 
-/// Synchronizes receipt and status. Returns whether the object was written, so that the cached one is outdated.
+/// Synchronizes receipt and status. Returns whether the object was written, so that the cached one
+/// is outdated.
 ///
 /// A receipt that cannot be written does not block the work itself.
 pub(crate) async fn sync<K>(client: &Client, object: &K) -> kube::Result<bool>
@@ -36,12 +38,12 @@ where
         .patch(&key.name, &PatchParams::default(), &Patch::Merge(patch))
         .await;
     if let Err(error) = &result {
-        tracing::warn!(object = %key, error = describe(error), "receipt not written");
+        tracing::warn!(object = %key, error = describe(error), "failed to write the receipt");
     }
     Ok(result.is_ok_and(|it| it.meta().resource_version != object.meta().resource_version))
 }
 
-/// Like [`sync`], for the DatabaseBackups and restore Operations of a Database. Stops at the first write.
+/// Runs [`sync`] on the backups and restore operations of a Database. Stops at the first write.
 pub(crate) async fn sync_database<A>(operator: &Operator<A>, key: &Key) -> kube::Result<bool> {
     for backup in operator.caches.backups.group(key) {
         if sync(&operator.client, &*backup).await? {

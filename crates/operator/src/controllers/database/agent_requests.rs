@@ -1,5 +1,5 @@
-//! What members are sent: the view that they lack, and operations, which are asked for again with a
-//! growing pause when they fail.
+//! Sends cluster views and operations to members. Failed operations are retried with exponential
+//! backoff.
 
 use backlot_core::model::snapshot::{Observed, Snapshot};
 use backlot_core::planning::plan::Operation;
@@ -14,7 +14,7 @@ use crate::runtime::context::Operator;
 use crate::runtime::memory::Finished;
 use crate::security::pki::{self, PkiError};
 
-/// Adds finished operations that members do not list any more to what they report.
+/// Adds completed operations to the snapshot if the member's report no longer lists them.
 pub(crate) fn add_finished<A>(operator: &Operator<A>, key: &Key, snapshot: &mut Snapshot) {
     let finished = operator.memory(key, |memory| std::mem::take(&mut memory.finished));
     for Finished { member, report } in finished {
@@ -26,8 +26,8 @@ pub(crate) fn add_finished<A>(operator: &Operator<A>, key: &Key, snapshot: &mut 
     }
 }
 
-/// Asks a member for an operation that was decided on this view, unless it is at work on it or has
-/// just failed.
+/// Requests an operation that was planned for view generation `view`, unless it is already running
+/// or in backoff.
 pub(crate) async fn request<A: Agents>(
     operator: &Operator<A>,
     key: &Key,
@@ -54,7 +54,7 @@ pub(crate) async fn request<A: Agents>(
             tracing::info!(database = %key, member, id, ?state, ?exit, "operation");
             operator.memory(key, |memory| {
                 let has_failed = state == OperationState::Failed;
-                memory.retries.note(id, has_failed);
+                memory.retries.record(id, has_failed);
                 if state == OperationState::Done {
                     let member = member.clone();
                     memory.finished.push(Finished { member, report });
@@ -65,13 +65,13 @@ pub(crate) async fn request<A: Agents>(
         Err(error) => {
             tracing::info!(database = %key, member, id, %error, "operation not accepted");
             operator.seen_epoch.raise(error.seen_epoch());
-            operator.memory(key, |memory| memory.retries.note(id, true));
+            operator.memory(key, |memory| memory.retries.record(id, true));
         }
     }
 }
 
-/// Gives the view to every member that is heard of and does not hold its number.
-pub(crate) async fn give_view<A: Agents>(
+/// Sends the view to every reachable member that has a different generation.
+pub(crate) async fn send_view<A: Agents>(
     operator: &Operator<A>,
     key: &Key,
     snapshot: &Snapshot,
@@ -81,25 +81,25 @@ pub(crate) async fn give_view<A: Agents>(
         return Ok(());
     };
     let signed = &signed;
-    let lacking = views::known(snapshot)
+    let outdated = views::known(snapshot)
         .filter(|(_, status)| status.view_generation != Some(view.generation));
-    let puts = lacking.map(|(member, _)| async move {
+    let puts = outdated.map(|(member, _)| async move {
         let refusal = match operator.agents.put_view(key, member, signed).await {
             Ok(()) => None,
             Err(CallError::Late) => return,
             Err(error) => {
-                tracing::info!(database = %key, member, %error, "view not taken");
+                tracing::info!(database = %key, member, %error, "failed to send the view");
                 operator.seen_epoch.raise(error.seen_epoch());
                 error.refusal()
             }
         };
-        operator.memory(key, |memory| memory.views.note(member, refusal));
+        operator.memory(key, |memory| memory.views.record_response(member, refusal));
     });
     futures::future::join_all(puts).await;
     Ok(())
 }
 
-/// The view signed by the cluster's key; `None` while the Secret is not there.
+/// Signs the view with the cluster's CA key. Returns `None` while the key is missing.
 fn signed(snapshot: &Snapshot, view: &ClusterView) -> Result<Option<SignedView>, PkiError> {
     let secret = snapshot.objects.secret.as_ref();
     let data = secret.and_then(|secret| secret.data.as_ref());

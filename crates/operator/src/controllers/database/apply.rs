@@ -1,6 +1,6 @@
-//! The stage that writes. Each write is guarded: creates never overwrite, everything else carries the UID
-//! and resourceVersion of what was decided on, and a delete is preceded by fresh reads of the Database
-//! and of its target.
+//! Applies a plan's writes to Kubernetes. A create never overwrites an object. Other writes carry
+//! the UID and resourceVersion of the observed object. A delete is preceded by fresh reads of the
+//! Database and of the target.
 
 use std::collections::BTreeMap;
 
@@ -27,33 +27,33 @@ use kube::{Client, Resource, ResourceExt};
 use serde_json::{Value, json};
 
 use crate::security::cert_manager::{IssuerError, Request};
-use crate::security::certificates::Own;
+use crate::security::certificates::BuiltInIssuer;
 use crate::security::pki::{self, PkiError};
 
-/// Why a write was not done.
+/// Why a write failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ApplyError {
-    /// The API server refused or did not answer.
+    /// A Kubernetes API request failed.
     #[error("{verb} {} {name}: {}", kind.resource().kind, describe(source))]
     Api {
-        /// What was tried.
+        /// The API verb, such as `create`.
         verb: &'static str,
         /// Kind of the object.
         kind: Kind,
-        /// Its name.
+        /// Name of the object.
         name: String,
-        /// The error.
+        /// The client's error.
         source: Box<kube::Error>,
     },
-    /// What was decided on has changed meanwhile; the next pass decides anew.
-    #[error("{kind:?} {name} has changed meanwhile")]
+    /// The object changed after it was read. The next reconcile plans again.
+    #[error("{kind:?} {name} was modified concurrently; the operator will retry")]
     Stale {
         /// Kind of the object.
         kind: Kind,
-        /// Its name.
+        /// Name of the object.
         name: String,
     },
-    /// An object of this name exists and is not ours.
+    /// An object with this name exists and does not belong to the Database.
     #[error(
         "{kind:?} {name} exists and does not belong to this Database. Delete it, or rename the \
          Database"
@@ -61,23 +61,23 @@ pub enum ApplyError {
     NameConflict {
         /// Kind of the object.
         kind: Kind,
-        /// Its name.
+        /// Name of the object.
         name: String,
     },
-    /// cert-manager gives no certificate.
+    /// cert-manager did not issue a certificate.
     #[error("spec.tls.issuerRef: {0}")]
     Issuer(#[from] IssuerError),
-    /// Keys could not be made.
+    /// Key generation failed.
     #[error(transparent)]
     Pki(#[from] PkiError),
-    /// An object could not be put into words.
+    /// An object could not be converted to or from JSON.
     #[error("object: {0}")]
     Object(#[from] serde_json::Error),
 }
 
 impl ApplyError {
-    /// What a person must know of it, when deciding again may not be enough.
-    pub fn trouble(&self) -> Option<Activity> {
+    /// The activity to report in the status, or `None` if a retry is enough to resolve the error.
+    pub fn to_activity(&self) -> Option<Activity> {
         let reason = match self {
             Self::Stale { .. } => return None,
             Self::NameConflict { .. } => Reason::NameConflict,
@@ -88,7 +88,7 @@ impl ApplyError {
         Some(stuck(reason, self.to_string()))
     }
 
-    /// Whether the namespace is being deleted: nothing new is wanted in it.
+    /// Whether the write failed because the namespace is being deleted.
     pub fn is_terminating(&self) -> bool {
         let Self::Api { source, .. } = self else {
             return false;
@@ -101,7 +101,7 @@ impl ApplyError {
     }
 }
 
-/// Writes objects of one namespace.
+/// Writes the Kubernetes objects of Databases.
 #[derive(Clone)]
 pub struct Writer {
     client: Client,
@@ -109,7 +109,7 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// A writer.
+    /// Creates a writer that adds the metadata from `platform` to new objects.
     pub fn new(client: Client, platform: Shared<Platform>) -> Self {
         Self { client, platform }
     }
@@ -126,20 +126,25 @@ impl Writer {
         }
     }
 
-    /// Carries out one write for `database`.
+    /// Applies one write for `database`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if Kubernetes rejects the write, the target has changed or has another owner, or a key
+    /// or certificate cannot be obtained. See [`ApplyError`].
     pub async fn write(&self, database: &Database, write: &Write) -> Result<(), ApplyError> {
         let key = Key::of(database);
         match write {
             Write::ClusterSecret(order) => self.cluster_secret(database, order).await,
             Write::Keyring { target, order } => self.keyring(database, target, order).await,
-            Write::Succession(succession) => self.succeed(database, succession).await,
+            Write::Succession(succession) => self.replace_cluster_keys(database, succession).await,
             Write::Create(object) => self.create(database, object).await,
             Write::Apply(object) => {
                 self.merge(&key, object.kind, &object.name, &object.body)
                     .await
             }
             Write::Patch { target, patch } if target.kind == Kind::Database => {
-                // Its status was written since it was observed, by ourselves.
+                // This reconcile has updated the status, so use the new resourceVersion.
                 let target = Target::of(Kind::Database, database);
                 self.patch(database, &target, patch).await
             }
@@ -149,7 +154,8 @@ impl Writer {
         }
     }
 
-    /// A step that needs an issuer is done in several passes: the key is stored, the issuer asked, its answer taken.
+    /// Updates the TLS keyring. With an external issuer this takes several reconciles: store the
+    /// key, request a certificate, and store the certificate.
     async fn keyring(
         &self,
         database: &Database,
@@ -170,24 +176,24 @@ impl Writer {
                 let request =
                     Request::new(self.client.clone(), database, issuer, (own, &order.terms));
                 let request = request.map_err(PkiError::from)?;
-                let Some(signed) = request.answer(&self.platform).await? else {
+                let Some(signed) = request.poll(&self.platform).await? else {
                     return Ok(());
                 };
                 (Some(request), Some(signed))
             }
         };
-        let keyring = order.carry_out(&Own(key.to_string()), signed.as_ref())?;
-        tracing::info!(database = %key, step = ?order.step, "keys for TLS");
+        let keyring = order.carry_out(&BuiltInIssuer(key.to_string()), signed.as_ref())?;
+        tracing::info!(database = %key, step = ?order.step, "updating the TLS keyring");
         let keyring = BASE64.encode(serde_json::to_vec(&keyring)?);
         let patch = json!({"data": {Keyring::ENTRY: keyring, Keyring::REQUESTED_KEY: null}});
         self.patch(database, target, &patch).await?;
         if let Some(request) = request {
-            request.withdraw().await?;
+            request.delete().await?;
         }
         Ok(())
     }
 
-    /// Patches an object in the namespace that it names itself.
+    /// Patches an object in the namespace from its own metadata, which may not be the Database's.
     pub(crate) async fn apply_elsewhere(&self, object: &Object) -> Result<(), ApplyError> {
         let namespace = object.body["metadata"]["namespace"]
             .as_str()
@@ -224,13 +230,13 @@ impl Writer {
         }
     }
 
-    /// A create met an object: ours, which a cache did not show yet, or somebody else's.
+    /// Classifies a conflict on create as either a stale cache or an object with another owner.
     async fn explain_conflict(&self, key: &Key, object: &Object) -> Result<(), ApplyError> {
         let live = self.get(&key.namespace, object.kind, &object.name).await?;
-        let wanted = object.body["metadata"]["labels"][labels::CLUSTER_UID].as_str();
+        let desired = object.body["metadata"]["labels"][labels::CLUSTER_UID].as_str();
         let (kind, name) = (object.kind, object.name.clone());
         match live {
-            Some(live) if live.labels().get(labels::CLUSTER_UID).map(String::as_str) == wanted => {
+            Some(live) if live.labels().get(labels::CLUSTER_UID).map(String::as_str) == desired => {
                 Err(ApplyError::Stale { kind, name })
             }
             Some(_) => Err(ApplyError::NameConflict { kind, name }),
@@ -286,7 +292,8 @@ impl Writer {
             .map_err(|error| conflict_or("resize", Kind::Pod, &target.name, error))
     }
 
-    /// A merge patch replaces lists whole. Server-side apply would keep what others wrote into them.
+    /// Sends a merge patch, which replaces whole lists. Server-side apply would keep list entries
+    /// that other clients added.
     async fn merge(
         &self,
         key: &Key,
@@ -322,7 +329,8 @@ impl Writer {
         if live.uid().as_deref() != Some(&target.uid) {
             return Err(stale(target.kind, &target.name));
         }
-        // Last of all: another operator may have taken over, and somebody have set the spec back.
+        // Check the Database last: another operator may have taken over, and the spec may have been
+        // reverted.
         let owner = self
             .get(&namespace, Kind::Database, &database.name_any())
             .await?;
@@ -361,7 +369,7 @@ impl Writer {
             .map_err(|source| failed("get", kind, name, source))
     }
 
-    /// Makes the cluster's Secret, or adds entries to it. Present entries are never replaced.
+    /// Creates the cluster's Secret, or adds entries to it. Existing entries are never replaced.
     async fn cluster_secret(
         &self,
         database: &Database,
@@ -382,7 +390,7 @@ impl Writer {
             .await
     }
 
-    /// A Secret as it is now, and its entries.
+    /// Reads a Secret and its entries from the API server, bypassing the cache.
     async fn secret(&self, namespace: &str, name: &str) -> Result<(Secret, Entries), ApplyError> {
         let api: Api<Secret> = Api::namespaced(self.client.clone(), namespace);
         let live = api.get(name).await;
@@ -394,8 +402,9 @@ impl Writer {
         Ok((live, entries))
     }
 
-    /// Replaces the keys in the cluster's Secret, once a copy of it is seen to have them.
-    async fn succeed(
+    /// Replaces the keys in the cluster's Secret with those of the staged restore, after verifying
+    /// that a copy holds the old keys.
+    async fn replace_cluster_keys(
         &self,
         database: &Database,
         succession: &Succession,
@@ -430,9 +439,9 @@ impl Writer {
         let entries = encode(entries).into_iter();
         data.extend(entries.map(|(key, value)| (key, Some(value))));
         let earlier = annotation(&live, labels::SUPERSEDED);
-        let aside = earlier.map_or(old.clone(), |earlier| format!("{earlier},{old}"));
+        let superseded = earlier.map_or(old.clone(), |earlier| format!("{earlier},{old}"));
         let record = annotation(&staged, labels::BOOTSTRAPPED);
-        let annotations = json!({labels::BOOTSTRAPPED: record, labels::SUPERSEDED: aside});
+        let annotations = json!({labels::BOOTSTRAPPED: record, labels::SUPERSEDED: superseded});
         let metadata = json!({"labels": {labels::CLUSTER_UID: new}, "annotations": annotations});
         let patch = json!({"metadata": metadata, "data": data});
         self.patch(database, &Target::of(Kind::Secret, &live), &patch)
@@ -480,12 +489,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_the_api_server_refuses_is_told_in_its_own_words() {
+    fn a_rejection_includes_the_api_servers_message() {
         let status = kube::core::Status::failure("exceeded quota: small", "Forbidden");
         let source = kube::Error::Api(status.with_code(403).boxed());
         let refused = failed("create", Kind::Pod, "orders-0", source);
         assert_eq!(
-            refused.trouble().unwrap().message,
+            refused.to_activity().unwrap().message,
             "create Pod orders-0: exceeded quota: small"
         );
     }

@@ -1,5 +1,5 @@
-//! What people are told in `kubectl describe`: steps of a plan, and a changed reason of Ready. An
-//! obstacle is told once in a while, because what is tried again and again fails again and again.
+//! Publishes the events of a Database: the steps of a plan, and changes of the Ready condition.
+//! Warnings are rate-limited, because a failing step fails again on every retry.
 
 use backlot_api::Database;
 use backlot_api::Reason;
@@ -19,19 +19,19 @@ fn condition<'a>(database: &'a Database, kind: &str) -> Option<&'a Condition> {
     conditions.find(|condition| condition.type_ == kind)
 }
 
-/// What conditions say of volumes without much room.
+/// The message of the condition that reports nearly full volumes.
 fn nearly_full(database: &Database) -> Option<&str> {
     let mut conditions = database.status.iter().flat_map(|status| &status.conditions);
-    // Ready also counts members.
+    // Skip Ready, because its message also changes with the member count.
     let condition =
         conditions.find(|it| it.reason == Reason::VolumeNearlyFull && it.type_ != "Ready");
     condition.map(|condition| &*condition.message)
 }
 
-/// A volume that fills up changes no verdict at first, and is told at each mark.
-fn new_mark(before: &Database, database: &Database) -> Option<News> {
+/// A warning for each usage threshold that a volume crosses, even if no condition status changes.
+fn volume_usage_warning(before: &Database, database: &Database) -> Option<News> {
     let full = nearly_full(database)?;
-    (nearly_full(before) != Some(full)).then(|| news(true, Reason::VolumeNearlyFull, full))
+    (nearly_full(before) != Some(full)).then(|| event_content(true, Reason::VolumeNearlyFull, full))
 }
 
 /// Events for new warnings from the image, and for the risks of a leader that has lost its role.
@@ -49,11 +49,11 @@ fn image_warnings(before: &Database, database: &Database) -> Vec<News> {
         triggered.map(|it| format!("{} is no longer the leader: {}", it.member, it.message));
     let notes = added.chain(triggered);
     notes
-        .map(|it| news(true, Reason::ImageWarning, &it))
+        .map(|it| event_content(true, Reason::ImageWarning, &it))
         .collect()
 }
 
-fn news(is_warning: bool, reason: Reason, note: &str) -> News {
+fn event_content(is_warning: bool, reason: Reason, note: &str) -> News {
     News {
         is_warning,
         reason: reason.to_string(),
@@ -61,8 +61,8 @@ fn news(is_warning: bool, reason: Reason, note: &str) -> News {
     }
 }
 
-/// Tells what is new since `before`.
-pub(crate) async fn tell<A>(
+/// Publishes events for the changes since `before`.
+pub(crate) async fn publish_changes<A>(
     operator: &Operator<A>,
     key: &Key,
     before: &Database,
@@ -75,16 +75,16 @@ pub(crate) async fn tell<A>(
     let mut all: Vec<_> = events
         .iter()
         .map(|event| {
-            news(
+            event_content(
                 event.reason == Reason::FinalLogNotArchived,
                 event.reason,
                 &event.message,
             )
         })
         .collect();
-    let was = condition(before, "Ready").map(|ready| (&ready.status, &ready.reason));
+    let previous = condition(before, "Ready").map(|ready| (&ready.status, &ready.reason));
     if let Some(ready) = condition(database, "Ready")
-        && was != Some((&ready.status, &ready.reason))
+        && previous != Some((&ready.status, &ready.reason))
         && events.iter().all(|event| ready.reason != event.reason)
         && ready.reason != Reason::VolumeNearlyFull
     {
@@ -92,26 +92,26 @@ pub(crate) async fn tell<A>(
         let is_due = || operator.memory(key, |memory| memory.warnings.is_due(&ready.reason));
         let is_warning = ready.status != "True";
         match all.last_mut() {
-            // The step that made it ready.
+            // Append the message to the event of the step that made the Database ready.
             Some(last) if !is_warning => last.note = format!("{}; {}", last.note, ready.message),
             _ if !is_warning || (is_degraded() && is_due()) => {
-                all.push(news(is_warning, Reason::of(ready), &ready.message));
+                all.push(event_content(is_warning, Reason::of(ready), &ready.message));
             }
             _ => {}
         }
     }
     let mut warnings = image_warnings(before, database);
-    warnings.extend(new_mark(before, database));
+    warnings.extend(volume_usage_warning(before, database));
     warnings.retain(|it| operator.memory(key, |memory| memory.warnings.is_due(&it.note)));
     all.extend(warnings);
-    for news in all {
+    for event_content in all {
         let object = database.object_ref(&());
-        operator.events.publish(&object, news).await;
+        operator.events.publish(&object, event_content).await;
     }
 }
 
-/// A Database is gone: tells what stays of it.
-pub(crate) async fn tell_retained<A>(operator: &Operator<A>, key: &Key) {
+/// Publishes an event that lists the volumes and the Secret retained from a deleted Database.
+pub(crate) async fn publish_retained<A>(operator: &Operator<A>, key: &Key) {
     let claims = operator.caches.claims_of(key);
     let claims: Vec<_> = claims.iter().map(|claim| claim.name_any()).collect();
     if claims.is_empty() {
@@ -119,20 +119,20 @@ pub(crate) async fn tell_retained<A>(operator: &Operator<A>, key: &Key) {
     }
     let secret = names::cluster_secret(&key.name);
     let note = format!(
-        "volumes {} and Secret {secret} stay (deletionPolicy Retain, or Delete only just before). A Database {} of the same \
-         class takes them back; to free the space, make it with deletionPolicy Delete and delete it",
+        "volumes {} and Secret {secret} are retained (deletionPolicy was Retain, or was set to Delete too late). A Database {} of the same \
+         class adopts them. To free the space, create that Database with deletionPolicy Delete and delete it",
         claims.join(", "),
         key.name
     );
-    let gone = ObjectReference {
+    let deleted = ObjectReference {
         api_version: Some("backlot.dev/v1beta1".to_owned()),
         kind: Some("Database".to_owned()),
         namespace: Some(key.namespace.clone()),
         name: Some(key.name.clone()),
         ..ObjectReference::default()
     };
-    let news = news(false, Reason::VolumesRetained, &note);
-    operator.events.publish(&gone, news).await;
+    let event_content = event_content(false, Reason::VolumesRetained, &note);
+    operator.events.publish(&deleted, event_content).await;
 }
 
 #[cfg(test)]
@@ -165,8 +165,8 @@ mod tests {
     }
 
     #[test]
-    fn a_volume_that_fills_up_is_told_once_at_each_mark() {
-        let said = |message: &str| -> Database {
+    fn volume_usage_is_reported_once_per_threshold() {
+        let with_message = |message: &str| -> Database {
             let condition = json!({"type": "Progressing", "status": "False", "reason": Reason::VolumeNearlyFull, "message": message,
                 "lastTransitionTime": "2026-01-01T00:00:00Z"});
             let conditions = if message.is_empty() {
@@ -180,11 +180,11 @@ mod tests {
             )
             .unwrap()
         };
-        let marks = ["", "80 %", "80 %", "90 %", ""];
-        let told = marks
-            .windows(2)
-            .filter_map(|pair| new_mark(&said(pair[0]), &said(pair[1])));
-        let told: Vec<_> = told.map(|news| news.note).collect();
-        assert_eq!(told, ["80 %", "90 %"]);
+        let thresholds = ["", "80 %", "80 %", "90 %", ""];
+        let published = thresholds.windows(2).filter_map(|pair| {
+            volume_usage_warning(&with_message(pair[0]), &with_message(pair[1]))
+        });
+        let published: Vec<_> = published.map(|event_content| event_content.note).collect();
+        assert_eq!(published, ["80 %", "90 %"]);
     }
 }

@@ -15,9 +15,11 @@ use kube::{Client, ResourceExt as _};
 const DEFAULT_SCHEDULER: &str = "default-scheduler";
 const CORDON_TAINT: &str = "node.kubernetes.io/unschedulable";
 
-/// Why `next` could not succeed the pod of the same name, with the remedy. `None` if no reason is known.
+/// Why `next` could not succeed the pod of the same name, with the remedy. `None` if no reason is
+/// known.
 ///
-/// Nodes are checked only for local volumes. For other volumes an autoscaler may add a suitable node.
+/// Nodes are checked only for local volumes. For other volumes an autoscaler may add a suitable
+/// node.
 pub(crate) async fn blocker(
     client: &Client,
     namespace: &str,
@@ -28,7 +30,8 @@ pub(crate) async fn blocker(
         return Ok(None);
     };
     let pods = Api::<Pod>::namespaced(client.clone(), namespace);
-    // The checks also apply after an eviction, so that the member returns with its previous revision.
+    // The checks also apply after an eviction, so that the member returns with its previous
+    // revision.
     let running = pods.get_opt(&next.name_any()).await?;
     let running = running.and_then(|pod| pod.spec).unwrap_or_default();
     let is_replaced = update == PodUpdate::Replace;

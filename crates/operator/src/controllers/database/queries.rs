@@ -1,4 +1,5 @@
-//! What a plan must know before it can be made, of members mostly: asked in the same reconcile, reads only.
+//! Runs the read-only queries to members and Kubernetes that a plan depends on, within the same
+//! reconcile.
 
 use std::time::Duration;
 
@@ -31,10 +32,10 @@ use crate::controllers::database::next_pod;
 use crate::controllers::database::resource_quota;
 use crate::runtime::context::Operator;
 
-/// Rounds of questions for one plan.
-const ROUNDS: usize = 6;
+/// Maximum number of query rounds for one plan.
+const MAX_QUERY_ROUNDS: usize = 6;
 
-/// Plans, with the answers of members to what the plan wants to know.
+/// Builds the plan, running its queries and planning again with the results.
 pub(crate) async fn plan<A: Agents>(
     operator: &Operator<A>,
     key: &Key,
@@ -42,12 +43,12 @@ pub(crate) async fn plan<A: Agents>(
     validation: &Validation,
 ) -> Plan {
     let mut plan = reconcile::plan(snapshot, validation);
-    for _ in 0..ROUNDS {
+    for _ in 0..MAX_QUERY_ROUNDS {
         if plan.questions.is_empty() {
             break;
         }
         for question in &plan.questions {
-            ask(operator, key, snapshot, question, operator.replace_after).await;
+            run_query(operator, key, snapshot, question, operator.replace_after).await;
         }
         plan = reconcile::plan(snapshot, validation);
     }
@@ -60,29 +61,35 @@ pub(crate) async fn plan<A: Agents>(
     if let Some(Question::Membership { member } | Question::CanDisrupt { member, .. }) =
         plan.questions.first()
     {
-        let message = format!("{member} is asked, and has not answered yet");
+        let message = format!("waiting for a response from {member}");
         plan.activities
             .push(working(Reason::WaitingForMembers, message));
     }
     plan
 }
 
-/// Whether a volume has been without a node for so long. A node whose object was deleted may be registered again, as
-/// after it was installed anew: its volumes are given up only when it stays away.
-fn is_given_up<A>(operator: &Operator<A>, key: &Key, volume: &str, patience: Duration) -> bool {
+/// Whether a volume has had no node for `node_timeout`. A deleted node may register again, for
+/// example after a reinstallation, so its volumes are not abandoned immediately.
+fn has_node_timeout_expired<A>(
+    operator: &Operator<A>,
+    key: &Key,
+    volume: &str,
+    node_timeout: Duration,
+) -> bool {
     operator.memory(key, |memory| {
         let since = memory.stranded.entry(volume.to_owned());
-        since.or_insert_with(Instant::now).elapsed() >= patience
+        since.or_insert_with(Instant::now).elapsed() >= node_timeout
     })
 }
 
-/// Asks a question; lost nodes are waited for with `patience`.
-pub(crate) async fn ask<A: Agents>(
+/// Runs a query and stores the result in `snapshot`. A volume counts as lost once it has had no
+/// node for `node_timeout`.
+pub(crate) async fn run_query<A: Agents>(
     operator: &Operator<A>,
     key: &Key,
     snapshot: &mut Snapshot,
     question: &Question,
-    patience: Duration,
+    node_timeout: Duration,
 ) {
     match question {
         Question::Membership { member } => {
@@ -105,8 +112,9 @@ pub(crate) async fn ask<A: Agents>(
             update,
         } => {
             let placement = &snapshot.database.spec.placement;
-            let check = try_pod(&operator.client, &key.namespace, body, *update, placement);
-            // Its state would be part of that of every reconcile.
+            let check = check_next_pod(&operator.client, &key.namespace, body, *update, placement);
+            // Boxed so that this large future does not increase the size of every reconcile's
+            // future.
             let answer = Box::pin(check).await;
             snapshot.answers.pods.insert(member.clone(), answer);
         }
@@ -121,19 +129,21 @@ pub(crate) async fn ask<A: Agents>(
             snapshot.answers.claims.insert(name.clone(), answer);
         }
         Question::Home { volume } => {
-            let answer = match has_home(&operator.client, volume).await {
+            let answer = match has_usable_node(&operator.client, volume).await {
                 Ok(true) => {
                     operator.memory(key, |memory| memory.stranded.remove(volume));
                     Observed::Known(())
                 }
-                Ok(false) if is_given_up(operator, key, volume, patience) => Observed::Absent,
+                Ok(false) if has_node_timeout_expired(operator, key, volume, node_timeout) => {
+                    Observed::Absent
+                }
                 Ok(false) => Observed::Known(()),
                 Err(error) => Observed::Unknown(describe(&error)),
             };
             snapshot.answers.homes.insert(volume.clone(), answer);
         }
         Question::Reach { volume, selector } => {
-            let answer = match is_reached(&operator.client, volume, selector).await {
+            let answer = match is_mountable(&operator.client, volume, selector).await {
                 Ok(true) => Observed::Known(()),
                 Ok(false) => Observed::Absent,
                 Err(error) => Observed::Unknown(describe(&error)),
@@ -149,7 +159,7 @@ pub(crate) async fn ask<A: Agents>(
 }
 
 /// Whether a member's next pod would be admitted, and could start.
-async fn try_pod(
+async fn check_next_pod(
     client: &Client,
     namespace: &str,
     body: &str,
@@ -175,8 +185,8 @@ async fn try_pod(
     }
 }
 
-/// Whether Kubernetes takes a pod in the place of one of the same name: that there is one is said last, when nothing
-/// else speaks against it.
+/// Checks by dry run whether Kubernetes would admit a replacement pod. A name conflict means
+/// success, because the API server checks the name last.
 async fn dry_run(client: &Client, namespace: &str, body: &str) -> Observed<()> {
     let pods: Api<DynamicObject> =
         Api::namespaced_with(client.clone(), namespace, &Kind::Pod.resource());
@@ -194,7 +204,7 @@ async fn dry_run(client: &Client, namespace: &str, body: &str) -> Observed<()> {
         Err(error) => return Observed::Unknown(describe(&error)),
     };
     let (code, why) = (status.code, &status.message);
-    // The latter is said of admission hooks that would have to be asked in earnest.
+    // Admission webhooks with side effects cannot be checked by a dry run.
     if code == 409 || why.contains("does not support dry run") {
         return Observed::Known(());
     }
@@ -205,12 +215,14 @@ async fn dry_run(client: &Client, namespace: &str, body: &str) -> Observed<()> {
         return Observed::Known(());
     }
     if code == 429 || code >= 500 {
-        return Observed::Unknown(format!("whether its next pod is taken is not known: {why}"));
+        return Observed::Unknown(format!(
+            "cannot check whether Kubernetes admits its next pod: {why}"
+        ));
     }
     Observed::Unknown(format!("Kubernetes refuses its next pod: {why}"))
 }
 
-/// The zone of a node, by this label.
+/// Reads a node's zone from `label`.
 async fn zone_of(client: &Client, node: &str, label: &str) -> Observed<String> {
     let nodes: Api<Node> = Api::all(client.clone());
     let named = ListParams::default().fields(&format!("metadata.name={node}"));
@@ -223,8 +235,8 @@ async fn zone_of(client: &Client, node: &str, label: &str) -> Observed<String> {
     }
 }
 
-/// Whether a node is left that may have a volume, and is not gone for good.
-async fn has_home(client: &Client, volume: &str) -> Result<bool, kube::Error> {
+/// Whether any node that is not out of service can mount the volume.
+async fn has_usable_node(client: &Client, volume: &str) -> Result<bool, kube::Error> {
     let volumes: Api<PersistentVolume> = Api::all(client.clone());
     let nodes: Api<Node> = Api::all(client.clone());
     let Some(selectors) = volume_locality::selectors(&volumes.get(volume).await?) else {
@@ -242,8 +254,8 @@ async fn has_home(client: &Client, volume: &str) -> Result<bool, kube::Error> {
     Ok(false)
 }
 
-/// Whether a node with these labels can have a volume.
-async fn is_reached(client: &Client, volume: &str, labels: &str) -> Result<bool, kube::Error> {
+/// Whether a node that matches `labels` can mount the volume.
+async fn is_mountable(client: &Client, volume: &str, labels: &str) -> Result<bool, kube::Error> {
     let volumes: Api<PersistentVolume> = Api::all(client.clone());
     let nodes: Api<Node> = Api::all(client.clone());
     let Some(selectors) = volume_locality::selectors_with(&volumes.get(volume).await?, labels)
@@ -274,14 +286,14 @@ pub(crate) async fn keep_pod_with_claim(
         .and_then(|spec| spec.node_selector.as_mut());
     if let Some(selector) = selector.filter(|it| !it.is_empty())
         && let Some(volume) = next_pod::bound_volume(client, &namespace, claim).await?
-        && !is_reached(client, &volume, &volume_locality::label_selector(selector)).await?
+        && !is_mountable(client, &volume, &volume_locality::label_selector(selector)).await?
     {
         selector.clear();
     }
     Ok(())
 }
 
-/// The output of a verb that only reads; nothing while it is not there yet.
+/// Calls a read-only verb and parses its output. Returns `None` while the response is pending.
 async fn call<A: Agents, T: DeserializeOwned>(
     operator: &Operator<A>,
     key: &Key,
@@ -290,7 +302,7 @@ async fn call<A: Agents, T: DeserializeOwned>(
     verb: Verb,
     params: Map<String, Value>,
 ) -> Option<Observed<T>> {
-    let asked = Request {
+    let query = Request {
         id: None,
         member: member.to_owned(),
         verb,
@@ -298,12 +310,17 @@ async fn call<A: Agents, T: DeserializeOwned>(
         reason: CallReason::Poll,
         params,
     };
-    let answer = request(operator, key, snapshot, &asked).await?;
+    let answer = request(operator, key, snapshot, &query).await?;
     Some(match answer {
         Ok(output) => {
             let output = output.map(serde_json::from_value);
             output.and_then(Result::ok).map_or_else(
-                || Observed::Unknown(format!("{} of {member} gave no output", verb.name())),
+                || {
+                    Observed::Unknown(format!(
+                        "{} on {member} returned no valid output",
+                        verb.name()
+                    ))
+                },
                 Observed::Known,
             )
         }
@@ -311,34 +328,34 @@ async fn call<A: Agents, T: DeserializeOwned>(
     })
 }
 
-/// Asks a member for a verb that it carries out at once: its output, or why it did not; nothing while the answer
-/// is not there yet.
+/// Asks a member to run a verb immediately. Returns the output or a failure message for the status,
+/// or `None` while the response is pending.
 pub(crate) async fn request<A: Agents>(
     operator: &Operator<A>,
     key: &Key,
     snapshot: &Snapshot,
-    asked: &Request,
+    query: &Request,
 ) -> Option<Result<Option<Value>, String>> {
-    let Request { member, verb, .. } = asked;
+    let Request { member, verb, .. } = query;
     let status = snapshot.agents.get(member).and_then(Observed::known);
-    let held = status.and_then(|status| status.view_generation);
+    let stored_generation = status.and_then(|status| status.view_generation);
     let now = Timestamp::now().as_nanosecond();
     let request = OperationRequest {
-        id: (asked.id.clone()).unwrap_or_else(|| format!("{}/{member}/{now}", verb.name())),
+        id: (query.id.clone()).unwrap_or_else(|| format!("{}/{member}/{now}", verb.name())),
         operator_epoch: snapshot.operator.epoch,
-        view_generation: held.unwrap_or(0),
+        view_generation: stored_generation.unwrap_or(0),
         act: Act::Verb(*verb),
-        reason: asked.reason,
-        subject: asked.subject.clone(),
+        reason: query.reason,
+        subject: query.subject.clone(),
         via: None,
-        params: asked.params.clone(),
+        params: query.params.clone(),
     };
     match operator.agents.operate(key, member, &request).await {
         Ok(report) if report.state == OperationState::Done && report.result.blockers.is_empty() => {
             Some(Ok(report.result.output))
         }
-        Ok(report) if asked.id.is_some() && report.state == OperationState::Running => None,
-        Ok(report) => Some(Err(no_answer(member, *verb, report))),
+        Ok(report) if query.id.is_some() && report.state == OperationState::Running => None,
+        Ok(report) => Some(Err(failure_message(member, *verb, report))),
         Err(CallError::Late) => None,
         Err(error) => {
             operator.seen_epoch.raise(error.seen_epoch());
@@ -347,8 +364,8 @@ pub(crate) async fn request<A: Agents>(
     }
 }
 
-/// Why a verb did not answer, in words.
-fn no_answer(member: &str, verb: Verb, report: OperationReport) -> String {
+/// Describes why a verb failed or is blocked.
+fn failure_message(member: &str, verb: Verb, report: OperationReport) -> String {
     let blockers = report.result.blockers.iter();
     let blockers: Vec<_> = blockers
         .map(|it| {
@@ -360,7 +377,10 @@ fn no_answer(member: &str, verb: Verb, report: OperationReport) -> String {
     match (report.result.error, blockers.is_empty()) {
         (_, false) => blockers.join("; "),
         (Some(error), true) => format!("{} on {member}: {}", verb.name(), error.message),
-        (None, true) => format!("{} on {member} gave no reason", verb.name()),
+        (None, true) => format!(
+            "{} on {member} did not succeed and returned no error message",
+            verb.name()
+        ),
     }
 }
 
@@ -371,7 +391,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_pod_is_tried_beside_the_one_that_it_replaces() {
+    async fn a_dry_run_succeeds_while_the_replaced_pod_exists() {
         let server = ApiServer::new();
         server.create_namespace("shop");
         let pod = |spec: Value, name: &str| json!({"metadata": {"name": name, "namespace": "shop"}, "spec": spec});
@@ -380,10 +400,10 @@ mod tests {
             "db-0",
         );
         let client = server.client();
-        let asked = |pod: &Value| {
+        let query = |pod: &Value| {
             let (client, body) = (client.clone(), pod.to_string());
             async move {
-                try_pod(
+                check_next_pod(
                     &client,
                     "shop",
                     &body,
@@ -393,11 +413,11 @@ mod tests {
                 .await
             }
         };
-        assert_eq!(asked(&good).await, Observed::Known(()));
+        assert_eq!(query(&good).await, Observed::Known(()));
         server.plant::<Pod>(good.clone());
-        assert_eq!(asked(&good).await, Observed::Known(()));
-        let Observed::Unknown(why) = asked(&pod(json!({}), "no name")).await else {
-            panic!("a pod of an impossible name is taken");
+        assert_eq!(query(&good).await, Observed::Known(()));
+        let Observed::Unknown(why) = query(&pod(json!({}), "no name")).await else {
+            panic!("a pod with an invalid name was admitted");
         };
         assert!(
             why.starts_with("Kubernetes refuses its next pod: "),
@@ -432,7 +452,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_volume_loses_its_home_with_the_last_node_that_may_have_it() {
+    async fn a_local_volume_needs_a_matching_node_in_service() {
         let server = ApiServer::new();
         let host = json!({"key": "kubernetes.io/hostname", "operator": "In", "values": ["a", "b"]});
         let terms = json!([{"matchExpressions": [host]}]);
@@ -450,12 +470,12 @@ mod tests {
             server.plant::<Node>(object);
         };
         node("c", json!([]));
-        assert!(!has_home(&client, "disk").await.unwrap());
+        assert!(!has_usable_node(&client, "disk").await.unwrap());
         let gone = json!([{"key": "node.kubernetes.io/out-of-service", "effect": "NoExecute"}]);
         node("a", gone);
-        assert!(!has_home(&client, "disk").await.unwrap());
+        assert!(!has_usable_node(&client, "disk").await.unwrap());
         node("b", json!([]));
-        assert!(has_home(&client, "disk").await.unwrap());
-        assert!(has_home(&client, "no such disk").await.is_err());
+        assert!(has_usable_node(&client, "disk").await.unwrap());
+        assert!(has_usable_node(&client, "no such disk").await.is_err());
     }
 }

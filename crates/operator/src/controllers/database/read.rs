@@ -1,4 +1,4 @@
-//! The first stage of a reconcile: what is observed of one Database becomes a snapshot.
+//! The first stage of a reconcile: builds a snapshot of one Database's observed state.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,8 +16,8 @@ use crate::agent_client::agents::{Access, Agents};
 use crate::runtime::caches::Caches;
 use crate::runtime::context::Operator;
 
-/// Images of one Database that are looked at again.
-const MOST_LOST: usize = 8;
+/// Maximum number of images per Database that are queued for reinspection.
+const MAX_LOST_IMAGES: usize = 8;
 
 impl Caches {
     /// The other Database of an in-place restore.
@@ -71,7 +71,8 @@ impl Caches {
         {
             self.tls_routes_needed.notify_one();
         }
-        // Where they cannot be listed there are none of ours, and a write says why.
+        // If TLSRoutes cannot be listed, assume that none exist. The failing write reports the
+        // cause.
         let lists = ["", &key.namespace].map(|scope| self.tls_routes.first_list(scope));
         let has_routes = lists.contains(&FirstList::Arrived) || lists.contains(&FirstList::Refused);
         let account_bindings = secrets
@@ -96,11 +97,12 @@ impl Caches {
 }
 
 impl<A: Agents> Operator<A> {
-    /// The snapshot of one Database; `None` when it does not exist. Also points the agents' watches
-    /// at its members.
+    /// Builds the snapshot of a Database, or returns `None` if it does not exist. Also updates the
+    /// set of watched members.
     pub fn snapshot(&self, key: &Key, epoch: u64) -> Option<Snapshot> {
         let database = (*self.caches.databases.get(key)?).clone();
-        // The counterpart is read first, so that a claim that is being transferred is seen at least once.
+        // The counterpart is read first, so that a claim that is being transferred is seen at least
+        // once.
         let objects = Objects {
             counterpart: self.caches.counterpart(&database),
             ..self.caches.objects(key)
@@ -117,9 +119,9 @@ impl<A: Agents> Operator<A> {
         let find = |pinned: &str| self.caches.image(pinned);
         let (image, images) = class::images_of(&database, &recorded, class.as_deref(), find);
         if epoch > 0 {
-            // Only the leader has images looked at.
+            // Only the operator leader requests inspections.
             let lost = recorded.images.into_iter();
-            self.note_lost(&database, lost.filter(|image| !images.contains_key(image)));
+            self.record_lost_images(&database, lost.filter(|image| !images.contains_key(image)));
         }
         Some(Snapshot {
             now: Timestamp::now(),
@@ -134,24 +136,25 @@ impl<A: Agents> Operator<A> {
         })
     }
 
-    /// Who writes Secrets writes any image into the record of a cluster: only what the operator itself
-    /// recorded in status, or what is where the class has its images, is looked at again.
-    fn note_lost(&self, database: &Database, images: impl Iterator<Item = String>) {
+    /// Queues images without a DatabaseImage for inspection. A user who can write Secrets can put
+    /// any image into the cluster's record, so an image must be in the status or in one of the
+    /// class's repositories.
+    fn record_lost_images(&self, database: &Database, images: impl Iterator<Item = String>) {
         let own = Recorded::of(database, None).images;
         let class = self.caches.class_of(database);
         let is_trusted = |image: &String| {
             let mut class = class.iter();
             own.contains(image) || class.any(|class| class::has_repository_of(class, image))
         };
-        let lost: BTreeSet<_> = images.filter(is_trusted).take(MOST_LOST).collect();
+        let lost: BTreeSet<_> = images.filter(is_trusted).take(MAX_LOST_IMAGES).collect();
         let key = Key::of(database);
         self.lost_images.send_if_modified(|known| {
             let before = known.get(&key).map(|(_, images)| images);
-            let is_news = before.map_or(!lost.is_empty(), |before| *before != lost);
-            if is_news {
+            let has_changed = before.map_or(!lost.is_empty(), |before| *before != lost);
+            if has_changed {
                 known.insert(key, (database.spec.class_name.clone(), lost));
             }
-            is_news
+            has_changed
         });
     }
 }

@@ -1,8 +1,8 @@
-//! Reconciles one Database: read → validate → plan → status → apply. Short on purpose; what is
-//! decided is in `backlot-core`.
+//! Reconciles one Database: read → validate → plan → status → apply. All decisions are made in
+//! `backlot-core`.
 //!
-//! Invariant: status is written first ([`record`](crate::controllers::database::record)), so that what is decided is
-//! remembered before it is done.
+//! Invariant: the status is written first ([`record`](crate::controllers::database::record)), so
+//! that every decision is persisted before it takes effect.
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
@@ -32,18 +32,18 @@ use crate::runtime::context::Operator;
 use crate::runtime::status::report;
 use crate::security::pki::PkiError;
 
-/// Steps that one reconcile may record at once.
-const STEPS: usize = 4;
-/// Pause before a Database that waits for something is looked at again without news.
-const UNSETTLED: Duration = Duration::from_secs(5);
-/// Pause before a settled Database is looked at again, to find drift that no watch told.
-const SETTLED: Duration = Duration::from_mins(10);
-/// Pause while members are not known yet.
-const SOON: Duration = Duration::from_secs(1);
+/// Maximum number of planning steps that are combined into one status write.
+const MAX_STEPS: usize = 4;
+/// Requeue interval for a Database that has not settled.
+const UNSETTLED_INTERVAL: Duration = Duration::from_secs(5);
+/// Requeue interval for a settled Database, to detect drift that no watch reported.
+const RESYNC_INTERVAL: Duration = Duration::from_mins(10);
+/// Retry delay while caches sync or the members' initial reports are pending.
+const SYNC_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Why a reconcile failed.
 #[derive(Debug, thiserror::Error)]
-pub enum Failure {
+pub enum ReconcileError {
     /// Status could not be written.
     #[error("status: {0}")]
     Status(#[from] Box<kube::Error>),
@@ -56,56 +56,60 @@ pub enum Failure {
 }
 
 /// The controller of Databases.
-pub struct Databases<A>(pub Arc<Operator<A>>);
+pub struct DatabaseController<A>(pub Arc<Operator<A>>);
 
-impl<A: Agents> Controller for Databases<A> {
+impl<A: Agents> Controller for DatabaseController<A> {
     const NAME: &'static str = "database";
     const LEADER_ONLY: bool = true;
-    type Error = Failure;
+    type Error = ReconcileError;
 
-    async fn reconcile(&self, key: &Key, epoch: u64) -> Result<Option<Duration>, Failure> {
+    async fn reconcile(&self, key: &Key, epoch: u64) -> Result<Option<Duration>, ReconcileError> {
         reconcile(&self.0, key, epoch).await
     }
 }
 
-/// Brings one Database towards its spec; answers after which time to look again without news.
+/// Moves one Database towards its spec. Returns the time until the next periodic reconcile.
+///
+/// # Errors
+///
+/// Fails if the status or another object cannot be written, or the view cannot be signed.
 pub async fn reconcile<A: Agents>(
     operator: &Operator<A>,
     key: &Key,
     epoch: u64,
-) -> Result<Option<Duration>, Failure> {
-    if !operator.caches.know(&key.namespace) {
-        return Ok(Some(SOON));
+) -> Result<Option<Duration>, ReconcileError> {
+    if !operator.caches.has_synced(&key.namespace) {
+        return Ok(Some(SYNC_RETRY_DELAY));
     }
-    // Reads caches, and what members reported last.
+    // Read the caches and the members' latest reports.
     let Some(mut snapshot) = operator.snapshot(key, epoch) else {
         operator.agents.forget(key);
         if operator.forget(key) {
-            events::tell_retained(operator, key).await;
+            events::publish_retained(operator, key).await;
         }
         return Ok(None);
     };
     let stored = snapshot.database.clone();
-    if is_founded(&stored) && !operator.agents.is_acquainted(key) {
-        // Silence says nothing yet: the Database stays as it was.
-        return Ok(Some(SOON));
+    if expects_member_reports(&stored) && !operator.agents.has_initial_reports(key) {
+        // A missing report does not indicate a failure yet, so leave the Database unchanged.
+        return Ok(Some(SYNC_RETRY_DELAY));
     }
     operator.seen_epoch.raise(views::seen_epoch(&snapshot));
     agent_requests::add_finished(operator, key, &mut snapshot);
     operator
         .reservations
         .reserve(&operator.caches, key, &mut snapshot);
-    // Pure, but for questions to members.
+    // Plan. The only IO is read-only queries.
     let Decision { plan, is_final } = Box::pin(decide(operator, key, &mut snapshot)).await;
-    let waits =
-        plan.events.is_empty() && keep_texts(operator, key, &stored, &mut snapshot.database);
-    let rests = |activity: &Activity| activity.kind == ActivityKind::Paused;
-    let is_settled = plan.activities.iter().all(rests)
+    let is_deferred = plan.events.is_empty()
+        && defer_status_update(operator, key, &stored, &mut snapshot.database);
+    let is_paused = |activity: &Activity| activity.kind == ActivityKind::Paused;
+    let is_settled = plan.activities.iter().all(is_paused)
         && plan.writes.is_empty()
         && plan.operations.is_empty()
         && is_ready(&snapshot.database)
-        && !waits;
-    // Writes status.
+        && !is_deferred;
+    // Write the status.
     let recorded = Box::pin(record_or_report(
         operator,
         &stored,
@@ -114,21 +118,30 @@ pub async fn reconcile<A: Agents>(
     ))
     .await?;
     if recorded.database().resource_version() != stored.resource_version() {
-        operator.memory(key, |memory| memory.told = Some(Instant::now()));
+        operator.memory(key, |memory| {
+            memory.last_status_write = Some(Instant::now())
+        });
         if is_final {
             let written = recorded.database().clone();
             operator.caches.databases.advance(&stored, written);
         }
     }
-    events::tell(operator, key, &stored, &recorded).await;
-    // Writes objects, gives views, asks for operations.
+    events::publish_changes(operator, key, &stored, &recorded).await;
+    // Write objects, send views and request operations.
     let (outcome, written) = Box::pin(write(operator, key, &recorded)).await;
-    let again = tell_members(operator, key, &snapshot, &recorded).await?;
+    let requeue_after = send_to_members(operator, key, &snapshot, &recorded).await?;
     report_outcome(operator, recorded.database(), &outcome).await?;
     written?;
-    let rest = if is_settled { settled(key) } else { UNSETTLED };
-    let rest = recorded.plan().due.map_or(rest, |due| rest.min(until(due)));
-    Ok(again.or(Some(rest)))
+    let delay = if is_settled {
+        jittered_resync_interval(key)
+    } else {
+        UNSETTLED_INTERVAL
+    };
+    let delay = recorded
+        .plan()
+        .due
+        .map_or(delay, |due| delay.min(until(due)));
+    Ok(requeue_after.or(Some(delay)))
 }
 
 /// Writes the status, and reports if Kubernetes rejects it.
@@ -153,41 +166,41 @@ async fn report_outcome<A>(
     Ok(report(&operator.client, database, Source::Main, outcome).await?)
 }
 
-/// The time until a moment; an hour at most, since the clock may be set meanwhile.
+/// The time until `moment`, between 100 ms and one hour. The cap allows for clock adjustments.
 pub(crate) fn until(moment: Timestamp) -> Duration {
     let left = moment.duration_since(Timestamp::now()).try_into();
     left.unwrap_or(Duration::ZERO)
         .clamp(Duration::from_millis(100), Duration::from_hours(1))
 }
 
-/// Leaves the status as it is `stored` when people were told something just now and only they would
-/// read the difference: who moves on changes its texts several times a second. Answers whether there
-/// is something to tell later.
-fn keep_texts<A>(
+/// Reverts to the `stored` status if it was written recently and only informational fields differ.
+/// Progress messages can change several times a second. Returns whether an update was deferred.
+fn defer_status_update<A>(
     operator: &Operator<A>,
     key: &Key,
     stored: &Database,
     decided: &mut Database,
 ) -> bool {
-    let told = operator.memory(key, |memory| memory.told);
-    let is_early = told.is_some_and(|told| told.elapsed() < UNSETTLED);
-    let waits = is_early && stored.status != decided.status && can_wait(stored, decided);
-    if waits {
+    let last_status_write = operator.memory(key, |memory| memory.last_status_write);
+    let is_early = last_status_write
+        .is_some_and(|last_status_write| last_status_write.elapsed() < UNSETTLED_INTERVAL);
+    let is_deferred = is_early && stored.status != decided.status && can_wait(stored, decided);
+    if is_deferred {
         decided.status.clone_from(&stored.status);
     }
-    waits
+    is_deferred
 }
 
-/// [`SETTLED`], up to a fifth more or less, the same for one Database: whole fleets start at one moment.
-fn settled(key: &Key) -> Duration {
+/// [`RESYNC_INTERVAL`] with ±20% jitter derived from the key, to spread resyncs after a restart.
+fn jittered_resync_interval(key: &Key) -> Duration {
     let mut hasher = DefaultHasher::new();
     key.hash(&mut hasher);
     let percent = u32::try_from(80 + hasher.finish() % 41).unwrap_or(100);
-    SETTLED * percent / 100
+    RESYNC_INTERVAL * percent / 100
 }
 
-/// Whether there are members that can tell how it is, and it is to stay.
-fn is_founded(database: &Database) -> bool {
+/// Whether the Database is bootstrapped and is not being deleted.
+fn expects_member_reports(database: &Database) -> bool {
     let mut groups = database.status.iter().flat_map(|status| &status.groups);
     groups.any(|group| group.bootstrapped) && database.metadata.deletion_timestamp.is_none()
 }
@@ -197,15 +210,16 @@ fn is_ready(database: &Database) -> bool {
     conditions.any(|condition| condition.type_ == "Ready" && condition.status == "True")
 }
 
-/// What one reconcile is to do.
+/// The result of planning in one reconcile.
 struct Decision {
     plan: Plan,
-    /// Nothing more follows from the records, so that the news of their write would bring nothing.
+    /// Whether planning reached a fixed point, so that the status write need not trigger a
+    /// reconcile.
     is_final: bool,
 }
 
-/// Plans until the records stop changing, at most [`STEPS`] times: to write each status and to
-/// reconcile again would end in the same place, only slower. The status to write is then in
+/// Plans until the group records stop changing, at most [`MAX_STEPS`] times. This is a faster
+/// equivalent of writing each status and reconciling again. Leaves the status to write in
 /// `snapshot.database`.
 async fn decide<A: Agents>(operator: &Operator<A>, key: &Key, snapshot: &mut Snapshot) -> Decision {
     let before = snapshot.database.status.clone().unwrap_or_default();
@@ -217,10 +231,10 @@ async fn decide<A: Agents>(operator: &Operator<A>, key: &Key, snapshot: &mut Sna
         let mut next = status::status(snapshot, &validation, &plan);
         let status = snapshot.database.status.as_ref();
         let is_final = status.is_some_and(|status| status.groups == next.groups);
-        if is_final || step == STEPS {
+        if is_final || step == MAX_STEPS {
             break (validation, plan, is_final);
         }
-        // Conditions are judged once, at the end.
+        // Conditions are computed once, after the last step.
         next.conditions.clone_from(&before.conditions);
         snapshot.database.status = Some(next);
         step += 1;
@@ -228,11 +242,11 @@ async fn decide<A: Agents>(operator: &Operator<A>, key: &Key, snapshot: &mut Sna
     plan.events = events;
     operator.memory(key, |memory| {
         let view = plan.view.take();
-        plan.view = view.map(|view| memory.views.number(view, &operator.view_numbers));
+        plan.view = view.map(|view| memory.views.number(view, &operator.view_generations));
         let view = plan.view.as_ref();
         let activity = view.and_then(|view| memory.views.activity(snapshot, view));
         plan.activities.extend(activity);
-        plan.activities.extend(memory.trouble.clone());
+        plan.activities.extend(memory.write_failure.clone());
     });
     // Status is written first, and must not report an edit as applied before its writes succeed.
     let observed = before.observed_generation;
@@ -253,7 +267,8 @@ async fn decide<A: Agents>(operator: &Operator<A>, key: &Key, snapshot: &mut Sna
     Decision { plan, is_final }
 }
 
-/// Writes the plan's objects in order. A failure holds up no other write, unless it is [slow](SlowWrites).
+/// Writes the plan's objects in order. A failure does not block later writes, unless it is
+/// [slow](SlowWrites).
 async fn write<A: Agents>(
     operator: &Operator<A>,
     key: &Key,
@@ -271,52 +286,56 @@ async fn write<A: Agents>(
             Write::Create(object) => Some(object),
             _ => None,
         };
-        if new.is_some_and(|object| operator.memory(key, |memory| memory.made.has(object))) {
+        if new.is_some_and(|object| {
+            operator.memory(key, |memory| memory.recently_created.contains(object))
+        }) {
             continue;
         }
         let started = Instant::now();
         let result = writer.write(recorded.database(), write).await;
         if let (Some(object), Ok(())) = (new, &result) {
-            operator.memory(key, |memory| memory.made.note(object));
+            operator.memory(key, |memory| memory.recently_created.record(object));
         }
         outcome.merge(WriteOutcome::of(&result));
         if let Err(error) = result {
             if error.is_terminating() {
                 return (outcome, Ok(()));
             }
-            tracing::warn!(database = %key, %error, "write not done");
+            tracing::warn!(database = %key, %error, "write failed");
             slow.add_failure(write, started.elapsed());
             first_error.get_or_insert(error);
         }
     }
-    let trouble = first_error.as_ref().and_then(ApplyError::trouble);
-    operator.memory(key, |memory| memory.trouble = trouble);
+    let trouble = first_error.as_ref().and_then(ApplyError::to_activity);
+    operator.memory(key, |memory| memory.write_failure = trouble);
     (outcome, first_error.map_or(Ok(()), Err))
 }
 
-/// Gives members the view that they lack, then asks for the plan's operations. Answers when to look
-/// again, if there was anything to tell.
-async fn tell_members<A: Agents>(
+/// Sends the view to members that need it, then requests the plan's operations. Returns a requeue
+/// delay if there was anything to send.
+async fn send_to_members<A: Agents>(
     operator: &Operator<A>,
     key: &Key,
     snapshot: &Snapshot,
     recorded: &Recorded,
 ) -> Result<Option<Duration>, PkiError> {
     let plan = recorded.plan();
-    let acts = !plan.operations.is_empty();
+    let has_operations = !plan.operations.is_empty();
     let view = plan.view.as_ref();
-    // Without a view (a Database that is deleted) operations depend on none.
-    let held = view.map_or(Some(0), |view| views::held_number(snapshot, view, acts));
-    if held.is_some() && !acts {
+    // A Database that is being deleted has no view, so its operations use generation 0.
+    let held = view.map_or(Some(0), |view| {
+        views::stored_generation(snapshot, view, has_operations)
+    });
+    if held.is_some() && !has_operations {
         return Ok(None);
     }
     let mut number = held.unwrap_or(0);
     if let (Some(view), None) = (view, held) {
-        agent_requests::give_view(operator, key, snapshot, view).await?;
+        agent_requests::send_view(operator, key, snapshot, view).await?;
         number = view.generation;
     }
     for operation in &plan.operations {
         agent_requests::request(operator, key, snapshot, operation, number).await;
     }
-    Ok(Some(UNSETTLED))
+    Ok(Some(UNSETTLED_INTERVAL))
 }

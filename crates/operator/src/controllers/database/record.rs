@@ -1,6 +1,6 @@
-//! Nothing is done before it is recorded. A plan becomes [`Recorded`] by writing its records to the
-//! Database's status, and only a recorded plan can be carried out: an operator that dies in between
-//! is followed by one that knows what was decided.
+//! Persists a plan before it is applied. A plan becomes [`Recorded`] when its records are written
+//! to the Database's status, and only a recorded plan can be applied. If the operator crashes in
+//! between, its successor finds the decision in the status.
 
 use backlot_api::Database;
 use backlot_core::planning::plan::Plan;
@@ -8,7 +8,7 @@ use backlot_kubeio::cache::Key;
 use kube::Client;
 use kube::api::{Api, PostParams};
 
-use crate::runtime::caches::is_same_to_decisions;
+use crate::runtime::caches::is_equal_for_planning;
 
 /// A plan whose records are stored.
 pub(crate) struct Recorded {
@@ -22,27 +22,28 @@ impl Recorded {
         &self.plan
     }
 
-    /// The Database as the API server has it now.
+    /// The Database as stored after the status write.
     pub(crate) fn database(&self) -> &Database {
         &self.database
     }
 }
 
-/// Whether the status of `decided` need not be written at once: no decision reads what differs from
-/// what is `stored`, and people read the same of whether the Database is ready, available or at work.
+/// Whether the status write can be deferred: no field that planning reads has changed, and no
+/// condition other than Degraded has changed its status.
 pub(crate) fn can_wait(stored: &Database, decided: &Database) -> bool {
     let states = |database: &Database| -> Vec<_> {
         let status = database.status.iter();
         let conditions = status.flat_map(|status| &status.conditions);
-        let told = conditions.filter(|condition| condition.type_ != "Degraded");
-        told.map(|condition| (condition.type_.clone(), condition.status.clone()))
+        let relevant = conditions.filter(|condition| condition.type_ != "Degraded");
+        relevant
+            .map(|condition| (condition.type_.clone(), condition.status.clone()))
             .collect()
     };
-    is_same_to_decisions(stored, decided) && states(stored) == states(decided)
+    is_equal_for_planning(stored, decided) && states(stored) == states(decided)
 }
 
-/// Writes the status of `decided` when it differs from what is `stored`. The API server refuses when
-/// anybody changed the Database meanwhile.
+/// Writes the status of `decided` if it differs from `stored`. Fails with a conflict if the
+/// Database has changed since it was read.
 pub(crate) async fn record(
     client: &Client,
     stored: &Database,
@@ -68,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_texts_can_wait() {
+    fn only_informational_changes_can_be_deferred() {
         let database = |parts: Value| -> Database {
             let mut status = json!({"observedGeneration": 1, "summary": "x", "readyMembers": 1});
             let parts = parts.as_object().unwrap().clone();

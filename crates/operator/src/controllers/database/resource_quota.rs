@@ -1,13 +1,14 @@
-//! What a quota leaves for a pod that takes the place of another one. Pure.
+//! Checks, without IO, whether a replacement pod fits into a `ResourceQuota`.
 
 use std::collections::BTreeMap;
 
 use backlot_core::model::quantity::millis;
 use serde_json::Value;
 
-/// Whether a pod that a quota refuses beside the present one, whose `spec` this is, fits in its place. `refusal` has the
-/// API server's words: `exceeded quota: team, requested: limits.memory=4Gi, used: limits.memory=3Gi, limited:
-/// limits.memory=5Gi`.
+/// Whether a pod that a quota rejected would fit once the existing pod with `spec` is deleted.
+///
+/// `refusal` is the API server's message, such as `exceeded quota: team, requested: pods=1, used:
+/// pods=3, limited: pods=3`.
 pub(crate) fn has_room_in_place_of(spec: &Value, refusal: &str) -> bool {
     let amounts = |from: &str, to: &str| -> Option<BTreeMap<String, u64>> {
         let (_, rest) = refusal.split_once(from)?;
@@ -22,9 +23,9 @@ pub(crate) fn has_room_in_place_of(spec: &Value, refusal: &str) -> bool {
         let requested = amounts("requested: ", ", used: ")?;
         let used = amounts("used: ", ", limited: ")?;
         let limited = amounts("limited: ", ", requested: ")?;
-        let fits = |(resource, wants): (&String, &u64)| {
+        let fits = |(resource, required): (&String, &u64)| {
             let others = used.get(resource)?.saturating_sub(share(spec, resource));
-            Some(others + wants <= *limited.get(resource)?)
+            Some(others + required <= *limited.get(resource)?)
         };
         let fits: Option<Vec<bool>> = requested.iter().map(fits).collect();
         Some(fits?.into_iter().all(|fits| fits))
@@ -32,7 +33,7 @@ pub(crate) fn has_room_in_place_of(spec: &Value, refusal: &str) -> bool {
     all().unwrap_or(false)
 }
 
-/// What a pod takes of a quota's resource, in thousandths; rather too little than too much.
+/// A lower bound for a pod's usage of a quota resource, in thousandths of its unit.
 fn share(spec: &Value, resource: &str) -> u64 {
     let (kind, name) = match resource.split_once('.') {
         _ if matches!(resource, "pods" | "count/pods") => return 1000,
@@ -51,14 +52,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_share_of_the_pod_that_goes_is_free() {
+    fn the_usage_of_the_replaced_pod_counts_as_free() {
         let spec = json!({"containers": [{"resources": {
             "limits": {"memory": "1Gi"},
             "requests": {"memory": "1Gi", "cpu": "500m"},
         }}]});
-        let refusal = |wants: &str| {
+        let refusal = |required: &str| {
             format!(
-                "pods \"db-0\" is forbidden: exceeded quota: team, requested: limits.memory={wants},pods=1, used: \
+                "pods \"db-0\" is forbidden: exceeded quota: team, requested: limits.memory={required},pods=1, used: \
                  limits.memory=3Gi,pods=3, limited: limits.memory=5Gi,pods=3"
             )
         };

@@ -20,8 +20,9 @@ impl SlowWrites {
             .extend(updated_kind(write).filter(|_| duration >= SLOW));
     }
 
-    /// Whether to leave `write` to a later reconcile. After a timeout, that applies to other updates
-    /// of the same kind and to metadata patches. Creations and deletions are always attempted.
+    /// Whether to leave `write` to a later reconcile. After a timeout, that applies to other
+    /// updates of the same kind and to metadata patches. Creations and deletions are always
+    /// attempted.
     pub(crate) fn postpones(&self, write: &Write) -> bool {
         let is_metadata = matches!(write, Write::Patch { patch, .. }
             if patch.as_object().is_some_and(|it| it.keys().eq(["metadata"])));

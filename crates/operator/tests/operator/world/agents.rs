@@ -1,5 +1,5 @@
-//! Members in memory behind the operator's [`Agents`]: reached by their present address and the
-//! name that they hold keys for, as over the network.
+//! An in-memory implementation of [`Agents`]. As on the network, a member is reachable only at its
+//! current address and under the name in its certificate.
 
 use std::collections::BTreeMap;
 use std::future::pending;
@@ -26,7 +26,7 @@ pub struct MemoryAgents {
     crash: Arc<watch::Sender<bool>>,
 }
 
-type Answer = Result<OperationReport, CallError>;
+type Response = Result<OperationReport, CallError>;
 
 #[derive(Default)]
 struct State {
@@ -34,10 +34,11 @@ struct State {
     followed: BTreeMap<Key, (String, BTreeMap<String, String>)>,
     calls: u64,
     crash_after: Option<u64>,
-    are_strangers: bool,
-    are_late: bool,
-    /// Answers that come late: whether to an act, since when, and what.
-    late: BTreeMap<String, (bool, Instant, Answer)>,
+    withhold_reports: bool,
+    delay_responses: bool,
+    /// Delayed responses by request key: whether the request mutates, when it was sent, and the
+    /// result.
+    late: BTreeMap<String, (bool, Instant, Response)>,
 }
 
 impl MemoryAgents {
@@ -49,27 +50,27 @@ impl MemoryAgents {
         }
     }
 
-    /// Calls so far: views given and operations asked.
+    /// Number of views and operation requests sent so far.
     pub fn calls(&self) -> u64 {
         self.state().calls
     }
 
-    /// Whether no member has been heard of yet, as just after the operator's start.
-    pub fn are_strangers(&self, are_strangers: bool) {
-        self.state().are_strangers = are_strangers;
+    /// Simulates that no member has reported yet, as after an operator start.
+    pub fn withhold_reports(&self, withhold_reports: bool) {
+        self.state().withhold_reports = withhold_reports;
     }
 
-    /// Whether members take longer for an answer than a reconcile waits.
-    pub fn are_late(&self, are_late: bool) {
-        self.state().are_late = are_late;
+    /// Makes members respond more slowly than a reconcile waits.
+    pub fn delay_responses(&self, delay_responses: bool) {
+        self.state().delay_responses = delay_responses;
     }
 
-    /// The operator dies after this many calls, before it learns the last one's answer.
+    /// Crashes the operator after this many calls, before it receives the last response.
     pub fn crash_after(&self, calls: u64) {
         self.state().crash_after = Some(calls);
     }
 
-    /// Waits until the operator is dead.
+    /// Waits until the operator has crashed.
     pub async fn crash(&self) {
         let _ = self.crash.subscribe().wait_for(|crashed| *crashed).await;
     }
@@ -78,23 +79,24 @@ impl MemoryAgents {
         self.state.lock().unwrap()
     }
 
-    /// Who answers at the address that the operator knows, if it is who it must be.
+    /// Returns the member's status if its address and identity match what the operator expects.
     fn reach(&self, key: &Key, member: &str) -> Result<MemberStatus, CallError> {
         let refused = |why: &str| CallError::Connect {
             address: member.to_owned(),
             why: why.to_owned(),
         };
         let followed = self.state().followed.get(key).cloned();
-        let (cluster_uid, addresses) = followed.ok_or_else(|| refused("it is not followed"))?;
+        let (cluster_uid, addresses) =
+            followed.ok_or_else(|| refused("the Database is not watched"))?;
         let address = addresses
             .get(member)
-            .ok_or_else(|| refused("it has no address"))?;
+            .ok_or_else(|| refused("the member has no IP address"))?;
         let status = self
             .members
             .status(&key.namespace, member)
             .map_err(|error| refused(&error.to_string()))?;
         if status.address != *address {
-            return Err(refused("nobody is at its former address"));
+            return Err(refused("the member's address has changed"));
         }
         if status.cluster_uid != cluster_uid || status.member != member {
             return Err(refused("its certificate has another name"));
@@ -156,7 +158,7 @@ impl Agents for MemoryAgents {
         if !is_followed {
             return Observed::Absent;
         }
-        if self.state().are_strangers {
+        if self.state().withhold_reports {
             return Observed::Unknown("not connected yet".to_owned());
         }
         self.reach(key, member).map_or_else(
@@ -171,12 +173,12 @@ impl Agents for MemoryAgents {
         )
     }
 
-    fn is_acquainted(&self, _: &Key) -> bool {
-        !self.state().are_strangers
+    fn has_initial_reports(&self, _: &Key) -> bool {
+        !self.state().withhold_reports
     }
 
     async fn put_view(&self, key: &Key, member: &str, view: &SignedView) -> Result<(), CallError> {
-        let answer = match self.reach(key, member) {
+        let response = match self.reach(key, member) {
             Ok(_) => self
                 .members
                 .put_view(&key.namespace, member, view)
@@ -184,10 +186,10 @@ impl Agents for MemoryAgents {
             Err(error) => Err(error),
         };
         self.count().await;
-        if self.state().are_late {
+        if self.state().delay_responses {
             return Err(CallError::Late);
         }
-        answer.map(drop)
+        response.map(drop)
     }
 
     async fn operate(
@@ -196,18 +198,18 @@ impl Agents for MemoryAgents {
         member: &str,
         request: &OperationRequest,
     ) -> Result<OperationReport, CallError> {
-        let is_act = request.reason != CallReason::Poll;
-        let id = if is_act { &*request.id } else { "" };
-        let question = format!("{key} {member} {id} {:?} {:?}", request.act, request.params);
-        let owed = self.state().late.get(&question).cloned();
-        if let Some((_, since, answer)) = owed {
+        let is_mutation = request.reason != CallReason::Poll;
+        let id = if is_mutation { &*request.id } else { "" };
+        let request_key = format!("{key} {member} {id} {:?} {:?}", request.act, request.params);
+        let delayed = self.state().late.get(&request_key).cloned();
+        if let Some((_, since, response)) = delayed {
             if since.elapsed() < Duration::from_secs(1) {
                 return Err(CallError::Late);
             }
-            self.state().late.remove(&question);
-            return answer;
+            self.state().late.remove(&request_key);
+            return response;
         }
-        let answer = match self.reach(key, member) {
+        let response = match self.reach(key, member) {
             Ok(_) => self
                 .members
                 .operate(&key.namespace, member, request)
@@ -216,13 +218,15 @@ impl Agents for MemoryAgents {
         };
         self.count().await;
         let mut state = self.state();
-        if state.are_late {
-            // What was read before somebody acted is worth nothing.
-            state.late.retain(|_, (of_act, ..)| *of_act || !is_act);
-            let owed = (is_act, Instant::now(), answer);
-            state.late.insert(question, owed);
+        if state.delay_responses {
+            // A mutating request invalidates the results of earlier queries.
+            state
+                .late
+                .retain(|_, (was_mutation, ..)| *was_mutation || !is_mutation);
+            let delayed = (is_mutation, Instant::now(), response);
+            state.late.insert(request_key, delayed);
             return Err(CallError::Late);
         }
-        answer
+        response
     }
 }

@@ -1,5 +1,5 @@
-//! What an operator's caches hold: listed as a whole at one moment, so that a test decides when
-//! news arrive.
+//! A point-in-time listing that fills the operator's caches, so that tests control when changes
+//! become visible.
 
 use std::fmt::Debug;
 
@@ -43,7 +43,7 @@ fn ours<K: Resource<DynamicType = ()> + DeserializeOwned>(server: &ApiServer) ->
     server.list::<K>("").into_iter().filter(is_ours).collect()
 }
 
-/// A whole list arrives.
+/// Replaces the content of a cache, as a relist does.
 pub fn fill<K: Resource + Clone + PartialEq + Debug>(cache: &Cache<K>, objects: &[K]) {
     cache.take("", Event::Init);
     for object in objects {

@@ -1,12 +1,11 @@
-//! A world for the operator: an API server, the controllers of a cluster and members in memory
-//! around the operator's own code.
+//! The test environment: the real operator code with an in-memory API server, Kubernetes
+//! controllers and members.
 //!
-//! Invariant: deterministic. One step is: caches are filled, the operator makes a pass over each
-//! Database, the cluster and its members take one step, time passes. The laws are checked after
-//! each.
+//! The simulation is deterministic. Each step fills the caches, reconciles every Database (a pass),
+//! advances the cluster and its members, checks the invariants, and advances the clock.
 
 mod agents;
-pub mod laws;
+pub mod invariants;
 mod listing;
 mod summary;
 
@@ -21,7 +20,7 @@ use backlot_core::model::snapshot::OperatorFacts;
 use backlot_kubeio::cache::Key;
 use backlot_kubeio::controller::Controller as _;
 use backlot_operator::Queues;
-use backlot_operator::controllers::backup::Protection;
+use backlot_operator::controllers::backup::BackupController;
 use backlot_operator::controllers::database::reconcile::reconcile;
 use backlot_operator::controllers::routes;
 use backlot_operator::runtime::caches::Caches;
@@ -42,14 +41,14 @@ pub use listing::{Listing, fill};
 pub const NAMESPACE: &str = "default";
 /// Name of the tests' Database.
 pub const NAME: &str = "orders";
-/// Time between two steps: longer than the longest pause before a failed operation is asked again.
+/// Time between two steps. Exceeds the maximum backoff for failed operations.
 const STEP: Duration = Duration::from_secs(100);
-/// Steps without a change after which a world has settled: with caches that are behind, a refused
-/// write and a repeated question come before the next change.
+/// Number of steps without a change after which the world has settled. Stale caches need more,
+/// because a rejected write and a repeated query can precede the next change.
 const QUIET_STEPS: usize = 2;
 const QUIET_STEPS_BEHIND: usize = 5;
 /// Steps in which a world must settle.
-const MOST_STEPS: usize = 120;
+const MAX_STEPS: usize = 120;
 
 /// An object from JSON.
 pub fn from<K: DeserializeOwned>(value: Value) -> K {
@@ -71,7 +70,7 @@ pub fn database(name: &str, spec: Value) -> Database {
     }))
 }
 
-/// Everything around one operator process, and that process.
+/// An operator process and its simulated environment.
 pub struct World {
     pub server: ApiServer,
     pub cluster: Cluster<FakeMembers>,
@@ -81,20 +80,20 @@ pub struct World {
     pub agents: MemoryAgents,
     pub epoch: u64,
     /// The operator sees the API server's objects as they were one step ago.
-    pub is_behind: bool,
+    pub has_stale_caches: bool,
     /// The operator's own watches fill its caches, not the world.
     is_watching: bool,
     /// Joined members that may be down at the same time.
-    pub most_down: usize,
+    pub max_down: usize,
     /// The test orders a rolling change, so pods of members that have not left may be deleted.
     pub replaces_pods: bool,
     /// If set, the controller of backups and restores runs too, with movers in this namespace.
     pub mover_namespace: Option<&'static str>,
-    /// Times that the operator died.
+    /// Number of operator crashes.
     pub crashes: u32,
-    /// What the last passes said, by Database.
+    /// Errors from the last pass, by Database.
     pub errors: Vec<(Key, String)>,
-    /// The objects at a revision: as they are, and as the operator saw them last.
+    /// The latest listing and its revision. `seen` is the listing from the previous pass.
     newest: (u64, Arc<Listing>),
     seen: Arc<Listing>,
     known: BTreeSet<Key>,
@@ -125,13 +124,13 @@ impl World {
         Self::of(FakeImage::new(elections).unwrap())
     }
 
-    /// The same with another image.
+    /// Like [`Self::new`], with a custom image.
     pub fn of(image: FakeImage) -> Self {
         let server = ApiServer::new();
         for definition in backlot_api::definitions() {
             server.define(&definition).unwrap();
         }
-        make_class(&server, &image);
+        create_class(&server, &image);
         let members = FakeMembers::new(image);
         let cluster = Cluster::new(&server, members.clone()).unwrap();
         let connection = server.connect();
@@ -149,9 +148,9 @@ impl World {
             operator,
             agents,
             epoch: 1,
-            is_behind: false,
+            has_stale_caches: false,
             is_watching: false,
-            most_down: 1,
+            max_down: 1,
             replaces_pods: false,
             mover_namespace: None,
             crashes: 0,
@@ -164,7 +163,7 @@ impl World {
         let mut world = Self::new(elections);
         world.server.create(&database(NAME, spec)).unwrap();
         world.settle().await;
-        world.must_be_ready();
+        world.assert_ready();
         world
             .members
             .write(&world.cluster_uid(), "before", "1")
@@ -203,11 +202,11 @@ impl World {
     }
 
     /// Fails unless the Database is ready.
-    pub fn must_be_ready(&self) {
+    pub fn assert_ready(&self) {
         let ready = self.condition(NAME, "Ready");
         assert_eq!(
             ready.0, "True",
-            "{ready:?}; the last passes said {:?}",
+            "{ready:?}; errors of the last pass: {:?}",
             self.errors
         );
     }
@@ -217,7 +216,7 @@ impl World {
         drop(self.new_operator());
     }
 
-    /// The same; the former process lives on and is answered.
+    /// Like [`Self::restart_operator`], but returns the previous operator, which remains usable.
     pub fn new_operator(&mut self) -> Arc<Operator<MemoryAgents>> {
         self.epoch += 1;
         self.connection = self.server.connect();
@@ -235,7 +234,7 @@ impl World {
         self.is_watching = true;
         let (caches, everywhere) = (&self.operator.caches, [String::new()].into());
         let client = self.server.client();
-        backlot_operator::keep(&client, &everywhere, caches, &Queues::new(caches));
+        backlot_operator::start_watches(&client, &everywhere, caches, &Queues::new(caches));
     }
 
     fn listing(&mut self) -> Arc<Listing> {
@@ -245,17 +244,17 @@ impl World {
         Arc::clone(&self.newest.1)
     }
 
-    /// The operator makes a pass over each Database. A dead operator is followed by another one.
+    /// Reconciles each Database once, and restarts the operator if it crashes.
     pub async fn pass(&mut self) {
         let before = self.listing();
-        let seen = if self.is_behind {
+        let seen = if self.has_stale_caches {
             Arc::clone(&self.seen)
         } else {
             Arc::clone(&before)
         };
         self.seen = Arc::clone(&before);
         if self.is_watching {
-            // Time passes when nobody has anything to do any more.
+            // The paused clock advances only when all tasks are idle, so this drains the watches.
             tokio::time::sleep(Duration::from_millis(1)).await;
             assert!(
                 self.operator.caches.are_ready(&[String::new()].into()),
@@ -267,7 +266,7 @@ impl World {
         self.known.extend(self.operator.caches.databases.keys());
         let recorded = self.connection.recorded().len();
         self.errors.clear();
-        let mut is_dead = false;
+        let mut has_crashed = false;
         for key in self.known.clone() {
             let work = async {
                 let outcome = reconcile(&self.operator, &key, self.epoch)
@@ -279,7 +278,7 @@ impl World {
                 outcome
                     .map(drop)
                     .and(routed.map(drop))
-                    .and(self.protect(&key).await)
+                    .and(self.reconcile_backups(&key).await)
             };
             let outcome = tokio::select! {
                 biased;
@@ -290,9 +289,9 @@ impl World {
             match outcome {
                 Some(Ok(())) => {}
                 Some(Err(error)) => self.errors.push((key, error)),
-                None => is_dead = true,
+                None => has_crashed = true,
             }
-            if is_dead {
+            if has_crashed {
                 break;
             }
         }
@@ -300,14 +299,14 @@ impl World {
         if self.replaces_pods {
             writes.retain(|it| it.method != http::Method::DELETE || !it.path.contains("/pods/"));
         }
-        laws::check_writes(&before, &self.listing(), &writes, &self.members);
-        if is_dead {
+        invariants::check_writes(&before, &self.listing(), &writes, &self.members);
+        if has_crashed {
             self.crashes += 1;
             self.restart_operator();
         }
     }
 
-    async fn protect(&self, key: &Key) -> Result<(), String> {
+    async fn reconcile_backups(&self, key: &Key) -> Result<(), String> {
         let (Some(namespace), caches) = (self.mover_namespace, &self.operator.caches) else {
             return Ok(());
         };
@@ -317,17 +316,17 @@ impl World {
         fill(&caches.stores, &self.server.list(""));
         caches.movers.take(namespace, Event::Init);
         caches.movers.take(namespace, Event::InitDone);
-        let controller = Protection::new(Arc::clone(&self.operator));
+        let controller = BackupController::new(Arc::clone(&self.operator));
         let outcome = Box::pin(controller.reconcile(key, self.epoch)).await;
         outcome.map(drop).map_err(|error| error.to_string())
     }
 
-    /// One step; whether anything changed.
+    /// Runs one step. Returns whether anything changed.
     pub async fn step(&mut self) -> bool {
         let (revision, deeds) = (self.server.revision(), self.members.deeds().len());
         Box::pin(self.pass()).await;
         let moved = self.cluster.step().unwrap();
-        laws::check_members(&self.listing(), &self.members, self.most_down);
+        invariants::check_members(&self.listing(), &self.members, self.max_down);
         self.server.advance(SignedDuration::try_from(STEP).unwrap());
         tokio::time::advance(STEP).await;
         moved || self.server.revision() != revision || self.members.deeds().len() != deeds
@@ -340,18 +339,18 @@ impl World {
         }
     }
 
-    /// Steps until nothing changes any more; answers the number of steps.
+    /// Runs steps until nothing changes. Returns the number of steps.
     pub async fn settle(&mut self) -> usize {
         let mut quiet = 0;
-        for step in 0..MOST_STEPS {
-            // A pass that failed is made again.
+        for step in 0..MAX_STEPS {
+            // A failed pass is retried.
             quiet = if self.step().await || !self.errors.is_empty() {
                 0
             } else {
                 quiet + 1
             };
             if quiet
-                == if self.is_behind {
+                == if self.has_stale_caches {
                     QUIET_STEPS_BEHIND
                 } else {
                     QUIET_STEPS
@@ -361,7 +360,7 @@ impl World {
             }
         }
         panic!(
-            "not settled after {MOST_STEPS} steps: {:?} {:?}",
+            "not settled after {MAX_STEPS} steps: {:?} {:?}",
             self.errors,
             self.condition(NAME, "Ready")
         );
@@ -369,7 +368,7 @@ impl World {
 }
 
 /// The class of the fake image, as if it was inspected.
-fn make_class(server: &ApiServer, image: &FakeImage) {
+fn create_class(server: &ApiServer, image: &FakeImage) {
     let verbs = image.verbs.iter().map(|verb| verb.name().to_owned());
     let pinned = format!("registry.example/fake@sha256:{}", "0".repeat(64));
     let name = class::image_name(&image.manifest.engine, &image.manifest.version, &pinned);

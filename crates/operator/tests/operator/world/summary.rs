@@ -1,5 +1,5 @@
-//! The state of a world in lines that are the same for every way that leads to it: without UIDs,
-//! addresses, times, and without the names that chance may give the founder's and leader's role to.
+//! A canonical text form of the world's state, for comparing runs. It omits UIDs, addresses, times,
+//! and which member is the bootstrap member or the leader.
 
 use std::collections::BTreeMap;
 
@@ -17,11 +17,11 @@ fn marks<K: Resource>(object: &K) -> String {
         .annotations
         .as_ref()
         .is_some_and(|known| known.contains_key(labels::LEFT));
-    let going = object.meta().deletion_timestamp.is_some();
+    let is_terminating = object.meta().deletion_timestamp.is_some();
     format!(
         "{}{}",
         if left { " left" } else { "" },
-        if going { " going" } else { "" }
+        if is_terminating { " going" } else { "" }
     )
 }
 
@@ -97,12 +97,12 @@ impl World {
                     )
                 })
                 .collect();
-            let (founded, led) = (
+            let (bootstrapped, has_leader) = (
                 group.bootstrapped && group.bootstrap_member.is_some(),
                 group.leader.is_some(),
             );
             lines.push(format!(
-                "{name} group {} {founded} {led} {} {members:?}",
+                "{name} group {} {bootstrapped} {has_leader} {} {members:?}",
                 group.component, group.epoch
             ));
         }
@@ -118,13 +118,13 @@ impl World {
                 .flatten()
                 .map(|(key, _)| key.clone())
                 .collect();
-            let founded = secret
+            let bootstrapped = secret
                 .annotations()
                 .get(labels::BOOTSTRAPPED)
                 .map(|text| text.contains("\"founded\":true"));
             lines.push(format!(
-                "secret {} {keys:?} founded {founded:?}",
-                // Without the UID in the name of one that was set aside.
+                "secret {} {keys:?} founded {bootstrapped:?}",
+                // Omit the UID from the name of a superseded Secret.
                 secret
                     .name_any()
                     .split_inclusive("-before-")

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::api_server::state::State;
 
-/// Fills what is filled on every write.
+/// Sets the defaults that apply to every write.
 pub(super) fn fill(kind: &str, object: &mut Value) {
     match kind {
         "Pod" => pod(object),
@@ -52,7 +52,7 @@ pub(super) fn fill(kind: &str, object: &mut Value) {
     }
 }
 
-/// Fills what is filled on creation only.
+/// Sets the defaults that apply only on creation.
 pub(super) fn fill_new(state: &mut State, kind: &str, object: &mut Value) {
     match kind {
         "Pod" => {
@@ -107,7 +107,7 @@ fn set(object: &mut Value, field: &str, value: Value) {
     }
 }
 
-/// The items of a list, wherever it is; none when it is absent.
+/// The items of the list at the JSON pointer. Empty if the list is absent.
 fn items<'a>(object: &'a mut Value, pointer: &str) -> impl Iterator<Item = &'a mut Value> {
     object
         .pointer_mut(pointer)

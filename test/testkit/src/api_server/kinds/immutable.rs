@@ -1,11 +1,11 @@
-//! What an update of a built-in object cannot change.
+//! Immutable fields of built-in kinds.
 
 use serde_json::{Value, json};
 
 use super::quantity;
 use crate::api_server::error::Cause;
 
-/// (kind, field, what the real server says).
+/// Entries are (kind, field, error message of a real API server).
 const IMMUTABLE: &[(&str, &str, &str)] = &[
     ("Secret", "type", "field is immutable"),
     ("EndpointSlice", "addressType", "field is immutable"),
@@ -36,7 +36,7 @@ const IMMUTABLE: &[(&str, &str, &str)] = &[
     ),
 ];
 
-/// Fields of a pod's spec that an update may change; beside these, tolerations may be added.
+/// Fields of a pod spec that an update may change, in addition to container images.
 const MUTABLE_POD_FIELDS: &[&str] = &[
     "activeDeadlineSeconds",
     "tolerations",
@@ -44,7 +44,7 @@ const MUTABLE_POD_FIELDS: &[&str] = &[
     "nodeSelector",
 ];
 
-/// What the server allocated stays when a client leaves it out.
+/// Preserves server-allocated fields that the client omitted.
 pub(super) fn keep_allocated(kind: &str, old: &Value, new: &mut Value) {
     if let ("Pod", Some(class)) = (kind, old["status"].get("qosClass")) {
         new["status"]["qosClass"] = class.clone();

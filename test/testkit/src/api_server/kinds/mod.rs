@@ -1,6 +1,6 @@
-//! What differs between kinds: types, defaults, validation, what may change, how an object goes.
+//! Kind-specific behavior: types, defaults, validation, immutability and deletion.
 //!
-//! Invariant: each rule repeats what a real API server does by itself; what controllers do is in
+//! Invariant: each rule reproduces a real API server. Controller behavior belongs in
 //! [`crate::simulated`].
 
 mod defaults;
@@ -13,14 +13,14 @@ mod typed;
 
 use serde_json::{Map, Value, json};
 
-use super::error::{Cause, Refusal};
+use super::error::{ApiError, Cause};
 use super::resource::ResourceType;
 use super::state::State;
 
 pub(crate) use quantity::parse as parse_quantity;
 
-/// Brings an object into the form of its type and fills its defaults.
-pub(crate) fn prepare(resource: &ResourceType, object: &mut Value) -> Result<(), Refusal> {
+/// Normalizes an object to its type and sets its defaults.
+pub(crate) fn prepare(resource: &ResourceType, object: &mut Value) -> Result<(), ApiError> {
     if let Some(metadata) = object["metadata"].as_object_mut() {
         let is_empty = |value: &Value| {
             value.as_object().is_some_and(Map::is_empty) || *value == json!([]) || value.is_null()
@@ -36,21 +36,21 @@ pub(crate) fn prepare(resource: &ResourceType, object: &mut Value) -> Result<(),
     Ok(())
 }
 
-/// What admission adds to a new object. Nobody owns these fields.
+/// Adds the fields that admission sets on a new object. No manager owns these fields.
 pub(crate) fn admit_new(state: &mut State, resource: &ResourceType, object: &mut Value) {
     if resource.custom.is_none() {
         defaults::fill_new(state, &resource.kind, object);
     }
 }
 
-/// Gives back what the server allocated and the client left out.
+/// Restores server-allocated fields that the client omitted.
 pub(crate) fn keep_allocated(resource: &ResourceType, old: &Value, object: &mut Value) {
     if resource.custom.is_none() {
         immutable::keep_allocated(&resource.kind, old, object);
     }
 }
 
-/// Whether an applied configuration has only fields and types that its kind has.
+/// Checks that an applied configuration uses only the fields and types of its kind.
 pub(crate) fn check_applied(resource: &ResourceType, config: &Value) -> Result<(), String> {
     match &resource.custom {
         Some(custom) => structural::check_fields(&custom.openapi, config),
@@ -58,7 +58,7 @@ pub(crate) fn check_applied(resource: &ResourceType, config: &Value) -> Result<(
     }
 }
 
-/// What is wrong with an object by itself.
+/// Validates an object independently of its previous version.
 pub(crate) fn validate(resource: &ResourceType, object: &Value) -> Vec<Cause> {
     let mut causes = names::check(resource, object);
     if let Some(custom) = &resource.custom {
@@ -72,7 +72,7 @@ pub(crate) fn validate(resource: &ResourceType, object: &Value) -> Vec<Cause> {
     causes
 }
 
-/// What must not change.
+/// Returns an error for each immutable field that the update changes.
 pub(crate) fn validate_update(
     resource: &ResourceType,
     subresource: &str,
@@ -85,8 +85,12 @@ pub(crate) fn validate_update(
     immutable::check(&resource.kind, old, new)
 }
 
-/// Seconds that the object stays after a deletion.
-pub(crate) fn grace_seconds(resource: &ResourceType, object: &Value, asked: Option<i64>) -> i64 {
+/// The deletion grace period of the object, in seconds.
+pub(crate) fn grace_seconds(
+    resource: &ResourceType,
+    object: &Value,
+    requested: Option<i64>,
+) -> i64 {
     let finished = matches!(
         object["status"]["phase"].as_str(),
         Some("Succeeded" | "Failed")
@@ -97,7 +101,7 @@ pub(crate) fn grace_seconds(resource: &ResourceType, object: &Value, asked: Opti
     if resource.kind != "Pod" || resource.custom.is_some() || finished || !scheduled {
         return 0;
     }
-    asked
+    requested
         .unwrap_or_else(|| {
             object["spec"]["terminationGracePeriodSeconds"]
                 .as_i64()
@@ -106,7 +110,7 @@ pub(crate) fn grace_seconds(resource: &ResourceType, object: &Value, asked: Opti
         .max(0)
 }
 
-/// Whether the object stays after a deletion although it has no finalizers in its metadata.
+/// Whether something other than `metadata.finalizers` blocks the removal of the object.
 pub(crate) fn held_without_finalizers(resource: &ResourceType, object: &Value) -> bool {
     resource.kind == "Namespace"
         && object["spec"]["finalizers"]
@@ -114,7 +118,7 @@ pub(crate) fn held_without_finalizers(resource: &ResourceType, object: &Value) -
             .is_some_and(|finalizers| !finalizers.is_empty())
 }
 
-/// Changes that a deletion makes beside the time.
+/// Applies the kind-specific changes that accompany the deletion timestamp.
 pub(crate) fn marked_for_deletion(resource: &ResourceType, object: &mut Value) {
     if resource.kind == "Namespace" {
         object["status"]["phase"] = json!("Terminating");

@@ -22,7 +22,7 @@ const DECIMAL: &[(&str, i128)] = &[
     ("m", 1),
 ];
 
-/// The value in thousandths; `None` when it is no quantity.
+/// Parses a quantity into thousandths. Returns `None` if `text` is not a valid quantity.
 pub(crate) fn parse(text: &str) -> Option<i128> {
     let end = text
         .find(|c: char| !c.is_ascii_digit() && !matches!(c, '.' | '-' | '+'))

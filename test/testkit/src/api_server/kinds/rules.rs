@@ -1,4 +1,4 @@
-//! Rules within one built-in object: the part of the real validation that an operator can break.
+//! Validation of built-in objects, limited to the rules that an operator is likely to violate.
 
 use serde_json::{Value, json};
 
@@ -14,7 +14,8 @@ pub(super) fn check(kind: &str, object: &Value) -> Vec<Cause> {
     }
 }
 
-/// What keeps the server from giving the object what it asks for; refused before every other rule.
+/// Returns an error if the server cannot allocate the requested IP families. This error takes
+/// precedence over all other validation errors.
 pub(super) fn allocation(kind: &str, object: &Value) -> Option<Cause> {
     let spec = &object["spec"];
     let dual = kind == "Service"

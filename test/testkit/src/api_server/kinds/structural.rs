@@ -5,7 +5,7 @@ use serde_json::{Map, Value, json};
 
 use crate::api_server::error::Cause;
 
-/// Removes what the schema does not know and fills its defaults.
+/// Prunes unknown fields and applies the schema's defaults.
 pub(super) fn prune_and_default(schema: &Value, object: &mut Value) {
     let Some(properties) = schema["properties"].as_object() else {
         return;
@@ -63,7 +63,7 @@ fn walk(schema: &Value, value: &mut Value) {
     }
 }
 
-/// The first field that the schema does not have, or that has another type.
+/// Fails on the first field that is undeclared or has the wrong type.
 pub(super) fn check_fields(schema: &Value, object: &Value) -> Result<(), String> {
     for (name, value) in object.as_object().into_iter().flatten() {
         if matches!(name.as_str(), "apiVersion" | "kind" | "metadata") {
@@ -133,8 +133,8 @@ fn check(schema: &Value, value: &Value, path: &str, causes: &mut Vec<Cause>) {
         return;
     }
     if !has_type(schema, value) {
-        let wanted = schema["type"].as_str().unwrap_or_default();
-        let message = format!("Invalid value: {value}: {path} in body must be of type {wanted}");
+        let expected = schema["type"].as_str().unwrap_or_default();
+        let message = format!("Invalid value: {value}: {path} in body must be of type {expected}");
         causes.push(Cause {
             reason: "FieldValueTypeInvalid",
             field: path.to_owned(),

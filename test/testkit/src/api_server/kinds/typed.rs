@@ -1,5 +1,5 @@
-//! Built-in objects pass through their types, as in a real server: wrong types are refused, unknown
-//! fields vanish, empty optional fields vanish, quantities become canonical.
+//! Round-trips built-in objects through their types, as a real API server does. Wrong types are
+//! rejected, unknown and empty optional fields are dropped, and quantities become canonical.
 
 use k8s_openapi::api::{
     coordination::v1::Lease,
@@ -17,19 +17,19 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::quantity;
-use crate::api_server::error::Refusal;
+use crate::api_server::error::ApiError;
 use crate::api_server::resource::ResourceType;
 
 type Pass = fn(&Value) -> Result<Value, serde_json::Error>;
 
 /// Passes a built-in object through its type.
-pub(super) fn normalise(resource: &ResourceType, object: &mut Value) -> Result<(), Refusal> {
+pub(super) fn normalise(resource: &ResourceType, object: &mut Value) -> Result<(), ApiError> {
     let Some(pass) = pass(resource) else {
         return Ok(());
     };
     let managed = object["metadata"].get("managedFields").cloned();
     let mut typed = pass(object).map_err(|error| {
-        Refusal::bad_request(format!(
+        ApiError::bad_request(format!(
             "{} in version {:?} cannot be handled as a {}: {error}",
             resource.kind, resource.version, resource.kind
         ))
@@ -48,7 +48,7 @@ pub(super) fn normalise(resource: &ResourceType, object: &mut Value) -> Result<(
     Ok(())
 }
 
-/// The first field of `config` that its type does not have.
+/// Fails on the first field of `config` that is undeclared or has the wrong type.
 pub(super) fn check_fields(resource: &ResourceType, config: &Value) -> Result<(), String> {
     let Some(pass) = pass(resource) else {
         return Ok(());
@@ -105,7 +105,7 @@ fn through<K: Serialize + DeserializeOwned>(object: &Value) -> Result<Value, ser
     serde_json::to_value(serde_json::from_value::<K>(object.clone())?)
 }
 
-/// Fields that are stored although they are empty: their emptiness means something.
+/// Fields that are stored even when empty, because empty differs from absent.
 const MEANINGFUL_EMPTY: &[&str] = &[
     "emptyDir",
     "securityContext",

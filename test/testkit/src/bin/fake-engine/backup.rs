@@ -1,4 +1,4 @@
-//! Backups: the log of writes as it lies on the leader's volume, and a line that ends it.
+//! Backup and restore. A backup is the leader's write log followed by an end marker.
 
 use std::fs;
 use std::io::{self, Write as _};
@@ -20,7 +20,7 @@ fn outcome(result: io::Result<()>) -> Outcome {
 }
 
 impl Call {
-    fn aside(&self) -> PathBuf {
+    fn restore_path(&self) -> PathBuf {
         self.data.with_file_name("restored")
     }
 
@@ -41,23 +41,23 @@ impl Call {
         let keep = |stream: String| {
             let whole = stream.strip_suffix(END);
             let taken = whole.or(breaks("restores-anything").then_some(&stream));
-            let text = taken.ok_or_else(|| io::Error::other("the backup is cut short"))?;
-            fs::write(self.aside(), text)
+            let text = taken.ok_or_else(|| io::Error::other("the backup is truncated"))?;
+            fs::write(self.restore_path(), text)
         };
         outcome(
             match self.request.params.get("part").and_then(Value::as_str) {
                 Some("backup") => io::read_to_string(io::stdin()).and_then(keep),
-                _ => fs::File::open(self.aside()).and_then(|file| file.sync_all()),
+                _ => fs::File::open(self.restore_path()).and_then(|file| file.sync_all()),
             },
         )
     }
 
-    /// Writes what was restored into the founder's engine.
+    /// Replays the restored log into the engine of the bootstrap member.
     pub fn load(&self) -> io::Result<()> {
-        for line in fs::read_to_string(self.aside())?.lines() {
+        for line in fs::read_to_string(self.restore_path())?.lines() {
             match serde_json::from_str(line) {
                 Ok(Record { key, value, .. }) => {
-                    Self::ask(&self.own_address(), &format!("SET {key} {value}"))?;
+                    Self::send_command(&self.own_address(), &format!("SET {key} {value}"))?;
                 }
                 Err(_) if line.is_empty() => {}
                 Err(_) => fs::write(self.data.join("second-password"), line)?,

@@ -1,8 +1,7 @@
-//! Rules of the standard that an image of this program breaks on purpose: the variable
-//! `FAKE_BREAKS` names one. The conformance kit is tested with it: every check must catch its
-//! violation.
+//! Deliberate violations of the standard, selected by the `FAKE_BREAKS` environment variable. They
+//! test that each conformance check detects its violation.
 //!
-//! Invariant: without the variable nothing here has an effect.
+//! Invariant: this module has no effect unless the variable is set.
 
 use std::fs;
 use std::path::Path;
@@ -14,7 +13,7 @@ use serde_json::{Value, json};
 
 use super::verbs::{Call, Outcome, refused};
 
-/// Verbs that take the lock of the breaks about concurrent and killed calls.
+/// Verbs that take a lock under the `one-at-a-time` and `stale-lock` violations.
 const LOCKING: &[Verb] = &[
     Verb::Backup,
     Verb::Found,
@@ -24,16 +23,16 @@ const LOCKING: &[Verb] = &[
     Verb::Rebalance,
 ];
 /// How long a lock is held.
-const HELD: Duration = Duration::from_millis(700);
-/// Processor time that a greedy poll takes.
-const GREED: Duration = Duration::from_millis(60);
+const LOCK_DURATION: Duration = Duration::from_millis(700);
+/// CPU time that each poll consumes under the `greedy-polls` violation.
+const POLL_CPU_TIME: Duration = Duration::from_millis(60);
 
 /// Whether this image breaks `rule`.
 pub fn breaks(rule: &str) -> bool {
     std::env::var("FAKE_BREAKS").is_ok_and(|broken| broken == rule)
 }
 
-/// Runs a verb as the image does that breaks a rule.
+/// Runs a verb and applies the selected violation, if any.
 pub fn run(call: &Call, verb: Verb) -> Outcome {
     let changes = LOCKING.contains(&verb);
     if breaks("unknown-fields")
@@ -49,7 +48,11 @@ pub fn run(call: &Call, verb: Verb) -> Outcome {
         && breaks("knows-one-component")
         && call.own().is_some_and(|own| own.component != "data")
     {
-        return refused(20, "UnknownComponent", "this is no member of data");
+        return refused(
+            20,
+            "UnknownComponent",
+            "the member is not in component data",
+        );
     }
     let lock = call.data.join("lock");
     if changes && (breaks("one-at-a-time") || breaks("stale-lock")) {
@@ -60,13 +63,13 @@ pub fn run(call: &Call, verb: Verb) -> Outcome {
             .is_err()
         {
             let code = if breaks("stale-lock") { 12 } else { 30 };
-            return refused(code, "Locked", "another call is at work");
+            return refused(code, "Locked", "another call is in progress");
         }
-        std::thread::sleep(HELD);
+        std::thread::sleep(LOCK_DURATION);
     }
     let mut outcome = call.run(verb);
     if changes {
-        // Absent unless one of these rules is broken.
+        // The lock file exists only under the two locking violations.
         drop(fs::remove_file(&lock));
     }
     if changes && breaks("says-changed") {
@@ -126,7 +129,8 @@ fn break_render(call: &Call, output: Option<&mut Value>) {
         }
     }
     if breaks("starts-not-with-nonsense") {
-        // Kept with the data: else the agent starts it with the settings of before, and it serves.
+        // Store a marker on the volume. Otherwise the agent would recover the engine by starting it
+        // with the previous settings.
         let kept = call.data.join("nonsense");
         if call.request.config.contains_key("greeting") {
             drop(fs::write(&kept, ""));
@@ -161,27 +165,27 @@ fn break_role(call: &Call, output: Option<&mut Value>) {
     }
     if breaks("greedy-polls") {
         let started = Instant::now();
-        while started.elapsed() < GREED {}
+        while started.elapsed() < POLL_CPU_TIME {}
     }
     if breaks("rejoins") && has_joined(call) {
         drop(call.run(Verb::Join));
     }
 }
 
-/// Whether a call that is done ends with a code that the standard does not know: the first one, so
-/// that the next one heals it.
-pub fn ends_oddly(root: &Path) -> bool {
+/// Whether a successful call should exit with a code that the standard does not define. Only the
+/// first call does, so a retry succeeds.
+pub fn exits_with_unknown_code(root: &Path) -> bool {
     let mark = root.join("data/ended-oddly");
     breaks("odd-exit-code") && !mark.exists() && fs::write(mark, "").is_ok()
 }
 
-/// Whether the engine may not start: it has started before.
-pub fn is_spent(data: &Path) -> bool {
+/// Whether the `starts-once` violation prevents the engine from starting again.
+pub fn refuses_restart(data: &Path) -> bool {
     let mark = data.join("started");
     breaks("starts-once") && (mark.exists() || fs::write(mark, "").is_err())
 }
 
-/// Whether a password has come with a backup.
+/// Whether `password` was restored from a backup under the `copies-the-password` violation.
 pub fn is_copied(data: &Path, password: &str) -> bool {
     breaks("copies-the-password")
         && fs::read_to_string(data.join("second-password")).is_ok_and(|copied| copied == password)

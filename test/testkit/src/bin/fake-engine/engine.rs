@@ -1,9 +1,10 @@
 //! The engine: a line protocol on a TCP port.
 //!
-//! `AUTH password`, then `SET key value`, `GET key`, `KEYS`, `ROLE`, `PEERS`, `INFO`, `HELLO`; what
-//! verbs use: `FOUND`, `JOIN`, `LEAVE`, `RETIRE`, `PROMOTE`, `DEMOTE`, `FOLLOW`, `SETTINGS`; what
-//! engines use among themselves: `APPEND`, `WOULD`, `VOTE`. Invariant: nothing is answered before
-//! the password was right.
+//! Clients send `AUTH password`, then `SET key value`, `GET key`, `KEYS`, `ROLE`, `PEERS`, `INFO`
+//! or `HELLO`. Verbs use `FOUND`, `JOIN`, `LEAVE`, `RETIRE`, `PROMOTE`, `DEMOTE`, `FOLLOW` and
+//! `SETTINGS`. Peers use `APPEND`, `WOULD` and `VOTE`.
+//!
+//! Invariant: no command runs before the client has authenticated.
 
 use std::io::{self, BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream};
@@ -16,7 +17,7 @@ use serde_json::json;
 
 use super::breaks::{self, breaks};
 use super::files::{self, Cluster, Config, Peer};
-use super::misbehave::{self, Then};
+use super::misbehave::{self, NextStep};
 use super::peers;
 use super::records::{Record, Records};
 
@@ -25,20 +26,20 @@ pub struct Engine {
     pub config: Config,
     pub secret: String,
     pub shared: Mutex<State>,
-    /// One write at a time.
+    /// Serializes writes.
     writing: Mutex<()>,
 }
 
-/// What changes while it runs.
+/// The mutable state of a running engine.
 pub struct State {
     pub cluster: Cluster,
     pub records: Records,
     pub settings: std::collections::BTreeMap<String, String>,
     pub leads: bool,
     pub leader: Option<String>,
-    /// When a leader was last heard of.
-    pub heard: Instant,
-    /// Number of the member, for elections that do not collide.
+    /// When the election timer was last reset.
+    pub last_contact: Instant,
+    /// The member's ordinal, used to stagger election timeouts.
     pub ordinal: u32,
     data: std::path::PathBuf,
 }
@@ -57,16 +58,18 @@ pub fn serve(config: &Path) -> ExitCode {
 fn open(config: &Path) -> io::Result<(Arc<Engine>, TcpListener)> {
     let config: Config =
         files::read_json(config)?.ok_or_else(|| io::Error::other("the configuration is absent"))?;
-    let asked = config.settings.get("misbehave").map_or("", String::as_str);
-    if let Then::End(code) = misbehave::misbehave("engine", &config.data, asked, None) {
-        return Err(io::Error::other(format!("told to end with {code}")));
+    let requested = config.settings.get("misbehave").map_or("", String::as_str);
+    if let NextStep::End(code) = misbehave::misbehave("engine", &config.data, requested, None) {
+        return Err(io::Error::other(format!(
+            "injected fault: exit code {code}"
+        )));
     }
     let secret = std::fs::read_to_string(&config.secret)?.trim().to_owned();
     let cluster = Cluster::read(&config.data)?.unwrap_or_else(|| Cluster {
         member: config.member.clone(),
         ..Cluster::default()
     });
-    if breaks::is_spent(&config.data) {
+    if breaks::refuses_restart(&config.data) {
         return Err(io::Error::other("this member has started before"));
     }
     if cluster.retired && !breaks("rejoins") {
@@ -77,7 +80,7 @@ fn open(config: &Path) -> io::Result<(Arc<Engine>, TcpListener)> {
         settings: config.settings.clone(),
         leads: false,
         leader: None,
-        heard: Instant::now(),
+        last_contact: Instant::now(),
         ordinal: config
             .member
             .rsplit('-')
@@ -100,7 +103,7 @@ fn open(config: &Path) -> io::Result<(Arc<Engine>, TcpListener)> {
     if breaks("never-fenced") && !state.cluster.uid.is_empty() {
         (state.leads, state.leader) = (true, Some(config.member.clone()));
     }
-    // `::` takes both families; a machine without IPv6 has only the other.
+    // `::` accepts IPv4 and IPv6. Fall back to IPv4 on hosts without IPv6.
     let listener = TcpListener::bind((config.listen.as_str(), config.port)).or_else(|error| {
         match config.listen.as_str() {
             "::" => TcpListener::bind(("0.0.0.0", config.port)),
@@ -128,8 +131,8 @@ fn run(engine: &Arc<Engine>, listener: &TcpListener) -> ExitCode {
             Ok(stream) => {
                 let engine = Arc::clone(engine);
                 std::thread::spawn(move || {
-                    // A client that went away is not the engine's business.
-                    let _gone = converse(&engine, stream);
+                    // Ignore errors from disconnected clients.
+                    let _gone = serve_connection(&engine, stream);
                 });
             }
             Err(error) => eprintln!("cannot accept: {error}"),
@@ -138,7 +141,7 @@ fn run(engine: &Arc<Engine>, listener: &TcpListener) -> ExitCode {
     ExitCode::SUCCESS
 }
 
-fn converse(engine: &Arc<Engine>, stream: TcpStream) -> io::Result<()> {
+fn serve_connection(engine: &Arc<Engine>, stream: TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let mut output = stream.try_clone()?;
     let mut known = false;
@@ -255,8 +258,8 @@ impl Engine {
             state.cluster.members.len()
         };
         let holders = peers::replicate(self);
-        if breaks("needs-all") && !peers::all_answer(self) {
-            return Ok("ERR a member is away".to_owned());
+        if breaks("needs-all") && !peers::all_reachable(self) {
+            return Ok("ERR a member is unreachable".to_owned());
         }
         if self.config.quorum && holders * 2 <= members && !breaks("acknowledges-alone") {
             return Ok("ERR no majority; whether the write stays is unknown".to_owned());
@@ -375,12 +378,12 @@ impl State {
         !self.cluster.retired && self.cluster.id_of(&self.cluster.member).is_some()
     }
 
-    /// Keeps what is known of the cluster.
+    /// Persists the cluster state.
     pub fn save(&self) -> io::Result<()> {
         files::write_json(&Cluster::path(&self.data), &self.cluster)
     }
 
-    /// Follows whoever leads in a newer term.
+    /// Becomes a follower in the newer term `term`.
     pub fn step_down(&mut self, term: u64) {
         self.cluster.term = term;
         self.cluster.voted_for = None;

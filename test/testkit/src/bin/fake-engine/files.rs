@@ -1,7 +1,7 @@
-//! What the engine keeps on its volume, and the configuration that `render` gives it.
+//! The engine's persistent state and its rendered configuration.
 //!
-//! Invariant: a file is replaced by renaming a flushed copy, so that it is whole or absent after
-//! any crash.
+//! Invariant: files are replaced atomically by renaming a flushed copy, so a crash never leaves a
+//! partial file.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-/// What `render` writes for the engine.
+/// The engine configuration that `render` produces.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Config {
     /// Directory of the engine's files.
@@ -20,11 +20,11 @@ pub struct Config {
     pub secret: PathBuf,
     /// Address to listen on.
     pub listen: String,
-    /// Port.
+    /// TCP port to listen on.
     pub port: u16,
-    /// The member.
+    /// ID of this member.
     pub member: String,
-    /// Its name for other members.
+    /// Host name or address at which peers reach this member.
     pub address: String,
     /// Whether the agents choose the leader.
     pub led: bool,
@@ -39,17 +39,17 @@ pub struct Config {
 pub struct Cluster {
     /// Identity of the cluster.
     pub uid: String,
-    /// The member whose files these are.
+    /// ID of the member that owns these files.
     pub member: String,
     /// Members by the engine's own id.
     pub members: BTreeMap<String, Peer>,
-    /// Rises with each change of `members`.
+    /// Incremented on each change to `members`.
     pub version: u64,
     /// Newest election term seen.
     pub term: u64,
     /// Candidate that got this member's vote in `term`.
     pub voted_for: Option<String>,
-    /// The member left: never to be started again.
+    /// Whether the member has left the cluster and must never start again.
     pub retired: bool,
 }
 
@@ -63,12 +63,12 @@ pub struct Peer {
 }
 
 impl Cluster {
-    /// Where the cluster's file is.
+    /// Path of the cluster state file.
     pub fn path(data: &Path) -> PathBuf {
         data.join("cluster.json")
     }
 
-    /// Reads it; `None` when there is none.
+    /// Reads the cluster state. Returns `None` if the file does not exist.
     pub fn read(data: &Path) -> io::Result<Option<Self>> {
         read_json(&Self::path(data))
     }

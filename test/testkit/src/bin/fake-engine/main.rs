@@ -1,9 +1,11 @@
-//! A database for tests: an engine of a few hundred kilobytes that starts in milliseconds, keeps
-//! real files, replicates to a majority, elects its leader or has it named, and misbehaves on
-//! demand. The same program is every verb of its image: the name by which it is called decides.
+//! A small database engine for tests that starts in milliseconds.
 //!
-//! Invariant: an acknowledged write is flushed on the leader and, where the manifest says so, on a
-//! majority of the members.
+//! The engine stores real files, replicates to a majority and injects faults on demand. Its leader
+//! is either elected or assigned by the agents. The same binary implements every verb of the image,
+//! selected by `argv[0]`.
+//!
+//! Invariant: an acknowledged write is flushed on the leader and, if the manifest declares a
+//! quorum, on a majority of members.
 
 mod backup;
 mod breaks;
@@ -45,7 +47,7 @@ fn main() -> ExitCode {
             ExitCode::SUCCESS
         }
         ["serve", config] => engine::serve(Path::new(config)),
-        ["ask", address, command @ ..] => ask(address, &command.join(" ")),
+        ["ask", address, command @ ..] => send_command(address, &command.join(" ")),
         _ => {
             eprintln!(
                 "usage: {name} serve CONFIG | {name} ask ADDRESS:PORT COMMAND… (the password on standard input),\n\
@@ -56,17 +58,17 @@ fn main() -> ExitCode {
     }
 }
 
-/// The directory that is `/` for the image: three levels above `/db/verbs/<verb>`, so that tests
-/// can put everything elsewhere.
+/// The image's root directory, three levels above `/db/verbs/<verb>`. Deriving it from the verb's
+/// path lets tests relocate the image.
 fn root(verb: &Path) -> PathBuf {
     verb.ancestors()
         .nth(3)
         .map_or_else(|| PathBuf::from("/"), Path::to_path_buf)
 }
 
-/// Sends one command and prints the answer: a client for tests and people.
-fn ask(address: &str, command: &str) -> ExitCode {
-    match password().and_then(|secret| client::ask(address, &secret, command)) {
+/// Sends one command and prints the response.
+fn send_command(address: &str, command: &str) -> ExitCode {
+    match password().and_then(|secret| client::send_command(address, &secret, command)) {
         Ok(answer) => {
             println!("{answer}");
             if answer.starts_with("ERR") {
@@ -82,7 +84,7 @@ fn ask(address: &str, command: &str) -> ExitCode {
     }
 }
 
-/// Never an argument: those are visible to everybody on the machine.
+/// Reads the password from standard input, because arguments are visible to other processes.
 fn password() -> io::Result<String> {
     let mut line = String::new();
     io::stdin().read_line(&mut line)?;

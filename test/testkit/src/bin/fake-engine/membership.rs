@@ -1,4 +1,4 @@
-//! Verbs about who belongs to the engine's cluster.
+//! Verbs that change or report cluster membership.
 
 use std::io;
 
@@ -14,11 +14,12 @@ use super::files::{self, Cluster};
 use super::verbs::{Call, Outcome, done, later, refused};
 
 impl Call {
-    /// Creates the cluster; where the manifest wants that, only beside another member that runs.
+    /// Bootstraps the cluster. If the manifest requires members to bootstrap together, reports
+    /// *pending* until another member is running.
     pub fn found(&self) -> Outcome {
         let runs = |member: &Member| {
             let address = format!("{}:{}", Self::host(member), self.port());
-            member.id != self.request.self_id && Self::ask(&address, "ROLE").is_ok()
+            member.id != self.request.self_id && Self::send_command(&address, "ROLE").is_ok()
         };
         if self.manifest.membership.founding == Founding::Together
             && !self.request.members.iter().any(runs)
@@ -36,16 +37,16 @@ impl Call {
             );
         }
         let uid = &self.request.cluster.uid;
-        let founded = Self::change_membership(&self.own_address(), &format!("FOUND {uid}"));
-        match (founded.0 == 0 && self.request.volume.restored).then(|| self.load()) {
+        let outcome = Self::change_membership(&self.own_address(), &format!("FOUND {uid}"));
+        match (outcome.0 == 0 && self.request.volume.restored).then(|| self.load()) {
             Some(Err(error)) => later(&error.to_string()),
-            _ => founded,
+            _ => outcome,
         }
     }
 
-    /// `FOUND`, `JOIN` and `LEAVE` answer `OK id` or `SAME id`.
+    /// Sends `FOUND`, `JOIN` or `LEAVE` and parses the response, `OK id` or `SAME id`.
     fn change_membership(address: &str, command: &str) -> Outcome {
-        match Self::ask(address, command) {
+        match Self::send_command(address, command) {
             Ok(answer) => {
                 let (word, id) = answer.split_once(' ').unwrap_or((&answer, ""));
                 let engine_id = (id != "-" && !id.is_empty()).then(|| id.to_owned());
@@ -55,11 +56,11 @@ impl Call {
         }
     }
 
-    /// Where the leader is, asked of every member but those that must not be asked.
+    /// Finds the leader's address by querying the role of each member.
     fn leader(&self) -> Option<String> {
         self.request.members.iter().find_map(|member| {
             let address = format!("{}:{}", Self::host(member), self.port());
-            Self::ask(&address, "ROLE")
+            Self::send_command(&address, "ROLE")
                 .ok()
                 .filter(|answer| answer.starts_with("leader"))
                 .map(|_| address)
@@ -68,10 +69,10 @@ impl Call {
 
     pub fn join(&self) -> Outcome {
         let Some(subject) = self.subject() else {
-            return refused(20, "NoSubject", "the subject is no member");
+            return refused(20, "NoSubject", "the subject is not a member");
         };
         let Some(leader) = self.leader() else {
-            return later("no member leads");
+            return later("the cluster has no leader");
         };
         let address = format!("{}:{}", Self::host(subject), self.port());
         Self::change_membership(&leader, &format!("JOIN {} {address}", subject.id))
@@ -91,13 +92,13 @@ impl Call {
             return done(false, &JoinOutput::default());
         }
         let Some(leader) = self.leader() else {
-            return later("no member leads");
+            return later("the cluster has no leader");
         };
         let outcome = Self::change_membership(&leader, &format!("LEAVE {}", self.request.self_id));
         if outcome.0 != 0 {
             return outcome;
         }
-        match Self::ask(&self.own_address(), "RETIRE") {
+        match Self::send_command(&self.own_address(), "RETIRE") {
             Ok(_) => outcome,
             Err(error) => refused(31, "EngineSilent", &error.to_string()),
         }
@@ -108,7 +109,7 @@ impl Call {
             return refused(20, "NoSubject", "forget needs a subject");
         };
         let Some(leader) = self.leader() else {
-            return later("no member leads");
+            return later("the cluster has no leader");
         };
         if self.manifest.membership.quorum && !breaks("forgets-anybody") {
             let (_, members) = match self.members() {
@@ -120,7 +121,7 @@ impl Call {
                 .filter(|known| known.id.as_ref() != Some(subject));
             let up = stay.clone().filter(|known| known.up == Some(true)).count();
             if up * 2 <= stay.count() {
-                return refused(22, "NoMajority", "too few of the others are up");
+                return refused(22, "NoMajority", "too few other members are running");
             }
         }
         Self::change_membership(&leader, &format!("LEAVE {subject}"))
@@ -131,7 +132,7 @@ impl Call {
         let members: std::collections::BTreeMap<String, files::Peer> =
             serde_json::from_value(info["members"].clone())?;
         let seen = members.into_iter().map(|(engine_id, peer)| EngineMember {
-            up: Some(Self::ask(&peer.address, "ROLE").is_ok()),
+            up: Some(Self::send_command(&peer.address, "ROLE").is_ok()),
             id: Some(peer.member),
             engine_id,
             vote: true,
@@ -151,7 +152,7 @@ impl Call {
             Ok((_, members)) => members,
             Err(error) => return refused(30, "EngineSilent", &error.to_string()),
         };
-        let asked = self
+        let requested = self
             .request
             .params
             .get("members")
@@ -159,7 +160,7 @@ impl Call {
             .cloned()
             .unwrap_or_default();
         let mut allowed: Vec<String> = vec![];
-        for member in asked.iter().filter_map(Value::as_str) {
+        for member in requested.iter().filter_map(Value::as_str) {
             let left = members.iter().filter(|known| {
                 let id = known.id.as_deref().unwrap_or_default();
                 known.up == Some(true) && id != member && !allowed.iter().any(|gone| gone == id)

@@ -1,8 +1,8 @@
-//! Misbehaviour on demand: from the setting `misbehave`, the file `misbehave` beside the data, or
-//! the environment.
+//! Fault injection, configured by the `misbehave` setting, the `misbehave` file in the data
+//! directory, or `FAKE_MISBEHAVE`.
 //!
-//! `VERB:HOW[:TIMES]`, comma-separated; `engine` stands for the engine itself. Invariant: what was
-//! not asked for does not happen.
+//! The format is a comma-separated list of `VERB:HOW[:TIMES]`, where the verb `engine` means the
+//! engine process. Only configured faults are injected.
 
 use std::fs;
 use std::io::{self, Write};
@@ -15,28 +15,28 @@ use super::files::append_line;
 
 /// Longer than any deadline.
 const FOREVER: Duration = Duration::from_hours(7 * 24);
-/// Size of a result that is far too large: sparse, so that it costs no disk.
+/// Size of an oversized result. The file is sparse and uses no disk space.
 const HUGE_BYTES: u64 = 10 * 1024 * 1024 * 1024;
 
-/// What remains to be done after misbehaving.
+/// How a call proceeds after fault injection.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Then {
-    /// The call goes on.
-    GoOn,
+pub enum NextStep {
+    /// The call continues.
+    Continue,
     /// The call ends with this exit code.
     End(u8),
 }
 
-/// What founding takes at least: long enough to be killed midway, as that of an engine is.
-const FOUNDING: Duration = Duration::from_millis(200);
+/// Minimum duration of `found`, so that tests can kill the call midway as with a real engine.
+const MIN_BOOTSTRAP_DURATION: Duration = Duration::from_millis(200);
 
-/// Misbehaves as asked for `name`, a verb's name or `engine`.
-pub fn misbehave(name: &str, data: &Path, settings: &str, result: Option<&Path>) -> Then {
+/// Injects the fault configured for `name`, which is a verb or `engine`.
+pub fn misbehave(name: &str, data: &Path, settings: &str, result: Option<&Path>) -> NextStep {
     if name == "found" {
-        std::thread::sleep(FOUNDING);
+        std::thread::sleep(MIN_BOOTSTRAP_DURATION);
     }
-    let Some(how) = asked(name, data, settings) else {
-        return Then::GoOn;
+    let Some(how) = requested(name, data, settings) else {
+        return NextStep::Continue;
     };
     eprintln!("{name} misbehaves: {how}");
     let write = |text: &[u8]| {
@@ -46,12 +46,12 @@ pub fn misbehave(name: &str, data: &Path, settings: &str, result: Option<&Path>)
             eprintln!("cannot write the result: {error}");
         }
     };
-    let error = json!({"code": "Misbehaved", "message": "the fake engine was told to"});
+    let error = json!({"code": "Misbehaved", "message": "injected fault"});
     match how.as_str() {
         "hang" => std::thread::sleep(FOREVER),
         "slow" => {
             std::thread::sleep(Duration::from_secs(3));
-            return Then::GoOn;
+            return NextStep::Continue;
         }
         "crash" => std::process::abort(),
         "garbage" => write(b"\x00\xff this is no JSON {"),
@@ -73,7 +73,7 @@ pub fn misbehave(name: &str, data: &Path, settings: &str, result: Option<&Path>)
                     .to_string()
                     .as_bytes(),
             );
-            return Then::End(22);
+            return NextStep::End(22);
         }
         "pending" => {
             write(
@@ -81,23 +81,23 @@ pub fn misbehave(name: &str, data: &Path, settings: &str, result: Option<&Path>)
                     .to_string()
                     .as_bytes(),
             );
-            return Then::End(10);
+            return NextStep::End(10);
         }
         "later" => {
             write(json!({"retry": {"afterSeconds": 1}}).to_string().as_bytes());
-            return Then::End(11);
+            return NextStep::End(11);
         }
         "fail" | "unknown" => {
             write(json!({ "error": error }).to_string().as_bytes());
-            return Then::End(if how == "fail" { 30 } else { 31 });
+            return NextStep::End(if how == "fail" { 30 } else { 31 });
         }
         other => eprintln!("unknown misbehaviour {other}"),
     }
-    Then::End(0)
+    NextStep::End(0)
 }
 
-/// The first entry for `name` that is not used up.
-fn asked(name: &str, data: &Path, settings: &str) -> Option<String> {
+/// Returns the first fault for `name` that has repetitions left, and records its use.
+fn requested(name: &str, data: &Path, settings: &str) -> Option<String> {
     let file = fs::read_to_string(data.join("misbehave")).unwrap_or_default();
     let variable = std::env::var("FAKE_MISBEHAVE").unwrap_or_default();
     let journal = data.join("misbehaved");
@@ -109,8 +109,8 @@ fn asked(name: &str, data: &Path, settings: &str) -> Option<String> {
     {
         let parts: Vec<&str> = entry.split(':').collect();
         let (how, limit) = match parts.as_slice() {
-            [who, how] if *who == name => (*how, usize::MAX),
-            [who, how, times] if *who == name => (*how, times.parse().unwrap_or(1)),
+            [target, how] if *target == name => (*how, usize::MAX),
+            [target, how, times] if *target == name => (*how, times.parse().unwrap_or(1)),
             _ => continue,
         };
         if done.lines().filter(|line| *line == entry).count() < limit {
@@ -122,7 +122,7 @@ fn asked(name: &str, data: &Path, settings: &str) -> Option<String> {
     None
 }
 
-/// Prints until somebody ends it: far more than any log should take.
+/// Writes far more to standard output than any log should accept.
 fn flood() {
     let line = vec![b'x'; 64 * 1024];
     let mut output = io::stdout().lock();
@@ -132,7 +132,7 @@ fn flood() {
     }
 }
 
-/// Leaves a process behind that nobody waits for.
+/// Starts an orphan process.
 fn orphan() {
     let itself = std::env::current_exe().unwrap_or_default();
     let child = std::process::Command::new(itself)
@@ -144,7 +144,7 @@ fn orphan() {
     }
 }
 
-/// What the process that is left behind does.
+/// Entry point of the orphan process.
 pub fn linger() {
     std::thread::sleep(FOREVER);
 }

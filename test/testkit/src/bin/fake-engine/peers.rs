@@ -1,6 +1,6 @@
-//! What an engine says to the others: heartbeats, votes, replication.
+//! The peer protocol: heartbeats, votes and replication.
 //!
-//! Invariant: no lock is held while a peer is asked.
+//! Invariant: the state lock is never held during a request to a peer.
 
 use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
@@ -13,87 +13,85 @@ use super::files::Peer;
 use super::records::Record;
 
 /// Time between two heartbeats of a leader.
-const HEARTBEAT: Duration = Duration::from_millis(200);
-/// Longest wait for the others' answers.
-const PATIENCE: Duration = Duration::from_millis(500);
-/// Without a heartbeat for this long, plus a share that differs by member, a member stands for
-/// election.
-const ELECTION: Duration = Duration::from_millis(800);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(200);
+/// Timeout for responses from peers.
+const TIMEOUT: Duration = Duration::from_millis(500);
+/// Base election timeout. Each member adds a delay that depends on its ordinal.
+const ELECTION_TIMEOUT: Duration = Duration::from_millis(800);
 
-/// Heartbeats and elections, for ever.
+/// Runs heartbeats and elections. Never returns.
 pub fn tick(engine: &Arc<Engine>) {
     loop {
-        std::thread::sleep(HEARTBEAT);
-        let (leads, stands) = {
+        std::thread::sleep(HEARTBEAT_INTERVAL);
+        let (leads, is_election_due) = {
             let state = engine.state();
-            let patience = ELECTION + Duration::from_millis(u64::from(state.ordinal) * 300);
-            let silent = Instant::now().duration_since(state.heard) > patience;
+            let timeout = ELECTION_TIMEOUT + Duration::from_millis(u64::from(state.ordinal) * 300);
+            let timed_out = Instant::now().duration_since(state.last_contact) > timeout;
             (
                 state.leads,
-                state.is_member() && silent && !engine.config.led,
+                state.is_member() && timed_out && !engine.config.led,
             )
         };
         if leads {
             lead(engine);
-        } else if stands {
-            stand(engine);
+        } else if is_election_due {
+            run_election(engine);
         }
     }
 }
 
-/// Sends heartbeats with what followers lack; without a majority the leader steps down where one is
-/// needed.
+/// Sends heartbeats and missing writes. If a quorum is required and lost, the leader steps down.
 fn lead(engine: &Arc<Engine>) {
     let reached = replicate(engine);
     let mut state = engine.state();
     let majority = state.cluster.members.len() / 2 + 1;
     if reached >= majority || !engine.config.quorum {
-        state.heard = Instant::now();
-    } else if Instant::now().duration_since(state.heard) > ELECTION {
+        state.last_contact = Instant::now();
+    } else if Instant::now().duration_since(state.last_contact) > ELECTION_TIMEOUT {
         eprintln!("no majority: stepping down");
         state.leads = false;
         state.leader = None;
     }
 }
 
-/// Brings every member up to the leader's newest write; how many hold it, the leader included.
+/// Replicates the log and returns how many members confirmed it, including the leader.
 pub fn replicate(engine: &Arc<Engine>) -> usize {
     let (peers, own) = {
         let state = engine.state();
         (others(&state), state.cluster.member.clone())
     };
     let members = peers.len() + 1;
-    let asks = peers.into_iter().map(|peer| {
+    let requests = peers.into_iter().map(|peer| {
         let (engine, own) = (Arc::clone(engine), own.clone());
-        move || bring_up(&engine, &peer, &own).is_some()
+        move || catch_up(&engine, &peer, &own).is_some()
     });
-    count(members, asks)
+    count(members, requests)
 }
 
 /// Whether every other member answers.
-pub fn all_answer(engine: &Arc<Engine>) -> bool {
+pub fn all_reachable(engine: &Arc<Engine>) -> bool {
     let peers = others(&engine.state());
     peers
         .iter()
-        .all(|peer| client::ask(&peer.address, &engine.secret, "ROLE").is_ok())
+        .all(|peer| client::send_command(&peer.address, &engine.secret, "ROLE").is_ok())
 }
 
-/// How many members say yes, this one included: as soon as it is a majority, or everybody answered,
-/// or time is up. A member that cannot be reached keeps nobody waiting.
+/// Sends requests in parallel and counts the successes, including this member. Returns on a
+/// majority, the last response or the timeout, so an unreachable minority causes no delay.
 fn count<F: FnOnce() -> bool + Send + 'static>(
     members: usize,
-    asks: impl Iterator<Item = F>,
+    requests: impl Iterator<Item = F>,
 ) -> usize {
     let (sender, answers) = std::sync::mpsc::channel();
-    for ask in asks {
+    for send_command in requests {
         let sender = sender.clone();
         std::thread::spawn(move || {
-            // Nobody listens any more when the count is over.
-            let _late = sender.send(ask());
+            // The receiver is dropped once counting has finished.
+            let _late = sender.send(send_command());
         });
     }
     drop(sender);
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     let mut yes = 1;
     while yes * 2 <= members {
         match answers.recv_timeout(deadline.saturating_duration_since(Instant::now())) {
@@ -114,11 +112,12 @@ fn others(state: &State) -> Vec<Peer> {
         .collect()
 }
 
-/// Sends a peer the writes that it lacks, one by one; `None` when it cannot be brought up now.
-fn bring_up(engine: &Engine, peer: &Peer, own: &str) -> Option<()> {
+/// Sends a peer its missing writes one by one. Returns `None` if the peer did not catch up.
+fn catch_up(engine: &Engine, peer: &Peer, own: &str) -> Option<()> {
     let mut offset = engine.state().records.offset();
-    // The next heartbeat goes on from there: each one that stayed would repeat the others' work.
-    let deadline = Instant::now() + PATIENCE * 2;
+    // The next heartbeat resumes the transfer. Without a deadline, threads would pile up and
+    // duplicate work.
+    let deadline = Instant::now() + TIMEOUT * 2;
     loop {
         let (message, goal) = {
             let state = engine.state();
@@ -135,7 +134,8 @@ fn bring_up(engine: &Engine, peer: &Peer, own: &str) -> Option<()> {
             (message, state.records.offset())
         };
         let answer =
-            client::ask(&peer.address, &engine.secret, &format!("APPEND {message}")).ok()?;
+            client::send_command(&peer.address, &engine.secret, &format!("APPEND {message}"))
+                .ok()?;
         let (word, number) = answer.split_once(' ')?;
         let number: u64 = number.parse().ok()?;
         match word {
@@ -153,7 +153,7 @@ fn bring_up(engine: &Engine, peer: &Peer, own: &str) -> Option<()> {
     }
 }
 
-/// A leader's message: takes over what this member lacks.
+/// Handles an `APPEND` message from the leader.
 pub fn accept(state: &mut State, message: &Value, led: bool) -> std::io::Result<String> {
     let number = |field: &str| message[field].as_u64().unwrap_or_default();
     let term = number("term");
@@ -177,13 +177,13 @@ pub fn accept(state: &mut State, message: &Value, led: bool) -> std::io::Result<
         state.leads = false;
     }
     state.leader = message["leader"].as_str().map(str::to_owned);
-    state.heard = Instant::now();
+    state.last_contact = Instant::now();
     let answer = append(state, message)?;
-    // Two newcomers are a majority of three: had they a say before they have the writes of before,
-    // one could elect the other without them.
+    // A new member adopts the member list only after catching up. Two new members are a majority of
+    // three, and could otherwise elect a leader that lacks earlier writes.
     let newest: u64 = serde_json::from_value(message["newest"].clone())?;
-    let has_a_say = state.is_member() || state.records.offset() >= newest;
-    if has_a_say && (newer || number("version") > state.cluster.version) {
+    let is_caught_up = state.is_member() || state.records.offset() >= newest;
+    if is_caught_up && (newer || number("version") > state.cluster.version) {
         state.cluster.version = number("version");
         state.cluster.members = serde_json::from_value(message["members"].clone())?;
         state.save()?;
@@ -191,7 +191,7 @@ pub fn accept(state: &mut State, message: &Value, led: bool) -> std::io::Result<
     Ok(answer)
 }
 
-/// Takes the write in a leader's message, if the log is the leader's up to there.
+/// Appends the write in `message` if the local log matches the leader's up to that offset.
 fn append(state: &mut State, message: &Value) -> std::io::Result<String> {
     let number = |field: &str| message[field].as_u64().unwrap_or_default();
     let offset = number("offset");
@@ -216,9 +216,9 @@ fn append(state: &mut State, message: &Value) -> std::io::Result<String> {
     Ok(format!("HOLDS {}", offset + 1))
 }
 
-/// Asks the others for their votes, after asking whether it would be worth while: a member that
-/// cannot win must not raise the term and so depose the leader.
-fn stand(engine: &Arc<Engine>) {
+/// Runs a pre-vote and then an election. The pre-vote prevents a member that cannot win from
+/// raising the term and deposing the leader.
+fn run_election(engine: &Arc<Engine>) {
     let ballot = |state: &State, term: u64| {
         let offset = state.records.offset();
         json!({"term": term, "candidate": state.cluster.member, "uid": state.cluster.uid,
@@ -226,7 +226,7 @@ fn stand(engine: &Arc<Engine>) {
     };
     let question = {
         let mut state = engine.state();
-        state.heard = Instant::now();
+        state.last_contact = Instant::now();
         state.leader = None;
         ballot(&state, state.cluster.term + 1)
     };
@@ -238,7 +238,7 @@ fn stand(engine: &Arc<Engine>) {
         state.cluster.term += 1;
         state.cluster.voted_for = Some(state.cluster.member.clone());
         if let Err(error) = state.save() {
-            eprintln!("cannot keep the term: {error}");
+            eprintln!("cannot persist the term: {error}");
             return;
         }
         (ballot(&state, state.cluster.term), state.cluster.term)
@@ -249,7 +249,7 @@ fn stand(engine: &Arc<Engine>) {
         eprintln!("elected in term {term}");
         state.leads = true;
         state.leader = Some(state.cluster.member.clone());
-        state.heard = Instant::now();
+        state.last_contact = Instant::now();
     }
 }
 
@@ -257,44 +257,47 @@ fn stand(engine: &Arc<Engine>) {
 fn wins(engine: &Arc<Engine>, question: &str) -> bool {
     let peers = others(&engine.state());
     let members = peers.len() + 1;
-    let asks = peers.into_iter().map(|peer| {
+    let requests = peers.into_iter().map(|peer| {
         let (engine, question) = (Arc::clone(engine), question.to_owned());
         move || {
-            client::ask(&peer.address, &engine.secret, &question)
+            client::send_command(&peer.address, &engine.secret, &question)
                 .is_ok_and(|answer| answer == "YES")
         }
     });
-    count(members, asks) * 2 > members
+    count(members, requests) * 2 > members
 }
 
-/// Whether a candidate may have this member's vote for all that its data says.
-fn is_fit(state: &State, message: &Value) -> bool {
+/// Whether the candidate belongs to this cluster and has a recent enough term and log.
+fn is_eligible(state: &State, message: &Value) -> bool {
     let number = |field: &str| message[field].as_u64().unwrap_or_default();
     let candidate = message["candidate"].as_str().unwrap_or_default();
-    // A newcomer knows no members yet, and the one that it learns from may need its vote.
-    let may_stand = state.cluster.members.is_empty() || state.cluster.id_of(candidate).is_some();
-    let known = may_stand && message["uid"] == *state.cluster.uid;
+    // A new member has no member list yet, but the member that it replicates from may need its
+    // vote.
+    let is_known_candidate =
+        state.cluster.members.is_empty() || state.cluster.id_of(candidate).is_some();
+    let known = is_known_candidate && message["uid"] == *state.cluster.uid;
     let own_offset = state.records.offset();
     let own = (state.records.term_at(own_offset), own_offset);
     known && number("term") >= state.cluster.term && (number("offsetTerm"), number("offset")) >= own
 }
 
-/// A member's question before it stands: no, while a leader is heard.
+/// Handles a pre-vote request. The vote is denied while a leader is active.
 pub fn would_vote(state: &State, message: &Value) -> String {
-    let silent = !state.leads && Instant::now().duration_since(state.heard) > ELECTION;
+    let timed_out =
+        !state.leads && Instant::now().duration_since(state.last_contact) > ELECTION_TIMEOUT;
     let leaderless = state.leader.is_none() && !state.leads;
-    if (silent || leaderless) && is_fit(state, message) {
+    if (timed_out || leaderless) && is_eligible(state, message) {
         "YES".to_owned()
     } else {
         "NO".to_owned()
     }
 }
 
-/// A candidate's message: whether it gets this member's vote.
+/// Handles a vote request.
 pub fn vote(state: &mut State, message: &Value) -> std::io::Result<String> {
     let term = message["term"].as_u64().unwrap_or_default();
     let candidate = message["candidate"].as_str().unwrap_or_default();
-    if !is_fit(state, message) {
+    if !is_eligible(state, message) {
         return Ok("NO".to_owned());
     }
     if term > state.cluster.term {
@@ -309,13 +312,13 @@ pub fn vote(state: &mut State, message: &Value) -> std::io::Result<String> {
         return Ok("NO".to_owned());
     }
     state.cluster.voted_for = Some(candidate.to_owned());
-    state.heard = Instant::now();
+    state.last_contact = Instant::now();
     state.save()?;
     Ok("YES".to_owned())
 }
 
 impl Engine {
-    /// The state, also after a thread died with it.
+    /// Locks the state, ignoring mutex poisoning.
     pub fn state(&self) -> std::sync::MutexGuard<'_, State> {
         self.shared.lock().unwrap_or_else(PoisonError::into_inner)
     }

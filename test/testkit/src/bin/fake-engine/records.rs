@@ -1,6 +1,6 @@
-//! The engine's log of writes: one JSON line each, flushed before it counts.
+//! The write log. Each write is one JSON line, flushed before it is acknowledged.
 //!
-//! Invariant: two logs with the same term at the same offset are equal up to there.
+//! Invariant: two logs with the same term at the same offset are identical up to that offset.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
@@ -14,7 +14,7 @@ use super::breaks::breaks;
 /// One write.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
-    /// Term of the leader that took it.
+    /// Term of the leader that accepted the write.
     pub term: u64,
     /// Key.
     pub key: String,

@@ -1,6 +1,6 @@
 //! The verbs of the fake image.
 //!
-//! Invariant: every call is recorded in `calls.jsonl` beside the data before anything else happens.
+//! Invariant: every call is recorded in `calls.jsonl`, next to the data directory, before it runs.
 
 use std::fs;
 use std::io;
@@ -20,7 +20,7 @@ use serde_json::{Value, json};
 use super::breaks;
 use super::client;
 use super::files::{self, Cluster, Config};
-use super::misbehave::{self, Then};
+use super::misbehave::{self, NextStep};
 
 /// A verb's outcome: exit code and result.
 pub type Outcome = (u8, VerbResult);
@@ -37,21 +37,21 @@ pub struct Call {
 pub fn run(verb: Verb, root: &Path) -> ExitCode {
     let (code, result) = match open(root) {
         Ok(call) => {
-            let asked = call
+            let requested = call
                 .request
                 .config
                 .get("misbehave")
                 .map_or("", String::as_str);
-            let asked = if breaks::breaks("answers-nonsense") {
+            let requested = if breaks::breaks("answers-nonsense") {
                 "join:garbage:1"
             } else {
-                asked
+                requested
             };
             let file = result_file();
             call.record(verb);
-            match misbehave::misbehave(verb.name(), &call.data, asked, file.as_deref()) {
-                Then::End(code) => return ExitCode::from(code),
-                Then::GoOn => breaks::run(&call, verb),
+            match misbehave::misbehave(verb.name(), &call.data, requested, file.as_deref()) {
+                NextStep::End(code) => return ExitCode::from(code),
+                NextStep::Continue => breaks::run(&call, verb),
             }
         }
         Err(error) => refused(20, "RequestUnreadable", &error.to_string()),
@@ -63,7 +63,7 @@ pub fn run(verb: Verb, root: &Path) -> ExitCode {
         return ExitCode::from(31);
     }
     ExitCode::from(
-        if code == 0 && verb == Verb::Found && breaks::ends_oddly(root) {
+        if code == 0 && verb == Verb::Found && breaks::exits_with_unknown_code(root) {
             1
         } else {
             code
@@ -128,7 +128,7 @@ impl Call {
         }
     }
 
-    /// The file with the request as it came.
+    /// Path of the raw request file.
     pub fn request_file(&self) -> PathBuf {
         std::env::var_os("DB_REQUEST").map_or_else(|| self.data.join("request"), PathBuf::from)
     }
@@ -172,8 +172,8 @@ impl Call {
             .unwrap_or(7000)
     }
 
-    /// Address for clients on this member. Members of a test on one machine have loopback addresses
-    /// of their own.
+    /// The host for local clients. Members that share a machine each have their own loopback
+    /// address.
     fn local_host(&self) -> String {
         let address = self.own().map_or("", |own| own.address.as_str());
         if address.starts_with("127.") {
@@ -187,7 +187,7 @@ impl Call {
         format!("{}:{}", self.local_host(), self.port())
     }
 
-    /// A member as others reach it: by its name, or by address where names mean nothing.
+    /// The host at which peers reach `member`: its DNS name, or its address in loopback tests.
     pub fn host(member: &Member) -> String {
         if breaks::breaks("keeps-addresses") {
             return member.address.clone();
@@ -209,8 +209,8 @@ impl Call {
             .to_owned()
     }
 
-    pub fn ask(address: &str, command: &str) -> io::Result<String> {
-        let answer = client::ask(address, &Self::secret(), command)?;
+    pub fn send_command(address: &str, command: &str) -> io::Result<String> {
+        let answer = client::send_command(address, &Self::secret(), command)?;
         match answer.strip_prefix("ERR ") {
             Some(error) => Err(io::Error::other(error.to_owned())),
             None => Ok(answer),
@@ -218,7 +218,7 @@ impl Call {
     }
 
     pub fn info(&self) -> io::Result<Value> {
-        Ok(serde_json::from_str(&Self::ask(
+        Ok(serde_json::from_str(&Self::send_command(
             &self.own_address(),
             "INFO",
         )?)?)
@@ -252,7 +252,7 @@ impl Call {
             owner: backlot_standard::result::FileOwner::Standard,
         };
         let text = serde_json::to_string_pretty(&content).unwrap_or_default();
-        // Not by the name of a verb, or the engine would be one.
+        // The engine must not be started through a verb's path, because it would run as that verb.
         let installed = self.root.join("db/fake-engine");
         let program = if installed.exists() {
             installed
@@ -302,7 +302,7 @@ impl Call {
     }
 
     fn role(&self) -> Outcome {
-        let answer = match Self::ask(&self.own_address(), "ROLE") {
+        let answer = match Self::send_command(&self.own_address(), "ROLE") {
             Ok(answer) => answer,
             Err(error) => return refused(30, "EngineSilent", &error.to_string()),
         };
@@ -373,7 +373,7 @@ impl Call {
             Ok(info) => info,
             Err(error) => return refused(30, "EngineSilent", &error.to_string()),
         };
-        let wanted = &self.request.config;
+        let desired = &self.request.config;
         let is_live = |key: &str| {
             self.manifest
                 .config
@@ -385,15 +385,15 @@ impl Call {
         let started = effective.clone();
         effective.retain(|key, _| !is_live(key));
         effective.extend(
-            wanted
+            desired
                 .iter()
                 .filter(|(key, _)| is_live(key))
                 .map(|(key, value)| (key.clone(), value.clone())),
         );
-        let keys = wanted
+        let keys = desired
             .keys()
             .chain(started.keys())
-            .filter(|key| !is_live(key) && wanted.get(*key) != started.get(*key));
+            .filter(|key| !is_live(key) && desired.get(*key) != started.get(*key));
         let mut pending: Vec<String> = keys.cloned().collect();
         pending.sort();
         pending.dedup();
@@ -401,9 +401,9 @@ impl Call {
         let values = effective
             .clone()
             .into_iter()
-            .filter(|(key, _)| wanted.contains_key(key))
+            .filter(|(key, _)| desired.contains_key(key))
             .collect();
-        match Self::ask(
+        match Self::send_command(
             &self.own_address(),
             &format!("SETTINGS {}", json!(effective)),
         ) {
@@ -420,7 +420,7 @@ impl Call {
     }
 
     fn promote(&self) -> Outcome {
-        match Self::ask(
+        match Self::send_command(
             &self.own_address(),
             &format!("PROMOTE {}", self.request.intent.epoch),
         ) {
@@ -433,7 +433,7 @@ impl Call {
     }
 
     fn plain(&self, command: &str) -> Outcome {
-        match Self::ask(&self.own_address(), command) {
+        match Self::send_command(&self.own_address(), command) {
             Ok(_) => done(true, &Value::Null),
             Err(error) => refused(30, "EngineSilent", &error.to_string()),
         }

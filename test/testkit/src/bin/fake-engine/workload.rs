@@ -1,7 +1,7 @@
-//! `/db/test/workload`: acknowledged writes of an application, and their check.
+//! `/db/test/workload`: writes records like an application and verifies them.
 //!
-//! Invariant: a record counts as acknowledged only by the leader's word; one without an answer is
-//! written again.
+//! Invariant: a record counts only if the leader acknowledged it. Unacknowledged writes are
+//! retried.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -13,8 +13,8 @@ use serde_json::json;
 
 use super::client;
 
-/// Longest time of one call.
-const PATIENCE: Duration = Duration::from_mins(1);
+/// How long to retry the write of one record.
+const TIMEOUT: Duration = Duration::from_mins(1);
 /// Pause before a write is tried again.
 const PAUSE: Duration = Duration::from_millis(100);
 
@@ -67,23 +67,23 @@ enum Outcome {
 
 struct Session {
     secret: String,
-    /// Those that answered last first: a member that is away costs its silence once.
+    /// The last server that succeeded comes first, so an unreachable member costs only one timeout.
     servers: Vec<String>,
 }
 
 impl Session {
-    /// Writes or checks one record on whatever server takes it.
+    /// Writes or verifies one record, trying each server in turn.
     fn record(&mut self, mode: &str, number: u64) -> Outcome {
         let started = Instant::now();
-        let (command, wanted) = match mode {
+        let (command, expected) = match mode {
             "write" => (format!("SET record-{number} {number}"), "OK ".to_owned()),
             _ => (format!("GET record-{number}"), format!("VALUE {number}")),
         };
         loop {
             let mut outcome = Outcome::Unknown;
             for index in 0..self.servers.len() {
-                match client::ask(&self.servers[index], &self.secret, &command) {
-                    Ok(answer) if answer.starts_with(&wanted) => {
+                match client::send_command(&self.servers[index], &self.secret, &command) {
+                    Ok(answer) if answer.starts_with(&expected) => {
                         self.servers.swap(0, index);
                         return Outcome::Done;
                     }
@@ -91,7 +91,7 @@ impl Session {
                     _ => {}
                 }
             }
-            if mode != "write" || started.elapsed() > PATIENCE {
+            if mode != "write" || started.elapsed() > TIMEOUT {
                 return outcome;
             }
             std::thread::sleep(PAUSE);

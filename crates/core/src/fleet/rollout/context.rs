@@ -1,0 +1,192 @@
+//! The inputs of a rollout step: the last known state of the fleet and the parsed spec.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use backlot_api::Reason;
+use backlot_api::fleet::{Address, FleetDatabase, Health};
+use backlot_api::rollout::{Before, DatabaseRolloutSpec, DatabaseRolloutStatus, Phase, Target};
+use backlot_api::{DatabaseRollout, labels};
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
+use kube::ResourceExt as _;
+use kube::core::{Selector, SelectorExt as _};
+
+use super::edit::{Edit, Values};
+use crate::fleet::query::Filter;
+use crate::model::reason::{Activity, stuck};
+use crate::model::{calendar, gates};
+
+/// A snapshot of the hub's view of the fleet.
+#[derive(Clone, Debug, Default)]
+pub struct Fleet {
+    /// Time of the snapshot.
+    pub now: Timestamp,
+    /// All sites, each with the time since which it has been connected, or `None` if unreachable.
+    pub sites: BTreeMap<String, Option<Timestamp>>,
+    /// The Databases of all sites.
+    pub databases: BTreeMap<Address, Arc<FleetDatabase>>,
+    /// Results of the dry runs that earlier iterations of this step requested.
+    pub dry_runs: BTreeMap<Address, DryRun>,
+}
+
+/// The result of a dry run of an update at a site.
+#[derive(Clone, Debug, PartialEq)]
+pub enum DryRun {
+    /// The update would be accepted.
+    Accepted {
+        /// Generation of the spec that was read.
+        generation: i64,
+        /// Current values of the fields that the rollout changes.
+        before: Before,
+        /// The class version to which the change resolves at this site.
+        version: Option<String>,
+    },
+    /// The update would be refused with this message.
+    Refused(String),
+    /// The dry run produced no result because of this error.
+    Unanswered(String),
+}
+
+impl Fleet {
+    pub(super) fn is_connected(&self, site: &str) -> bool {
+        self.sites.get(site).is_some_and(Option::is_some)
+    }
+}
+
+pub(super) struct Context<'a> {
+    rollout: &'a DatabaseRollout,
+    pub spec: &'a DatabaseRolloutSpec,
+    pub fleet: &'a Fleet,
+    pub soak: SignedDuration,
+    pub timeout: SignedDuration,
+    /// Start of the next maintenance window, if the rollout must wait for it.
+    pub closed_until: Option<Timestamp>,
+}
+
+impl<'a> Context<'a> {
+    /// Parses the rollout's spec.
+    ///
+    /// # Errors
+    ///
+    /// Returns `InvalidRollout` if the soak time, timeout or maintenance window is invalid.
+    pub fn new(rollout: &'a DatabaseRollout, fleet: &'a Fleet) -> Result<Self, Activity> {
+        let spec = &rollout.spec;
+        let refused = |field: &'static str| {
+            move |message| stuck(Reason::InvalidRollout, format!("spec.{field}{message}"))
+        };
+        let soak = calendar::duration(&spec.soak, "0s", "30d").map_err(refused("soak: "))?;
+        let timeout =
+            calendar::duration(&spec.timeout, "10s", "30d").map_err(refused("timeout: "))?;
+        let opens = spec
+            .maintenance_window
+            .as_ref()
+            .map(|it| gates::opens(it, fleet.now));
+        let opens = opens.transpose().map_err(refused(""))?;
+        Ok(Self {
+            rollout,
+            spec,
+            fleet,
+            soak: if spec.rollback {
+                SignedDuration::ZERO
+            } else {
+                soak
+            },
+            timeout,
+            closed_until: opens.filter(|opens| *opens > fleet.now && !spec.rollback),
+        })
+    }
+
+    /// Whether the target takes part in the rollout, that is, `spec.skip` does not exclude it.
+    pub fn includes(&self, target: &Target) -> bool {
+        !self.spec.skips(&target.address)
+    }
+
+    /// Targets in this phase that are not skipped.
+    pub fn in_phase<'s>(
+        &'s self,
+        status: &'s DatabaseRolloutStatus,
+        phase: Phase,
+    ) -> impl Iterator<Item = &'s Target> {
+        status
+            .targets
+            .iter()
+            .filter(move |it| it.phase == phase && self.includes(it))
+    }
+
+    /// Returns the last known state of the target's Database, unless it was deleted or recreated.
+    pub fn database(&self, target: &Target) -> Option<&'a FleetDatabase> {
+        let found = self.fleet.databases.get(&target.address)?;
+        (found.metadata.uid.as_ref() == Some(&target.uid)).then_some(&**found)
+    }
+
+    /// Whether the spec of the target's Database contains the desired values.
+    pub fn has_desired_values(&self, target: &Target) -> bool {
+        self.database(target)
+            .is_some_and(|it| Values::goal(self.spec, target).are_in(it))
+    }
+
+    /// Whether `spec.selector.versionBelow` holds, or the version is not known yet.
+    pub fn may_be_below(&self, database: &FleetDatabase) -> bool {
+        let below = self
+            .spec
+            .selector
+            .version_below
+            .as_ref()
+            .and_then(|it| it.parse().ok());
+        below.is_none_or(|it| Filter::Below(it).matches(database, self.fleet.now))
+    }
+
+    /// Whether the Database is unhealthy and was updated by a rollout of the same name. A
+    /// DatabaseRollout that is restored without its status must not proceed to another canary.
+    pub fn was_broken_by_earlier_rollout(&self, database: &FleetDatabase) -> bool {
+        let editor = database
+            .annotations()
+            .get(labels::ROLLOUT)
+            .and_then(|it| it.split(',').next());
+        editor == self.rollout.metadata.name.as_deref()
+            && [Health::Unavailable, Health::Degraded].contains(&database.state().health)
+    }
+
+    /// Returns the sites whose Databases have not been selected yet.
+    pub fn pending_sites(&self, status: &DatabaseRolloutStatus) -> Vec<String> {
+        let mut sites = self.spec.selector.sites.clone();
+        if sites.is_empty() {
+            sites.extend(self.fleet.sites.keys().cloned());
+        }
+        sites
+            .retain(|it| !self.spec.rollback && !status.sites.contains(it) && !self.spec.skips(it));
+        sites
+    }
+
+    /// Returns the annotation value that records this wave's update on a Database. It remains even
+    /// if the update is reverted.
+    pub fn annotation(&self, target: &Target) -> String {
+        let wave = target.wave.unwrap_or(0);
+        let generation = target.generation.unwrap_or(0) + 1;
+        format!(
+            "{}, wave {wave}, generation {generation}",
+            self.rollout.name_any()
+        )
+    }
+
+    /// Returns the pending update of a started target, provided that its spec still has the
+    /// generation for which the update was planned.
+    pub fn edit(&self, target: &Target) -> Option<Edit> {
+        let database = self.database(target)?;
+        let values = Values::goal(self.spec, target);
+        let is_due = target.hold.is_none()
+            && database.metadata.generation == target.generation
+            && !values.are_in(database);
+        is_due.then(|| Edit {
+            target: target.clone(),
+            annotation: self.annotation(target),
+            values,
+        })
+    }
+}
+
+/// Whether the Database matches the selector. An invalid selector matches nothing.
+pub(super) fn has_labels(database: &FleetDatabase, selector: &LabelSelector) -> bool {
+    Selector::try_from(selector.clone()).is_ok_and(|it| it.matches(database.labels()))
+}

@@ -1,0 +1,311 @@
+//! Backups, restores and restore verification.
+
+use backlot_api::job::Task;
+use backlot_api::{BackupStore, DatabaseBackup, labels};
+use backlot_core::backup::{self, Act, archiver};
+use backlot_core::database::reconcile;
+use backlot_core::lifecycle::validate;
+use backlot_standard::backup::{LogState, LogStatus};
+use jiff::SignedDuration;
+use k8s_openapi::api::core::v1::Pod;
+use serde_json::json;
+
+use crate::fixture::{Fixture, read};
+
+#[test]
+fn backups_run_immediately_then_on_schedule_and_objects_mirror_the_store() {
+    let mut fixture = Fixture::new(json!({"members": 3, "backup": {"storeName": "vault"}}));
+    fixture.settle();
+    fixture.assert("Protected", "False NoBackupYet");
+    let Some(Task::Backup(cluster, _)) = fixture.task() else {
+        panic!()
+    };
+    assert_eq!(
+        cluster.members.last().unwrap().name,
+        "orders-0",
+        "the leader is asked last"
+    );
+    fixture.complete("a", &["a"]);
+    fixture.assert("Protected", "True");
+    fixture.world.settle();
+    fixture.pass(12 * 60);
+    assert_eq!((fixture.backups.len(), fixture.task()), (1, None));
+    fixture.now += SignedDuration::from_mins(59);
+    assert_eq!(fixture.acts(), [], "nothing is written between checks");
+    fixture.pass(60 * 24 * 3);
+    fixture.assert("Protected", "False BackupOverdue");
+    fixture.complete("b", &["b"]);
+    assert_eq!(
+        (fixture.backups.len(), fixture.task()),
+        (1, None),
+        "missed schedules cause one backup"
+    );
+}
+
+#[test]
+fn failed_backup_is_reported_and_retried_with_limited_history() {
+    let mut fixture = Fixture::new(json!({"members": 1, "backup": {"storeName": "vault"}}));
+    fixture.settle();
+    for _ in 0..5 {
+        fixture.answer(&json!({"failed": "the store is full"}));
+        fixture.pass(4);
+        assert_eq!(fixture.task(), None);
+        fixture.assert("Protected", "False BackupFailed");
+        fixture.pass(11);
+    }
+    assert_eq!(fixture.backups.len(), 3 + 1);
+    fixture.complete("a", &["a"]);
+    fixture.assert("Protected", "True");
+}
+
+#[test]
+fn blocked_backup_uses_the_corrected_store_and_queued_backups_report_waiting() {
+    let mut fixture = Fixture::new(json!({"members": 1, "backup": {"storeName": "vault"}}));
+    fixture.settle();
+    fixture.now += SignedDuration::from_secs(1);
+    fixture.ask(DatabaseBackup::new(
+        "second",
+        read(json!({"databaseName": "orders"})),
+    ));
+    fixture.settle();
+    assert!(
+        json!(fixture.backups.last().unwrap().status)
+            .to_string()
+            .contains("waiting for DatabaseBackup")
+    );
+    let other = BackupStore::new("other", fixture.stores[0].spec.clone());
+    fixture.stores.push(other.into());
+    fixture.world.database.spec.backup = read(json!({"storeName": "other"}));
+    fixture.mover = None;
+    fixture.settle();
+    assert_eq!(
+        fixture.mover.unwrap().0.store.metadata.name.as_deref(),
+        Some("other")
+    );
+}
+
+#[test]
+fn invalid_backup_settings_are_reported_and_the_default_policy_applies() {
+    let mut fixture = Fixture::new(json!({"members": 1, "backup": {"storeName": "valut"}}));
+    fixture.settle();
+    fixture.assert("Protected", "False StoreNotFound");
+    fixture
+        .world
+        .edit(json!({"backup": {"storeName": "vault", "schedule": "0 25 * * *"}}));
+    fixture.settle();
+    fixture.assert("Protected", "False InvalidSchedule");
+    let unknown_zone = json!({"schedule": "0 2 * * *", "timeZone": "Mars/Olympus"});
+    fixture.world.edit(json!({"backup": unknown_zone}));
+    fixture.settle();
+    fixture.assert("Protected", "False InvalidSchedule");
+    fixture.world.edit(json!({"backup": null}));
+    fixture.stores[0].spec.default_policy = read(json!({}));
+    fixture.complete("a", &["a"]);
+    fixture.assert("Protected", "True");
+    fixture.stores[0].spec.namespace_selector = read(json!({"matchLabels": {"tier": "gold"}}));
+    fixture.settle();
+    let conditions = fixture.world.database.status.unwrap().conditions;
+    assert!(conditions.iter().all(|it| it.type_ != "Protected"));
+}
+
+#[test]
+fn log_archive_protects_only_with_a_later_backup_and_no_lag() {
+    let mut fixture =
+        Fixture::new(json!({"members": 3, "backup": {"storeName": "vault", "logArchive": true}}));
+    assert!(fixture.world.plan().view.unwrap().log_archive);
+    fixture.settle();
+    fixture.complete("a", &["a"]);
+    let since = fixture.now.as_second() + 1;
+    fixture.log = Some(LogStatus {
+        since,
+        state: LogState::Current,
+    });
+    fixture.pass(1);
+    fixture.assert("Protected", "False NoBackupYet");
+    fixture.complete("b", &["a", "b"]);
+    fixture.assert("Protected", "True");
+    fixture.log = Some(LogStatus {
+        since,
+        state: LogState::Behind(since + 600),
+    });
+    fixture.settle();
+    fixture.assert("Protected", "False LogArchiveLagging");
+    let actual = fixture
+        .world
+        .database
+        .status
+        .clone()
+        .unwrap()
+        .backup
+        .unwrap();
+    assert_eq!(
+        actual.latest_restore_time.unwrap().0.as_second(),
+        since + 600
+    );
+
+    let (databases, operator) = (
+        [fixture.world.database.clone().into()],
+        fixture.snapshot().operator,
+    );
+    let desired = archiver::wanted(&databases, fixture.offers(), &operator);
+    let mut pod: Pod = read(backup::mover_pod(&desired[0], 1, &operator));
+    pod.status = read(json!({"phase": "Running"}));
+    assert_eq!(archiver::acts(desired, &[pod.clone().into()]), []);
+    assert!(matches!(
+        archiver::acts(vec![], &[pod.into()])[..],
+        [Act::Stop(_)]
+    ));
+}
+
+#[test]
+fn verification_database_is_evaluated_and_deleted_only_if_owned() {
+    let mut fixture =
+        Fixture::new(json!({"members": 3, "backup": {"storeName": "vault", "verify": "Weekly"}}));
+    let end = |fixture: &mut Fixture, status: &str, reason: &str| {
+        let actual = json!({"type": "Restored", "status": status, "reason": reason, "message": "", "lastTransitionTime": fixture.now});
+        fixture.temporary_database.as_mut().unwrap().status = read(json!({"conditions": [actual]}));
+        fixture.settle();
+    };
+    fixture.settle();
+    fixture.complete("a", &["a"]);
+    let mut unowned = fixture.temporary_database.clone().unwrap();
+    assert_eq!(
+        (unowned.spec.members, &unowned.spec.backup),
+        (Some(1), &None)
+    );
+    assert!(
+        unowned
+            .metadata
+            .labels
+            .as_ref()
+            .unwrap()
+            .contains_key(labels::VERIFIES)
+    );
+    end(&mut fixture, "False", "VerificationFailed");
+    fixture.assert("Protected", "False VerificationFailed");
+    assert_eq!(fixture.temporary_database, None);
+    fixture.pass(60 * 14);
+    assert!(matches!(fixture.task(), Some(Task::Backup(_, order)) if order.keep.is_none()));
+    fixture.complete("b", &["a", "b"]);
+    end(&mut fixture, "True", "Restored");
+    fixture.assert("Protected", "True");
+    fixture.pass(60 * 24);
+    fixture.complete("c", &["c"]);
+    assert_eq!(
+        fixture.temporary_database, None,
+        "once a week, also when the backup that was tried is gone"
+    );
+    unowned.metadata.owner_references = None;
+    fixture.temporary_database = Some(unowned);
+    assert_eq!(fixture.acts(), []);
+}
+
+#[test]
+fn bootstrap_waits_until_the_backup_is_fully_restored() {
+    let from = json!({"storeName": "vault", "databaseName": "shop/orders"});
+    let mut fixture = Fixture::new(json!({"members": 3, "restoreFrom": from}));
+    let bootstraps = |fixture: &Fixture| {
+        let snapshot = fixture.snapshot();
+        !reconcile::plan(&snapshot, &validate::validate(&snapshot))
+            .operations
+            .is_empty()
+    };
+    fixture.settle();
+    fixture.assert("Restored", "False RestoreNotGranted");
+    assert_eq!(fixture.task(), None);
+    fixture.stores[0].spec.restore_grants =
+        read(json!([{"fromNamespace": "shop", "toNamespace": "default"}]));
+    fixture.settle();
+    fixture.answer(&json!({"failed": "no backup fits"}));
+    fixture.world.step();
+    fixture.assert("Ready", "False RestoreRetrying");
+    fixture.pass(1);
+    assert!(matches!(fixture.task(), Some(Task::Restore(it, _)) if it.repository == "shop/orders"));
+    fixture.answer(&json!({"restored": {"backup": "nightly", "time": fixture.now}}));
+    assert!(!bootstraps(&fixture), "the member must confirm the restore");
+    assert!(fixture.snapshot().objects.binding.is_none());
+    fixture.world.restored = true;
+    assert!(bootstraps(&fixture));
+}
+
+#[test]
+fn retained_data_is_not_mistaken_for_a_restore() {
+    let mut fixture = Fixture::new(json!({"members": 1}));
+    fixture.world.recreate(
+        json!({"members": 1, "restoreFrom": {"storeName": "vault", "databaseName": "orders"}}),
+    );
+    assert!(
+        fixture
+            .world
+            .refusals()
+            .concat()
+            .contains("has left its data")
+    );
+}
+
+#[test]
+fn missing_store_keeps_the_spool_and_unreachable_members_are_unprotected() {
+    let mut fixture = Fixture::new(json!({"members": 1}));
+    fixture.stores[0].spec.default_policy = read(json!({"logArchive": true}));
+    fixture.log = Some(LogStatus {
+        since: 0,
+        state: LogState::Current,
+    });
+    fixture.settle();
+    fixture.complete("a", &["a"]);
+    let stores = std::mem::take(&mut fixture.stores);
+    fixture.settle();
+    fixture.assert("Protected", "False StoreNotFound");
+    assert!(fixture.world.plan().view.unwrap().log_archive);
+    fixture.stores = stores;
+    fixture.settle();
+    fixture.assert("Protected", "True");
+    fixture.world.unresponsive.insert("orders-0".into(), 1000);
+    fixture.settle();
+    fixture.assert("Protected", "False LogArchiveLagging");
+}
+
+#[test]
+fn backup_records_the_running_version_and_verification_uses_the_current_size() {
+    let growth = json!({"autoGrow": {"increment": "1Gi", "maxSize": "9Gi"}});
+    let mut fixture = Fixture::new(
+        json!({"members": 3, "storage": growth, "backup": {"storeName": "vault", "verify": "Weekly"}}),
+    );
+    fixture.world.full.insert("orders-0".into(), (80, 1));
+    fixture.world.settle();
+    fixture.world.edit(
+        json!({"changes": {"maintenanceWindow": {"schedule": "0 2 * * *", "duration": "1h"}}}),
+    );
+    let mut newer = fixture.world.image.clone();
+    (newer.pinned, newer.manifest.version) = ("acme@sha256:2".into(), "1.2.4".into());
+    fixture.world.publish(newer);
+    fixture.world.settle();
+    fixture.settle();
+    assert!(
+        json!(fixture.task())
+            .to_string()
+            .contains(r#""version":"1.2.3""#)
+    );
+    fixture.complete("a", &["a"]);
+    assert_eq!(
+        json!(fixture.temporary_database)["spec"]["storage"]["size"],
+        "2Gi"
+    );
+}
+
+#[test]
+fn exceeded_quota_does_not_fail_verification() {
+    let mut fixture =
+        Fixture::new(json!({"members": 1, "backup": {"storeName": "vault", "verify": "Weekly"}}));
+    fixture.settle();
+    fixture.complete("a", &["a"]);
+    for (reason, is_evaluated) in [("QuotaExceeded", false), ("PodNotStarting", true)] {
+        let actual = json!({"type": "Ready", "status": "False", "reason": reason, "message": "", "lastTransitionTime": fixture.now});
+        let verification = fixture.temporary_database.as_mut().unwrap();
+        verification.status = read(json!({"conditions": [actual]}));
+        verification.metadata.creation_timestamp =
+            read(json!(fixture.now - SignedDuration::from_hours(25)));
+        fixture.settle();
+        assert_eq!(fixture.temporary_database.is_none(), is_evaluated);
+    }
+}
