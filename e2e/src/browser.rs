@@ -4,7 +4,7 @@ use std::fs;
 use std::process::Command;
 
 use anyhow::Result;
-use backlot_dev_cluster::process::passed_through;
+use backlot_dev_cluster::process::run_attached;
 use backlot_dev_cluster::{cache, packages};
 use serde_json::Value;
 
@@ -24,7 +24,7 @@ pub fn run(script: &str, given: &Value) -> Result<()> {
     );
     fs::create_dir_all(&tools)?;
     fs::copy(source.join("package.json"), tools.join("package.json"))?;
-    passed_through(
+    run_attached(
         Command::new("npm")
             .args(["install", "--silent", "--ignore-scripts"])
             .current_dir(&tools),
@@ -32,7 +32,7 @@ pub fn run(script: &str, given: &Value) -> Result<()> {
     let mut node = Command::new("node");
     node.env("NODE_PATH", tools.join("node_modules"))
         .env("SCREENSHOTS", cache()?.join("screenshots"));
-    passed_through(
+    run_attached(
         node.env("GIVEN", given.to_string())
             .env("NO_PROXY", "*")
             .arg(source.join(script)),

@@ -5,7 +5,7 @@ use std::fs;
 use std::process::{Child, Command, Stdio};
 
 use anyhow::{Context as _, Result};
-use backlot_dev_cluster::process::{capture, passed_through, run};
+use backlot_dev_cluster::process::{capture, run, run_attached};
 use backlot_dev_cluster::{CONTROL_PLANE, Layout, cache, packages};
 use serde_json::json;
 use tempfile::TempDir;
@@ -190,7 +190,7 @@ impl Outside {
         let folder = cache()?.join(format!("tools/external-dns-{EXTERNAL_DNS}"));
         if !folder.join("external-dns").exists() {
             let mut go = Command::new("go");
-            passed_through(go.env("GOBIN", &folder).env("CGO_ENABLED", "0").args([
+            run_attached(go.env("GOBIN", &folder).env("CGO_ENABLED", "0").args([
                 "install",
                 &format!("sigs.k8s.io/external-dns@{EXTERNAL_DNS}"),
             ]))?;

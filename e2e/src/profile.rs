@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
 use backlot_standard::accounts::Grant;
-use backlot_standard::binding::Told;
+use backlot_standard::binding::AddressKind;
 use backlot_standard::changes::{Resource, Task, Upgrade};
 use backlot_standard::config::Apply;
 use backlot_standard::link::Links;
@@ -126,7 +126,7 @@ pub struct Capabilities {
     /// Engine-specific dashboard panels.
     pub panels: Vec<Panel>,
     /// How the engine advertises its members to clients.
-    pub discovery: Option<Told>,
+    pub discovery: Option<AddressKind>,
     /// Whether certificates may come from a cert-manager issuer.
     pub takes_issuers: bool,
     /// Whether the image can rotate at least one of its secrets.
@@ -239,13 +239,13 @@ impl Profile {
     }
 
     /// Returns the first link topology that the type supports.
-    pub fn family(&self) -> Option<backlot_standard::link::Family> {
+    pub fn family(&self) -> Option<backlot_standard::link::Topology> {
         Some(self.capabilities.links.offered().next()?.0)
     }
 
     /// Returns whether clients outside the Kubernetes cluster can use the type.
     pub fn can_be_exposed(&self) -> bool {
-        self.capabilities.discovery != Some(Told::Name)
+        self.capabilities.discovery != Some(AddressKind::Name)
     }
 
     /// Returns whether the agents elect the leader.

@@ -5,7 +5,7 @@ use std::fs;
 use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
-use backlot_dev_cluster::process::{capture, passed_through};
+use backlot_dev_cluster::process::{capture, run_attached};
 use backlot_dev_cluster::{Layout, cache};
 use backlot_e2e::cluster::{Fixture, fixture, profiles};
 use backlot_e2e::database::{Database, LIMIT};
@@ -81,7 +81,7 @@ fn cert_manager(fixture: &Fixture) -> Result<Daemon> {
         go
     };
     let program = cache()?.join("tools/cert-manager");
-    passed_through(go(&["build", "-o"]).arg(&program))?;
+    run_attached(go(&["build", "-o"]).arg(&program))?;
     let module = capture(&mut go(&[
         "list",
         "-m",

@@ -11,7 +11,7 @@ use backlot_e2e::kubectl::wait_for;
 use backlot_e2e::load::Load;
 use backlot_e2e::outside::{MACHINE, Outside};
 use backlot_e2e::probe::WriteProbe;
-use backlot_standard::binding::Told;
+use backlot_standard::binding::AddressKind;
 use serde_json::{Value, json};
 
 #[test]
@@ -59,7 +59,7 @@ struct ExternalClient<'a> {
 impl ExternalClient<'_> {
     fn test_exposure_types(&mut self) -> Result<()> {
         let database = &self.load.database;
-        if database.profile.capabilities.discovery != Some(Told::Address) {
+        if database.profile.capabilities.discovery != Some(AddressKind::Address) {
             self.through_a_load_balancer()?;
             database.edit(
                 &json!({"exposure": {"type": "NodePort", "perMember": true, "sourceRanges": null}}),

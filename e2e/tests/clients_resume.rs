@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use backlot_dev_cluster::cache;
-use backlot_dev_cluster::process::passed_through;
+use backlot_dev_cluster::process::run_attached;
 use backlot_e2e::cluster::{Fixture, fixture, profiles};
 use backlot_e2e::database::{Database, LIMIT};
 use backlot_e2e::faults::restart_by;
@@ -65,7 +65,7 @@ fn install_packages(database: &Database) -> Result<()> {
     let folder = cache()?.join(format!("tools/clients-{}", database.profile.class));
     let mut npm = Command::new("npm");
     npm.args(["install", "--silent", "--ignore-scripts", "--prefix"]);
-    passed_through(npm.arg(&folder).args(PACKAGES))?;
+    run_attached(npm.arg(&folder).args(PACKAGES))?;
     let source = folder.join("node_modules").display().to_string();
     let target = format!("{}:/tmp/node_modules", database.client_pod());
     database.kubectl.run(&["cp", &source, &target]).map(drop)

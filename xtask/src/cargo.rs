@@ -34,7 +34,7 @@ pub fn command(program: impl AsRef<OsStr>) -> Command {
 ///
 /// Fails if the build fails.
 pub fn build_command_line() -> anyhow::Result<()> {
-    backlot_dev_cluster::process::passed_through(
+    backlot_dev_cluster::process::run_attached(
         cargo().args(["build", "--quiet", "--locked", "--bin", "backlot"]),
     )
 }
@@ -45,7 +45,7 @@ pub fn build_command_line() -> anyhow::Result<()> {
 ///
 /// Fails if the build fails.
 pub fn build_tests() -> anyhow::Result<()> {
-    backlot_dev_cluster::process::passed_through(
+    backlot_dev_cluster::process::run_attached(
         cargo().args(["build", "--locked", "--bins", "--tests"]),
     )
 }

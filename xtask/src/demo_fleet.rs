@@ -2,7 +2,7 @@
 //! that is cut off.
 
 use anyhow::Result;
-use backlot_dev_cluster::process::passed_through;
+use backlot_dev_cluster::process::run_attached;
 use backlot_dev_cluster::{Options, cut, down, up};
 use backlot_e2e::database::Database;
 use backlot_e2e::fleet::{HUB, PATCHED, Site};
@@ -199,10 +199,10 @@ fn patch(hub: &Site, profiles: &[Profile]) -> Result<()> {
 
 fn show(hub: &Site, arguments: &str) -> Result<()> {
     println!("\n$ kubectl backlot {arguments}");
-    passed_through(&mut hub.command_line(arguments)?)
+    run_attached(&mut hub.command_line(arguments)?)
 }
 
 fn show_all(hub: &Site, kind: &str) -> Result<()> {
     println!("\n$ kubectl get {kind} -A");
-    passed_through(&mut hub.kubectl(HUB).command(&["get", kind, "-A"]))
+    run_attached(&mut hub.kubectl(HUB).command(&["get", kind, "-A"]))
 }

@@ -3,7 +3,7 @@
 use std::fs;
 
 use anyhow::{Result, ensure};
-use backlot_dev_cluster::process::passed_through;
+use backlot_dev_cluster::process::run_attached;
 use backlot_dev_cluster::{Layout, Options, cache, down, up};
 use backlot_e2e::cluster::{CLUSTER, TYPES, XTASK};
 use backlot_e2e::profile::{Profile, checkout};
@@ -151,5 +151,5 @@ fn test(arguments: &Arguments, cluster: &Layout) -> Result<()> {
         cargo.envs(cluster.environment());
         cargo.env("BACKLOT_KUBECONFIG", cluster.kubeconfig());
     }
-    passed_through(&mut cargo)
+    run_attached(&mut cargo)
 }

@@ -5,7 +5,7 @@ use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
 use backlot_dev_cluster::packages::from_conda_forge;
-use backlot_dev_cluster::process::{find, passed_through};
+use backlot_dev_cluster::process::{find, run_attached};
 use backlot_e2e::profile::checkout;
 use backlot_e2e::workstation::COSIGN_VERSION;
 use clap::Args;
@@ -54,12 +54,12 @@ pub fn run(arguments: &Arguments) -> Result<()> {
     };
     if published.exists() {
         for reference in fs::read_to_string(published)?.lines() {
-            passed_through(cosign("sign").arg(reference))?;
+            run_attached(cosign("sign").arg(reference))?;
         }
     }
     if checksums.exists() {
         let bundle = checksums.with_extension("sigstore.json");
-        passed_through(
+        run_attached(
             cosign("sign-blob")
                 .arg("--bundle")
                 .arg(bundle)

@@ -2,7 +2,7 @@
 //!
 //! Logic depends on reasons and on structured status, never on the text of a message.
 
-use backlot_standard::link::Flow;
+use backlot_standard::link::ReplicationState;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use serde::Serialize;
 use strum::{Display, EnumMessage, EnumString, IntoStaticStr, VariantArray};
@@ -583,14 +583,14 @@ impl PartialEq<Reason> for String {
     }
 }
 
-impl From<Flow> for Reason {
-    fn from(flow: Flow) -> Self {
+impl From<ReplicationState> for Reason {
+    fn from(flow: ReplicationState) -> Self {
         match flow {
-            Flow::Connecting => Self::Connecting,
-            Flow::CatchingUp => Self::CatchingUp,
-            Flow::Replicating => Self::Replicating,
-            Flow::Stalled => Self::Stalled,
-            Flow::Diverged => Self::Diverged,
+            ReplicationState::Connecting => Self::Connecting,
+            ReplicationState::CatchingUp => Self::CatchingUp,
+            ReplicationState::Replicating => Self::Replicating,
+            ReplicationState::Stalled => Self::Stalled,
+            ReplicationState::Diverged => Self::Diverged,
         }
     }
 }

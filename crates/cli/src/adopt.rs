@@ -208,7 +208,7 @@ impl Adoption {
         let usable = images
             .iter()
             .filter(|it| engines.contains(&*it.spec.manifest.engine));
-        let image = usable.max_by_key(|it| class::is_kept(it, &escrow.image));
+        let image = usable.max_by_key(|it| class::is_record_of(it, &escrow.image));
         let image = &image
             .context("no image of this engine is installed. Create its DatabaseClass first")?
             .spec;

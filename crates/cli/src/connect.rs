@@ -56,7 +56,9 @@ pub async fn connect(
     let images = Api::<DatabaseImage>::all(client.clone())
         .list(&ListParams::default())
         .await?;
-    let image = images.iter().find(|image| class::is_kept(image, pinned));
+    let image = images
+        .iter()
+        .find(|image| class::is_record_of(image, pinned));
     let image = &image
         .context("the Database's image is still being inspected. Try again shortly")?
         .spec;
@@ -114,7 +116,7 @@ pub async fn wait_until_running(api: &Api<Pod>, name: &str) -> Result<()> {
         {
             return Ok(());
         }
-        trouble = pods::trouble(&pod);
+        trouble = pods::startup_problem(&pod);
         tokio::time::sleep(POLL_INTERVAL).await;
     }
     bail!(

@@ -1,7 +1,7 @@
 //! The `logs`, `events` and `top` commands, which cover all members of a Database.
 
 use anyhow::{Result, ensure};
-use backlot_core::model::quantity::about;
+use backlot_core::model::quantity::format_approximate;
 use backlot_preview::Inspections;
 use clap::Args;
 use k8s_openapi::api::core::v1::{Event, Pod};
@@ -159,13 +159,18 @@ fn usage(members: &Inspections) -> String {
         let volume = percent.map(|percent| {
             format!(
                 "{} of {} ({percent} %)",
-                about(it.used_bytes),
-                about(it.volume_bytes)
+                format_approximate(it.used_bytes),
+                format_approximate(it.volume_bytes)
             )
         });
         let cpu = it.cpu_millis.map(|millis| format!("{millis}m"));
-        [Some(name.clone()), cpu, it.memory_bytes.map(about), volume]
-            .map(|cell| cell.unwrap_or("-".to_owned()))
+        [
+            Some(name.clone()),
+            cpu,
+            it.memory_bytes.map(format_approximate),
+            volume,
+        ]
+        .map(|cell| cell.unwrap_or("-".to_owned()))
     });
     table(["MEMBER", "CPU", "MEMORY", "VOLUMES"], rows)
 }

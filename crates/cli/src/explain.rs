@@ -4,7 +4,7 @@ use anyhow::{Context as _, Result, ensure};
 use backlot_api::{DatabaseClass, DatabaseImage, Shared};
 use backlot_core::class::image_name_of;
 use backlot_core::lifecycle::preview::point_of_no_return;
-use backlot_core::model::quantity::show_bytes;
+use backlot_core::model::quantity::format_bytes;
 use backlot_standard::config::{Setting, SettingType};
 use backlot_standard::manifest::Manifest;
 use clap::Args;
@@ -177,7 +177,7 @@ fn text<'a>(settings: impl Iterator<Item = (&'a String, &'a Setting)>) -> String
 
 fn range(setting: &Setting) -> String {
     let show = |limit: f64| match (setting.kind, limit.to_string()) {
-        (SettingType::Bytes, text) => text.parse().map_or(text, show_bytes),
+        (SettingType::Bytes, text) => text.parse().map_or(text, format_bytes),
         (SettingType::Duration, text) => text + "ms",
         (_, text) => text,
     };

@@ -4,7 +4,7 @@ use anyhow::{Result, bail, ensure};
 use backlot_api::DatabaseRollout;
 use backlot_api::fleet::{FleetDatabase, FleetSite, FleetUsage};
 use backlot_core::fleet::query::{Filter, Version};
-use backlot_core::fleet::rollout::{Order, is_over};
+use backlot_core::fleet::rollout::{RolloutCommand, is_finished};
 use backlot_core::fleet::{columns, usage};
 use clap::{Args, Subcommand};
 use http::StatusCode;
@@ -266,18 +266,18 @@ async fn rollout(
     let order = match verb {
         None => return output.print(&rollout, |_| text(&rollout)),
         Some(Verb::Wait) => return wait(api, name).await,
-        Some(Verb::Pause) => Order::Pause,
-        Some(Verb::Resume) => Order::Resume,
-        Some(Verb::Promote) => Order::Promote,
-        Some(Verb::Retry) => Order::Retry,
-        Some(Verb::Rollback) => Order::Rollback,
-        Some(Verb::Skip { place }) => Order::Skip { place },
+        Some(Verb::Pause) => RolloutCommand::Pause,
+        Some(Verb::Resume) => RolloutCommand::Resume,
+        Some(Verb::Promote) => RolloutCommand::Promote,
+        Some(Verb::Retry) => RolloutCommand::Retry,
+        Some(Verb::Rollback) => RolloutCommand::Rollback,
+        Some(Verb::Skip { place }) => RolloutCommand::Skip { place },
     };
     ensure!(
-        order == Order::Rollback || !is_over(&rollout),
+        order == RolloutCommand::Rollback || !is_finished(&rollout),
         "{name} is complete; create another DatabaseRollout"
     );
-    if let Some(why) = order.objection(&rollout) {
+    if let Some(why) = order.validation_error(&rollout) {
         bail!(why);
     }
     api.patch(
@@ -319,7 +319,7 @@ async fn wait(api: &Api<DatabaseRollout>, name: &str) -> Result<()> {
             .conditions
             .iter()
             .any(|it| it.observed_generation == rollout.metadata.generation);
-        if is_observed || is_over(&rollout) {
+        if is_observed || is_finished(&rollout) {
             ensure!(!status.is("Halted"), status.summary);
             progress.print(format!("{} {}", status.progress, status.summary));
             if status.is("Complete") {

@@ -2,7 +2,7 @@
 
 use anyhow::{Context as _, Result, bail, ensure};
 use backlot_api::Reason;
-use backlot_api::link::{DataLossConfirmation, DatabaseLink, DatabaseLinkStatus, Family, Side};
+use backlot_api::link::{DataLossConfirmation, DatabaseLink, DatabaseLinkStatus, Side, Topology};
 use clap::Subcommand;
 use kube::api::{Patch, PatchParams};
 use kube::{Api, ResourceExt as _};
@@ -108,7 +108,7 @@ pub async fn run(
 fn spec_patch(link: &DatabaseLink, status: &DatabaseLinkStatus, verb: &Verb) -> Result<Value> {
     let topology = link.spec.topology;
     ensure!(
-        topology == Family::Mirror,
+        topology == Topology::Mirror,
         "both Databases of a {topology:?} link accept writes. If a Stretch has lost its source, delete the LocalDatabaseLink of the target and confirm the promotion"
     );
     let (token, spec) = match verb {
@@ -150,9 +150,9 @@ fn text(link: &DatabaseLink, status: &DatabaseLinkStatus) -> String {
         .condition("SplitBrainRisk")
         .filter(|it| it.status == "True");
     let (first, second) = match link.spec.topology {
-        Family::Mirror => ("Writer", "Mirror"),
-        Family::Stretch => ("Writer", "Stretch target"),
-        Family::Peer => ("Peer", "Peer"),
+        Topology::Mirror => ("Writer", "Mirror"),
+        Topology::Stretch => ("Writer", "Stretch target"),
+        Topology::Peer => ("Peer", "Peer"),
     };
     let rows = [
         Some((first, link.spec.at(writer).to_string())),
@@ -160,7 +160,7 @@ fn text(link: &DatabaseLink, status: &DatabaseLinkStatus) -> String {
         Some(("Status", status.summary.clone())),
         risk.map(|it| ("Warning", it.message.clone())),
         Some(("Lag", status.lag.clone().unwrap_or_default().to_string())),
-        (link.spec.topology == Family::Mirror)
+        (link.spec.topology == Topology::Mirror)
             .then(|| ("Confirmation token", status.confirmation_token.clone())),
     ];
     table(

@@ -7,7 +7,7 @@ use backlot_api::Reason;
 use backlot_api::database::DatabaseStatus;
 use backlot_api::reason::has_reason;
 use backlot_api::{Database, DatabaseOperation, labels};
-use backlot_core::database::status::NEEDS_A_PERSON;
+use backlot_core::database::status::NEEDS_INTERVENTION;
 use backlot_core::lifecycle::stopping::is_stopped;
 use backlot_core::records::origin;
 use kube::api::{ListParams, Patch, PatchParams};
@@ -129,7 +129,7 @@ pub async fn wait(client: Client, database_ref: DatabaseRef) -> Result<()> {
             progress.print(summary);
             ensure!(stopped || !is_plan_blocked(&database, status), PlanBlocked);
             let obstacle = find(&status.conditions, "Degraded")
-                .filter(|it| it.status == "True" && has_reason(it, &NEEDS_A_PERSON));
+                .filter(|it| it.status == "True" && has_reason(it, &NEEDS_INTERVENTION));
             blocked_polls = if obstacle.is_some() {
                 blocked_polls + 1
             } else {
@@ -174,8 +174,9 @@ fn is_done(database: &Database) -> Result<bool> {
     let status = database.status.clone().unwrap_or_default();
     let summary = status.summary.unwrap_or_default();
     ensure!(!status.spec_refused, SpecRefused(summary));
-    if origin::told(database).is_some_and(|it| it.status != "True") {
-        let damaged = origin::told(database).filter(|it| it.reason == Reason::VerificationFailed);
+    if origin::restored_condition(database).is_some_and(|it| it.status != "True") {
+        let damaged = origin::restored_condition(database)
+            .filter(|it| it.reason == Reason::VerificationFailed);
         return damaged.map_or(Ok(false), |it| {
             Err(anyhow!(
                 "the restored data failed verification: {}",

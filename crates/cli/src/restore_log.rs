@@ -8,7 +8,7 @@ use anyhow::{Context as _, Result, bail};
 use backlot_api::BackupStore;
 use backlot_api::backup_store::{PASSWORD, StoreLocation, password_of};
 use backlot_mover::store::{Store, credential};
-use backlot_mover::{Site, search, sentence};
+use backlot_mover::{Site, format_error, search};
 use clap::Args;
 
 /// Exit code for errors. Engines treat lower codes as the end of the log, and would open with
@@ -42,7 +42,7 @@ pub fn run(arguments: &Arguments) -> ExitCode {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
         Err(error) => {
-            eprintln!("error: {}", sentence(&error));
+            eprintln!("error: {}", format_error(&error));
             ExitCode::from(ABORT_RECOVERY)
         }
     }

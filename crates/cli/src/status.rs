@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use anyhow::Result;
 use backlot_api::database::{GroupStatus, MemberRecord};
 use backlot_api::{Database, DatabaseOperation};
-use backlot_core::model::quantity::show_bytes;
+use backlot_core::model::quantity::format_bytes;
 use backlot_preview::Inspections;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
@@ -227,7 +227,7 @@ fn row(
             .and_then(|leader| replication_lag(&overview.members, name, leader))
             .map(|it| it.to_string()),
         revision.map(|it| it.version.clone()),
-        revision.map(|it| show_bytes(it.memory_bytes)),
+        revision.map(|it| format_bytes(it.memory_bytes)),
         revision
             .filter(|it| it.cpu_millis > 0)
             .map(|it| format!("{}m", it.cpu_millis)),

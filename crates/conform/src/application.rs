@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use backlot_standard::refusal::Refusal;
-use backlot_standard::tls::AUTHORITIES;
+use backlot_standard::tls::CA_BUNDLE;
 use k8s_openapi::api::core::v1::{Pod, Secret};
 use serde_json::Value;
 
@@ -140,7 +140,7 @@ impl Kit {
         limit: Duration,
     ) -> Result<String> {
         let client = Client {
-            ca: self.binding()?.remove(AUTHORITIES),
+            ca: self.binding()?.remove(CA_BUNDLE),
             user: None,
             password: password.to_owned(),
         };

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use backlot_standard::link::Family;
+use backlot_standard::link::Topology;
 use backlot_standard::manifest::Manifest;
 use backlot_standard::verb::Verb;
 
@@ -21,7 +21,7 @@ pub struct Claims {
 
 impl Claims {
     /// Returns the link topology that the image supports, if any.
-    pub fn topology(&self) -> Option<Family> {
+    pub fn topology(&self) -> Option<Topology> {
         Some(self.manifest.link()?.0)
     }
 

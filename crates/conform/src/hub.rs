@@ -96,7 +96,7 @@ fn reconcile(server: &ApiServer) -> Result<()> {
     });
     let now = Timestamp::from_second(Timestamp::now().as_second())?;
     let next = step(&link, &local_links, now);
-    if next.is_over {
+    if next.is_finished {
         server.edit("", LINK, |it: &mut DatabaseLink| {
             it.finalizers_mut().clear();
         })?;
@@ -104,7 +104,7 @@ fn reconcile(server: &ApiServer) -> Result<()> {
         link.status = Some(next.status);
         server.edit_status("", LINK, |it| *it = link)?;
     }
-    for local_link in next.halves {
+    for local_link in next.local_links {
         if local_link.resource_version().is_some() {
             server.edit(NAMESPACE, &local_link.name_any(), |it| *it = local_link)?;
         } else {

@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, anyhow, ensure};
 use backlot_api::labels::UNLINK;
 use backlot_api::link::{
-    DataLossConfirmation, DatabaseLink, DatabaseLinkSpec, DatabaseLinkStatus, Family, LinkGrant,
-    LinkRole, LocalDatabaseLink, LocalDatabaseLinkStatus, Side,
+    DataLossConfirmation, DatabaseLink, DatabaseLinkSpec, DatabaseLinkStatus, LinkGrant, LinkRole,
+    LocalDatabaseLink, LocalDatabaseLinkStatus, Side, Topology,
 };
 use backlot_standard::refusal::{Refusal, reports_missing_records};
 use backlot_standard::verb::Verb;
@@ -100,7 +100,7 @@ impl Pair {
     }
 
     /// Whether the link has the given topology.
-    pub fn is_of(&self, topology: Family) -> bool {
+    pub fn is_of(&self, topology: Topology) -> bool {
         self.writer.claims.topology() == Some(topology)
     }
 
@@ -117,7 +117,7 @@ impl Pair {
             self.wait_healthy()?;
             self.writer.write(100)?;
             // On a peer, create the structure that replicated records are written to.
-            if self.is_of(Family::Peer) {
+            if self.is_of(Topology::Peer) {
                 self.mirror.write(1)?;
             }
         }
@@ -237,7 +237,7 @@ impl Pair {
         let hosts = self.mirror.hosts(&self.mirror.bound_members());
         let mut errors = vec![];
         let mut passwords = BTreeSet::from([self.mirror.password()?]);
-        if self.is_of(Family::Mirror) {
+        if self.is_of(Topology::Mirror) {
             passwords.insert(self.writer.password()?);
         }
         for password in passwords {

@@ -415,7 +415,7 @@ fn check_verb_results(kit: &Kit, level: u8) -> Result<()> {
 /// Removes the Databases, so that the next check begins with new ones.
 fn clear(kit: &Kit) {
     kit.release();
-    kit.world.cluster().trouble.scheduling = false;
+    kit.world.cluster().faults.scheduling = false;
     drop(pair::clear(kit));
 }
 

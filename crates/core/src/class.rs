@@ -10,7 +10,7 @@ use backlot_api::database_class::{
 };
 use backlot_api::{Database, DatabaseClass, DatabaseImage, DatabaseImageSpec, labels};
 use backlot_standard::changes::{PointOfNoReturn, Resource};
-use backlot_standard::link::Family;
+use backlot_standard::link::Topology;
 use backlot_standard::manifest::{Elections, Manifest};
 use backlot_standard::verb::Verb;
 use jiff::Timestamp;
@@ -22,7 +22,7 @@ use serde_json::Value;
 use crate::model::conditions::{self, Conditions as _};
 use crate::model::reason::counted;
 use crate::model::snapshot::{ImageFacts, UsableImage, annotation};
-use crate::records::bootstrap_record::FoundingRecord;
+use crate::records::bootstrap_record::BootstrapRecord;
 
 /// Whether an earlier operator refused the image for a standard version that this one supports.
 pub fn needs_reinspection(version: &InspectedVersion) -> bool {
@@ -52,7 +52,7 @@ pub fn to_inspect(class: &DatabaseClass) -> Vec<ClassVersion> {
 
 /// Evaluates the manifest and verbs that an image reported. Returns the version's status entry and,
 /// if the image is usable, the DatabaseImage to store.
-pub fn judge(
+pub fn evaluate_inspection(
     class: &DatabaseClass,
     version: &ClassVersion,
     pinned_image: String,
@@ -151,7 +151,7 @@ fn first_problem(manifest: &Manifest, verbs: &[String]) -> Option<String> {
     let mut ranges = manifest.upgrade.ranges.iter();
     let has_step = ranges.any(|it| it.point_of_no_return == PointOfNoReturn::UpgradeStep);
     let topology = manifest.link().map(|it| it.0);
-    let mirrors = topology == Some(Family::Mirror);
+    let mirrors = topology == Some(Topology::Mirror);
     let declared = [
         (Verb::UpgradeStep, has_step),
         (Verb::Maintain, !manifest.maintenance.is_empty()),
@@ -166,7 +166,10 @@ fn first_problem(manifest: &Manifest, verbs: &[String]) -> Option<String> {
         ),
         (Verb::Object, !manifest.objects.is_empty()),
         (Verb::LinkApply, topology.is_some()),
-        (Verb::LinkSeed, mirrors || topology == Some(Family::Stretch)),
+        (
+            Verb::LinkSeed,
+            mirrors || topology == Some(Topology::Stretch),
+        ),
         (Verb::LinkStatus, topology.is_some()),
         (
             Verb::LinkFollow,
@@ -203,7 +206,7 @@ fn first_problem(manifest: &Manifest, verbs: &[String]) -> Option<String> {
 /// pinned reference.
 pub fn image_of<I: Deref<Target = DatabaseImage>>(
     database: &Database,
-    recorded: &Recorded,
+    recorded: &RecordedImages,
     class: Option<&DatabaseClass>,
     find: impl Fn(&str) -> Option<I>,
 ) -> ImageFacts {
@@ -271,7 +274,7 @@ pub fn image_of<I: Deref<Target = DatabaseImage>>(
 /// Returns the result of [`image_of`], and the desired and recorded images by pinned reference.
 pub fn images_of<I: Deref<Target = DatabaseImage>>(
     database: &Database,
-    recorded: &Recorded,
+    recorded: &RecordedImages,
     class: Option<&DatabaseClass>,
     find: impl Fn(&str) -> Option<I>,
 ) -> (ImageFacts, BTreeMap<String, UsableImage>) {
@@ -292,20 +295,20 @@ pub fn images_of<I: Deref<Target = DatabaseImage>>(
 /// The images of a Database's members, as recorded in its status and, in case the status is lost,
 /// on the cluster Secret.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Recorded {
+pub struct RecordedImages {
     /// Pinned references of the current and desired images of the members.
     pub images: BTreeSet<String>,
     /// The selected version of the class.
     pub class_version: Option<String>,
 }
 
-impl Recorded {
+impl RecordedImages {
     /// Reads the recorded images from a Database's status and its cluster Secret.
     pub fn of(database: &Database, secret: Option<&Secret>) -> Self {
         let status = database.status.as_ref();
         let bootstrap = secret
             .and_then(|secret| annotation(secret, labels::BOOTSTRAPPED))
-            .and_then(|text| serde_json::from_str::<FoundingRecord>(text).ok())
+            .and_then(|text| serde_json::from_str::<BootstrapRecord>(text).ok())
             .unwrap_or_default();
         let groups = status.into_iter().flat_map(|status| &status.groups);
         let bootstrap_revisions = bootstrap.groups.iter().flat_map(|group| &group.revisions);
@@ -324,7 +327,7 @@ impl Recorded {
 
 /// Whether a DatabaseImage describes the image `pinned` and has the name that the operator derives
 /// from its spec.
-pub fn is_kept(stored: &DatabaseImage, pinned: &str) -> bool {
+pub fn is_record_of(stored: &DatabaseImage, pinned: &str) -> bool {
     let (image, manifest) = (&stored.spec.image, &stored.spec.manifest);
     is_same_image(image, pinned)
         && stored.name_any() == image_name(&manifest.engine, &manifest.version, image)

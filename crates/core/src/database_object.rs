@@ -14,7 +14,7 @@ use backlot_api::database_object::{Applied, DatabaseObjectStatus};
 use backlot_api::{DatabaseObject, labels};
 use backlot_standard::config;
 use backlot_standard::manifest::Manifest;
-use backlot_standard::objects::{ObjectAct, ObjectOutput};
+use backlot_standard::objects::{ObjectAction, ObjectOutput};
 use backlot_standard::request::CallReason;
 use backlot_standard::verb::Verb;
 use jiff::Timestamp;
@@ -26,7 +26,7 @@ use crate::model::reason::{Refusal, ready, refuse};
 use crate::model::snapshot::Snapshot;
 use crate::operation::Request;
 use crate::planning::cluster;
-use crate::planning::desired::Wanted;
+use crate::planning::desired::Desired;
 use crate::records::origin;
 
 /// The inputs for reconciling one DatabaseObject.
@@ -39,7 +39,7 @@ pub struct Facts<'a> {
     /// The observed state of the referenced Database, if it exists.
     pub snapshot: Option<&'a Snapshot>,
     /// The desired state of that Database, if known.
-    pub wanted: Option<&'a Wanted>,
+    pub desired: Option<&'a Desired>,
     /// All DatabaseObjects in the namespace.
     pub others: &'a [&'a DatabaseObject],
 }
@@ -50,18 +50,18 @@ pub enum Step {
     /// Replace the finalizers.
     Finalize(Vec<String>),
     /// Write the status.
-    Tell(DatabaseObjectStatus),
+    UpdateStatus(DatabaseObjectStatus),
     /// Call a member, and pass the response to [`Facts::handle_response`].
-    Ask(Question),
+    Call(ObjectCall),
     /// The resource is being deleted and needs no cleanup.
     Nothing,
 }
 
 /// A call of the `object` verb.
 #[derive(Debug)]
-pub struct Question {
+pub struct ObjectCall {
     /// The action that the verb performs.
-    pub act: ObjectAct,
+    pub action: ObjectAction,
     /// The request to send.
     pub request: Request,
     values: BTreeMap<String, String>,
@@ -86,20 +86,24 @@ impl Facts<'_> {
             return Step::Nothing;
         }
         match self.question() {
-            Ok(question) => Step::Ask(question),
+            Ok(question) => Step::Call(question),
             Err(why) => self.update_status(None, Err(why)),
         }
     }
 
     /// Decides the next action from a member's response.
-    pub fn answered(&self, question: &Question, answer: Result<Option<Value>, String>) -> Step {
+    pub fn handle_response(
+        &self,
+        question: &ObjectCall,
+        answer: Result<Option<Value>, String>,
+    ) -> Step {
         let output = answer.and_then(|it| {
             serde_json::from_value(it.unwrap_or_default())
                 .map_err(|error| format!("cannot parse the output of the `object` verb: {error}"))
         });
         let output: ObjectOutput = match output {
             Ok(output) => output,
-            Err(why) if question.act == ObjectAct::Drop => {
+            Err(why) if question.action == ObjectAction::Drop => {
                 return self.update_status(None, Err(refuse(Reason::DropRefused, why)));
             }
             Err(why) => {
@@ -117,30 +121,30 @@ impl Facts<'_> {
                 ),
             )
         };
-        let (applied, outcome) = match (question.act, drift) {
-            (ObjectAct::Drop, _) if is_same => (
+        let (applied, outcome) = match (question.action, drift) {
+            (ObjectAction::Drop, _) if is_same => (
                 None,
                 Err(refuse(
                     Reason::DropRefused,
                     format!("{description} still exists"),
                 )),
             ),
-            (ObjectAct::Drop, _) => return self.finalize(false),
-            (ObjectAct::Apply, Some(why)) => (
+            (ObjectAction::Drop, _) => return self.finalize(false),
+            (ObjectAction::Apply, Some(why)) => (
                 None,
                 Err(refuse(
                     Reason::RejectedByEngine,
                     format!("{description} {why}"),
                 )),
             ),
-            (ObjectAct::Create, Some(why)) if !output.exists => (
+            (ObjectAction::Create, Some(why)) if !output.exists => (
                 None,
                 Err(refuse(
                     Reason::RejectedByEngine,
                     format!("{description} {why}"),
                 )),
             ),
-            (ObjectAct::Create | ObjectAct::Apply, why) => {
+            (ObjectAction::Create | ObjectAction::Apply, why) => {
                 let (cluster_uid, digest) = (question.cluster_uid.clone(), self.digest());
                 (
                     Some(Applied {
@@ -151,8 +155,8 @@ impl Facts<'_> {
                     why.map(drifted).map_or(Ok(()), Err),
                 )
             }
-            (ObjectAct::Read, None) if is_same => (None, Ok(())),
-            (ObjectAct::Read, why) => (
+            (ObjectAction::Read, None) if is_same => (None, Ok(())),
+            (ObjectAction::Read, why) => (
                 None,
                 Err(drifted(why.unwrap_or(
                     "was re-created outside of this resource".to_owned(),
@@ -203,7 +207,7 @@ impl Facts<'_> {
                 .all(|it| it.metadata.deletion_timestamp.is_some())
     }
 
-    fn question(&self) -> Result<Question, Refusal> {
+    fn question(&self) -> Result<ObjectCall, Refusal> {
         let (object, name) = (self.object, &self.object.spec.database_name);
         let snapshot = self.live_database().ok_or_else(|| {
             refuse(
@@ -213,19 +217,21 @@ impl Facts<'_> {
         })?;
         let pending = |why| refuse(Reason::ObjectPending, format!("Database {name} {why}"));
         let desired = self
-            .wanted
+            .desired
             .filter(|it| !origin::is_closed(&snapshot.database, &it.manifest));
         let desired = desired.ok_or_else(|| pending("is not accepting clients yet"))?;
         let values = || self.values(&desired.manifest);
         let (act, values) = match self.applied() {
-            _ if object.metadata.deletion_timestamp.is_some() => (ObjectAct::Drop, BTreeMap::new()),
+            _ if object.metadata.deletion_timestamp.is_some() => {
+                (ObjectAction::Drop, BTreeMap::new())
+            }
             // `Create` leaves an existing object unchanged. After a restore, for example, the
             // object may retain more data than the spec would.
-            None => (ObjectAct::Create, values()?),
-            Some(applied) if applied.digest == self.digest() => (ObjectAct::Read, values()?),
-            Some(_) => (ObjectAct::Apply, values()?),
+            None => (ObjectAction::Create, values()?),
+            Some(applied) if applied.digest == self.digest() => (ObjectAction::Read, values()?),
+            Some(_) => (ObjectAction::Apply, values()?),
         };
-        if snapshot.database.spec.paused && act != ObjectAct::Read {
+        if snapshot.database.spec.paused && act != ObjectAction::Read {
             return Err(pending("is paused"));
         }
         let config: Vec<_> = values
@@ -253,8 +259,8 @@ impl Facts<'_> {
                 .map(|(key, value)| (key.to_owned(), value))
                 .collect::<Map<_, _>>(),
         };
-        Ok(Question {
-            act,
+        Ok(ObjectCall {
+            action: act,
             request,
             values,
             cluster_uid: desired.cluster_uid.clone(),
@@ -327,7 +333,7 @@ impl Facts<'_> {
             self.object.status.clone().unwrap_or_default(),
             self.object.metadata.generation,
         );
-        Step::Tell(DatabaseObjectStatus {
+        Step::UpdateStatus(DatabaseObjectStatus {
             observed_generation: generation,
             conditions: ready(outcome, &before.conditions, generation, self.now),
             applied: applied.or(before.applied),
@@ -336,7 +342,7 @@ impl Facts<'_> {
 }
 
 /// Returns a ready member that accepts writes.
-fn writer(snapshot: &Snapshot, desired: &Wanted) -> Option<String> {
+fn writer(snapshot: &Snapshot, desired: &Desired) -> Option<String> {
     let groups = snapshot.database.status.iter().flat_map(|it| &it.groups);
     let bound =
         groups.filter(|it| it.bootstrapped && it.component == desired.manifest.bound_component());

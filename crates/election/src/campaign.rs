@@ -26,7 +26,7 @@ impl Participant {
             self.become_candidate(known + 1, Claim::LeaseOver, now, out);
             self.tally_votes(now, out);
         } else if now >= self.campaign_at {
-            self.campaign_at = now + register.patience() / 5;
+            self.campaign_at = now + register.candidate_timeout() / 5;
             for voter in register.voters.iter().filter(|voter| *voter != self.id) {
                 let version = register.version();
                 out.send(voter, Message::PreVote { version });
@@ -142,6 +142,6 @@ impl Participant {
             out.send(voter, Message::Resign { epoch, successor });
         }
         self.step_down(now);
-        self.campaign_after(self.register().map_or(0, Register::patience), now);
+        self.campaign_after(self.register().map_or(0, Register::candidate_timeout), now);
     }
 }

@@ -109,7 +109,7 @@ impl Participant {
 
     /// Returns the durability that is guaranteed for all past and future committed writes, or
     /// `None` unless this member is a leader that a quorum has accepted.
-    pub fn promises(&self) -> Option<Durability> {
+    pub fn guaranteed_durability(&self) -> Option<Durability> {
         let (leadership, register) = self.leadership()?;
         let committed = leadership.committed.as_ref()?.durability;
         Some(if committed == register.durability {
@@ -319,7 +319,8 @@ impl Participant {
         };
         let received = successor.is_none_or(|to| self.has_sent_all(to));
         // A quorum has every committed write, and the election finds the most up-to-date member.
-        let can_skip_wait = !self.engine.running && self.promises() == Some(Durability::Quorum);
+        let can_skip_wait =
+            !self.engine.running && self.guaranteed_durability() == Some(Durability::Quorum);
         self.is_fenced() && (received || can_skip_wait || now >= until)
     }
 
@@ -345,7 +346,7 @@ impl Participant {
         // Do not nominate a lagging successor while this member can still report its own position.
         let may_succeed = |to: &MemberId| !self.engine.running || self.has_sent_all(*to);
         let successor = successor.filter(may_succeed);
-        let (epoch, timeout) = (register.epoch, register.patience());
+        let (epoch, timeout) = (register.epoch, register.candidate_timeout());
         for voter in register.voters.iter().filter(|voter| *voter != self.id) {
             out.send(voter, Message::Resign { epoch, successor });
         }

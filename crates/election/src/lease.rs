@@ -39,7 +39,7 @@ impl Participant {
                 out.send(voter, Message::ExtendLease { term, sent: now });
             }
         } else {
-            self.postpone_election(Register::patience, now);
+            self.postpone_election(Register::candidate_timeout, now);
             let vote = self.stored.promised;
             if let Some(register) = self.register().filter(|_| vote != durable.promised) {
                 for voter in register.voters.iter().filter(|voter| *voter != id) {
@@ -86,12 +86,12 @@ impl Participant {
         let promised = self.stored.promised.epoch;
         match self.role {
             Role::Candidate(_) if epoch == promised => {
-                self.postpone_election(Register::patience, now);
+                self.postpone_election(Register::candidate_timeout, now);
             }
             Role::Follower | Role::PreCandidate(_) if epoch >= promised => {
                 self.role = Role::Follower;
                 let planned = self.campaign_at;
-                self.campaign_after(self.register().map_or(0, Register::patience), now);
+                self.campaign_after(self.register().map_or(0, Register::candidate_timeout), now);
                 self.campaign_at = self.campaign_at.max(planned);
             }
             Role::Follower | Role::PreCandidate(_) | Role::Candidate(_) | Role::Leader(_) => {}

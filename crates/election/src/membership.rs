@@ -164,7 +164,7 @@ mod tests {
     /// Returns a follower in a leaderless group of five, after a request to recover with
     /// `ordinals`.
     fn survivor(ordinals: &[u16], now: Millis) -> Participant {
-        let mut stored = Stored::founder(id(0), Durability::Quorum, 1500);
+        let mut stored = Stored::bootstrap(id(0), Durability::Quorum, 1500);
         let register = stored.register.as_mut().unwrap();
         register.voters = (0..5).map(id).collect();
         let mut member = Participant::start(id(1), stored, 0);

@@ -40,7 +40,7 @@ pub struct Promised {
 
 impl Stored {
     /// Returns the state of the bootstrap member, which is the sole voter of a new group.
-    pub fn founder(member: MemberId, durability: Durability, lease: Millis) -> Self {
+    pub fn bootstrap(member: MemberId, durability: Durability, lease: Millis) -> Self {
         Self::sole_voter(1, member, durability, lease)
     }
 
@@ -50,7 +50,12 @@ impl Stored {
     /// The group must not be accepting writes, because the other members may keep their leader
     /// until they learn of the new history.
     #[must_use]
-    pub fn refounded(&self, member: MemberId, durability: Durability, lease: Millis) -> Self {
+    pub fn with_new_history(
+        &self,
+        member: MemberId,
+        durability: Durability,
+        lease: Millis,
+    ) -> Self {
         // Skip past any elections that this member has missed.
         Self::sole_voter(
             self.promised.epoch + RECOVERY_GAP,

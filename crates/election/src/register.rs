@@ -120,7 +120,7 @@ impl Register {
     }
 
     /// Returns how long a candidate has to win before other members may start an election.
-    pub fn patience(&self) -> Millis {
+    pub fn candidate_timeout(&self) -> Millis {
         self.base_interval() / 3
     }
 

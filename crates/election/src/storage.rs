@@ -16,11 +16,11 @@ const HEADER: usize = CHECKSUM + 8 + 4;
 
 /// An error in encoding or decoding the election state.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Lost {
+pub enum StorageError {
     /// Neither slot is valid. The member has lost its promises, and must never vote again under
     /// this identity.
     #[error("both copies of the election state are damaged; this member needs a new identity")]
-    BothSlots,
+    Corrupted,
     /// The state exceeds the slot size. The limits on voters and terms prevent this.
     #[error("the election state has {0} bytes, which exceeds the slot size")]
     TooLarge(usize),
@@ -31,11 +31,11 @@ pub enum Lost {
 /// # Errors
 ///
 /// Fails if the state does not fit into [`SLOT`] bytes.
-pub fn encode(stored: &Stored, sequence: u64) -> Result<Vec<u8>, Lost> {
+pub fn encode(stored: &Stored, sequence: u64) -> Result<Vec<u8>, StorageError> {
     let payload = serde_json::to_vec(stored).unwrap_or_default();
     let length = u32::try_from(payload.len()).unwrap_or(u32::MAX);
     if payload.len() > SLOT - HEADER {
-        return Err(Lost::TooLarge(payload.len()));
+        return Err(StorageError::TooLarge(payload.len()));
     }
     let mut content = sequence.to_be_bytes().to_vec();
     content.extend(length.to_be_bytes());
@@ -51,11 +51,11 @@ pub fn encode(stored: &Stored, sequence: u64) -> Result<Vec<u8>, Lost> {
 /// # Errors
 ///
 /// Fails if both slots are truncated or corrupted.
-pub fn decode(slots: [&[u8]; 2]) -> Result<(Stored, u64), Lost> {
+pub fn decode(slots: [&[u8]; 2]) -> Result<(Stored, u64), StorageError> {
     let valid = slots.into_iter().filter_map(decode_slot);
     valid
         .max_by_key(|(_, sequence)| *sequence)
-        .ok_or(Lost::BothSlots)
+        .ok_or(StorageError::Corrupted)
 }
 
 fn decode_slot(slot: &[u8]) -> Option<(Stored, u64)> {
@@ -84,7 +84,7 @@ mod tests {
             ordinal: 0,
             volume: 7,
         };
-        let mut stored = Stored::founder(member, Durability::Quorum, 1500);
+        let mut stored = Stored::bootstrap(member, Durability::Quorum, 1500);
         stored.promised = Promised {
             epoch,
             to: Some(member),
@@ -111,13 +111,16 @@ mod tests {
             let mut bad = good.clone();
             bad[at] ^= 1_u8 << bit;
             prop_assert_eq!(decode([&bad, &good]), Ok((stored(2), 2)));
-            prop_assert_eq!(decode([&bad, &bad]), Err(Lost::BothSlots));
+            prop_assert_eq!(decode([&bad, &bad]), Err(StorageError::Corrupted));
         }
     }
 
     #[test]
     fn an_empty_file_is_rejected() {
-        assert_eq!(decode([&[], &[]]), Err(Lost::BothSlots));
-        assert_eq!(decode([&[0; SLOT], &[0; SLOT]]), Err(Lost::BothSlots));
+        assert_eq!(decode([&[], &[]]), Err(StorageError::Corrupted));
+        assert_eq!(
+            decode([&[0; SLOT], &[0; SLOT]]),
+            Err(StorageError::Corrupted)
+        );
     }
 }

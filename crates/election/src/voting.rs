@@ -88,7 +88,8 @@ impl Participant {
         self.stored.promised = Promised { epoch, to };
         out.store = true;
         // Disks may be slow, so each failed election gives the next candidate more time.
-        let timeout = self.register().map_or(0, Register::patience) << self.failed_votes.min(3);
+        let timeout =
+            self.register().map_or(0, Register::candidate_timeout) << self.failed_votes.min(3);
         self.failed_votes += 1;
         // A leader that renews its epoch relies on its existing lease, so do not shorten it.
         let granted = if self.lease.holder == to {
@@ -250,7 +251,7 @@ impl Participant {
             return;
         }
         self.lease.until = now;
-        let timeout = self.register().map_or(0, Register::patience);
+        let timeout = self.register().map_or(0, Register::candidate_timeout);
         match successor {
             Some(successor) if successor == self.id => {
                 self.become_candidate(epoch + 1, Claim::Succession { from, epoch }, now, out);

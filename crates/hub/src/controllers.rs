@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use backlot_core::health::{self, HealthRules, Source};
 use backlot_kubeio::cache::{self, Cache, Grouping, Rules};
-use backlot_kubeio::controller::{Controller, work};
+use backlot_kubeio::controller::{Controller, run_worker};
 use backlot_kubeio::events::Events;
-use backlot_kubeio::queue::{Queue, Rank};
+use backlot_kubeio::queue::{Priority, Queue};
 use backlot_kubeio::writes::{self, WriteOutcome};
 use kube::runtime::watcher::Config;
 use kube::{Api, Client, Resource};
@@ -31,20 +31,20 @@ where
         + 'static,
     C: Controller,
 {
-    let cache = Cache::new(Rules::whole(Grouping::Own));
-    let queue = Arc::new(Queue::new(|_| Rank::Urgent));
+    let cache = Cache::new(Rules::new(Grouping::Own));
+    let queue = Arc::new(Queue::new(|_| Priority::Urgent));
     let controller = Arc::new(controller(Arc::clone(&cache)));
     for _ in 0..workers {
         let (_, no_leader) = tokio::sync::watch::channel(None);
-        tokio::spawn(work(
+        tokio::spawn(run_worker(
             Arc::clone(&controller),
             Arc::clone(&queue),
             no_leader,
             |_| {},
         ));
     }
-    let on_change = move |key| queue.touch_paced(&key);
-    tokio::spawn(cache::keep(
+    let on_change = move |key| queue.enqueue_rate_limited(&key);
+    tokio::spawn(cache::run_watch(
         Api::all(client.clone()),
         String::new(),
         Config::default(),

@@ -1,7 +1,7 @@
 //! The error type for requests to the hub.
 
 use backlot_api::fleet::Address;
-use backlot_core::fleet::summary::line;
+use backlot_core::fleet::summary::sanitize_line;
 use backlot_kubeio::writes::WriteOutcome;
 use std::time::Duration;
 
@@ -33,7 +33,7 @@ impl Failure {
 
     /// Classifies this as the failure of a write to the object of this kind at `address`.
     pub fn write_outcome(&self, kind: &str, address: &Address) -> WriteOutcome {
-        let message = format!("{kind} {address}: {}", line(&self.message));
+        let message = format!("{kind} {address}: {}", sanitize_line(&self.message));
         WriteOutcome::of_response(self.code.as_u16(), message)
     }
 

@@ -85,7 +85,7 @@ impl Links {
         // Dry-run each creation, so that a rejection (such as a missing namespace) appears in the
         // link's status.
         for new in next
-            .halves
+            .local_links
             .clone()
             .iter()
             .filter(|it| it.resource_version().is_none())
@@ -97,16 +97,16 @@ impl Links {
                 next = step(&link, &local_links, view::now());
             }
         }
-        if next.is_over && link.metadata.deletion_timestamp.is_some() {
+        if next.is_finished && link.metadata.deletion_timestamp.is_some() {
             return self.set_finalizer(&link, false).await;
         }
         let decision = next.status.decision.clone();
         let mut decided = DatabaseLink::clone(&link);
         decided.status = Some(next.status);
         health::update(&mut decided, view::now());
-        if link.status != decided.status || !next.halves.is_empty() {
+        if link.status != decided.status || !next.local_links.is_empty() {
             let api = Api::all(self.hub.client.clone());
-            self.cache.advance(
+            self.cache.record_write(
                 &link,
                 api.replace_status(&key.name, &PostParams::default(), &decided)
                     .await?,
@@ -115,8 +115,13 @@ impl Links {
                 tracing::info!(link = key.name, ?decision, "recorded link decision");
             }
         }
-        let outcomes = join_all(next.halves.iter().map(|it| self.write(&link, it, false))).await;
-        for (local_link, outcome) in next.halves.iter().zip(outcomes) {
+        let outcomes = join_all(
+            next.local_links
+                .iter()
+                .map(|it| self.write(&link, it, false)),
+        )
+        .await;
+        for (local_link, outcome) in next.local_links.iter().zip(outcomes) {
             let Err(failure) = outcome else { continue };
             written.merge(
                 failure.write_outcome("LocalDatabaseLink", link.spec.at(local_link.spec.side)),
@@ -129,7 +134,7 @@ impl Links {
                 );
             }
         }
-        Ok(Some(next.pause))
+        Ok(Some(next.requeue_after))
     }
 
     fn local_link_api(&self, address: &Address) -> Result<Api<LocalDatabaseLink>, Failure> {

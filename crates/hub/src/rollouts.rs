@@ -74,7 +74,7 @@ impl Rollouts {
         key: &Key,
         written: &mut WriteOutcome,
     ) -> kube::Result<Option<Duration>> {
-        let Some(stored) = self.cache.get(key).filter(|it| !rollout::is_over(it)) else {
+        let Some(stored) = self.cache.get(key).filter(|it| !rollout::is_finished(it)) else {
             return Ok(None);
         };
         let Step { status, edits, .. } = decide(&self.hub, &stored).await;
@@ -89,7 +89,7 @@ impl Rollouts {
             decided.status = Some(status);
             health::update(&mut decided, crate::view::now());
             let api = Api::all(self.hub.client.clone());
-            self.cache.advance(
+            self.cache.record_write(
                 &stored,
                 api.replace_status(&key.name, &PostParams::default(), &decided)
                     .await?,
@@ -116,10 +116,10 @@ async fn decide(hub: &Hub, rollout: &DatabaseRollout) -> Step {
     let mut fleet = hub.view.fleet();
     loop {
         let step = rollout::step(rollout, &fleet);
-        if step.wanted_dry_runs.is_empty() || started.elapsed() > SITE_TIMEOUT {
+        if step.required_dry_runs.is_empty() || started.elapsed() > SITE_TIMEOUT {
             return step;
         }
-        let requests = stream::iter(step.wanted_dry_runs)
+        let requests = stream::iter(step.required_dry_runs)
             .map(|it| dry_run_with_timeout(hub, &rollout.spec, it));
         let results = requests
             .buffer_unordered(MAX_CONCURRENT_DRY_RUNS)
@@ -174,9 +174,9 @@ async fn dry_run(
     }
     let api = Api::<Database>::namespaced(client.clone(), &namespace);
     let current = api.get(&name).await?;
-    let before = Values::goal(spec, &target).current_in(&current);
-    rollout::keep_what_others_set(spec, &mut target, &before);
-    let values = Values::goal(spec, &target);
+    let before = Values::desired(spec, &target).current_in(&current);
+    rollout::preserve_external_changes(spec, &mut target, &before);
+    let values = Values::desired(spec, &target);
     let edited = api
         .patch(
             &name,

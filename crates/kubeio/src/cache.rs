@@ -66,41 +66,44 @@ pub enum Grouping {
 }
 
 /// Whether a deleted object may still be needed.
-pub type Remembers<K> = Box<dyn Fn(&K) -> bool + Send + Sync>;
+pub type RetainDeleted<K> = Box<dyn Fn(&K) -> bool + Send + Sync>;
 
 /// The cache configuration for one kind.
 pub struct Rules<K> {
     /// How objects are grouped.
     pub grouping: Grouping,
     /// Strips unused fields before an object is cached.
-    pub slim: fn(&mut K),
+    pub strip: fn(&mut K),
     /// Whether two versions of an object are equivalent. Such an update triggers no reconcile.
     pub is_same: fn(&K, &K) -> bool,
     /// Retains a deleted object while this predicate is true. It must exclude objects that any user
     /// can create, because nothing else limits the number of retained objects.
-    pub remembers: Option<Remembers<K>>,
+    pub retain_deleted: Option<RetainDeleted<K>>,
 }
 
 impl<K: Resource + Clone + PartialEq> Rules<K> {
     /// Returns rules that cache complete objects and report every change to a cached field.
-    pub fn whole(grouping: Grouping) -> Self {
+    pub fn new(grouping: Grouping) -> Self {
         Self {
             grouping,
-            slim: |_| {},
-            is_same: is_same_but_version,
-            remembers: None,
+            strip: |_| {},
+            is_same: is_equal_ignoring_version,
+            retain_deleted: None,
         }
     }
 
     /// Sets the function that strips unused fields.
     #[must_use]
-    pub fn slimmed(self, slim: fn(&mut K)) -> Self {
-        Self { slim, ..self }
+    pub fn with_strip(self, slim: fn(&mut K)) -> Self {
+        Self {
+            strip: slim,
+            ..self
+        }
     }
 }
 
 /// Whether two objects are equal except for their `resourceVersion`.
-pub fn is_same_but_version<K: Resource + Clone + PartialEq>(before: &K, after: &K) -> bool {
+pub fn is_equal_ignoring_version<K: Resource + Clone + PartialEq>(before: &K, after: &K) -> bool {
     let mut before = before.clone();
     let version = after.meta().resource_version.clone();
     before.meta_mut().resource_version = version;
@@ -151,11 +154,11 @@ pub struct Cache<K> {
 pub enum FirstList {
     /// The list has not completed yet.
     #[default]
-    Awaited,
+    Pending,
     /// The API server rejected the list. Deleting a namespace also removes permission to read it.
     Refused,
     /// The list is complete.
-    Arrived,
+    Complete,
 }
 
 struct State<K> {
@@ -191,7 +194,7 @@ impl<K: Resource + Clone> Cache<K> {
     fn mark_rejected(&self, scope: &str) {
         let mut state = self.state.write().unwrap_or_else(PoisonError::into_inner);
         let first_list = state.first_lists.entry(scope.to_owned()).or_default();
-        if *first_list == FirstList::Awaited {
+        if *first_list == FirstList::Pending {
             *first_list = FirstList::Refused;
         }
     }
@@ -219,7 +222,7 @@ impl<K: Resource + Clone> Cache<K> {
     }
 
     fn retain_deleted(&self, state: &mut State<K>, object: Arc<K>) {
-        if let Some(is_needed) = &self.rules.remembers {
+        if let Some(is_needed) = &self.rules.retain_deleted {
             state.deleted.insert(Key::of(&*object), object);
             state.deleted.retain(|_, object| is_needed(object));
         }
@@ -283,7 +286,7 @@ impl<K: Resource + Clone> Cache<K> {
     /// Strips unused fields. This must run first, because it may set the grouping label.
     fn strip(&self, mut object: K) -> Arc<K> {
         object.meta_mut().managed_fields = None;
-        (self.rules.slim)(&mut object);
+        (self.rules.strip)(&mut object);
         Arc::new(object)
     }
 
@@ -292,7 +295,7 @@ impl<K: Resource + Clone> Cache<K> {
     ///
     /// Does nothing unless the cache still holds `before`. No update is therefore missed, and a
     /// deleted object is not restored.
-    pub fn advance(&self, before: &K, after: K) {
+    pub fn record_write(&self, before: &K, after: K) {
         let after = self.strip(after);
         let Some(key) = self.group_of(&after) else {
             return;
@@ -321,7 +324,7 @@ impl<K: Resource + Clone> Cache<K> {
 
     /// Applies an event from the watch on `scope` (a namespace, or empty for all namespaces).
     /// Returns the keys of the groups that changed.
-    pub fn take(&self, scope: &str, event: Event<K>) -> Vec<Key> {
+    pub fn apply_event(&self, scope: &str, event: Event<K>) -> Vec<Key> {
         let mut guard = self.state.write().unwrap_or_else(PoisonError::into_inner);
         let state = &mut *guard;
         match event {
@@ -386,7 +389,7 @@ impl<K: Resource + Clone> Cache<K> {
                 removed.for_each(|object| self.retain_deleted(state, object));
                 state.groups.extend(listed);
                 let scope = scope.to_owned();
-                state.first_lists.insert(scope, FirstList::Arrived);
+                state.first_lists.insert(scope, FirstList::Complete);
                 changed
             }
         }
@@ -419,7 +422,7 @@ fn decode_event<K: Resource + Clone>(cache: &Cache<K>, event: Event<Item<K>>) ->
 
 /// Watches `api`, which covers `scope`, and keeps `cache` up to date. Calls `changed` for each
 /// group that changes. Never returns; errors are logged and retried.
-pub async fn keep<K>(
+pub async fn run_watch<K>(
     api: Api<Item<K>>,
     scope: String,
     config: watcher::Config,
@@ -432,7 +435,10 @@ pub async fn keep<K>(
     let mut stream = std::pin::pin!(watch(api, config).default_backoff());
     while let Some(event) = stream.next().await {
         match event.map(|event| decode_event(&cache, event)) {
-            Ok(Some(event)) => cache.take(&scope, event).into_iter().for_each(&changed),
+            Ok(Some(event)) => cache
+                .apply_event(&scope, event)
+                .into_iter()
+                .for_each(&changed),
             Ok(None) => {}
             Err(error) => {
                 let kind = std::any::type_name::<K>();

@@ -13,23 +13,23 @@ fn object(namespace: &str, name: &str, value: &str) -> ConfigMap {
 }
 
 fn list(cache: &Cache<ConfigMap>, scope: &str, objects: &[ConfigMap]) -> Vec<Key> {
-    cache.take(scope, Event::Init);
+    cache.apply_event(scope, Event::Init);
     for object in objects {
-        cache.take(scope, Event::InitApply(object.clone()));
+        cache.apply_event(scope, Event::InitApply(object.clone()));
     }
-    cache.take(scope, Event::InitDone)
+    cache.apply_event(scope, Event::InitDone)
 }
 
 #[test]
 fn a_new_list_of_one_namespace_leaves_the_others_alone() {
-    let cache = Cache::new(Rules::whole(Grouping::Own));
+    let cache = Cache::new(Rules::new(Grouping::Own));
     list(&cache, "a", &[object("a", "x", "1"), object("a", "y", "1")]);
-    assert_eq!(cache.first_list("b"), FirstList::Awaited);
+    assert_eq!(cache.first_list("b"), FirstList::Pending);
     cache.mark_rejected("b");
     assert_eq!(cache.first_list("b"), FirstList::Refused);
     list(&cache, "b", &[object("b", "x", "1")]);
     cache.mark_rejected("b");
-    assert_eq!(cache.first_list("b"), FirstList::Arrived);
+    assert_eq!(cache.first_list("b"), FirstList::Complete);
     list(&cache, "a", &[object("a", "y", "1")]);
     let names: Vec<_> = cache.keys().iter().map(ToString::to_string).collect();
     assert_eq!(names, ["a/y", "b/x"]);
@@ -37,7 +37,7 @@ fn a_new_list_of_one_namespace_leaves_the_others_alone() {
 
 #[test]
 fn a_relist_reports_only_changed_groups() {
-    let cache = Cache::new(Rules::whole(Grouping::Own));
+    let cache = Cache::new(Rules::new(Grouping::Own));
     let [x, y, z] = ["x", "y", "z"].map(|name| object("a", name, "1"));
     let names = |keys: Vec<Key>| keys.into_iter().map(|key| key.name).collect::<Vec<_>>();
     let first = list(&cache, "", &[x.clone(), y.clone(), z.clone()]);
@@ -59,12 +59,12 @@ fn an_undecodable_object_does_not_affect_others() {
         {"metadata": {"namespace": "a", "name": "better"}},
     ]);
     let objects: Vec<Item<ConfigMap>> = serde_json::from_value(objects).unwrap();
-    let cache = Cache::new(Rules::whole(Grouping::Own));
+    let cache = Cache::new(Rules::new(Grouping::Own));
     for event in iter::once(Event::Init)
         .chain(objects.into_iter().map(Event::InitApply))
         .chain([Event::InitDone])
     {
-        decode_event(&cache, event).map(|event| cache.take("", event));
+        decode_event(&cache, event).map(|event| cache.apply_event("", event));
     }
     let names = || cache.keys().into_iter().map(|key| key.name);
     assert_eq!(names().collect::<Vec<_>>(), ["better", "good"]);
@@ -74,10 +74,10 @@ fn an_undecodable_object_does_not_affect_others() {
         serde_json::from_value::<Item<ConfigMap>>(object).unwrap()
     };
     for event in [Event::Init, Event::InitApply(unreadable()), Event::InitDone] {
-        decode_event(&cache, event).map(|event| cache.take("", event));
+        decode_event(&cache, event).map(|event| cache.apply_event("", event));
     }
     assert_eq!(names().collect::<Vec<_>>(), ["good"]);
-    decode_event(&cache, Event::Delete(unreadable())).map(|event| cache.take("", event));
+    decode_event(&cache, Event::Delete(unreadable())).map(|event| cache.apply_event("", event));
     assert_eq!(names().count(), 0);
 }
 
@@ -88,13 +88,13 @@ fn deleted_objects_are_retained_while_needed() {
     let remembers =
         move |object: &ConfigMap| object.name_any() != "z" && flag.load(Ordering::Relaxed);
     let cache = Cache::new(Rules {
-        remembers: Some(Box::new(remembers)),
-        ..Rules::whole(Grouping::Own)
+        retain_deleted: Some(Box::new(remembers)),
+        ..Rules::new(Grouping::Own)
     });
     let [x, y, z] = ["x", "y", "z"].map(|name| object("a", name, "1"));
     list(&cache, "", &[x.clone(), y.clone(), z.clone()]);
     assert_eq!(cache.deleted(&Key::of(&x)), None);
-    cache.take("", Event::Delete(object("a", "x", "")));
+    cache.apply_event("", Event::Delete(object("a", "x", "")));
     // These were deleted while the watch was interrupted.
     list(&cache, "", &[]);
     let data = |object| cache.deleted(&Key::of(object)).map(|it| it.data.clone());
@@ -104,49 +104,54 @@ fn deleted_objects_are_retained_while_needed() {
     );
     assert_eq!(data(&z), None);
     is_needed.store(false, Ordering::Relaxed);
-    cache.take("", Event::Apply(z.clone()));
-    cache.take("", Event::Delete(z.clone()));
+    cache.apply_event("", Event::Apply(z.clone()));
+    cache.apply_event("", Event::Delete(z.clone()));
     assert_eq!([&x, &y].map(data), [None, None]);
 }
 
 #[test]
 fn a_write_response_suppresses_its_event_and_restores_no_stale_state() {
-    let cache = Cache::new(Rules::whole(Grouping::Own));
+    let cache = Cache::new(Rules::new(Grouping::Own));
     let [first, second, third] = ["1", "2", "3"].map(|version| {
         let mut object = object("a", "x", version);
         object.metadata.resource_version = Some(version.to_owned());
         object
     });
-    cache.take("", Event::Apply(first.clone()));
-    cache.advance(&first, second.clone());
-    assert_eq!(cache.take("", Event::Apply(second.clone())), vec![]);
-    cache.take("", Event::Apply(third.clone()));
-    cache.advance(&first, second.clone());
+    cache.apply_event("", Event::Apply(first.clone()));
+    cache.record_write(&first, second.clone());
+    assert_eq!(cache.apply_event("", Event::Apply(second.clone())), vec![]);
+    cache.apply_event("", Event::Apply(third.clone()));
+    cache.record_write(&first, second.clone());
     assert_eq!(cache.all(), vec![Arc::new(third.clone())], "stale write");
-    cache.take("", Event::Delete(third.clone()));
-    cache.advance(&third, second);
+    cache.apply_event("", Event::Delete(third.clone()));
+    cache.record_write(&third, second);
     assert_eq!(cache.all(), vec![], "a deleted object was restored");
 }
 
 #[test]
 fn an_irrelevant_change_is_cached_but_not_reported() {
-    let rules = Rules::whole(Grouping::Own).slimmed(|object: &mut ConfigMap| object.data = None);
+    let rules = Rules::new(Grouping::Own).with_strip(|object: &mut ConfigMap| object.data = None);
     let cache = Cache::new(rules);
-    assert_eq!(cache.take("", Event::Apply(object("a", "x", "1"))).len(), 1);
+    assert_eq!(
+        cache
+            .apply_event("", Event::Apply(object("a", "x", "1")))
+            .len(),
+        1
+    );
     let mut next = object("a", "x", "2");
     next.metadata.resource_version = Some("7".to_owned());
-    assert_eq!(cache.take("", Event::Apply(next.clone())), vec![]);
+    assert_eq!(cache.apply_event("", Event::Apply(next.clone())), vec![]);
     let kept = cache
         .get(&Key::of(&next))
         .and_then(|kept| kept.resource_version());
     assert_eq!(kept.as_deref(), Some("7"));
     next.immutable = Some(true);
-    assert_eq!(cache.take("", Event::Apply(next)).len(), 1);
+    assert_eq!(cache.apply_event("", Event::Apply(next)).len(), 1);
 }
 
 #[test]
 fn an_object_with_another_label_leaves_its_former_group() {
-    let cache = Cache::new(Rules::whole(Grouping::Label("of")));
+    let cache = Cache::new(Rules::new(Grouping::Label("of")));
     let labelled = |owner: Option<&str>| {
         let mut object = object("a", "x", "1");
         let labels = owner.map(|owner| [("of".to_owned(), owner.to_owned())].into());
@@ -154,7 +159,7 @@ fn an_object_with_another_label_leaves_its_former_group() {
         object
     };
     let take = |owner| {
-        let changed = cache.take("", Event::Apply(labelled(owner)));
+        let changed = cache.apply_event("", Event::Apply(labelled(owner)));
         let names: Vec<_> = changed.into_iter().map(|key| key.name).collect();
         names.join(" ")
     };
@@ -165,7 +170,7 @@ fn an_object_with_another_label_leaves_its_former_group() {
     // An object that loses its label stays in its group until it is deleted.
     assert_eq!(take(None), "second");
     assert_eq!(cache.all().len(), 1);
-    let changed = cache.take("", Event::Delete(labelled(None)));
+    let changed = cache.apply_event("", Event::Delete(labelled(None)));
     assert_eq!(changed.len(), 1);
     assert_eq!(cache.all().len(), 0);
 }
@@ -173,11 +178,11 @@ fn an_object_with_another_label_leaves_its_former_group() {
 #[test]
 fn a_label_set_while_stripping_applies_to_lists_and_watches() {
     let label = |it: &mut ConfigMap| drop(it.labels_mut().insert("of".into(), "group".into()));
-    let cache = Cache::new(Rules::whole(Grouping::Label("of")).slimmed(label));
+    let cache = Cache::new(Rules::new(Grouping::Label("of")).with_strip(label));
     let mut mislabeled = object("a", "liar", "1");
     mislabeled.labels_mut().insert("of".into(), "other".into());
     let changed = list(&cache, "", &[object("a", "x", "1"), mislabeled.clone()]);
     assert_eq!(cache.group(&changed[0]).len(), 2);
-    assert_eq!(cache.take("", Event::Delete(mislabeled)), changed);
+    assert_eq!(cache.apply_event("", Event::Delete(mislabeled)), changed);
     assert_eq!(cache.group(&changed[0]).len(), 1);
 }

@@ -15,7 +15,7 @@ use crate::errors::describe;
 use crate::queue::Queue;
 
 /// Timeout of one reconcile. The worker then moves on, and the object is retried later.
-pub const LONGEST: Duration = Duration::from_mins(2);
+pub const RECONCILE_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// Reconciles objects of one kind towards their desired state.
 pub trait Controller: Send + Sync + 'static {
@@ -47,12 +47,12 @@ pub struct Outcome {
     /// Whether the reconcile succeeded.
     pub is_ok: bool,
     /// Duration of the reconcile.
-    pub took: Duration,
+    pub duration: Duration,
 }
 
 /// Runs one worker on `queue`. Never returns. A standby discards the keys of a leader-only
 /// controller, because a new leader enqueues all keys.
-pub async fn work<C: Controller>(
+pub async fn run_worker<C: Controller>(
     controller: Arc<C>,
     queue: Arc<Queue>,
     leadership: watch::Receiver<Option<u64>>,
@@ -75,16 +75,16 @@ pub async fn work<C: Controller>(
         };
         let start = Instant::now();
         let outcome = tokio::select! {
-            outcome = timeout(LONGEST, controller.reconcile(&key, epoch.unwrap_or(0))) => match outcome {
+            outcome = timeout(RECONCILE_TIMEOUT, controller.reconcile(&key, epoch.unwrap_or(0))) => match outcome {
                 Ok(outcome) => outcome.map_err(|error| describe(&*error.into())),
-                Err(_) => Err(format!("reconcile timed out after {} s", LONGEST.as_secs())),
+                Err(_) => Err(format!("reconcile timed out after {} s", RECONCILE_TIMEOUT.as_secs())),
             },
             () = deposed => Err("this replica is no longer the leader".to_owned()),
         };
         observe(Outcome {
             controller: C::NAME,
             is_ok: outcome.is_ok(),
-            took: start.elapsed(),
+            duration: start.elapsed(),
         });
         if let Err(error) = &outcome {
             tracing::info!(controller = C::NAME, %key, error, "reconcile failed; retrying");
@@ -96,7 +96,7 @@ pub async fn work<C: Controller>(
 }
 
 /// Enqueues every key each time this process becomes the leader.
-pub async fn touch_when_leading(
+pub async fn enqueue_all_when_elected(
     queue: Arc<Queue>,
     mut leadership: watch::Receiver<Option<u64>>,
     keys: impl Fn() -> Vec<Key>,
@@ -104,7 +104,7 @@ pub async fn touch_when_leading(
     loop {
         if leadership.borrow_and_update().is_some() {
             for key in keys() {
-                queue.touch(&key);
+                queue.enqueue(&key);
             }
         }
         if leadership.changed().await.is_err() {
@@ -118,7 +118,7 @@ mod tests {
     use std::sync::Mutex;
 
     use super::*;
-    use crate::queue::Rank;
+    use crate::queue::Priority;
 
     /// Hangs on the key `stuck` and records all other keys.
     #[derive(Default)]
@@ -147,9 +147,9 @@ mod tests {
 
     fn fixture() -> Fixture {
         let (controller, epoch) = (Arc::new(Recorder::default()), watch::Sender::new(None));
-        let queue = Arc::new(Queue::new(|_| Rank::Usual));
+        let queue = Arc::new(Queue::new(|_| Priority::Normal));
         let (epochs, shared) = (epoch.subscribe(), Arc::clone(&queue));
-        tokio::spawn(work(Arc::clone(&controller), shared, epochs, |_| {}));
+        tokio::spawn(run_worker(Arc::clone(&controller), shared, epochs, |_| {}));
         Fixture {
             controller,
             queue,
@@ -178,11 +178,15 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_standby_is_idle_and_a_new_leader_reconciles_every_key_once() {
         let fixture = fixture();
-        fixture.queue.touch(&key("a"));
+        fixture.queue.enqueue(&key("a"));
         assert_eq!(fixture.seen_after(Duration::from_mins(5)).await, vec![]);
         let all = || vec![key("a"), key("b")];
         let queue = Arc::clone(&fixture.queue);
-        tokio::spawn(touch_when_leading(queue, fixture.epoch.subscribe(), all));
+        tokio::spawn(enqueue_all_when_elected(
+            queue,
+            fixture.epoch.subscribe(),
+            all,
+        ));
         fixture.epoch.send_replace(Some(7));
         let seen = fixture.seen_after(Duration::from_mins(5)).await;
         assert_eq!(seen, vec![("a".to_owned(), 7), ("b".to_owned(), 7)]);
@@ -192,13 +196,16 @@ mod tests {
     async fn a_hung_reconcile_is_cancelled_by_the_timeout_or_a_leader_change() {
         let fixture = fixture();
         fixture.epoch.send_replace(Some(1));
-        fixture.queue.touch(&key("stuck"));
+        fixture.queue.enqueue(&key("stuck"));
         assert_eq!(fixture.seen_after(Duration::from_secs(1)).await, vec![]);
-        fixture.queue.touch(&key("a"));
-        assert_eq!(fixture.seen_after(LONGEST / 2).await, vec![]);
-        assert_eq!(fixture.seen_after(LONGEST).await, vec![("a".to_owned(), 1)]);
+        fixture.queue.enqueue(&key("a"));
+        assert_eq!(fixture.seen_after(RECONCILE_TIMEOUT / 2).await, vec![]);
+        assert_eq!(
+            fixture.seen_after(RECONCILE_TIMEOUT).await,
+            vec![("a".to_owned(), 1)]
+        );
         fixture.epoch.send_replace(Some(2));
-        fixture.queue.touch(&key("b"));
+        fixture.queue.enqueue(&key("b"));
         let seen = fixture.seen_after(Duration::from_secs(10)).await;
         assert!(seen.contains(&("b".to_owned(), 2)), "{seen:?}");
     }

@@ -17,11 +17,11 @@ use crate::errors::webhook_denial_as_forbidden;
 
 /// Timeout for a request, including the response body. An admission webhook can take 30 seconds,
 /// and only the API server's response then names the webhook.
-pub const ANSWER: Duration = Duration::from_secs(35);
+pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(35);
 /// Seconds after which the server closes a watch, whether or not it has sent events.
 pub const WATCH_SECONDS: u32 = 120;
 /// Idle timeout of a watch. Only a dead connection is idle for longer.
-pub const WATCH_SILENCE: Duration = Duration::from_secs(WATCH_SECONDS as u64 + 30);
+pub const WATCH_IDLE_TIMEOUT: Duration = Duration::from_secs(WATCH_SECONDS as u64 + 30);
 
 /// Wraps `client` with deadlines. The wrapper reports every webhook denial as 403 Forbidden.
 pub fn with_deadlines(client: &Client) -> Client {
@@ -44,12 +44,12 @@ type ResponseBody = http_body_util::combinators::UnsyncBoxBody<bytes::Bytes, Box
 
 async fn send(client: &Client, request: Request<Body>) -> Result<Response<ResponseBody>, BoxError> {
     let is_watch = is_watch(&request);
-    let deadline = tokio::time::Instant::now() + ANSWER;
+    let deadline = tokio::time::Instant::now() + REQUEST_TIMEOUT;
     let response = timeout_at(deadline, client.send(request)).await??;
     let (mut parts, body) = response.into_parts();
     let body = if is_watch {
         let frames = try_unfold(body, |mut body| async move {
-            let frame = timeout(WATCH_SILENCE, body.frame()).await?;
+            let frame = timeout(WATCH_IDLE_TIMEOUT, body.frame()).await?;
             Ok::<_, BoxError>(frame.transpose()?.map(|frame| (frame, body)))
         });
         StreamBody::new(frames).boxed_unsync()

@@ -19,7 +19,7 @@ const REPEAT_SECONDS: i64 = 600;
 
 /// The content of an event.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct News {
+pub struct EventContent {
     /// Whether the event type is `Warning` rather than `Normal`.
     pub is_warning: bool,
     /// A stable, machine-readable reason in CamelCase.
@@ -42,7 +42,7 @@ impl Events {
     }
 
     /// Publishes one event about an object.
-    pub async fn publish(&self, object: &ObjectReference, content: News) {
+    pub async fn publish(&self, object: &ObjectReference, content: EventContent) {
         self.create(object, content, Timestamp::now().as_nanosecond())
             .await;
     }
@@ -53,7 +53,7 @@ impl Events {
         let mut hasher = DefaultHasher::new();
         let period = Timestamp::now().as_second() / REPEAT_SECONDS;
         (&object.uid, reason, &note, period).hash(&mut hasher);
-        let content = News {
+        let content = EventContent {
             is_warning: true,
             reason: reason.to_owned(),
             note,
@@ -61,7 +61,7 @@ impl Events {
         self.create(object, content, hasher.finish().into()).await;
     }
 
-    async fn create(&self, object: &ObjectReference, content: News, id: i128) {
+    async fn create(&self, object: &ObjectReference, content: EventContent, id: i128) {
         let now = Timestamp::now();
         let name = object.name.clone().unwrap_or_default();
         let namespace = object

@@ -91,7 +91,7 @@ pub struct Leadership {
 /// The signing key for leader election could not be generated.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot generate the leader election key: the system's random number generator failed")]
-pub struct NoKey;
+pub struct KeyGenerationError;
 
 enum Step {
     Leads(u64),
@@ -110,14 +110,15 @@ impl Leadership {
         pod: &str,
         address: String,
         seen: SeenEpoch,
-    ) -> Result<Self, NoKey> {
-        let document = Ed25519KeyPair::generate_pkcs8(&SystemRandom::new()).map_err(|_| NoKey)?;
+    ) -> Result<Self, KeyGenerationError> {
+        let document =
+            Ed25519KeyPair::generate_pkcs8(&SystemRandom::new()).map_err(|_| KeyGenerationError)?;
         Ok(Self {
             leases,
             name: name.to_owned(),
             identity: format!("{pod}-{:08x}", rand::random::<u32>()),
             address,
-            keys: Ed25519KeyPair::from_pkcs8(document.as_ref()).map_err(|_| NoKey)?,
+            keys: Ed25519KeyPair::from_pkcs8(document.as_ref()).map_err(|_| KeyGenerationError)?,
             epoch: watch::Sender::new(None),
             seen,
         })

@@ -29,25 +29,25 @@ const NAMESPACE_SPACING: Duration = Duration::from_millis(250);
 
 /// Determines the order of keys when more are due than there are workers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Rank {
+pub enum Priority {
     /// A user is waiting for the result.
     Urgent,
     /// The object is serving clients.
     Serving,
     /// Work on the object is in progress or nearly finished.
-    Usual,
+    Normal,
     /// The object is new, so a delay affects no clients.
-    Patient,
+    Low,
 }
 
-impl Rank {
+impl Priority {
     /// Returns how far a key sorts behind an urgent key that became due at the same time.
     fn delay(self) -> Duration {
         match self {
             Self::Urgent => Duration::ZERO,
             Self::Serving => Duration::from_secs(5),
-            Self::Usual => Duration::from_secs(10),
-            Self::Patient => Duration::from_mins(1),
+            Self::Normal => Duration::from_secs(10),
+            Self::Low => Duration::from_mins(1),
         }
     }
 
@@ -57,13 +57,13 @@ impl Rank {
         match self {
             Self::Urgent => usize::MAX,
             Self::Serving => 48,
-            Self::Usual => 32,
-            Self::Patient => 8,
+            Self::Normal => 32,
+            Self::Low => 8,
         }
     }
 }
 
-type PriorityFn = Box<dyn Fn(&Key) -> Rank + Send + Sync>;
+type PriorityFn = Box<dyn Fn(&Key) -> Priority + Send + Sync>;
 
 /// A priority queue of keys to reconcile.
 pub struct Queue {
@@ -78,12 +78,12 @@ enum Position {
     /// The key is not due yet.
     Waiting(Instant),
     /// The key is due. It is sorted by its due time plus the delay of its priority.
-    Ready(Rank, Instant),
+    Ready(Priority, Instant),
 }
 
 impl Position {
     /// Returns the position of a key that became due at `at`.
-    fn ready(priority: Rank, at: Instant) -> Self {
+    fn ready(priority: Priority, at: Instant) -> Self {
         Self::Ready(priority, at + priority.delay())
     }
 }
@@ -92,8 +92,8 @@ impl Position {
 struct State {
     positions: HashMap<Key, Position>,
     waiting: BTreeSet<(Instant, Key)>,
-    ready: BTreeMap<Rank, BTreeSet<(Instant, Key)>>,
-    working: HashMap<Key, Rank>,
+    ready: BTreeMap<Priority, BTreeSet<(Instant, Key)>>,
+    working: HashMap<Key, Priority>,
     /// Keys that were enqueued while being processed, with their next due time.
     requeue: HashMap<Key, Instant>,
     failures: HashMap<Key, u32>,
@@ -124,9 +124,9 @@ impl State {
     }
 
     /// Moves a key that became due at `at` to the ready set.
-    fn mark_ready(&mut self, key: &Key, priority: Rank, at: Instant) {
+    fn mark_ready(&mut self, key: &Key, priority: Priority, at: Instant) {
         let mut at = at;
-        if priority == Rank::Patient {
+        if priority == Priority::Low {
             self.turns.retain(|_, turn| *turn > at);
             let turn = self.turns.entry(key.namespace.clone()).or_insert(at);
             at = *turn;
@@ -137,7 +137,8 @@ impl State {
 
     /// Takes the first ready key whose priority is below its concurrency limit.
     fn pop_ready(&mut self) -> Option<Key> {
-        let running = |priority: Rank| self.working.values().filter(|it| **it == priority).count();
+        let running =
+            |priority: Priority| self.working.values().filter(|it| **it == priority).count();
         let ready = self.ready.iter();
         let free = ready.filter(|(priority, _)| running(**priority) < priority.max_concurrent());
         let firsts = free.filter_map(|(priority, ready)| Some((ready.first()?, *priority)));
@@ -150,19 +151,19 @@ impl State {
     }
 
     /// Returns how long events are coalesced for a key of this priority.
-    fn coalesce(&self, priority: Rank) -> Duration {
-        if priority <= Rank::Serving {
+    fn coalesce(&self, priority: Priority) -> Duration {
+        if priority <= Priority::Serving {
             return COALESCE;
         }
         let ready = self
             .ready
             .iter()
-            .filter(|(priority, _)| **priority > Rank::Serving);
+            .filter(|(priority, _)| **priority > Priority::Serving);
         let ready: usize = ready.map(|(_, keys)| keys.len()).sum();
         let working = self
             .working
             .values()
-            .filter(|priority| **priority > Rank::Serving);
+            .filter(|priority| **priority > Priority::Serving);
         let backlog = u32::try_from(ready + working.count()).unwrap_or(u32::MAX);
         COALESCE_PER_KEY
             .saturating_mul(backlog)
@@ -193,7 +194,7 @@ impl State {
 
 impl Queue {
     /// Creates an empty queue. `priority_of` is called whenever a key is enqueued or becomes due.
-    pub fn new(priority_of: impl Fn(&Key) -> Rank + Send + Sync + 'static) -> Self {
+    pub fn new(priority_of: impl Fn(&Key) -> Priority + Send + Sync + 'static) -> Self {
         Self {
             state: Mutex::default(),
             wakeup: Notify::new(),
@@ -202,7 +203,7 @@ impl Queue {
     }
 
     /// Enqueues `key`, which becomes due after a short coalescing delay.
-    pub fn touch(&self, key: &Key) {
+    pub fn enqueue(&self, key: &Key) {
         let now = Instant::now();
         let mut state = self.lock();
         if let Some(Position::Ready(current, _)) = state.positions.get(key).copied() {
@@ -223,7 +224,7 @@ impl Queue {
 
     /// Enqueues `key` for a source that may send many events. After a burst of ten, the source
     /// triggers at most one reconcile per second.
-    pub fn touch_paced(&self, key: &Key) {
+    pub fn enqueue_rate_limited(&self, key: &Key) {
         let now = Instant::now();
         let mut state = self.lock();
         let used = state.rate_limits.get(key).copied().unwrap_or(now).max(now);
@@ -314,19 +315,19 @@ mod tests {
     /// Returns a queue that derives a key's priority from its name.
     fn queue() -> Queue {
         Queue::new(|key| match key.name.as_str() {
-            "edited" => Rank::Urgent,
-            name if name.starts_with("new") => Rank::Patient,
-            _ => Rank::Usual,
+            "edited" => Priority::Urgent,
+            name if name.starts_with("new") => Priority::Low,
+            _ => Priority::Normal,
         })
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_key_enqueued_during_processing_is_requeued() {
         let queue = queue();
-        queue.touch(&key("a"));
-        queue.touch(&key("a"));
+        queue.enqueue(&key("a"));
+        queue.enqueue(&key("a"));
         assert_eq!(queue.next().await, key("a"));
-        queue.touch(&key("a"));
+        queue.enqueue(&key("a"));
         let other = tokio::time::timeout(Duration::from_secs(1), queue.next()).await;
         assert!(other.is_err(), "one worker per key");
         queue.done(&key("a"), Ok(None));
@@ -336,10 +337,10 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_failing_key_backs_off_without_delaying_others() {
         let queue = queue();
-        queue.touch(&key("bad"));
+        queue.enqueue(&key("bad"));
         assert_eq!(queue.next().await, key("bad"));
         queue.done(&key("bad"), Err(()));
-        queue.touch(&key("good"));
+        queue.enqueue(&key("good"));
         assert_eq!(queue.next().await, key("good"));
         let start = Instant::now();
         assert_eq!(queue.next().await, key("bad"));
@@ -349,42 +350,34 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn urgent_keys_go_first_but_low_priority_keys_do_not_starve() {
         let queue = queue();
-        queue.touch(&key("new"));
+        queue.enqueue(&key("new"));
         tokio::time::advance(Duration::from_secs(1)).await;
         for name in ["a", "b", "edited"] {
-            queue.touch(&key(name));
+            queue.enqueue(&key(name));
         }
         tokio::time::advance(Duration::from_secs(1)).await;
         assert_eq!(queue.next().await, key("edited"));
         assert_eq!(queue.next().await, key("a"));
         queue.done(&key("edited"), Ok(None));
         tokio::time::advance(Duration::from_mins(2)).await;
-        queue.touch(&key("edited"));
+        queue.enqueue(&key("edited"));
         tokio::time::advance(Duration::from_secs(1)).await;
-        assert_eq!(
-            queue.next().await,
-            key("b"),
-            "it waited for longer"
-        );
-        assert_eq!(
-            queue.next().await,
-            key("b"),
-            "it waited for longer"
-        );
+        assert_eq!(queue.next().await, key("b"), "it waited for longer");
+        assert_eq!(queue.next().await, key("b"), "it waited for longer");
         assert_eq!(queue.next().await, key("edited"));
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_backlog_does_not_occupy_all_workers() {
         let queue = queue();
-        (0..100).for_each(|number| queue.touch(&key(&format!("new-{number}"))));
+        (0..100).for_each(|number| queue.enqueue(&key(&format!("new-{number}"))));
         let next = async || tokio::time::timeout(Duration::from_secs(1), queue.next()).await;
         let mut backlog = vec![];
         while let Ok(key) = next().await {
             backlog.push(key);
         }
-        assert_eq!(backlog.len(), Rank::Patient.max_concurrent());
-        queue.touch(&key("edited"));
+        assert_eq!(backlog.len(), Priority::Low.max_concurrent());
+        queue.enqueue(&key("edited"));
         assert_eq!(next().await.ok(), Some(key("edited")));
         assert!(next().await.is_err());
         queue.done(&backlog[0], Ok(None));
@@ -394,14 +387,14 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_backlog_in_one_namespace_does_not_block_others() {
         let queue = queue();
-        (0..100).for_each(|number| queue.touch(&key(&format!("new-{number}"))));
+        (0..100).for_each(|number| queue.enqueue(&key(&format!("new-{number}"))));
         tokio::time::advance(Duration::from_secs(1)).await;
         let first = queue.next().await;
         let other = Key {
             namespace: "other".into(),
             name: "new".into(),
         };
-        queue.touch(&other);
+        queue.enqueue(&other);
         tokio::time::advance(Duration::from_secs(1)).await;
         queue.done(&first, Ok(None));
         let mut before = 0;
@@ -421,12 +414,12 @@ mod tests {
         let queue = queue();
         let first = async |name: &str| {
             let start = Instant::now();
-            queue.touch(&key(name));
+            queue.enqueue(&key(name));
             while queue.next().await != key(name) {}
             start.elapsed().as_millis()
         };
         assert!(first("a").await <= 55);
-        (0..50).for_each(|number| queue.touch(&key(&format!("new-{number}"))));
+        (0..50).for_each(|number| queue.enqueue(&key(&format!("new-{number}"))));
         tokio::time::sleep(RATE_INTERVAL).await;
         assert!(first("edited").await <= 55);
         assert!((400..=600).contains(&first("b").await));
@@ -437,12 +430,12 @@ mod tests {
         let queue = queue();
         let mut reconciles = 0;
         for _ in 0..60_000 / 20 {
-            queue.touch_paced(&key("a"));
+            queue.enqueue_rate_limited(&key("a"));
             let next = tokio::time::timeout(Duration::from_millis(20), queue.next());
             if let Ok(key) = next.await {
                 reconciles += 1;
                 // Events also arrive while the key is being processed.
-                queue.touch_paced(&key);
+                queue.enqueue_rate_limited(&key);
                 queue.done(&key, Ok(Some(Duration::from_mins(10))));
             }
         }
@@ -451,12 +444,8 @@ mod tests {
             (60..=most).contains(&reconciles),
             "{reconciles} in a minute"
         );
-        queue.touch(&key("a"));
+        queue.enqueue(&key("a"));
         let next = tokio::time::timeout(COALESCE * 2, queue.next());
-        assert_eq!(
-            next.await.ok(),
-            Some(key("a")),
-            "others are not paced"
-        );
+        assert_eq!(next.await.ok(), Some(key("a")), "others are not paced");
     }
 }

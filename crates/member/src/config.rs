@@ -17,7 +17,7 @@ pub type Values = BTreeMap<String, String>;
 
 /// Returns a member's desired settings. Keys that the image does not declare are omitted, because
 /// during an upgrade the same view goes to members with different images.
-pub fn wanted(view: &ClusterView, member: &str, manifest: &Manifest) -> Values {
+pub fn desired_settings(view: &ClusterView, member: &str, manifest: &Manifest) -> Values {
     let component = view.member(member).map(|member| &member.component);
     let component = component.and_then(|component| view.components.get(component));
     let settings = component
@@ -35,7 +35,7 @@ pub fn wanted(view: &ClusterView, member: &str, manifest: &Manifest) -> Values {
 pub fn tls(view: &ClusterView, manifest: &Manifest, started: Option<Stage>) -> Option<TlsView> {
     let (support, mut tls) = (manifest.tls.as_ref()?, view.tls.clone()?);
     tls.stage = started.map_or(tls.stage, |started| {
-        support.within_reach(started, tls.stage)
+        support.closest_stage_without_restart(started, tls.stage)
     });
     Some(tls)
 }
@@ -110,7 +110,7 @@ fn read_at_start(tls: &TlsView, manifest: &Manifest) -> Vec<String> {
 }
 
 /// Returns the keys that can change without a restart and whose desired value has not been sent.
-pub fn untold(
+pub fn unsent_live_keys(
     sent: &Values,
     desired: &Values,
     settings: &BTreeMap<String, Setting>,
@@ -125,7 +125,7 @@ pub fn untold(
 ///
 /// If the desired settings were sent, `waiting` lists the keys for which the engine reported that
 /// it needs a restart. It is `None` if nothing was sent.
-pub fn settle(
+pub fn applied_and_pending(
     applied: &Values,
     desired: &Values,
     settings: &BTreeMap<String, Setting>,
@@ -216,10 +216,10 @@ mod tests {
     fn only_live_keys_are_sent() {
         let sent = map("live=1 cold=1 warm=1");
         assert_eq!(
-            untold(&sent, &map("live=2 cold=2 unknown=1"), &settings()),
+            unsent_live_keys(&sent, &map("live=2 cold=2 unknown=1"), &settings()),
             ["live", "warm"]
         );
-        assert!(untold(&sent, &map("live=1 cold=2 warm=1"), &settings()).is_empty());
+        assert!(unsent_live_keys(&sent, &map("live=1 cold=2 warm=1"), &settings()).is_empty());
     }
 
     #[test]
@@ -256,7 +256,8 @@ mod tests {
         for (name, desired, waiting, effective, pending) in cases {
             let waiting: Option<Vec<String>> =
                 waiting.map(|keys| keys.split_whitespace().map(str::to_owned).collect());
-            let found = settle(&applied, &map(desired), &settings(), waiting.as_deref());
+            let found =
+                applied_and_pending(&applied, &map(desired), &settings(), waiting.as_deref());
             let pending: Vec<String> = pending.split_whitespace().map(str::to_owned).collect();
             assert_eq!(found, (map(effective), pending), "{name}");
         }

@@ -36,7 +36,7 @@ pub fn members<'a>(
 }
 
 /// Returns the election configuration that the operator requests for a group.
-pub fn wanted(view: &ClusterView, group: &GroupView) -> View {
+pub fn desired_view(view: &ClusterView, group: &GroupView) -> View {
     let ids = |votes: bool| {
         let matching = members(view, group).filter(move |(_, member)| member.vote == votes);
         matching.map(|(id, _)| id)
@@ -56,7 +56,7 @@ pub fn wanted(view: &ClusterView, group: &GroupView) -> View {
 
 /// The mode of an elected leader, which depends on its cluster's role in a link (SPEC.md §5.12).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Lead {
+pub enum LeaderMode {
     /// The leader accepts writes.
     #[default]
     Writing,
@@ -66,7 +66,7 @@ pub enum Lead {
     Fenced,
 }
 
-impl Lead {
+impl LeaderMode {
     /// Returns the mode for a cluster with this link role.
     pub fn of(role: Option<LinkRole>) -> Self {
         match role {
@@ -87,11 +87,11 @@ pub struct Facts<'a> {
     /// The desired role of the engine.
     pub order: &'a Order,
     /// The order that may be in effect for the current engine process.
-    pub under: &'a Order,
+    pub current_order: &'a Order,
     /// The desired mode if the engine is the leader.
-    pub lead: Lead,
+    pub desired_mode: LeaderMode,
     /// The leader mode that may be in effect.
-    pub led: Lead,
+    pub current_mode: LeaderMode,
     /// Whether the order that may be in effect is known to be fully applied.
     pub is_done: bool,
     /// Whether an engine process exists or has been requested.
@@ -111,7 +111,7 @@ pub struct Facts<'a> {
 
 /// The next action that moves the engine towards the ordered role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Act {
+pub enum Action {
     /// The engine has the ordered role.
     Done,
     /// Wait for a change.
@@ -123,27 +123,32 @@ pub enum Act {
 }
 
 /// Returns the next action that moves the engine towards the ordered role.
-pub fn next_act(facts: &Facts<'_>) -> Act {
-    let Facts { order, under, .. } = facts;
+pub fn next_action(facts: &Facts<'_>) -> Action {
+    let Facts {
+        order,
+        current_order: under,
+        ..
+    } = facts;
     if !facts.alive {
         // The engine will be started under this order.
         return if **order == Order::Fence {
-            Act::Done
+            Action::Done
         } else {
-            Act::Wait
+            Action::Wait
         };
     }
     let same_term = lead_same_term(order, under);
     let (leads, should_write) = (
         matches!(under, Order::Lead { .. }),
-        facts.lead == Lead::Writing,
+        facts.desired_mode == LeaderMode::Writing,
     );
-    let may_take_writes = leads && facts.led == Lead::Writing || facts.writable == Some(true);
+    let may_take_writes =
+        leads && facts.current_mode == LeaderMode::Writing || facts.writable == Some(true);
     let revoke = |verb, supported| {
         if supported && facts.running {
-            Act::Call(verb)
+            Action::Call(verb)
         } else {
-            Act::Stop
+            Action::Stop
         }
     };
     if may_take_writes && !(same_term && should_write) {
@@ -153,21 +158,22 @@ pub fn next_act(facts: &Facts<'_>) -> Act {
         return revoke(Verb::Fence, facts.can_fence);
     }
     // Something other than this agent may have made the engine read-only.
-    let was_deposed =
-        leads && (facts.led != facts.lead || should_write && facts.writable == Some(false));
-    if !is_news(order, under, facts.lead) && facts.is_done && !was_deposed {
-        return Act::Done;
+    let was_deposed = leads
+        && (facts.current_mode != facts.desired_mode
+            || should_write && facts.writable == Some(false));
+    if !must_send(order, under, facts.desired_mode) && facts.is_done && !was_deposed {
+        return Action::Done;
     }
     match order {
         Order::Fence => revoke(Verb::Fence, facts.can_fence),
         Order::Lead { .. } if matches!(under, Order::Follow { .. }) => {
             revoke(Verb::Fence, facts.can_fence)
         }
-        Order::Follow { .. } if facts.needs_copy => Act::Stop,
-        _ if !facts.running => Act::Wait,
-        Order::Follow { .. } => Act::Call(Verb::Follow),
-        Order::Lead { .. } if should_write => Act::Call(Verb::Promote),
-        Order::Lead { .. } => Act::Call(Verb::LinkFollow),
+        Order::Follow { .. } if facts.needs_copy => Action::Stop,
+        _ if !facts.running => Action::Wait,
+        Order::Follow { .. } => Action::Call(Verb::Follow),
+        Order::Lead { .. } if should_write => Action::Call(Verb::Promote),
+        Order::Lead { .. } => Action::Call(Verb::LinkFollow),
     }
 }
 
@@ -177,13 +183,13 @@ fn lead_same_term(order: &Order, under: &Order) -> bool {
 
 /// Whether `order` must be sent to an engine for which the order `under` is in effect. A leader
 /// that accepts no writes needs no acknowledgement changes: it receives them before its promotion.
-pub fn is_news(order: &Order, under: &Order, lead: Lead) -> bool {
-    order != under && (lead == Lead::Writing || !lead_same_term(order, under))
+pub fn must_send(order: &Order, under: &Order, lead: LeaderMode) -> bool {
+    order != under && (lead == LeaderMode::Writing || !lead_same_term(order, under))
 }
 
 /// Returns the order in effect for an engine that starts during `order`. A follower replicates
 /// immediately, but a leader starts fenced.
-pub fn started_under(order: &Order) -> Order {
+pub fn order_at_start(order: &Order) -> Order {
     match order {
         Order::Follow { .. } => order.clone(),
         Order::Fence | Order::Lead { .. } => Order::Fence,
@@ -239,7 +245,7 @@ mod tests {
 
     impl Engine {
         fn start(order: &Order) -> Self {
-            let under = started_under(order);
+            let under = order_at_start(order);
             Self {
                 alive: true,
                 running: false,
@@ -253,12 +259,12 @@ mod tests {
             }
         }
 
-        fn next(&self, order: &Order, verbs: bool) -> Act {
-            next_act(&Facts {
+        fn next(&self, order: &Order, verbs: bool) -> Action {
+            next_action(&Facts {
                 order,
-                under: &self.under,
-                lead: Lead::Writing,
-                led: Lead::Writing,
+                current_order: &self.under,
+                desired_mode: LeaderMode::Writing,
+                current_mode: LeaderMode::Writing,
                 is_done: self.is_done,
                 alive: self.alive,
                 running: self.running,
@@ -271,17 +277,17 @@ mod tests {
 
         /// Performs an action as the agent does. With `lost`, it takes effect but reports no
         /// result.
-        fn apply(&mut self, action: Act, order: &Order, lost: bool) {
+        fn apply(&mut self, action: Action, order: &Order, lost: bool) {
             match action {
-                Act::Done | Act::Wait => {}
-                Act::Stop => self.alive = false,
-                Act::Call(Verb::Demote | Verb::Fence) => {
+                Action::Done | Action::Wait => {}
+                Action::Stop => self.alive = false,
+                Action::Call(Verb::Demote | Verb::Fence) => {
                     (self.writable, self.follows) = (false, None);
                     if !lost {
                         (self.under, self.is_done) = (Order::Fence, true);
                     }
                 }
-                Act::Call(verb) => {
+                Action::Call(verb) => {
                     (self.under, self.is_done) = (order.clone(), !lost);
                     self.writable = verb == Verb::Promote;
                     self.follows = match order {
@@ -305,7 +311,7 @@ mod tests {
                     for step in 0.. {
                         assert!(step < 10, "{first:?} to {second:?}: {engine:?}");
                         let action = engine.next(&second, verbs);
-                        if action == Act::Done {
+                        if action == Action::Done {
                             break;
                         }
                         let before = engine.clone();
@@ -335,13 +341,13 @@ mod tests {
     fn a_dead_engine_is_fenced_and_a_starting_one_is_stopped_rather_than_waited_for() {
         let orders = orders();
         let mut engine = Engine::start(&orders[1]);
-        assert_eq!(engine.next(&Order::Fence, true), Act::Stop);
-        assert_eq!(engine.next(&orders[1], true), Act::Wait);
+        assert_eq!(engine.next(&Order::Fence, true), Action::Stop);
+        assert_eq!(engine.next(&orders[1], true), Action::Wait);
         engine.alive = false;
-        assert_eq!(engine.next(&Order::Fence, true), Act::Done);
-        assert_eq!(engine.next(&orders[4], true), Act::Wait);
+        assert_eq!(engine.next(&Order::Fence, true), Action::Done);
+        assert_eq!(engine.next(&orders[4], true), Action::Wait);
         let fenced = Engine::start(&Order::Fence);
-        assert_eq!(fenced.next(&Order::Fence, true), Act::Done);
+        assert_eq!(fenced.next(&Order::Fence, true), Action::Done);
     }
 
     #[test]
@@ -349,10 +355,10 @@ mod tests {
         let order = &orders()[4];
         let mut engine = Engine::start(order);
         engine.running = true;
-        engine.apply(Act::Call(Verb::Promote), order, false);
-        assert_eq!(engine.next(order, true), Act::Done);
+        engine.apply(Action::Call(Verb::Promote), order, false);
+        assert_eq!(engine.next(order, true), Action::Done);
         engine.writable = false;
-        assert_eq!(engine.next(order, true), Act::Call(Verb::Promote));
+        assert_eq!(engine.next(order, true), Action::Call(Verb::Promote));
     }
 
     #[test]
@@ -360,24 +366,25 @@ mod tests {
         use Lead::{Fenced, Mirroring, Writing};
         let orders = orders();
         let (leading, fence) = (&orders[4], &Order::Fence);
-        let [follow, promote, cut] = [Verb::LinkFollow, Verb::Promote, Verb::Fence].map(Act::Call);
+        let [follow, promote, cut] =
+            [Verb::LinkFollow, Verb::Promote, Verb::Fence].map(Action::Call);
         for (under, led, writable, order, lead, action) in [
             // The promotion may have taken effect, whatever the engine last reported.
-            (leading, Writing, false, leading, Fenced, Act::Stop),
-            (leading, Mirroring, true, leading, Mirroring, Act::Stop),
+            (leading, Writing, false, leading, Fenced, Action::Stop),
+            (leading, Mirroring, true, leading, Mirroring, Action::Stop),
             (fence, Writing, false, leading, Mirroring, follow),
             (leading, Fenced, false, leading, Mirroring, follow),
-            (leading, Mirroring, false, leading, Mirroring, Act::Done),
-            (leading, Fenced, false, &orders[5], Fenced, Act::Done),
+            (leading, Mirroring, false, leading, Mirroring, Action::Done),
+            (leading, Fenced, false, &orders[5], Fenced, Action::Done),
             (leading, Fenced, false, &orders[5], Writing, promote),
             (leading, Mirroring, false, leading, Writing, promote),
             (leading, Mirroring, false, &orders[1], Mirroring, cut),
         ] {
             let facts = Facts {
                 order,
-                under,
-                lead,
-                led,
+                current_order: under,
+                desired_mode: lead,
+                current_mode: led,
                 is_done: true,
                 alive: true,
                 running: true,
@@ -386,7 +393,7 @@ mod tests {
                 can_fence: true,
                 needs_copy: false,
             };
-            assert_eq!(next_act(&facts), action, "{facts:?}");
+            assert_eq!(next_action(&facts), action, "{facts:?}");
         }
     }
 

@@ -62,7 +62,7 @@ impl LastGood {
     }
 
     /// Records a failed start with the settings `used`.
-    pub fn note_failure(&mut self, used: &Values, desired: &Values, message: String) {
+    pub fn record_failure(&mut self, used: &Values, desired: &Values, message: String) {
         let is_fallback = self.failure_of(desired).is_some() && used != desired;
         match &mut self.failed {
             Some(failed) if is_fallback => {
@@ -85,8 +85,8 @@ impl LastGood {
     }
 
     /// Records a successful start with the settings `used`, which come from view `generation`.
-    pub fn note_success(&mut self, used: &Values, generation: u64, desired: &Values) {
-        self.note_wanted(desired);
+    pub fn record_success(&mut self, used: &Values, generation: u64, desired: &Values) {
+        self.record_desired(desired);
         match &mut self.failed {
             Some(failed) if used != desired => {
                 failed.starts = TRIES;
@@ -105,7 +105,7 @@ impl LastGood {
 
     /// Records a reconfiguration without a restart for view `generation`. `applied` holds the
     /// settings that are now in effect.
-    pub fn note_live(&mut self, applied: &Values, generation: u64, desired: &Values) {
+    pub fn record_live_change(&mut self, applied: &Values, generation: u64, desired: &Values) {
         let Some(good) = &self.good else { return };
         let before = self.live.as_ref().unwrap_or(good).generation;
         self.live = (good.settings != *applied).then(|| Good {
@@ -120,12 +120,12 @@ impl LastGood {
     }
 
     /// Discards a recorded failure unless it concerns the `desired` settings.
-    pub fn note_wanted(&mut self, desired: &Values) {
+    pub fn record_desired(&mut self, desired: &Values) {
         self.failed.take_if(|failed| failed.settings != *desired);
     }
 
     /// Discards the recorded failure, so that the desired settings are tried again.
-    pub fn forgive(&mut self) {
+    pub fn clear_failure(&mut self) {
         self.failed = None;
     }
 
@@ -164,14 +164,14 @@ mod tests {
         for (generation, event) in script.split_whitespace().enumerate() {
             let (used, origin) = record.choose(desired.clone(), generation as u64);
             match event {
-                "+" => record.note_success(&used, origin, &desired),
-                "-" => record.note_failure(&used, &desired, format!("no {}", used["zone"])),
-                "!" => record.forgive(),
+                "+" => record.record_success(&used, origin, &desired),
+                "-" => record.record_failure(&used, &desired, format!("no {}", used["zone"])),
+                "!" => record.clear_failure(),
                 value => {
                     desired = values(value.trim_start_matches('='));
-                    record.note_wanted(&desired);
+                    record.record_desired(&desired);
                     if value.starts_with('=') {
-                        record.note_live(&desired, generation as u64, &desired);
+                        record.record_live_change(&desired, generation as u64, &desired);
                     }
                 }
             }

@@ -20,7 +20,7 @@ pub struct Facts<'a> {
     /// The leader in the view, or this member while it bootstraps the group.
     pub leader: Option<Leader<'a>>,
     /// Whether the group is bootstrapped, or this member is bootstrapping it.
-    pub founded: bool,
+    pub bootstrapped: bool,
     /// Whether the engine runs and `post-start` is done.
     pub running: bool,
     /// The last output of the `role` verb. `None` if unknown.
@@ -81,7 +81,7 @@ pub fn awaits_promotion(
 
 /// The action that gives the engine its role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Act {
+pub enum Action {
     /// No action is needed or possible.
     Nothing,
     /// Call `promote`.
@@ -95,34 +95,34 @@ pub enum Act {
 }
 
 /// Returns the action that gives the engine the role that the view assigns.
-pub fn decide(facts: &Facts<'_>) -> Act {
+pub fn decide(facts: &Facts<'_>) -> Action {
     let Some(leader) = &facts.leader else {
-        return Act::Nothing;
+        return Action::Nothing;
     };
-    if !facts.running || !facts.founded {
-        return Act::Nothing;
+    if !facts.running || !facts.bootstrapped {
+        return Action::Nothing;
     }
     let writable = facts.role.map(|role| role.writable);
     if leader.id == facts.member {
         // An unknown role does not mean read-only. Wait for the output of `role`.
         return if writable == Some(false) {
-            Act::Promote
+            Action::Promote
         } else {
-            Act::Nothing
+            Action::Nothing
         };
     }
     // A promoted engine counts as writable until it is demoted, even if its role is unknown.
     if writable == Some(true) || facts.promoted {
         return if facts.can_demote {
-            Act::Demote
+            Action::Demote
         } else {
-            Act::RestartFenced
+            Action::RestartFenced
         };
     }
     if facts.can_follow && facts.followed != Some(leader.key().as_str()) {
-        Act::Follow
+        Action::Follow
     } else {
-        Act::Nothing
+        Action::Nothing
     }
 }
 
@@ -155,7 +155,7 @@ mod tests {
         let base = Facts {
             member: "m-0",
             leader: Some(leader("m-0")),
-            founded: true,
+            bootstrapped: true,
             running: true,
             role: Some(&fenced),
             promoted: false,
@@ -168,14 +168,14 @@ mod tests {
             ..base.clone()
         };
         let cases = [
-            ("named and fenced", base.clone(), Act::Promote),
+            ("named and fenced", base.clone(), Action::Promote),
             (
                 "named and writable",
                 Facts {
                     role: Some(&writable),
                     ..base.clone()
                 },
-                Act::Nothing,
+                Action::Nothing,
             ),
             (
                 "named, role unknown",
@@ -183,7 +183,7 @@ mod tests {
                     role: None,
                     ..base.clone()
                 },
-                Act::Nothing,
+                Action::Nothing,
             ),
             (
                 "named, engine down",
@@ -191,15 +191,15 @@ mod tests {
                     running: false,
                     ..base.clone()
                 },
-                Act::Nothing,
+                Action::Nothing,
             ),
             (
                 "named, not bootstrapped",
                 Facts {
-                    founded: false,
+                    bootstrapped: false,
                     ..base.clone()
                 },
-                Act::Nothing,
+                Action::Nothing,
             ),
             (
                 "no leader named",
@@ -208,16 +208,16 @@ mod tests {
                     role: Some(&writable),
                     ..base.clone()
                 },
-                Act::Nothing,
+                Action::Nothing,
             ),
-            ("another named", other.clone(), Act::Follow),
+            ("another named", other.clone(), Action::Follow),
             (
                 "another named, role unknown",
                 Facts {
                     role: None,
                     ..other.clone()
                 },
-                Act::Follow,
+                Action::Follow,
             ),
             (
                 "followed already",
@@ -225,7 +225,7 @@ mod tests {
                     followed: Some("m-1 m-1 10.0.0.1"),
                     ..other.clone()
                 },
-                Act::Nothing,
+                Action::Nothing,
             ),
             (
                 "leader address changed",
@@ -233,7 +233,7 @@ mod tests {
                     followed: Some("m-1 m-1 10.0.0.9"),
                     ..other.clone()
                 },
-                Act::Follow,
+                Action::Follow,
             ),
             (
                 "cannot follow",
@@ -241,7 +241,7 @@ mod tests {
                     can_follow: false,
                     ..other.clone()
                 },
-                Act::Nothing,
+                Action::Nothing,
             ),
             (
                 "another named, promoted, role unknown",
@@ -250,7 +250,7 @@ mod tests {
                     role: None,
                     ..other.clone()
                 },
-                Act::Demote,
+                Action::Demote,
             ),
             (
                 "another named, writable",
@@ -258,7 +258,7 @@ mod tests {
                     role: Some(&writable),
                     ..other.clone()
                 },
-                Act::Demote,
+                Action::Demote,
             ),
             (
                 "another named, writable, no demote",
@@ -267,7 +267,7 @@ mod tests {
                     can_demote: false,
                     ..other
                 },
-                Act::RestartFenced,
+                Action::RestartFenced,
             ),
         ];
         for (name, facts, action) in cases {

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use backlot_standard::block_reason::BlockReason;
 use backlot_standard::manifest::Manifest;
-use backlot_standard::operation::Act;
+use backlot_standard::operation::OperationAction;
 use backlot_standard::request::{Member, MemberState};
 use backlot_standard::result::DataState;
 use backlot_standard::status::Blocked;
@@ -24,7 +24,7 @@ use crate::volume::Volume;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Order {
     /// Bootstrap the group.
-    Found,
+    Bootstrap,
     /// Stop and start again.
     Restart,
     /// Stop and stay stopped.
@@ -35,16 +35,16 @@ pub enum Order {
 
 impl Order {
     /// Returns the order for an operation, or `None` if it neither starts nor stops the engine.
-    pub fn of(action: Act, manifest: Option<&Manifest>) -> Option<Self> {
+    pub fn of(action: OperationAction, manifest: Option<&Manifest>) -> Option<Self> {
         let needs = |verb| manifest.map(|manifest| manifest.rule(verb).engine);
         match action {
-            Act::Restart => Some(Self::Restart),
-            Act::Stop => Some(Self::Stop),
-            Act::Verb(Verb::Found) => Some(Self::Found),
-            Act::Verb(verb) if needs(verb) == Some(EngineState::Stopped) => {
+            OperationAction::Restart => Some(Self::Restart),
+            OperationAction::Stop => Some(Self::Stop),
+            OperationAction::Verb(Verb::Found) => Some(Self::Bootstrap),
+            OperationAction::Verb(verb) if needs(verb) == Some(EngineState::Stopped) => {
                 Some(Self::Stopped(verb))
             }
-            Act::Verb(_) => None,
+            OperationAction::Verb(_) => None,
         }
     }
 }
@@ -77,7 +77,7 @@ pub struct Facts<'a> {
     /// Why `post-start` rejected the running engine's data as foreign.
     pub rejected: Option<&'a str>,
     /// Why the running engine must be restarted.
-    pub unwell: Option<&'static str>,
+    pub restart_reason: Option<&'static str>,
     /// The oldest unfinished order.
     pub order: Option<Order>,
     /// Whether the engine has stopped since the order arrived.
@@ -103,7 +103,7 @@ pub struct Facts<'a> {
     /// Whether the bootstrap member still has to become writable.
     pub awaits_promotion: bool,
     /// Whether admitted members start with the bootstrap member (`membership.founding: together`).
-    pub founds_together: bool,
+    pub bootstraps_together: bool,
 }
 
 impl<'a> Facts<'a> {
@@ -121,7 +121,7 @@ impl<'a> Facts<'a> {
             up: false,
             post_started: false,
             rejected: None,
-            unwell: None,
+            restart_reason: None,
             order: None,
             order_stopped: false,
             held: false,
@@ -134,7 +134,7 @@ impl<'a> Facts<'a> {
             found_needs: None,
             found_done: false,
             awaits_promotion: false,
-            founds_together: false,
+            bootstraps_together: false,
         }
     }
 }
@@ -143,7 +143,7 @@ impl<'a> Facts<'a> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
     /// Wait for a change. Includes the reason if the member is blocked.
-    Rest(Option<Blocked>),
+    Wait(Option<Blocked>),
     /// Wait for this duration or for a change.
     Pause(Duration),
     /// Stop the engine gracefully.
@@ -211,7 +211,7 @@ fn step_for_order(facts: &Facts<'_>) -> Option<Step> {
             (None, Some(blocked)) => Some(Step::Refuse(blocked)),
             (None, None) => Some(Step::RunStopped(verb)),
         },
-        Order::Found => bootstrap_step(facts),
+        Order::Bootstrap => bootstrap_step(facts),
     }
 }
 
@@ -241,7 +241,7 @@ fn bootstrap_step(facts: &Facts<'_>) -> Option<Step> {
         return match (verb_due, needs_running) {
             (true, false) => Some(Step::Stop("the bootstrap needs the engine stopped")),
             (true, true) if running => facts.pause.map(Step::Pause).or(Some(Step::Found)),
-            (false, _) if running && facts.awaits_promotion => Some(Step::Rest(None)),
+            (false, _) if running && facts.awaits_promotion => Some(Step::Wait(None)),
             (false, _) if running => Some(Step::Finish),
             (true, true) | (false, _) => None,
         };
@@ -280,7 +280,7 @@ fn step_while_alive(facts: &Facts<'_>) -> Step {
     if facts.rejected.is_some() {
         return Step::Stop("the data does not belong to this member");
     }
-    if let Some(reason) = facts.unwell {
+    if let Some(reason) = facts.restart_reason {
         return Step::Stop(reason);
     }
     if facts.needs_seed {
@@ -289,16 +289,16 @@ fn step_while_alive(facts: &Facts<'_>) -> Step {
     if facts.up && !facts.post_started {
         return facts.pause.map_or(Step::PostStart, Step::Pause);
     }
-    Step::Rest(None)
+    Step::Wait(None)
 }
 
 /// Returns the next step while there is no engine process.
 fn step_while_stopped(facts: &Facts<'_>) -> Step {
     if facts.held {
-        return Step::Rest(None);
+        return Step::Wait(None);
     }
     if let Some(blocked) = ownership_error(facts) {
-        return Step::Rest(Some(blocked));
+        return Step::Wait(Some(blocked));
     }
     if let Some(message) = facts.rejected {
         return blocked(BlockReason::ForeignVolume, message.to_owned());
@@ -310,13 +310,13 @@ fn step_while_stopped(facts: &Facts<'_>) -> Step {
         return Step::Seed;
     }
     if facts.awaits_seeds {
-        return Step::Rest(None);
+        return Step::Wait(None);
     }
     let Some(data) = facts.data else {
         return Step::Prepare;
     };
     let (Some(member), Some(group)) = (facts.member, facts.group) else {
-        return Step::Rest(None);
+        return Step::Wait(None);
     };
     step_for_data(data, facts, member, group)
 }
@@ -329,7 +329,7 @@ fn step_for_data(data: DataState, facts: &Facts<'_>, member: &Member, group: &Gr
         DataState::Existing => Step::Start { founding: false },
         // These members start early, but only the bootstrap member may initialize the group.
         DataState::Fresh | DataState::Incomplete
-            if !group.founded && joining && facts.founds_together =>
+            if !group.founded && joining && facts.bootstraps_together =>
         {
             Step::Start { founding: false }
         }
@@ -449,7 +449,7 @@ fn bootstrap_wait_message(member: &Member, group: &GroupView) -> String {
 }
 
 fn blocked(reason: BlockReason, message: String) -> Step {
-    Step::Rest(Some(Blocked {
+    Step::Wait(Some(Blocked {
         reason: reason.to_string(),
         message,
     }))

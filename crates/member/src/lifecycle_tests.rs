@@ -50,9 +50,9 @@ fn facts(case: &Case) -> Facts<'_> {
 /// Returns the name of a step, with the reason if it is blocked or refused.
 fn name(step: &Step) -> String {
     match step {
-        Step::Rest(Some(blocked)) => format!("blocked {}", blocked.reason),
+        Step::Wait(Some(blocked)) => format!("blocked {}", blocked.reason),
         Step::Refuse(blocked) => format!("refuse {}", blocked.reason),
-        Step::Rest(None) => "rest".to_owned(),
+        Step::Wait(None) => "rest".to_owned(),
         Step::Pause(_) => "pause".to_owned(),
         Step::Stop(_) => "stop".to_owned(),
         Step::Start { founding: true } => "start bootstrap".to_owned(),
@@ -264,7 +264,7 @@ fn the_data_state_determines_the_start() {
 fn bootstrap_requires_the_order_and_the_record() {
     let own = case(MemberState::New, Some("m-0"), false);
     let base = Facts {
-        order: Some(Order::Found),
+        order: Some(Order::Bootstrap),
         ..facts(&own)
     };
     let other = case(MemberState::New, Some("m-1"), false);
@@ -504,7 +504,7 @@ fn orders_and_termination_take_precedence() {
         (
             "unhealthy",
             Facts {
-                unwell: Some("hung"),
+                restart_reason: Some("hung"),
                 ..running.clone()
             },
             "stop",
@@ -640,7 +640,7 @@ fn no_input_causes_an_unsafe_bootstrap_or_start() {
     ];
     let orders = [
         None,
-        Some(Order::Found),
+        Some(Order::Bootstrap),
         Some(Order::Restart),
         Some(Order::Stop),
         Some(Order::Stopped(Verb::Recover)),
@@ -674,13 +674,13 @@ fn no_input_causes_an_unsafe_bootstrap_or_start() {
                 found_needs: Some(
                     [EngineState::Running, EngineState::Stopped][usize::from(bit(7))],
                 ),
-                founds_together: !bit(7),
+                bootstraps_together: !bit(7),
                 ..facts(&case)
             };
             let step = decide(&facts);
             let bootstraps = matches!(step, Step::Found | Step::Start { founding: true });
             assert!(
-                !bootstraps || order == Some(Order::Found) && founder == "m-0",
+                !bootstraps || order == Some(Order::Bootstrap) && founder == "m-0",
                 "{facts:?} {step:?}"
             );
             let starts =

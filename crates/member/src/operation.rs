@@ -24,7 +24,7 @@ pub enum Verdict {
     /// The operation is done.
     Done,
     /// Call the verb again after this delay.
-    Again(Duration),
+    Retry(Duration),
     /// The operation failed.
     Failed,
 }
@@ -54,7 +54,7 @@ pub enum Refusal {
     },
     /// The container is terminating.
     #[error("this agent is shutting down; retry after it has restarted")]
-    Leaving,
+    Terminating,
 }
 
 /// Checks a request against the highest operator epoch seen and the stored view's generation.
@@ -98,7 +98,7 @@ pub struct Calls {
 }
 
 /// Decides from the last call's exit code whether the operation is done, is retried or has failed.
-pub fn judge(exit: Exit, retry: Option<&Retry>, calls: Calls) -> Verdict {
+pub fn classify_exit(exit: Exit, retry: Option<&Retry>, calls: Calls) -> Verdict {
     match exit {
         Exit::Done => Verdict::Done,
         Exit::Pending | Exit::Later | Exit::Busy | Exit::EngineState => {
@@ -111,10 +111,10 @@ pub fn judge(exit: Exit, retry: Option<&Retry>, calls: Calls) -> Verdict {
                 return Verdict::Failed;
             }
             let requested = retry.map(|retry| Duration::from_secs(retry.after_seconds.into()));
-            Verdict::Again(requested.unwrap_or(DEFAULT_RETRY_DELAY))
+            Verdict::Retry(requested.unwrap_or(DEFAULT_RETRY_DELAY))
         }
         Exit::Unknown if calls.unknowns >= MAX_UNKNOWN_CALLS => Verdict::Failed,
-        Exit::Unknown => Verdict::Again(back_off(calls.unknowns.saturating_sub(1))),
+        Exit::Unknown => Verdict::Retry(back_off(calls.unknowns.saturating_sub(1))),
         Exit::Invalid | Exit::Unsupported | Exit::Unsafe | Exit::Conflict | Exit::Failed => {
             Verdict::Failed
         }
@@ -128,16 +128,17 @@ mod tests {
 
     #[test]
     fn exit_codes_finish_or_retry_an_operation() {
-        let again = |seconds| Verdict::Again(Duration::from_secs(seconds));
+        let again = |seconds| Verdict::Retry(Duration::from_secs(seconds));
         let calls = |attempts, unknowns, long| Calls {
             attempts,
             unknowns,
             long,
         };
-        let short = |exit, attempts, unknowns| judge(exit, None, calls(attempts, unknowns, None));
+        let short =
+            |exit, attempts, unknowns| classify_exit(exit, None, calls(attempts, unknowns, None));
         let long = |attempts, seconds| {
             let calls = calls(attempts, 0, Some(seconds));
-            judge(Exit::Pending, None, calls)
+            classify_exit(Exit::Pending, None, calls)
         };
         assert_eq!(short(Exit::Done, 1, 0), Verdict::Done);
         for exit in [Exit::Pending, Exit::Later, Exit::Busy, Exit::EngineState] {
@@ -148,7 +149,7 @@ mod tests {
             after_seconds: 30,
             need: RetryNeed::Settle,
         };
-        let requested = judge(Exit::Pending, Some(&retry), calls(1, 0, None));
+        let requested = classify_exit(Exit::Pending, Some(&retry), calls(1, 0, None));
         assert_eq!(requested, again(30));
         // A long verb may take many calls, but not more than a day.
         assert_eq!(long(5000, 100), again(2));

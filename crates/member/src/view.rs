@@ -57,7 +57,7 @@ pub enum Refusal {
 /// # Errors
 ///
 /// Fails if the payload is malformed or the view is for another cluster.
-pub fn read(payload: &str, cluster_uid: &str) -> Result<ClusterView, Refusal> {
+pub fn parse(payload: &str, cluster_uid: &str) -> Result<ClusterView, Refusal> {
     let view: ClusterView =
         serde_json::from_str(payload).map_err(|error| Refusal::Unreadable(error.to_string()))?;
     if view.cluster_uid != cluster_uid {
@@ -84,9 +84,9 @@ pub fn check_namespace(view: &ClusterView, own: Option<&str>) -> Result<(), Refu
 
 /// Whether the link state `new` may replace the stored state. The view's generation does not show
 /// this: an operator whose objects were restored from a backup sends old state in new generations.
-pub fn may_follow(new: Option<&LinkView>, held: &LinkView) -> bool {
+pub fn may_replace_link(new: Option<&LinkView>, held: &LinkView) -> bool {
     let version = |it: &LinkView| (it.serial, it.link.epoch);
-    new.map_or(held.link.role.stands_alone(), |new| {
+    new.map_or(held.link.role.is_independent(), |new| {
         version(new) >= version(held)
     })
 }
@@ -97,7 +97,7 @@ pub fn may_follow(new: Option<&LinkView>, held: &LinkView) -> bool {
 ///
 /// Fails if the operator epoch, link state or generation of `new` is stale, or if `new` reuses a
 /// generation with different content.
-pub fn compare(
+pub fn check_replacement(
     new: &ClusterView,
     held: Option<&ClusterView>,
     seen_epoch: u64,
@@ -110,7 +110,7 @@ pub fn compare(
     }
     if let Some(link) = held
         .and_then(|it| it.link.as_ref())
-        .filter(|it| !may_follow(new.link.as_ref(), it))
+        .filter(|it| !may_replace_link(new.link.as_ref(), it))
     {
         return Err(Refusal::OldLink(link.link.epoch));
     }
@@ -135,7 +135,7 @@ mod tests {
             "standard": "0.1", "generation": generation, "operatorEpoch": epoch, "clusterUid": uid,
             "clusterName": name, "engineName": "e", "groups": [], "members": [], "components": {},
         });
-        read(&payload.to_string(), "uid")
+        parse(&payload.to_string(), "uid")
     }
 
     #[test]
@@ -158,10 +158,10 @@ mod tests {
         ];
         for (name, (generation, epoch, content), expected) in cases {
             let new = view("uid", generation, epoch, content).unwrap();
-            assert_eq!(compare(&new, Some(&held), 3), expected, "{name}");
+            assert_eq!(check_replacement(&new, Some(&held), 3), expected, "{name}");
         }
         let other = view("other", 6, 3, "n");
         assert!(matches!(other, Err(Refusal::Cluster { .. })));
-        assert!(matches!(read("{", "uid"), Err(Refusal::Unreadable(_))));
+        assert!(matches!(parse("{", "uid"), Err(Refusal::Unreadable(_))));
     }
 }

@@ -30,7 +30,7 @@ fn main() -> Result<()> {
         bail!("usage: throughput backup|restore DIRECTORY")
     };
     let runtime = tokio::runtime::Runtime::new()?;
-    let repository = Repository::open_or_make(&Site {
+    let repository = Repository::open_or_create(&Site {
         uid: String::new(),
         members: vec![],
         store: Store::directory(runtime.handle(), directory.as_ref())?,

@@ -21,7 +21,7 @@ use crate::audit::Audit;
 use crate::fork::{End, differs, newest_segment};
 use crate::log::{Log, Mark};
 use crate::member::Member;
-use crate::{Site, Surroundings, sentence};
+use crate::{Site, Surroundings, format_error};
 
 /// Time between rounds, which bounds the age of unarchived writes.
 const ROUND_INTERVAL: Duration = Duration::from_mins(1);
@@ -52,14 +52,14 @@ pub fn run(clusters: &[Cluster], environment: &'static impl Surroundings) -> any
         let watched = cluster.clone();
         std::thread::spawn(move || watch_members(&watched, environment));
         let (cluster, failed) = (cluster.clone(), failed.clone());
-        std::thread::spawn(move || failed.send(keep(&cluster, environment)));
+        std::thread::spawn(move || failed.send(archive_cluster(&cluster, environment)));
     }
     drop(failed);
     failure.recv().unwrap_or_else(anyhow::Error::from)
 }
 
 /// Archives the log of one cluster until it fails persistently, and returns the last error.
-pub fn keep(cluster: &Cluster, environment: &impl Surroundings) -> anyhow::Error {
+pub fn archive_cluster(cluster: &Cluster, environment: &impl Surroundings) -> anyhow::Error {
     let (mut state, mut failures) = (None, 0);
     loop {
         let result = environment.site(cluster).and_then(|mut site| {
@@ -82,7 +82,10 @@ pub fn keep(cluster: &Cluster, environment: &impl Surroundings) -> anyhow::Error
                     if let Err(error) =
                         Log::of(&site, &site.uid).and_then(|log| mark_tail(&log, None, 0))
                     {
-                        tracing::warn!(error = sentence(&error), "cannot mark the end of the log");
+                        tracing::warn!(
+                            error = format_error(&error),
+                            "cannot mark the end of the log"
+                        );
                     }
                 }
             })?;
@@ -106,7 +109,7 @@ pub fn keep(cluster: &Cluster, environment: &impl Surroundings) -> anyhow::Error
             }
             Err(error) => {
                 failures += 1;
-                let error = sentence(&error);
+                let error = format_error(&error);
                 tracing::warn!(
                     database = cluster.repository,
                     error,
@@ -132,8 +135,9 @@ fn omit_unreachable_members(site: &mut Site) {
             .map(|it| scope.spawn(|| it.segments().map(|_| it.clone())))
             .collect();
         let results = probes.into_iter().filter_map(|probe| probe.join().ok());
-        let log =
-            |error: &anyhow::Error| tracing::warn!(error = sentence(error), "skipping a member");
+        let log = |error: &anyhow::Error| {
+            tracing::warn!(error = format_error(error), "skipping a member")
+        };
         results.filter_map(|it| it.inspect_err(log).ok()).collect()
     });
     if !responsive.is_empty() {
@@ -191,7 +195,7 @@ fn watch_member(cluster: &Cluster, index: usize, environment: &impl Surroundings
         let mut failures = 0;
         while failures < MAX_FAILURES {
             let outcome = store_tail(cluster, member, environment);
-            let error = outcome.err().as_ref().map(sentence);
+            let error = outcome.err().as_ref().map(format_error);
             failures = if error.is_some() { failures + 1 } else { 0 };
             if error.is_some() && error != last_error {
                 tracing::warn!(
@@ -333,7 +337,7 @@ fn rotate<'a>(
     for member in &site.members {
         match member.call(Verb::RotateLog, &params, None) {
             Ok(output) => leaders.push((&**member, output)),
-            Err(error) => refusals.push(sentence(&error)),
+            Err(error) => refusals.push(format_error(&error)),
         }
     }
     match (leaders.pop(), leaders.pop()) {
@@ -363,7 +367,7 @@ fn drain_followers(site: &Site, log: &Log, leader: Option<&str>, now: impl Fn() 
         if let Err(error) = drain(log, &**member, conflict, &now) {
             tracing::warn!(
                 member = member.name(),
-                error = sentence(&error),
+                error = format_error(&error),
                 "cannot drain the member's spool"
             );
         }

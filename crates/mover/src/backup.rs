@@ -19,7 +19,7 @@ use crate::log::Log;
 use crate::member::Member;
 use crate::repository::{Depth, Draft, Record, Repository, Snapshot};
 use crate::store::{QuotaExhausted, WriteFailed};
-use crate::{Site, sentence};
+use crate::{Site, format_error};
 
 /// Maximum number of snapshot IDs that fit into the pod's termination message.
 const MAX_REPORTED_IDS: usize = 230;
@@ -55,7 +55,7 @@ pub(crate) fn take(
     draft: impl Fn(&Repository) -> Result<Uploaded>,
     now: impl Fn() -> Timestamp,
 ) -> Result<Outcome> {
-    let repository = Repository::open_or_make(site)?;
+    let repository = Repository::open_or_create(site)?;
     let is_requested = |snapshot: &&Snapshot| snapshot.record.id == order.id;
     let mut all = repository.snapshots()?;
     if !all.iter().any(|snapshot| is_requested(&snapshot)) {
@@ -63,7 +63,10 @@ pub(crate) fn take(
             if error.is::<WriteFailed>()
                 && let Err(error) = free_space(site, order, error.is::<QuotaExhausted>(), now())
             {
-                tracing::warn!(error = sentence(&error), "cannot free space in the store");
+                tracing::warn!(
+                    error = format_error(&error),
+                    "cannot free space in the store"
+                );
             }
             return Err(error);
         }
@@ -81,9 +84,9 @@ pub(crate) fn take(
     let warnings: Vec<_> = warnings
         .into_iter()
         .filter_map(Result::err)
-        .map(|it| sentence(&it))
+        .map(|it| format_error(&it))
         .collect();
-    let warning = (!warnings.is_empty()).then(|| sentence(&anyhow!(warnings.join("; "))));
+    let warning = (!warnings.is_empty()).then(|| format_error(&anyhow!(warnings.join("; "))));
     // List again, because retention may have failed partway.
     let remaining = repository.snapshots().ok().map(|remaining| {
         let own = remaining

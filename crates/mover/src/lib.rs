@@ -69,7 +69,7 @@ use backlot_standard::verb::Verb;
 use jiff::Timestamp;
 use serde_json::json;
 
-use crate::member::{Member, NotDone};
+use crate::member::{Member, VerbFailed};
 use crate::repository::{Depth, Repository};
 use crate::search::{NotArchivedYet, Refused};
 use crate::store::Store;
@@ -124,14 +124,14 @@ pub fn restore(cluster: &Cluster, choice: &Choice, environment: &impl Surroundin
         let depth = depth.replace(Depth::Content);
         let found = find_when_archived(site, choice, depth, environment);
         let is_final = |error: &anyhow::Error| {
-            let exit = error.downcast_ref().map(|it: &NotDone| it.0.exit);
+            let exit = error.downcast_ref().map(|it: &VerbFailed| it.0.exit);
             matches!(
                 exit,
                 Some(Exit::Invalid | Exit::Unsupported | Exit::Unsafe | Exit::Conflict)
             ) || depth == Depth::Content && error.is::<Refused>()
         };
-        match found.and_then(|found| restore::give(site, &**member, choice, found)) {
-            Err(error) if is_final(&error) => Ok(Outcome::Refused(sentence(&error))),
+        match found.and_then(|found| restore::send_backup(site, &**member, choice, found)) {
+            Err(error) if is_final(&error) => Ok(Outcome::Refused(format_error(&error))),
             restored => restored.map(Outcome::Restored),
         }
     })
@@ -161,11 +161,11 @@ fn find_when_archived(
 pub fn verify(cluster: &Cluster, is_masked: bool, environment: &impl Surroundings) -> Outcome {
     let is_damage = |error: &anyhow::Error| {
         let failure = error.downcast_ref();
-        failure.is_some_and(|it: &NotDone| it.0.exit == Exit::Failed)
+        failure.is_some_and(|it: &VerbFailed| it.0.exit == Exit::Failed)
     };
     retry_on_members(cluster, environment, |_, member| {
         match member.call(Verb::Verify, &json!({"masked": is_masked}), None) {
-            Err(error) if is_damage(&error) => Ok(Outcome::Damaged(sentence(&error))),
+            Err(error) if is_damage(&error) => Ok(Outcome::Damaged(format_error(&error))),
             checked => checked.map(|_| Outcome::Verified),
         }
     })
@@ -180,7 +180,7 @@ fn retry_on_members(
 ) -> Outcome {
     let site = match environment.site(cluster) {
         Ok(site) => site,
-        Err(error) => return Outcome::Failed(sentence(&error)),
+        Err(error) => return Outcome::Failed(format_error(&error)),
     };
     let mut first_error = None;
     for member in site.members.iter().cycle().take(MAX_ATTEMPTS) {
@@ -192,7 +192,7 @@ fn retry_on_members(
             Err(error) => {
                 tracing::warn!(
                     member = member.name(),
-                    error = sentence(&error),
+                    error = format_error(&error),
                     "attempt failed"
                 );
                 first_error.get_or_insert(error);
@@ -202,12 +202,12 @@ fn retry_on_members(
     Outcome::Failed(
         first_error
             .as_ref()
-            .map_or("no member is ready".to_owned(), sentence),
+            .map_or("no member is ready".to_owned(), format_error),
     )
 }
 
 /// Formats an error and its causes as one line of at most 900 bytes, for use in a condition.
-pub fn sentence(error: &anyhow::Error) -> String {
+pub fn format_error(error: &anyhow::Error) -> String {
     let mut text = String::new();
     for cause in error.chain() {
         let cause = cause.to_string();
@@ -241,7 +241,7 @@ mod tests {
         let body = "<?xml version=\"1.0\"?><Error><Code>InvalidAccessKeyId</Code><AWSAccessKeyId>secret</AWSAccessKeyId></Error>";
         let error = anyhow::anyhow!("403: {body}").context("not written");
         assert_eq!(
-            super::sentence(&error),
+            super::format_error(&error),
             "not written: 403: InvalidAccessKeyId"
         );
     }

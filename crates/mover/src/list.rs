@@ -9,7 +9,7 @@ use crate::continuity::{first_gap, list_after};
 use crate::log::{Log, Mark};
 use crate::repository::{Record, Repository};
 use crate::store::Store;
-use crate::{Site, sentence};
+use crate::{Site, format_error};
 
 /// Calls `visit` for each backup of one namespace, or of all namespaces.
 ///
@@ -23,10 +23,10 @@ pub fn each(
     mut visit: impl FnMut(Listed),
 ) -> Result<()> {
     let mut errors = vec![];
-    let namespaces = namespace.map_or_else(|| root.places(), |it| Ok(vec![it.to_owned()]))?;
+    let namespaces = namespace.map_or_else(|| root.directories(), |it| Ok(vec![it.to_owned()]))?;
     // `lost+found` belongs to the file system and may be unreadable.
     for namespace in namespaces.iter().filter(|name| *name != "lost+found") {
-        for name in root.below(namespace).places()? {
+        for name in root.below(namespace).directories()? {
             let database = format!("{namespace}/{name}");
             let site = Site {
                 uid: String::new(),
@@ -36,10 +36,10 @@ pub fn each(
             };
             let opened = Repository::open(&site);
             let found = opened.and_then(|it| it.map_or(Ok(vec![]), |it| it.snapshots()));
-            errors.extend(found.as_ref().err().map(sentence));
+            errors.extend(found.as_ref().err().map(format_error));
             for record in found.into_iter().flatten().map(|it| it.record) {
                 let log_until = log_until(&site, &record);
-                errors.extend(log_until.as_ref().err().map(sentence));
+                errors.extend(log_until.as_ref().err().map(format_error));
                 visit(Listed {
                     log_until: log_until.unwrap_or_default(),
                     cluster_uid: record.cluster_uid,

@@ -15,7 +15,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context as _, Result, anyhow, ensure};
-use backlot_standard::backup::{SEGMENT_BYTES, is_segment_name};
+use backlot_standard::backup::{MAX_SEGMENT_BYTES, is_segment_name};
 use jiff::Timestamp;
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::hmac;
@@ -62,7 +62,7 @@ impl Log {
     /// Fails if the store cannot be listed.
     pub fn of(site: &Site, uid: &str) -> Result<Self> {
         let number = |name: &String| name.strip_prefix(uid)?.strip_prefix('.')?.parse().ok();
-        let directories = site.store.below("log").places()?;
+        let directories = site.store.below("log").directories()?;
         Self::open(
             site,
             uid,
@@ -267,7 +267,7 @@ impl Log {
                 .key
                 .open_in_place(nonce, self.associated_data(object), sealed)
                 .ok()?;
-            zstd::bulk::decompress(compressed, SEGMENT_BYTES).ok()
+            zstd::bulk::decompress(compressed, MAX_SEGMENT_BYTES).ok()
         };
         Ok(open())
     }

@@ -12,7 +12,7 @@ use backlot_api::backup_store::{PASSWORD, StoreLocation};
 use backlot_api::job::{self, Cluster, Job, Keyring, Outcome, Task};
 use backlot_mover::member::Agent;
 use backlot_mover::store::{Quota, Store, credential};
-use backlot_mover::{Site, Surroundings, archive, back_up, list, restore, sentence, verify};
+use backlot_mover::{Site, Surroundings, archive, back_up, format_error, list, restore, verify};
 use jiff::Timestamp;
 use serde::de::DeserializeOwned;
 use tokio::runtime::Runtime;
@@ -106,7 +106,7 @@ fn main() -> ExitCode {
         .json()
         .with_env_filter("warn,backlot_mover=info")
         .init();
-    let outcome = run_job().unwrap_or_else(|error| Outcome::Failed(sentence(&error)));
+    let outcome = run_job().unwrap_or_else(|error| Outcome::Failed(format_error(&error)));
     let outcome_json = serde_json::to_string(&outcome).unwrap_or_default();
     tracing::info!(outcome = outcome_json, "job finished");
     match (fs::write(job::OUTCOME, outcome_json), outcome) {

@@ -11,8 +11,8 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use backlot_api::job::{self, Cluster, Keys};
 use backlot_standard::backup::{
-    ArchiveReport, DATA_PATH, LOG_PATH, LOG_TAIL_PATH, LogTail, PARAMS_HEADER, REPORT_TRAILER,
-    Report, SEGMENT_BYTES, is_segment_name,
+    ArchiveReport, DATA_PATH, LOG_PATH, LOG_TAIL_PATH, LogTail, MAX_SEGMENT_BYTES, PARAMS_HEADER,
+    REPORT_TRAILER, Report, is_segment_name,
 };
 use backlot_standard::layout::names;
 use backlot_standard::result::Exit;
@@ -116,7 +116,7 @@ pub trait Member: Send + Sync {
 /// A failure that the verb itself reported, as opposed to a transport error.
 #[derive(Debug, thiserror::Error)]
 #[error("{}", .0.message)]
-pub struct NotDone(pub Report);
+pub struct VerbFailed(pub Report);
 
 /// A client for a member's agent.
 pub struct Agent {
@@ -240,7 +240,7 @@ async fn read_body(response: Response<Incoming>, max_bytes: usize) -> Result<Byt
 
 fn output(report: &[u8]) -> Result<Value> {
     let report: Report = serde_json::from_slice(report)?;
-    ensure!(report.exit == Exit::Done, NotDone(report));
+    ensure!(report.exit == Exit::Done, VerbFailed(report));
     Ok(report.output.unwrap_or_else(|| serde_json::json!({})))
 }
 
@@ -303,7 +303,7 @@ impl Member for Agent {
     }
 
     fn segment(&self, name: &str) -> Result<Bytes> {
-        self.log_request(Method::GET, Some(name), String::new(), SEGMENT_BYTES)
+        self.log_request(Method::GET, Some(name), String::new(), MAX_SEGMENT_BYTES)
     }
 
     fn release(&self, name: &str) -> Result<()> {

@@ -98,7 +98,12 @@ fn after_volume(site: &Site, volume: &Volume, choice: &Choice) -> Result<Found> 
 ///
 /// # Errors
 /// Fails if the data cannot be read or a call of the `restore` verb fails.
-pub fn give(site: &Site, first: &dyn Member, choice: &Choice, found: Found) -> Result<Restored> {
+pub fn send_backup(
+    site: &Site,
+    first: &dyn Member,
+    choice: &Choice,
+    found: Found,
+) -> Result<Restored> {
     let log_from = if let Some((repository, snapshot)) = &found.backup {
         let reader = repository.reader()?;
         let mut write = |into: &mut dyn Write| reader.read(snapshot, None, into);

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
 use backlot_api::job::Order;
-use backlot_standard::backup::{MOST_SHARES, SetOutput};
+use backlot_standard::backup::{MAX_SHARES, SetOutput};
 use serde_json::{Value, json};
 
 use crate::backup::Uploaded;
@@ -40,7 +40,7 @@ impl ShareSources {
         if members.is_empty() {
             members = all.to_vec();
         }
-        members.truncate(MOST_SHARES);
+        members.truncate(MAX_SHARES);
         draft(repository, &members, order).inspect_err(|error| {
             // The first stream is that of `begin`.
             let broken = error

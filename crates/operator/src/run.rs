@@ -8,7 +8,7 @@ use backlot_api::{DatabaseClass, DatabaseImage, labels};
 use backlot_core::model::names;
 use backlot_core::model::snapshot::OperatorFacts;
 use backlot_kubeio::cache::{self, Key};
-use backlot_kubeio::controller::{Controller, touch_when_leading, work};
+use backlot_kubeio::controller::{Controller, enqueue_all_when_elected, run_worker};
 use backlot_kubeio::deadline;
 use backlot_kubeio::item::Item;
 use backlot_kubeio::leadership::Leadership;
@@ -192,7 +192,7 @@ fn start_controllers(
     start(links, 4, &queues.links, leadership, metrics);
     let enqueue_on_election = |queue: &Arc<Queue>, all: fn(&Caches) -> Vec<Key>| {
         let (queue, caches) = (Arc::clone(queue), operator.caches.clone());
-        tokio::spawn(touch_when_leading(
+        tokio::spawn(enqueue_all_when_elected(
             queue,
             leadership.subscribe(),
             move || all(&caches),
@@ -225,7 +225,7 @@ fn start_quotas(
     let cache = Arc::clone(&operator.caches.quotas);
     let all = move || cache.keys();
     let queue = Arc::clone(&queues.quotas);
-    tokio::spawn(touch_when_leading(queue, leadership.subscribe(), all));
+    tokio::spawn(enqueue_all_when_elected(queue, leadership.subscribe(), all));
 }
 
 fn start_backup_controllers(
@@ -257,16 +257,18 @@ fn start_backup_controllers(
         [caches.databases.keys(), caches.backups.keys(), with_movers].concat()
     };
     let queue = Arc::clone(&queues.backups);
-    tokio::spawn(touch_when_leading(queue, leadership.subscribe(), all));
+    tokio::spawn(enqueue_all_when_elected(queue, leadership.subscribe(), all));
     let queue = Arc::clone(&queues.stores);
-    tokio::spawn(touch_when_leading(queue, leadership.subscribe(), || {
-        vec![Key::global("")]
-    }));
+    tokio::spawn(enqueue_all_when_elected(
+        queue,
+        leadership.subscribe(),
+        || vec![Key::global("")],
+    ));
 }
 
 /// The Database that a mover pod works for.
 fn mover_database(pod: &Key) -> Option<Key> {
-    let (namespace, name) = names::moved(&pod.name)?;
+    let (namespace, name) = names::parse_mover(&pod.name)?;
     let (namespace, name) = (namespace.to_owned(), name.to_owned());
     Some(Key { namespace, name })
 }
@@ -317,15 +319,15 @@ fn watch_backups(client: &Client, settings: &Settings, caches: &Caches, queues: 
     let offered = move |namespace: Option<&str>| {
         let keys = databases.keys().into_iter();
         let concerned = keys.filter(|key| namespace.is_none_or(|it| it == key.namespace));
-        concerned.for_each(|key| work_queues.backups.touch(&key));
-        work_queues.stores.touch(&Key::global(""));
+        concerned.for_each(|key| work_queues.backups.enqueue(&key));
+        work_queues.stores.enqueue(&Key::global(""));
     };
     let (all, cache, touch) = (
         Api::all(client.clone()),
         Arc::clone(&caches.stores),
         offered.clone(),
     );
-    tokio::spawn(cache::keep(
+    tokio::spawn(cache::run_watch(
         all,
         String::new(),
         Config::default(),
@@ -334,7 +336,7 @@ fn watch_backups(client: &Client, settings: &Settings, caches: &Caches, queues: 
     ));
     let (all, cache) = (Api::all(client.clone()), Arc::clone(&caches.namespaces));
     let on_change = move |key: Key| offered(Some(&key.name));
-    tokio::spawn(cache::keep(
+    tokio::spawn(cache::run_watch(
         all,
         String::new(),
         Config::default(),
@@ -345,14 +347,14 @@ fn watch_backups(client: &Client, settings: &Settings, caches: &Caches, queues: 
     let (own, work_queues) = (settings.operator_namespace.clone(), queues.clone());
     let movers = Config::default().labels(&format!("{}={}", labels::NAME, labels::MOVER));
     let on_change = move |pod: Key| match mover_database(&pod) {
-        Some(database) => work_queues.backups.touch(&database),
-        None => work_queues.stores.touch(&Key::global("")),
+        Some(database) => work_queues.backups.enqueue(&database),
+        None => work_queues.stores.enqueue(&Key::global("")),
     };
     let (pods, cache) = (
         Api::namespaced(client.clone(), &own),
         Arc::clone(&caches.movers),
     );
-    tokio::spawn(cache::keep(pods, own, movers, cache, on_change));
+    tokio::spawn(cache::run_watch(pods, own, movers, cache, on_change));
 }
 
 /// Enqueues the classes of images that are in use but have no DatabaseImage, for example after the
@@ -360,7 +362,7 @@ fn watch_backups(client: &Client, settings: &Settings, caches: &Caches, queues: 
 async fn reinspect_lost_images(mut lost: watch::Receiver<LostImages>, classes: Arc<Queue>) {
     while lost.changed().await.is_ok() {
         for (class, _) in lost.borrow().values() {
-            classes.touch(&Key::global(class));
+            classes.enqueue(&Key::global(class));
         }
     }
 }
@@ -375,7 +377,7 @@ fn start<C: Controller>(
     let controller = Arc::new(controller);
     for _ in 0..workers {
         let metrics = Arc::clone(metrics);
-        tokio::spawn(work(
+        tokio::spawn(run_worker(
             Arc::clone(&controller),
             Arc::clone(queue),
             leadership.subscribe(),
@@ -430,8 +432,8 @@ fn watch_namespaced(client: &Client, scope: &str, caches: &Caches, queues: &Queu
     watch_kind(client, scope, Config::default(), &caches.quotas, quotas);
     let (work_queues, operations) = (queues.clone(), Arc::clone(&caches.operations));
     let on_operation = move |key| match operations.get(&key).and_then(|it| restored(&it)) {
-        Some(database) => work_queues.backups.touch(&database),
-        None => work_queues.operations.touch(&key),
+        Some(database) => work_queues.backups.enqueue(&database),
+        None => work_queues.operations.enqueue(&key),
     };
     watch_kind(
         client,
@@ -460,7 +462,7 @@ fn watch_namespaced(client: &Client, scope: &str, caches: &Caches, queues: &Queu
     let lent = move |to: Key| {
         all.databases_of_accounts(&to)
             .iter()
-            .for_each(|key| queue.touch_paced(key));
+            .for_each(|key| queue.enqueue_rate_limited(key));
     };
     let database_objects = enqueue_into(&[&queues.database_objects]);
     watch_kind(
@@ -507,15 +509,17 @@ fn watch_global(client: &Client, caches: &Caches, queues: &Queues) {
     let volumes: Api<Item<PersistentVolume>> = Api::all(client.clone());
     let cache = Arc::clone(&caches.volumes);
     let (everywhere, config) = (String::new(), Config::default());
-    tokio::spawn(cache::keep(volumes, everywhere, config, cache, |_| {}));
+    tokio::spawn(cache::run_watch(volumes, everywhere, config, cache, |_| {}));
 
     let images: Api<Item<DatabaseImage>> = Api::all(client.clone());
     // The class controller recreates a deleted DatabaseImage.
     let (queue, classes) = (Arc::clone(&queues.classes), Arc::clone(&caches.classes));
-    let on_change = move |_| classes.keys().iter().for_each(|key| queue.touch(key));
+    let on_change = move |_| classes.keys().iter().for_each(|key| queue.enqueue(key));
     let cache = Arc::clone(&caches.images);
     let (everywhere, config) = (String::new(), Config::default());
-    tokio::spawn(cache::keep(images, everywhere, config, cache, on_change));
+    tokio::spawn(cache::run_watch(
+        images, everywhere, config, cache, on_change,
+    ));
 
     let classes: Api<Item<DatabaseClass>> = Api::all(client.clone());
     let (queues, databases) = (queues.clone(), Arc::clone(&caches.databases));
@@ -523,11 +527,13 @@ fn watch_global(client: &Client, caches: &Caches, queues: &Queues) {
         let databases = databases.all();
         let users = databases.iter().filter(|it| it.spec.class_name == key.name);
         users.for_each(|database| queues.touch(&Key::of(&**database)));
-        queues.classes.touch(&key);
+        queues.classes.enqueue(&key);
     };
     let cache = Arc::clone(&caches.classes);
     let (everywhere, config) = (String::new(), Config::default());
-    tokio::spawn(cache::keep(classes, everywhere, config, cache, on_change));
+    tokio::spawn(cache::run_watch(
+        classes, everywhere, config, cache, on_change,
+    ));
 }
 
 async fn update_gauges(

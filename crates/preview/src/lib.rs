@@ -18,15 +18,15 @@ use std::collections::BTreeMap;
 use backlot_api::Reason;
 use backlot_api::database::ExposureType;
 use backlot_api::{Database, DatabaseClass, DatabaseImage, DatabaseQuota, Shared, labels};
-use backlot_core::class::{self, Recorded};
+use backlot_core::class::{self, RecordedImages};
 use backlot_core::lifecycle::validate;
 use backlot_core::model::names;
 use backlot_core::model::platform::{Allow, Platform};
-use backlot_core::model::quantity::{self, show_bytes};
+use backlot_core::model::quantity::{self, format_bytes};
 use backlot_core::model::snapshot::{
     Answers, ExposurePolicy, Gateway, Objects, Observed, OperatorFacts, Snapshot,
 };
-use backlot_core::planning::desired::Wanted;
+use backlot_core::planning::desired::Desired;
 use backlot_standard::status::Inspection;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, Secret};
 use k8s_openapi::api::storage::v1::StorageClass;
@@ -130,7 +130,7 @@ fn volume_size_note(database: &Database, inspections: &Inspections) -> Option<St
         .map(|it| it.used_bytes)
         .max()
         .filter(|used| *used > size)?;
-    let (used, size) = (show_bytes(used >> 20 << 20), show_bytes(size));
+    let (used, size) = (format_bytes(used >> 20 << 20), format_bytes(size));
     Some(format!(
         "WARNING: a member uses {used}, which may not fit into volumes of {size}."
     ))
@@ -178,8 +178,12 @@ async fn observe(
     let class = Api::<DatabaseClass>::all(client.clone())
         .get_opt(&database.spec.class_name)
         .await?;
-    let recorded = Recorded::of(&database, secret.as_ref());
-    let find = |pinned: &str| images.iter().find(|image| class::is_kept(image, pinned));
+    let recorded = RecordedImages::of(&database, secret.as_ref());
+    let find = |pinned: &str| {
+        images
+            .iter()
+            .find(|image| class::is_record_of(image, pinned))
+    };
     let (image, images) = class::images_of(&database, &recorded, class.as_ref(), find);
     Ok(Snapshot {
         now: jiff::Timestamp::now(),
@@ -221,7 +225,7 @@ async fn add_quotas(client: &Client, snapshot: &mut Snapshot) -> Result<()> {
             .unwrap_or_default()
     };
     let own = footprint_of(&snapshot.database);
-    let grows = |desired: Wanted| desired.footprint.zip_with(own, u64::max) != own;
+    let grows = |desired: Desired| desired.footprint.zip_with(own, u64::max) != own;
     if !snapshot.objects.quotas.is_empty()
         && validate::check(snapshot).map_or_else(
             |all| all.iter().any(|it| it.reason == Reason::QuotaExceeded),
@@ -234,7 +238,7 @@ async fn add_quotas(client: &Client, snapshot: &mut Snapshot) -> Result<()> {
         let others = databases
             .iter()
             .filter(|it| it.metadata.name != snapshot.database.metadata.name);
-        snapshot.objects.taken_by_others = others.map(footprint_of).sum();
+        snapshot.objects.used_by_others = others.map(footprint_of).sum();
     }
     Ok(())
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use backlot_core::lifecycle::preview::{Action, Preview, Step, WriteGap};
-use backlot_core::model::quantity::about;
+use backlot_core::model::quantity::format_approximate;
 use serde::Serialize;
 
 /// Column headers for [`Report::steps`].
@@ -120,7 +120,9 @@ fn row(report: &Report, step: &Step, number: usize) -> [String; 6] {
         WriteGap::Handover => "wait for a new leader",
         WriteGap::Restart => "STOP during the restart",
     };
-    let copies = copies.map_or("-".to_owned(), |bytes| format!("up to {}", about(*bytes)));
+    let copies = copies.map_or("-".to_owned(), |bytes| {
+        format!("up to {}", format_approximate(*bytes))
+    });
     [
         number.to_string(),
         action.to_owned(),

@@ -20,9 +20,9 @@ pub const PARAMS_HEADER: &str = "backlot-params";
 /// Trailer of a backup's stream: its [`Report`] as JSON in base64.
 pub const REPORT_TRAILER: &str = "backlot-report";
 /// Maximum size of a log segment, in bytes. A mover buffers a whole segment in memory.
-pub const SEGMENT_BYTES: usize = 64 << 20;
+pub const MAX_SEGMENT_BYTES: usize = 64 << 20;
 /// Maximum number of shares in a backup set.
-pub const MOST_SHARES: usize = 64;
+pub const MAX_SHARES: usize = 64;
 
 /// How an image's data is backed up and restored (SPEC.md §5.6).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -110,7 +110,7 @@ pub struct Binding {
 #[serde(rename_all = "camelCase")]
 pub struct Discovery {
     /// The kind of member address that the engine announces.
-    pub by: Told,
+    pub by: AddressKind,
     /// With `advertised`: name of the port on which the engine announces those addresses.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub port: Option<String>,
@@ -122,7 +122,7 @@ pub struct Discovery {
 /// The kind of member address that an engine announces to clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub enum Told {
+pub enum AddressKind {
     /// The member's DNS `name`, which resolves only inside Kubernetes.
     Name,
     /// The member's IP `address`.

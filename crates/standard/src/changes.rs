@@ -87,21 +87,23 @@ pub enum TaskPlace {
 
 /// Returns the release line of `version`, which omits the patch number. A version without a numeric
 /// patch part is returned unchanged.
-pub fn line(version: &str) -> &str {
+pub fn release_line(version: &str) -> &str {
     let parts = version.rsplit_once('.');
     let patched = parts.filter(|(_, patch)| patch.parse::<u64>().is_ok());
     patched.map_or(version, |(line, _)| line)
 }
 
 /// Parses `version` into numbers for ordering. Returns `None` if any part is not numeric.
-pub fn numbers(version: &str) -> Option<Vec<u64>> {
+pub fn version_numbers(version: &str) -> Option<Vec<u64>> {
     version.split('.').map(|part| part.parse().ok()).collect()
 }
 
 impl Upgrade {
     /// Returns the upgrade path from the release line of `version`, if the image declares one.
     pub fn from(&self, version: &str) -> Option<&UpgradeRange> {
-        self.ranges.iter().find(|range| range.from == line(version))
+        self.ranges
+            .iter()
+            .find(|range| range.from == release_line(version))
     }
 
     pub(crate) fn is_absent(&self) -> bool {
@@ -121,9 +123,9 @@ mod tests {
             ("15", "15"),
             ("1.2-rc", "1.2-rc"),
         ] {
-            assert_eq!(line(version), expected);
+            assert_eq!(release_line(version), expected);
         }
-        assert!(numbers("3.9.6") < numbers("3.10.0"));
-        assert_eq!(numbers("1.2-rc"), None);
+        assert!(version_numbers("3.9.6") < version_numbers("3.10.0"));
+        assert_eq!(version_numbers("1.2-rc"), None);
     }
 }

@@ -202,7 +202,7 @@ impl Setting {
 
     /// Returns the effective value: `value` if set, or else the default. A default that is only a
     /// description, such as `1/4 of memory`, is ignored.
-    pub fn in_force(&self, value: Option<&str>) -> Option<String> {
+    pub fn effective_value(&self, value: Option<&str>) -> Option<String> {
         let default = || {
             let default = self.default.as_ref()?;
             let text = default.as_str().map(ToOwned::to_owned);
@@ -218,7 +218,7 @@ impl Setting {
     /// A value that does not parse, which validation normally prevents, is passed on as a string.
     /// The engine then rejects it, and the member keeps its last working settings.
     pub fn typed(&self, value: Option<&str>) -> TypedSetting {
-        let value = self.in_force(value).map(|text| {
+        let value = self.effective_value(value).map(|text| {
             let value = match self.kind {
                 SettingType::String => None,
                 SettingType::Boolean => text.parse::<bool>().ok().map(Value::from),
@@ -239,7 +239,8 @@ impl Setting {
 
     /// Whether two values are equivalent after applying the default and converting units.
     pub fn is_same(&self, before: Option<&str>, after: Option<&str>) -> bool {
-        self.in_force(before) == self.in_force(after) || self.compare(before, after) == Some(Equal)
+        self.effective_value(before) == self.effective_value(after)
+            || self.compare(before, after) == Some(Equal)
     }
 
     /// Whether changing from `before` to `after` lowers the setting. An absent value means the
@@ -249,7 +250,7 @@ impl Setting {
     }
 
     fn compare(&self, one: Option<&str>, other: Option<&str>) -> Option<Ordering> {
-        let number = |text: Option<&str>| self.number(&self.in_force(text)?);
+        let number = |text: Option<&str>| self.number(&self.effective_value(text)?);
         number(one)?.partial_cmp(&number(other)?)
     }
 
@@ -483,6 +484,6 @@ mod tests {
             default: Some(Value::from("1/4 of memory")),
             ..setting(SettingType::Bytes, None, None)
         };
-        assert_eq!(descriptive_default.in_force(None), None);
+        assert_eq!(descriptive_default.effective_value(None), None);
     }
 }

@@ -30,7 +30,7 @@ pub const AGENT_PORT: u16 = 7443;
 /// cluster view is accepted.
 pub const METRICS_PORT: u16 = AGENT_PORT + 1;
 /// TCP port on which the agent accepts connections from a link's peer cluster.
-pub const DOOR_PORT: u16 = AGENT_PORT + 2;
+pub const LINK_PORT: u16 = AGENT_PORT + 2;
 /// Loopback TCP port from which the agent tunnels connections to a link's peer cluster.
 pub const TUNNEL_PORT: u16 = AGENT_PORT + 3;
 /// The last tunnel port. The ports after [`TUNNEL_PORT`] serve a link's `otherPorts`.

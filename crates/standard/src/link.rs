@@ -22,7 +22,7 @@ pub const FROM_PEER: Ipv4Addr = Ipv4Addr::new(127, 3, 0, 1);
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
 )]
-pub enum Family {
+pub enum Topology {
     /// One database accepts writes, and the other is a read-only replica.
     #[default]
     Mirror,
@@ -46,16 +46,16 @@ pub struct Links {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub peer: Option<Mechanism>,
     /// The alternative to suggest to users for each unsupported topology.
-    pub instead: BTreeMap<Family, String>,
+    pub instead: BTreeMap<Topology, String>,
 }
 
 impl Links {
     /// Returns the declared topologies. A valid manifest declares at most one.
-    pub fn offered(&self) -> impl Iterator<Item = (Family, &Mechanism)> {
+    pub fn offered(&self) -> impl Iterator<Item = (Topology, &Mechanism)> {
         [
-            (Family::Mirror, &self.mirror),
-            (Family::Stretch, &self.stretch),
-            (Family::Peer, &self.peer),
+            (Topology::Mirror, &self.mirror),
+            (Topology::Stretch, &self.stretch),
+            (Topology::Peer, &self.peer),
         ]
         .into_iter()
         .filter_map(|(family, it)| Some((family, it.as_ref()?)))
@@ -118,12 +118,12 @@ pub enum LinkRole {
 
 impl LinkRole {
     /// Whether clients may write.
-    pub fn takes_writes(self) -> bool {
-        self.stands_alone() || self == Self::Guest
+    pub fn accepts_writes(self) -> bool {
+        self.is_independent() || self == Self::Guest
     }
 
     /// Whether the cluster operates independently of its peer.
-    pub fn stands_alone(self) -> bool {
+    pub fn is_independent(self) -> bool {
         matches!(self, Self::Writer | Self::Unlinked)
     }
 }
@@ -135,7 +135,7 @@ pub struct Link {
     pub id: String,
     /// The replication topology.
     #[serde(default)]
-    pub family: Family,
+    pub family: Topology,
     /// Sequence number of the role assignment. It never decreases.
     pub epoch: u64,
     /// The role of this cluster.
@@ -156,15 +156,15 @@ pub struct Link {
 impl Link {
     /// Whether a switchover is waiting for this cluster's status. Neither cluster accepts writes
     /// during that time.
-    pub fn is_awaited(&self) -> bool {
+    pub fn is_switchover_pending(&self) -> bool {
         self.token.is_some() || self.role == LinkRole::Fenced && self.serves
     }
 
     /// Whether the tunnel forwards outgoing connections to the peer.
     pub fn dials(&self) -> bool {
         match self.family {
-            Family::Mirror => matches!(self.role, LinkRole::Seeding | LinkRole::Mirror),
-            Family::Stretch | Family::Peer => self.serves,
+            Topology::Mirror => matches!(self.role, LinkRole::Seeding | LinkRole::Mirror),
+            Topology::Stretch | Topology::Peer => self.serves,
         }
     }
 }
@@ -208,7 +208,7 @@ impl Seed {
 
 /// The replication state of a link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub enum Flow {
+pub enum ReplicationState {
     /// The peer is not responding.
     Connecting,
     /// The initial copy is not complete yet.
@@ -232,7 +232,7 @@ pub struct LinkOutput {
     /// Whether the mirror has all data up to the request's token.
     pub reached: Option<bool>,
     /// The replication state.
-    pub flow: Option<Flow>,
+    pub flow: Option<ReplicationState>,
     /// Replication lag, in the manifest's `lagUnit`.
     pub lag: Option<u64>,
     /// Replication lag, in seconds.

@@ -2,15 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use crate::binding::{Binding, Told};
+use crate::binding::{AddressKind, Binding};
 use crate::config::{Apply, TypedSetting};
-use crate::link::{Family, Mechanism};
+use crate::link::{Mechanism, Topology};
 use crate::manifest::{Component, IdRange, Manifest, Port};
 use crate::verb::{Verb, VerbRule};
 
 impl Manifest {
     /// Returns the link topology and mechanism that the image supports, if any.
-    pub fn link(&self) -> Option<(Family, &Mechanism)> {
+    pub fn link(&self) -> Option<(Topology, &Mechanism)> {
         self.links.as_ref()?.offered().next()
     }
 
@@ -94,7 +94,7 @@ impl Manifest {
 
     /// Returns the last component of [`Self::chain`]. Two components have the same root exactly
     /// when they belong to the same engine cluster.
-    pub fn top<'a>(&'a self, component: &'a str) -> &'a str {
+    pub fn root_component<'a>(&'a self, component: &'a str) -> &'a str {
         self.chain(component).last().unwrap_or(component)
     }
 
@@ -128,7 +128,7 @@ impl Manifest {
         let discovery = self
             .discovery
             .as_ref()
-            .filter(|it| it.by == Told::Advertised)?;
+            .filter(|it| it.by == AddressKind::Advertised)?;
         self.port(discovery.port.as_ref()?)
     }
 

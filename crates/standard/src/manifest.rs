@@ -242,7 +242,7 @@ pub struct Membership {
     /// Whether new members can start in parallel.
     pub start: StartOrder,
     /// Whether one member alone can create the engine's cluster.
-    pub founding: Founding,
+    pub founding: BootstrapMode,
     /// Whether the engine needs a quorum. Scale-down and disruptions then preserve a majority of
     /// the engine's member list.
     pub quorum: bool,
@@ -279,7 +279,7 @@ pub enum StartOrder {
 /// Which members must be running to bootstrap the engine's cluster (SPEC.md §9.5).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub enum Founding {
+pub enum BootstrapMode {
     /// Only the bootstrap member. The other members start once the cluster exists.
     #[default]
     Alone,

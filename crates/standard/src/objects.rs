@@ -20,7 +20,7 @@ pub struct ObjectKind {
 /// `params.act` of the verb `object`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub enum ObjectAct {
+pub enum ObjectAction {
     /// Read the object without changing it.
     Read,
     /// Create the object if it does not exist.

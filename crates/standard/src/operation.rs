@@ -24,7 +24,7 @@ pub struct OperationRequest {
     /// if its own view is older, so that the verb never sees an outdated member list.
     pub view_generation: u64,
     /// The action to perform.
-    pub act: Act,
+    pub act: OperationAction,
     /// The reason for the operation.
     pub reason: CallReason,
     /// ID of the target member, if it is not the member that receives the request.
@@ -41,7 +41,7 @@ pub struct OperationRequest {
 /// What an operation does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", tag = "kind", content = "verb")]
-pub enum Act {
+pub enum OperationAction {
     /// Runs a verb of the image. `found` also runs the other bootstrap steps: `prepare`, `render`,
     /// the engine start and `promote`.
     Verb(Verb),

@@ -15,7 +15,7 @@ use ring::hmac;
 use serde::{Deserialize, Serialize};
 
 /// Name prefix of a key that a rotation is about to activate or has just replaced.
-pub const OTHER: &str = "other.";
+pub const ALTERNATE_KEY_PREFIX: &str = "other.";
 
 /// Content of files below `$DB_SECRETS`, by directory and name.
 pub type Files = BTreeMap<String, BTreeMap<String, String>>;
@@ -63,7 +63,7 @@ impl Sealed {
                 self.keys.get(&format!("{prefix}{member}"))?,
             )
         };
-        let key = ["", OTHER].into_iter().find_map(unwrap)?;
+        let key = ["", ALTERNATE_KEY_PREFIX].into_iter().find_map(unwrap)?;
         serde_json::from_slice(&decrypt(&key, &self.content)?).ok()
     }
 }

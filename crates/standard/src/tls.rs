@@ -12,7 +12,7 @@ pub const SERVER: &str = "server.pem";
 /// Key and non-expiring certificate for connections between members. Only members trust it.
 pub const PEER: &str = "peer.pem";
 /// The CA bundle that members trust. In a binding, the CA bundle that clients trust.
-pub const AUTHORITIES: &str = "ca.crt";
+pub const CA_BUNDLE: &str = "ca.crt";
 
 /// How applications connect with TLS (SPEC.md §5.7). `port`, `uri` and `extra` override the same
 /// fields of `binding`.
@@ -69,7 +69,7 @@ impl Tls {
 
     /// Returns the stage closest to `desired` that an engine can reach from `started` without a
     /// restart.
-    pub fn within_reach(&self, started: Stage, desired: Stage) -> Stage {
+    pub fn closest_stage_without_restart(&self, started: Stage, desired: Stage) -> Stage {
         let all = [
             Stage::Disabled,
             Stage::Allowed,
@@ -186,7 +186,7 @@ mod tests {
             (Required, Preferred, Required),
         ] {
             assert_eq!(
-                tls.within_reach(started, desired),
+                tls.closest_stage_without_restart(started, desired),
                 reachable,
                 "{started:?} to {desired:?}"
             );

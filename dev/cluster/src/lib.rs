@@ -100,5 +100,5 @@ fn csi_sanity() -> Result<()> {
     let mut go = std::process::Command::new("go");
     go.current_dir(checkout().join("dev/csi"))
         .args(["test", "-count=1", "-v", "./..."]);
-    process::passed_through(&mut go).context("the storage driver failed its tests")
+    process::run_attached(&mut go).context("the storage driver failed its tests")
 }

@@ -69,7 +69,7 @@ pub fn logged(command: &mut Command, log: &Path) -> Result<()> {
 ///
 /// # Errors
 /// The command cannot be started or exits unsuccessfully.
-pub fn passed_through(command: &mut Command) -> Result<()> {
+pub fn run_attached(command: &mut Command) -> Result<()> {
     let status = command.status().with_context(|| spawn_error(command))?;
     check(command, status, String::new)
 }

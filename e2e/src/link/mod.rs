@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use backlot_dev_cluster::open_node_ports;
-use backlot_standard::link::Family;
+use backlot_standard::link::Topology;
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -156,7 +156,7 @@ impl<'a> Link<'a> {
     pub fn begin(&self) -> Result<()> {
         let family = self.ends[0].profile.family();
         // Peers are not required to replicate data that predates the link.
-        if family == Some(Family::Peer) {
+        if family == Some(Topology::Peer) {
             self.end(Side::Target).write(1, self.last())?;
         }
         self.create(json!({"topology": family}))?;

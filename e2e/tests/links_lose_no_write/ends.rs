@@ -4,20 +4,20 @@ use anyhow::{Result, ensure};
 use backlot_e2e::kubectl::wait_for;
 use backlot_e2e::link::Side::{Source, Target};
 use backlot_e2e::link::{LIMIT, Link, Side};
-use backlot_standard::link::Family;
+use backlot_standard::link::Topology;
 use serde_json::json;
 
 use crate::scene::{local_link, set_up, wait_for_local_message, while_source_isolated};
 
 pub fn invalid_specs_are_refused(link: &Link<'_>) -> Result<()> {
-    link.create(json!({"topology": Family::Stretch}))?;
+    link.create(json!({"topology": Topology::Stretch}))?;
     let instead = link
         .end(Source)
         .profile
         .capabilities
         .links
         .instead
-        .get(&Family::Stretch);
+        .get(&Topology::Stretch);
     link.wait_for_message(&format!(
         "does not support Stretch. {}",
         instead.map_or("", |it| it)

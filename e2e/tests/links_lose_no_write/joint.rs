@@ -3,7 +3,7 @@
 use anyhow::Result;
 use backlot_e2e::link::Link;
 use backlot_e2e::link::Side::{Source, Target};
-use backlot_standard::link::Family;
+use backlot_standard::link::Topology;
 
 use crate::ends::{release, unlink};
 use crate::scene::{while_sites_partitioned, while_source_isolated};
@@ -20,7 +20,7 @@ pub fn source_outlasts_a_cut(link: &Link<'_>) -> Result<()> {
         ])?;
         println!("{}", link.status()?["summary"]);
         // A stretch member is not required to serve without its source.
-        if link.end(Target).profile.family() == Some(Family::Peer) {
+        if link.end(Target).profile.family() == Some(Topology::Peer) {
             link.write(Target)?;
         }
         link.write(Source)

@@ -5,7 +5,9 @@
 use std::collections::BTreeMap;
 
 use backlot_standard::manifest::Elections;
-use backlot_standard::operation::{Act, OperationReport, OperationRequest, OperationState};
+use backlot_standard::operation::{
+    OperationAction, OperationReport, OperationRequest, OperationState,
+};
 use backlot_standard::request::{CallReason, Member, MemberState, Plan};
 use backlot_standard::result::{CanDisruptOutput, Exit, MembershipOutput, Role};
 use backlot_standard::status::{EnginePhase, MemberStatus};
@@ -145,7 +147,7 @@ impl Fixture {
     fn ask(
         &self,
         member: &str,
-        act: Act,
+        act: OperationAction,
         id: &str,
         subject: Option<&str>,
     ) -> Result<OperationReport, AgentError> {
@@ -166,7 +168,9 @@ impl Fixture {
     /// Repeats the request until the operation has finished.
     fn run(&mut self, member: &str, verb: Verb, id: &str) -> OperationReport {
         for _ in 0..20 {
-            let report = self.ask(member, Act::Verb(verb), id, None).unwrap();
+            let report = self
+                .ask(member, OperationAction::Verb(verb), id, None)
+                .unwrap();
             if report.state != OperationState::Running {
                 return report;
             }
@@ -278,7 +282,7 @@ fn stale_views_and_operations_are_rejected() {
     fixture.view.operator_epoch = 2;
     fixture.publish();
     let refused = fixture
-        .ask("x-0", Act::Verb(Verb::Join), "late", None)
+        .ask("x-0", OperationAction::Verb(Verb::Join), "late", None)
         .unwrap_err();
     assert!(matches!(refused, AgentError::Refused { status: 409, .. }));
 }
@@ -332,7 +336,12 @@ fn leaving_forgetting_and_disrupting_follow_the_quorum() {
     let mut fixture = Fixture::with_three_members(Elections::Engine);
     let allowed = |fixture: &Fixture, id: &str| -> Vec<String> {
         let report = fixture
-            .ask("x-0", Act::Verb(Verb::CanDisrupt), id, Some("x-1"))
+            .ask(
+                "x-0",
+                OperationAction::Verb(Verb::CanDisrupt),
+                id,
+                Some("x-1"),
+            )
             .unwrap();
         Fixture::output::<CanDisruptOutput>(report).allowed
     };
@@ -344,13 +353,18 @@ fn leaving_forgetting_and_disrupting_follow_the_quorum() {
     fixture.cluster.settle().unwrap();
     assert!(allowed(&fixture, "ask-2").is_empty());
     let forgotten = fixture
-        .ask("x-0", Act::Verb(Verb::Forget), "forget", Some("x-2"))
+        .ask(
+            "x-0",
+            OperationAction::Verb(Verb::Forget),
+            "forget",
+            Some("x-2"),
+        )
         .unwrap();
     assert_eq!(forgotten.state, OperationState::Done);
     let left = fixture.run("x-1", Verb::Leave, "leave");
     assert_eq!(left.state, OperationState::Done);
     let report = fixture
-        .ask("x-0", Act::Verb(Verb::Membership), "list", None)
+        .ask("x-0", OperationAction::Verb(Verb::Membership), "list", None)
         .unwrap();
     let members = Fixture::output::<MembershipOutput>(report).members;
     assert_eq!(
@@ -371,7 +385,9 @@ fn settings_apply_live_or_wait_for_a_restart() {
     config.insert("cacheSize".to_owned(), "2Mi".to_owned());
     fixture.publish();
     assert_eq!(fixture.status("x-1").config.pending_restart, ["cacheSize"]);
-    let report = fixture.ask("x-1", Act::Restart, "restart", None).unwrap();
+    let report = fixture
+        .ask("x-1", OperationAction::Restart, "restart", None)
+        .unwrap();
     assert_eq!(report.state, OperationState::Running);
     fixture.cluster.settle().unwrap();
     let report = fixture
@@ -394,7 +410,9 @@ fn settings_apply_live_or_wait_for_a_restart() {
 fn agents_promote_the_assigned_leader_again_after_a_restart() {
     let mut fixture = Fixture::with_three_members(Elections::Agent);
     assert!(fixture.status("x-0").role.unwrap().writable);
-    fixture.ask("x-0", Act::Restart, "restart", None).unwrap();
+    fixture
+        .ask("x-0", OperationAction::Restart, "restart", None)
+        .unwrap();
     assert!(
         fixture.members.write(UID, "k", "1").is_err(),
         "a restarted engine takes no writes"
@@ -408,7 +426,9 @@ fn agents_promote_the_assigned_leader_again_after_a_restart() {
 #[test]
 fn injected_verb_faults_produce_realistic_reports() {
     let mut fixture = Fixture::with_three_members(Elections::Engine);
-    let join = |fixture: &Fixture, id: &str| fixture.ask("x-1", Act::Verb(Verb::Join), id, None);
+    let join = |fixture: &Fixture, id: &str| {
+        fixture.ask("x-1", OperationAction::Verb(Verb::Join), id, None)
+    };
     fixture
         .members
         .misbehave("x-1", Verb::Join, Misbehaviour::Refuse, 1);
@@ -441,7 +461,7 @@ fn injected_verb_faults_produce_realistic_reports() {
         .unwrap()
         .unwrap();
     assert_eq!((report.state, report.attempts), (OperationState::Failed, 5));
-    fixture.members.behave();
+    fixture.members.clear_faults();
 
     fixture
         .members

@@ -217,7 +217,7 @@ fn volumes_grow_when_their_class_permits() {
                 .0 = size.to_owned();
         })
     };
-    cluster.trouble.resizing = true;
+    cluster.faults.resizing = true;
     grow("2048Mi").unwrap();
     cluster.settle().unwrap();
     let size = || {
@@ -225,7 +225,7 @@ fn volumes_grow_when_their_class_permits() {
         claim.status.unwrap().capacity.unwrap()["storage"].0.clone()
     };
     assert_eq!(size(), "1Gi");
-    cluster.trouble.resizing = false;
+    cluster.faults.resizing = false;
     cluster.settle().unwrap();
     assert_eq!(size(), "2Gi");
     assert!(grow("1Gi").is_err(), "a volume does not shrink");
@@ -346,7 +346,7 @@ fn pod_waits_for_its_mounts_and_image() {
         },
     }));
     server.create(&pod).unwrap();
-    cluster.trouble.unpullable.insert("bad:1".to_owned());
+    cluster.faults.unpullable.insert("bad:1".to_owned());
     cluster.settle().unwrap();
     let reason = || {
         let status = get_pod(&server, "p").status.unwrap();
@@ -365,7 +365,7 @@ fn pod_waits_for_its_mounts_and_image() {
         .unwrap();
     cluster.settle().unwrap();
     assert_eq!(reason().as_deref(), Some("ImagePullBackOff"));
-    cluster.trouble.unpullable.clear();
+    cluster.faults.unpullable.clear();
     cluster.settle().unwrap();
     assert_eq!(reason(), None);
     cluster.restart_containers("default", "p").unwrap();

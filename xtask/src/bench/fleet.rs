@@ -11,7 +11,7 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context as _, Result, bail};
 use backlot_dev_cluster::ControlPlaneParts;
-use backlot_dev_cluster::process::passed_through;
+use backlot_dev_cluster::process::run_attached;
 use clap::{Args, value_parser};
 use serde_json::Value;
 
@@ -85,7 +85,7 @@ fn build() -> Result<PathBuf> {
         "--bin",
         "backlot-scale-bench",
     ]);
-    passed_through(&mut build)?;
+    run_attached(&mut build)?;
     // This program is target/PROFILE/xtask.
     let own = std::env::current_exe()?;
     let target = own

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use anyhow::{Context as _, Result};
 use backlot_dev_cluster::Layout;
-use backlot_dev_cluster::process::{capture, passed_through};
+use backlot_dev_cluster::process::{capture, run_attached};
 use backlot_e2e::profile::Profile;
 use serde_json::json;
 
@@ -26,7 +26,7 @@ pub fn prepare(name: &str, profiles: &[Profile]) -> Result<Target> {
     let (store, engine) = (Store::open()?, UserEngine::detect()?);
     let mut up = Command::new(std::env::current_exe()?);
     up.args(["cluster", "up", "--provider=kind", "--name", name]);
-    passed_through(up.env(KIND_PROVIDER, engine.program()))?;
+    run_attached(up.env(KIND_PROVIDER, engine.program()))?;
 
     let cluster = Layout::new(name)?.network();
     let get = |what| {

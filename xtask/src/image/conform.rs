@@ -38,7 +38,7 @@ impl Kit {
         };
         let mut cargo = cargo();
         cargo.args(["build", "--quiet", "--locked", "--bin", "backlot-image"]);
-        process::passed_through(&mut cargo)?;
+        process::run_attached(&mut cargo)?;
         let program = std::env::current_exe()?.with_file_name("backlot-image");
         Ok(Self {
             program,

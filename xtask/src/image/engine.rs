@@ -146,7 +146,7 @@ impl Engine {
     ///
     /// Fails if the container engine cannot be set up or its command fails.
     pub fn interactive(&self, arguments: &[String]) -> Result<()> {
-        process::passed_through(self.command(&[]).args(arguments))
+        process::run_attached(self.command(&[]).args(arguments))
     }
 }
 

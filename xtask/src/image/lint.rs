@@ -7,7 +7,7 @@ use std::process::Command;
 use anyhow::{Context as _, Result};
 
 use super::packages;
-use super::process::{capture, passed_through};
+use super::process::{capture, run_attached};
 use super::store::Store;
 
 /// Version of ruff, which is installed from `PyPI` because Debian does not package it.
@@ -30,7 +30,7 @@ pub fn lint(store: &Store, fix: bool) -> Result<()> {
         python.args(scripts(folder)?);
     }
     // Run both formatters even if the first one fails.
-    let outcomes = [shell.args(folders), &mut python].map(passed_through);
+    let outcomes = [shell.args(folders), &mut python].map(run_attached);
     let all: Result<()> = outcomes.into_iter().collect();
     all.context("scripts are not as `cargo xtask image lint --fix` formats them, or cannot be read")
 }

@@ -45,7 +45,7 @@ pub fn check_plain_build(store: &Store) -> Result<()> {
         "--file=deploy/image/Containerfile",
         ".",
     ]);
-    process::passed_through(&mut build)?;
+    process::run_attached(&mut build)?;
     for binary in source::find(store, "operator")?.binaries {
         let mut run = engine.command(&["run", "--rm", "--network=none"]);
         check_starts(
@@ -71,7 +71,7 @@ fn build_rust_stand_in(store: &Store, engine: &Engine) -> Result<()> {
     build
         .args(["--tag", RUST_IMAGE, "--file"])
         .arg(containerfile.path());
-    process::passed_through(build.arg(toolchain.trim()))
+    process::run_attached(build.arg(toolchain.trim()))
 }
 
 /// Runs the Containerfile's compile script for arm64 and starts each binary under qemu-user.
@@ -87,7 +87,7 @@ pub fn check_arm64(store: &Store) -> Result<()> {
     compile
         .current_dir(store.checkout())
         .args(["arm64", &binaries::profile()]);
-    process::passed_through(compile.arg(output.path()))?;
+    process::run_attached(compile.arg(output.path()))?;
     for binary in source::find(store, "operator")?.binaries {
         // qemu is given no arm64 libraries, so only a static binary starts.
         let mut qemu = Command::new("qemu-aarch64");

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::Result;
-use backlot_dev_cluster::process::{capture, exists, passed_through};
+use backlot_dev_cluster::process::{capture, exists, run_attached};
 use backlot_dev_cluster::{cache, packages};
 use backlot_e2e::profile::checkout;
 
@@ -53,18 +53,18 @@ fn affected_tests<'a>(changed: impl Iterator<Item = &'a str>) -> Option<String> 
 ///
 /// Fails if a tool cannot run or reports a failure.
 pub fn lint() -> Result<()> {
-    passed_through(cargo().args(["fmt", "--all", "--check"]))?;
-    passed_through(cargo().args(["clippy", "--all-targets", "--", "-D", "warnings"]))?;
+    run_attached(cargo().args(["fmt", "--all", "--check"]))?;
+    run_attached(cargo().args(["clippy", "--all-targets", "--", "-D", "warnings"]))?;
     crate::image::run(crate::image::Command::Lint { fix: false })?;
-    passed_through(actionlint()?.current_dir(checkout()))?;
+    run_attached(actionlint()?.current_dir(checkout()))?;
     let program = cargo_tool("cargo-deny", CARGO_DENY)?;
     let deny = || crate::cargo::command(&program);
-    passed_through(deny().args(["check", "bans", "licenses", "sources"]))?;
+    run_attached(deny().args(["check", "bans", "licenses", "sources"]))?;
     if capture(deny().args(["fetch", "db"])).is_err() {
         eprintln!("warning: advisories were not checked, because their database is unreachable");
         return Ok(());
     }
-    passed_through(deny().args(["check", "advisories"]))
+    run_attached(deny().args(["check", "advisories"]))
 }
 
 /// Runs the unit and simulation tests. `arguments` go to `cargo nextest run`.
@@ -74,7 +74,7 @@ pub fn lint() -> Result<()> {
 /// Fails if a tool cannot run or reports a failure.
 pub fn unit(arguments: &[String]) -> Result<()> {
     let mut nextest = crate::cargo::command(cargo_tool("cargo-nextest", CARGO_NEXTEST)?);
-    passed_through(nextest.args(["nextest", "run", "--locked"]).args(arguments))
+    run_attached(nextest.args(["nextest", "run", "--locked"]).args(arguments))
 }
 
 /// A pinned tool from conda-forge, or built from source if micromamba is not installed.
@@ -87,7 +87,7 @@ fn cargo_tool(name: &str, version: &str) -> Result<PathBuf> {
     if !program.exists() {
         let mut install = cargo();
         install.args(["install", "--locked", "--debug", name, "--version", version]);
-        passed_through(install.arg("--root").arg(root))?;
+        run_attached(install.arg("--root").arg(root))?;
     }
     Ok(program)
 }

@@ -403,7 +403,7 @@ fn load_state(
     let ours = volume.is_own();
     let mut last_good: LastGood = read_own(ours, &directory, state::LAST_GOOD);
     if let (Some(held), Ok(manifest)) = (&view, manifest) {
-        last_good.note_wanted(&config::wanted(&held.view, &member.id, manifest));
+        last_good.record_desired(&config::desired_settings(&held.view, &member.id, manifest));
     }
     let session = supervisor_link::load_session(&settings.paths.session(), hello);
     let state = State {

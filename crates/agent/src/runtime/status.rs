@@ -8,7 +8,7 @@ use std::fs::File;
 use std::io::Read;
 
 use backlot_member::config::Listeners;
-use backlot_member::election::Lead;
+use backlot_member::election::LeaderMode;
 use backlot_member::volume::Volume;
 use backlot_standard::operation::OperationReport;
 use backlot_standard::result::Role;
@@ -104,7 +104,7 @@ impl Runtime {
                     role.term = state.register.as_ref().map(|known| known.term);
                 }
                 // The engine of a mirror's leader reports itself as a follower.
-                if state.has_taken_lead() && state.session.lead != Lead::Writing {
+                if state.has_taken_lead() && state.session.lead != LeaderMode::Writing {
                     role.role = Role::Leader;
                 }
                 Some(role)

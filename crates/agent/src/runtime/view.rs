@@ -6,7 +6,7 @@
 
 use std::path::Path;
 
-use backlot_member::view::{Refusal, check_namespace, compare, read};
+use backlot_member::view::{Refusal, check_namespace, check_replacement, parse};
 use backlot_standard::layout::KUBERNETES_CA;
 use backlot_standard::view::{ClusterView, SignedView};
 use base64::Engine as _;
@@ -42,7 +42,7 @@ pub fn accept(
     seen_epoch: u64,
 ) -> Result<VerifiedView, Refusal> {
     let new = verify(signed, ca_keys, cluster_uid)?;
-    compare(&new.view, held.map(|held| &held.view), seen_epoch)?;
+    check_replacement(&new.view, held.map(|held| &held.view), seen_epoch)?;
     Ok(new)
 }
 
@@ -104,7 +104,7 @@ fn verify(
     if !ca_keys.iter().any(verified) {
         return Err(Refusal::Signature);
     }
-    let view = read(&signed.payload, cluster_uid)?;
+    let view = parse(&signed.payload, cluster_uid)?;
     Ok(VerifiedView { view, signed })
 }
 

@@ -4,7 +4,7 @@ use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use backlot_agent::process::{descendants, is_alive};
-use backlot_standard::operation::Act;
+use backlot_standard::operation::OperationAction;
 use backlot_standard::verb::Verb;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -93,7 +93,7 @@ fn a_member_starts_and_terminates_in_a_container() {
     member.wait("the API answers", || member.operator.get("/livez").is_ok());
     member.send_view(&crate::support::view(1, false));
     assert_eq!(
-        member.operate(&operation("found", Act::Verb(Verb::Found)))["state"],
+        member.operate(&operation("found", OperationAction::Verb(Verb::Found)))["state"],
         "done"
     );
     let zombies = || {
@@ -130,13 +130,13 @@ fn an_unread_log_does_not_block_the_agent() {
     member.wait("the API answers", || member.operator.get("/livez").is_ok());
     member.send_view(&crate::support::view(1, false));
     assert_eq!(
-        member.operate(&operation("found", Act::Verb(Verb::Found)))["state"],
+        member.operate(&operation("found", OperationAction::Verb(Verb::Found)))["state"],
         "done"
     );
     let runtime = member.runtime();
     std::thread::sleep(Duration::from_secs(5));
     assert_eq!(
-        member.operate(&operation("join", Act::Verb(Verb::Join)))["state"],
+        member.operate(&operation("join", OperationAction::Verb(Verb::Join)))["state"],
         "done"
     );
     assert_eq!(member.runtime(), runtime);

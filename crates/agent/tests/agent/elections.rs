@@ -7,7 +7,7 @@ use backlot_agent::process::is_alive;
 use backlot_agent::runtime::elections::file::StateFile;
 use backlot_election::{Durability, Stored};
 use backlot_standard::manifest::DurabilityLevel;
-use backlot_standard::operation::Act;
+use backlot_standard::operation::OperationAction;
 use backlot_standard::request::MemberState;
 use backlot_standard::verb::Verb;
 use backlot_standard::view::ClusterView;
@@ -67,7 +67,7 @@ impl Group {
         };
         let first = &group.members[0];
         first.send_view(&elected(view(1, false)));
-        let report = first.operate(&operation("found", Act::Verb(Verb::Found)));
+        let report = first.operate(&operation("found", OperationAction::Verb(Verb::Found)));
         assert_eq!(report["state"], "done", "{report}\n{}", first.log());
         group.send_view(MemberState::Joining);
         for member in &group.members[1..] {
@@ -222,7 +222,7 @@ fn a_long_poll_interval_does_not_delay_stopping_a_hung_engine() {
         "result '{\"output\":{\"process\":\"hung\",\"ready\":false}}'; exit 0",
     );
     // An operation that may change something is followed by a poll.
-    member.operate(&operation("again", Act::Verb(Verb::Found)));
+    member.operate(&operation("again", OperationAction::Verb(Verb::Found)));
     member.wait("stopped as hung", || {
         member.log().contains("hung three times")
     });
@@ -427,7 +427,7 @@ fn only_the_leader_accepts_a_switchover_and_only_to_a_known_member() {
     let first = group.wait_for_leader(None);
     let (next, other) = ((first + 1) % 3, (first + 2) % 3);
     let ask = |asked: usize, to: &str| {
-        let mut request = operation("move", Act::Verb(Verb::Switchover));
+        let mut request = operation("move", OperationAction::Verb(Verb::Switchover));
         request.subject = Some(to.to_owned());
         group.members[asked].operate_once(&request)
     };
@@ -449,7 +449,7 @@ fn a_member_leads_alone_only_after_quorum_recovery() {
     let first = group.wait_for_leader(None);
     let left = (first + 1) % 3;
     let recover = |group: &Group| {
-        let mut request = operation("recover", Act::Verb(Verb::Recover));
+        let mut request = operation("recover", OperationAction::Verb(Verb::Recover));
         let voters = serde_json::json!([group.members[left].name]);
         request.params.insert("voters".to_owned(), voters);
         group.members[left].operate_once(&request)

@@ -4,7 +4,7 @@ use std::io::Write;
 use std::time::{Duration, Instant};
 
 use backlot_agent::process::is_alive;
-use backlot_standard::operation::Act;
+use backlot_standard::operation::OperationAction;
 use backlot_standard::request::MemberState;
 use backlot_standard::status::EnginePhase;
 use backlot_standard::verb::Verb;
@@ -88,7 +88,7 @@ fn a_deadline_kills_everything_that_a_verb_started() {
         "setsid sh -c 'setsid sh -c \"echo \\$\\$ >$DB_ROOT/grandchild; sleep 600\" & sleep 600' \
          & sleep 600",
     );
-    let mut request = operation("join", Act::Verb(Verb::Join));
+    let mut request = operation("join", OperationAction::Verb(Verb::Join));
     request.view_generation = 2;
     let started = Instant::now();
     member.post(&request);
@@ -123,7 +123,7 @@ fn a_verb_leaves_no_process_behind_even_when_it_is_done() {
         "setsid sh -c 'echo $$ >'$DB_ROOT'/left; sleep 600' & while [ ! -s $DB_ROOT/left ]; do \
          sleep 0.02; done",
     );
-    member.operate(&operation("join", Act::Verb(Verb::Join)));
+    member.operate(&operation("join", OperationAction::Verb(Verb::Join)));
     assert!(!is_alive(read_pid(&member, "left")));
     assert!(member.log().contains("left processes behind"));
 }
@@ -138,7 +138,7 @@ fn a_gigabyte_of_output_fills_neither_log_nor_memory() {
         "head -c 1G /dev/zero; yes | dd bs=1M count=64 iflag=fullblock 2>/dev/null",
     );
     let before = std::fs::metadata(member.path("log")).unwrap().len();
-    member.post(&operation("join", Act::Verb(Verb::Join)));
+    member.post(&operation("join", OperationAction::Verb(Verb::Join)));
     let runtime = member.runtime();
     let limit = Instant::now() + Duration::from_secs(110);
     let mut peak = 0;
@@ -162,7 +162,7 @@ fn an_oversized_result_kills_the_call() {
     member.edit_manifest("join: {timeoutSeconds: 3}", "join: {timeoutSeconds: 60}");
     member.bootstrap();
     member.behave("join", "cat /dev/zero >$DB_RESULT");
-    member.post(&operation("join", Act::Verb(Verb::Join)));
+    member.post(&operation("join", OperationAction::Verb(Verb::Join)));
     member.wait("too large", || {
         member.report("join")["result"]["error"]["code"] == "ResultTooLarge"
     });
@@ -182,7 +182,7 @@ fn an_invalid_result_is_unknown_and_fails_after_five_attempts() {
     let mut member = TestMember::usual();
     member.bootstrap();
     member.behave("join", "printf 'no json' >$DB_RESULT; exit 0");
-    member.post(&operation("join", Act::Verb(Verb::Join)));
+    member.post(&operation("join", OperationAction::Verb(Verb::Join)));
     member.wait("garbage", || {
         member.report("join")["result"]["error"]["code"] == "GarbageResult"
     });
@@ -190,7 +190,7 @@ fn an_invalid_result_is_unknown_and_fails_after_five_attempts() {
     member.wait("failed", || member.report("join")["state"] == "failed");
     assert_eq!(member.calls("join").len(), 5);
     member.behave("join", "true");
-    let report = member.operate(&operation("join", Act::Verb(Verb::Join)));
+    let report = member.operate(&operation("join", OperationAction::Verb(Verb::Join)));
     assert_eq!(
         (&report["state"], &report["attempts"]),
         (&"done".into(), &6.into())
@@ -202,7 +202,7 @@ fn a_lost_reply_is_read_again_and_nothing_runs_twice() {
     let mut member = TestMember::usual();
     member.bootstrap();
     member.behave("join", "sleep 1");
-    let body = serde_json::to_vec(&operation("join", Act::Verb(Verb::Join))).unwrap();
+    let body = serde_json::to_vec(&operation("join", OperationAction::Verb(Verb::Join))).unwrap();
     // Close the connection before the response arrives.
     let mut stream = member.operator.open().unwrap();
     write!(
@@ -215,14 +215,14 @@ fn a_lost_reply_is_read_again_and_nothing_runs_twice() {
     stream.flush().unwrap();
     member.wait("join is called", || member.calls("join").len() == 1);
     drop(stream);
-    let report = member.operate(&operation("join", Act::Verb(Verb::Join)));
+    let report = member.operate(&operation("join", OperationAction::Verb(Verb::Join)));
     assert_eq!(report["state"], "done");
     // The result also survives a container restart.
     assert_eq!(member.terminate(), Some(0));
     member.start();
     assert_eq!(member.report("join"), report);
     assert_eq!(
-        member.operate(&operation("join", Act::Verb(Verb::Join))),
+        member.operate(&operation("join", OperationAction::Verb(Verb::Join))),
         report
     );
     assert_eq!(member.calls("join").len(), 1);
@@ -236,7 +236,7 @@ fn an_operation_resumes_after_a_runtime_crash() {
         "join",
         "echo $$ >$DB_ROOT/joining; [ $DB_ATTEMPT -gt 1 ] || sleep 600",
     );
-    member.post(&operation("join", Act::Verb(Verb::Join)));
+    member.post(&operation("join", OperationAction::Verb(Verb::Join)));
     let verb = read_pid(&member, "joining");
     kill(member.runtime(), Signal::SIGKILL).unwrap();
     member.wait("done", || {
@@ -258,7 +258,7 @@ fn a_foreign_volume_is_neither_started_nor_modified() {
     member.start();
     member.send_view(&view(2, true));
     member.wait_blocked("ForeignVolume");
-    let report = member.operate_once(&operation("found", Act::Verb(Verb::Found)));
+    let report = member.operate_once(&operation("found", OperationAction::Verb(Verb::Found)));
     assert_eq!(
         (&report["state"], &report["exit"]),
         (&"failed".into(), &"conflict".into())
@@ -280,7 +280,7 @@ fn a_verb_that_cannot_be_executed_fails_with_its_reason() {
     let mut member = TestMember::usual();
     std::fs::write(member.path("db/verbs/join"), "#!/no/such/shell\n").unwrap();
     member.bootstrap();
-    let report = member.operate(&operation("join", Act::Verb(Verb::Join)));
+    let report = member.operate(&operation("join", OperationAction::Verb(Verb::Join)));
     assert_eq!(
         (&report["state"], &report["exit"]),
         (&"failed".into(), &"failed".into())
@@ -303,7 +303,7 @@ fn a_volume_that_becomes_usable_is_claimed() {
     });
     member.send_view(&view(1, false));
     assert_eq!(
-        member.operate(&operation("found", Act::Verb(Verb::Found)))["state"],
+        member.operate(&operation("found", OperationAction::Verb(Verb::Found)))["state"],
         "done"
     );
 }
@@ -313,7 +313,7 @@ fn operations_on_a_foreign_volume_are_not_resumed() {
     let mut member = TestMember::usual();
     member.bootstrap();
     member.behave("join", "exit 10");
-    member.post(&operation("join", Act::Verb(Verb::Join)));
+    member.post(&operation("join", OperationAction::Verb(Verb::Join)));
     assert_eq!(member.report("join")["state"], "running");
     assert_eq!(member.terminate(), Some(0));
     let stamp = std::fs::read_to_string(member.path("data/.backlot/identity.json")).unwrap();
@@ -346,7 +346,7 @@ fn a_wiped_member_neither_bootstraps_nor_starts_until_admitted() {
     std::fs::remove_dir_all(member.path("data/db")).unwrap();
     member.start();
     member.wait_blocked("DataMissing");
-    let mut again = operation("found-again", Act::Verb(Verb::Found));
+    let mut again = operation("found-again", OperationAction::Verb(Verb::Found));
     again.view_generation = 2;
     assert_eq!(member.operator.get("/readyz").unwrap().status, 503);
     std::thread::sleep(Duration::from_millis(300));
@@ -387,7 +387,7 @@ fn data_that_turns_out_foreign_after_the_start_is_stopped_and_not_started_again(
     // An administrator fixes the problem and requests a restart.
     member.behave("post-start", "true");
     assert_eq!(
-        member.operate(&operation("go", Act::Restart))["state"],
+        member.operate(&operation("go", OperationAction::Restart))["state"],
         "done"
     );
 }
@@ -417,7 +417,7 @@ fn a_full_disk_fails_operations_and_breaks_nothing() {
     let aside = member.path("journal-aside");
     std::fs::rename(&journal, &aside).unwrap();
     std::fs::create_dir(&journal).unwrap();
-    let report = member.operate_once(&operation("join", Act::Verb(Verb::Join)));
+    let report = member.operate_once(&operation("join", OperationAction::Verb(Verb::Join)));
     assert_eq!(
         (&report["state"], &report["exit"]),
         (&"failed".into(), &"failed".into())
@@ -428,7 +428,7 @@ fn a_full_disk_fails_operations_and_breaks_nothing() {
     std::fs::remove_dir(&journal).unwrap();
     std::fs::rename(&aside, &journal).unwrap();
     assert_eq!(
-        member.operate(&operation("join", Act::Verb(Verb::Join)))["state"],
+        member.operate(&operation("join", OperationAction::Verb(Verb::Join)))["state"],
         "done"
     );
 }
@@ -449,7 +449,7 @@ fn a_failing_render_keeps_the_engine_running_and_a_corrected_view_applies_immedi
         .insert("greeting".to_owned(), "bad".to_owned());
     member.send_view(&bad);
     assert_eq!(member.status().engine.phase, EnginePhase::Running);
-    member.post(&operation("restart", Act::Restart));
+    member.post(&operation("restart", OperationAction::Restart));
     member.wait("the error is shown", || {
         member.status().config.error.is_some()
     });

@@ -3,7 +3,7 @@
 use std::thread::sleep;
 use std::time::Duration;
 
-use backlot_standard::operation::Act;
+use backlot_standard::operation::OperationAction;
 use backlot_standard::request::MemberState;
 use backlot_standard::status::EnginePhase;
 use backlot_standard::verb::Verb;
@@ -216,7 +216,7 @@ fn the_only_member_is_not_killed() {
 fn a_forced_member_leads_without_a_majority_a_position_or_its_votes() {
     for has_lost_votes in [false, true] {
         let mut group = Group::start();
-        let mut force = operation("force", Act::Verb(Verb::Recover));
+        let mut force = operation("force", OperationAction::Verb(Verb::Recover));
         force
             .params
             .insert("forceAfterTerm".to_owned(), group.term().into());
@@ -245,7 +245,7 @@ fn a_forced_member_leads_without_a_majority_a_position_or_its_votes() {
 #[test]
 fn a_forced_recovery_reports_that_it_cannot_replace_a_truncated_state() {
     let mut group = Group::start_with(1);
-    let mut force = operation("force", Act::Verb(Verb::Recover));
+    let mut force = operation("force", OperationAction::Verb(Verb::Recover));
     force
         .params
         .insert("forceAfterTerm".to_owned(), group.term().into());

@@ -1,6 +1,6 @@
 //! Lifecycle tests: bootstrap, start from the stored view, graceful stop, settings and leadership.
 
-use backlot_standard::operation::Act;
+use backlot_standard::operation::OperationAction;
 use backlot_standard::request::{CallReason, MemberState};
 use backlot_standard::result::DataState;
 use backlot_standard::status::EnginePhase;
@@ -35,7 +35,7 @@ fn a_group_is_bootstrapped_once_and_only_on_request() {
     member.send_view(&view(1, false));
     member.wait_blocked("WaitingForFounding");
     assert!(member.calls("found").is_empty());
-    let report = member.operate(&operation("db/found-1", Act::Verb(Verb::Found)));
+    let report = member.operate(&operation("db/found-1", OperationAction::Verb(Verb::Found)));
     assert_eq!(report["state"], "done", "{report}");
     assert_eq!(report["result"]["changed"], true);
     let status = member.status();
@@ -45,9 +45,9 @@ fn a_group_is_bootstrapped_once_and_only_on_request() {
         member.operator.get("/readyz").unwrap().status == 200
     });
     member.send_view(&view(2, true));
-    let again = member.operate(&operation("db/found-1", Act::Verb(Verb::Found)));
+    let again = member.operate(&operation("db/found-1", OperationAction::Verb(Verb::Found)));
     assert_eq!(again, report);
-    let another = member.operate(&operation("db/found-2", Act::Verb(Verb::Found)));
+    let another = member.operate(&operation("db/found-2", OperationAction::Verb(Verb::Found)));
     assert_eq!(
         (&another["state"], &another["result"]["changed"]),
         (&"done".into(), &false.into())
@@ -65,7 +65,7 @@ fn a_verb_found_that_needs_the_engine_runs_after_its_start() {
     member.start();
     member.send_view(&view(1, false));
     member.behave("found", "test -e \"$DB_ROOT/run/db/up\" || exit 30");
-    let report = member.operate(&operation("found", Act::Verb(Verb::Found)));
+    let report = member.operate(&operation("found", OperationAction::Verb(Verb::Found)));
     assert_eq!(report["state"], "done", "{report}");
     assert_eq!(member.status().engine.starts, 1);
 }
@@ -81,7 +81,7 @@ fn bootstrap_with_agent_elections_includes_the_promotion() {
     member.send_view(&led_by(3, MEMBER));
     let engine = member.engine();
     // A restarted engine starts fenced and is promoted again.
-    let report = member.operate(&operation("restart", Act::Restart));
+    let report = member.operate(&operation("restart", OperationAction::Restart));
     assert_eq!(report["state"], "done", "{report}");
     assert_ne!(member.engine(), engine);
     member.wait("promoted again", || member.path("run/db/writable").exists());
@@ -172,7 +172,7 @@ fn stop_holds_across_containers_until_a_restart() {
     let mut member = TestMember::usual();
     member.bootstrap();
     assert_eq!(
-        member.operate(&operation("stop", Act::Stop))["state"],
+        member.operate(&operation("stop", OperationAction::Stop))["state"],
         "done"
     );
     member.wait_phase(EnginePhase::Stopped);
@@ -182,7 +182,7 @@ fn stop_holds_across_containers_until_a_restart() {
     std::thread::sleep(std::time::Duration::from_millis(300));
     assert_eq!(member.status().engine.phase, EnginePhase::Stopped);
     assert_eq!(
-        member.operate(&operation("go", Act::Restart))["state"],
+        member.operate(&operation("go", OperationAction::Restart))["state"],
         "done"
     );
     member.wait_phase(EnginePhase::Running);
@@ -220,7 +220,7 @@ fn live_settings_are_applied_and_others_wait_for_a_restart() {
     member.wait("applied", || {
         member.status().config.applied_generation == Some(5)
     });
-    let mut restart = operation("restart", Act::Restart);
+    let mut restart = operation("restart", OperationAction::Restart);
     restart.reason = CallReason::Config;
     member.operate(&restart);
     assert!(member.status().config.pending_restart.is_empty());
@@ -247,7 +247,7 @@ fn a_new_member_clones_until_it_is_done_and_starts() {
     member.send_view(&view);
     member.wait_phase(EnginePhase::Running);
     assert_eq!(member.calls("clone").len(), 3);
-    let report = member.operate_once(&operation("join", Act::Verb(Verb::Join)));
+    let report = member.operate_once(&operation("join", OperationAction::Verb(Verb::Join)));
     assert_eq!(
         (&report["state"], &report["exit"]),
         (&"failed".into(), &"unsupported".into())
@@ -263,7 +263,7 @@ fn post_start_is_repeated_until_done_and_shown_meanwhile() {
     );
     member.start();
     member.send_view(&view(1, false));
-    member.post(&operation("found", Act::Verb(Verb::Found)));
+    member.post(&operation("found", OperationAction::Verb(Verb::Found)));
     member.wait_blocked("VerbFailed");
     assert!(member.status().blocked.unwrap().message.contains("not yet"));
     assert_eq!(member.status().engine.phase, EnginePhase::Starting);
@@ -279,7 +279,7 @@ fn an_image_with_render_alone_works() {
     let mut member = TestMember::new(&["render"]);
     member.start();
     member.send_view(&view(1, false));
-    let report = member.operate(&operation("found", Act::Verb(Verb::Found)));
+    let report = member.operate(&operation("found", OperationAction::Verb(Verb::Found)));
     assert_eq!(report["state"], "done", "{report}");
     member.send_view(&view(2, true));
     assert_eq!(member.terminate(), Some(0));

@@ -4,7 +4,7 @@ use std::io::Write as _;
 
 use backlot_standard::backup::LogState;
 use backlot_standard::layout::names;
-use backlot_standard::operation::Act;
+use backlot_standard::operation::OperationAction;
 use backlot_standard::verb::Verb;
 use base64::Engine as _;
 use nix::sys::signal::{Signal, kill};
@@ -125,7 +125,7 @@ fn a_restore_completes_only_after_an_uninterrupted_last_part() {
     assert!(member.status().restored);
     member.behave("found", "[ $DB_VOLUME_RESTORED = true ]");
     assert_eq!(
-        member.operate(&operation("found", Act::Verb(Verb::Found)))["state"],
+        member.operate(&operation("found", OperationAction::Verb(Verb::Found)))["state"],
         "done"
     );
 }
@@ -161,7 +161,7 @@ fn the_spool_is_created_at_start_and_removed_when_archiving_is_disabled() {
         ["backup.logArchive"]
     );
     assert!(!member.path("data/spool").exists());
-    member.operate(&operation("restart", Act::Restart));
+    member.operate(&operation("restart", OperationAction::Restart));
     let state = || member.status().log.map(|log| log.state);
     assert_eq!(state(), Some(LogState::New));
     assert!(member.status().config.pending_restart.is_empty());
@@ -199,7 +199,7 @@ fn archived_member(is_leader: bool, age: u64) -> (TestMember, Client) {
     let mut desired = view(3, true);
     desired.log_archive = true;
     member.send_view(&desired);
-    member.operate(&operation("restart", Act::Restart));
+    member.operate(&operation("restart", OperationAction::Restart));
     member.wait("a role", || member.status().role.is_some());
     let until = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs() - age;
     mover

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use backlot_standard::operation::Act;
+use backlot_standard::operation::OperationAction;
 use backlot_standard::status::EnginePhase;
 use backlot_standard::verb::Verb;
 
@@ -63,7 +63,7 @@ fn an_engine_that_is_not_up_in_time_is_restarted() {
     member.behave("engine", "sleep 600");
     member.start();
     member.send_view(&view(1, false));
-    member.post(&operation("found", Act::Verb(Verb::Found)));
+    member.post(&operation("found", OperationAction::Verb(Verb::Found)));
     member.wait("a second start", || member.status().engine.starts >= 2);
     assert!(member.log().contains("not up within startup.maxSeconds"));
 }

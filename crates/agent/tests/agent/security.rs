@@ -1,7 +1,7 @@
 //! Tests for authentication, authorization and the confidentiality of secrets.
 
 use backlot_standard::layout::names;
-use backlot_standard::operation::Act;
+use backlot_standard::operation::OperationAction;
 use backlot_standard::status::EnginePhase;
 use backlot_standard::verb::Verb;
 use serde_json::json;
@@ -118,7 +118,7 @@ fn old_operators_and_foreign_views_are_refused() {
     );
     assert_eq!(member.status().view_generation, Some(2));
     let post = |epoch, generation, id: &str| {
-        let mut request = operation(id, Act::Verb(Verb::Join));
+        let mut request = operation(id, OperationAction::Verb(Verb::Join));
         request.operator_epoch = epoch;
         request.view_generation = generation;
         member.post(&request).status
@@ -132,7 +132,7 @@ fn old_operators_and_foreign_views_are_refused() {
     let mut old = view(3, true);
     old.operator_epoch = 4;
     assert_eq!(member.put_view(&old).json()["seenEpoch"], 5);
-    let mut request = operation("a", Act::Verb(Verb::Join));
+    let mut request = operation("a", OperationAction::Verb(Verb::Join));
     request.operator_epoch = 4;
     assert_eq!(member.post(&request).json()["seenEpoch"], 5);
     assert_eq!(member.status().seen_epoch, 5);
@@ -255,7 +255,7 @@ fn a_forged_view_on_the_volume_is_ignored() {
     let forged = TestCa::new().sign(&view(u64::MAX, true));
     let stored = member.path("data/.backlot/view.json");
     std::fs::write(stored, serde_json::to_vec(&forged).unwrap()).unwrap();
-    let mut asked = operation("planted", Act::Restart);
+    let mut asked = operation("planted", OperationAction::Restart);
     asked.operator_epoch = u64::MAX;
     let report = json!({"id": "planted", "state": "done", "attempts": 1});
     let line = json!({"request": asked, "report": report}).to_string();
@@ -278,7 +278,7 @@ fn secrets_are_in_no_environment_argument_log_or_answer() {
     member.behave("found", dump);
     member.bootstrap();
     assert_eq!(
-        member.operate(&operation("join", Act::Verb(Verb::Join)))["state"],
+        member.operate(&operation("join", OperationAction::Verb(Verb::Join)))["state"],
         "done"
     );
     member.wait_phase(EnginePhase::Running);
@@ -294,7 +294,7 @@ fn secrets_are_in_no_environment_argument_log_or_answer() {
     )
     .unwrap();
     assert_eq!(
-        member.operate(&operation("join-2", Act::Verb(Verb::Join)))["state"],
+        member.operate(&operation("join-2", OperationAction::Verb(Verb::Join)))["state"],
         "done"
     );
     for path in [

@@ -2,7 +2,7 @@
 //! never takes a member down permanently.
 
 use backlot_standard::manifest::DurabilityLevel;
-use backlot_standard::operation::Act;
+use backlot_standard::operation::OperationAction;
 use backlot_standard::status::{EnginePhase, MemberStatus};
 use backlot_standard::verb::Verb;
 use serde_json::{Value, json};
@@ -16,7 +16,7 @@ const STRICT_ENGINE: &str = "if [ \"$GREETING\" = bad ]; then
 fi\n";
 
 fn restart(member: &TestMember, id: &str) -> MemberStatus {
-    let report = member.operate(&operation(id, Act::Restart));
+    let report = member.operate(&operation(id, OperationAction::Restart));
     assert_eq!(report["state"], "done", "{report}\n{}", member.log());
     member.wait_phase(EnginePhase::Running);
     member.status()
@@ -192,7 +192,7 @@ fn a_new_database_reports_why_its_engine_does_not_start() {
     first.groups = view(1, false).groups;
     first.members = view(1, false).members;
     member.send_view(&first);
-    member.post(&operation("found", Act::Verb(Verb::Found)));
+    member.post(&operation("found", OperationAction::Verb(Verb::Found)));
     member.wait_blocked("StartFailed");
     let message = member.status().blocked.unwrap().message;
     assert!(message.contains("exit code 3") && message.contains("no greeting 'bad'"));

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use backlot_agent::process::is_alive;
-use backlot_standard::operation::Act;
+use backlot_standard::operation::OperationAction;
 use backlot_standard::status::EnginePhase;
 use backlot_standard::verb::Verb;
 use nix::sys::signal::{Signal, kill};
@@ -48,7 +48,7 @@ fn runtimes_killed_at_any_moment_lose_no_operation_and_do_nothing_twice() {
             member.operator.get("/v1/status").is_ok()
         });
     };
-    let ask = |id: &str, action: Act| {
+    let ask = |id: &str, action: OperationAction| {
         // The response may be lost when the runtime is killed. Retrying is always safe.
         member.wait("accepted", || {
             let body = serde_json::to_vec(&operation(id, action)).unwrap();
@@ -57,7 +57,7 @@ fn runtimes_killed_at_any_moment_lose_no_operation_and_do_nothing_twice() {
         });
     };
     std::thread::scope(|scope| {
-        scope.spawn(|| ask("found", Act::Verb(Verb::Found)));
+        scope.spawn(|| ask("found", OperationAction::Verb(Verb::Found)));
         kill_and_wait(60);
         kill_and_wait(120);
     });
@@ -73,9 +73,9 @@ fn runtimes_killed_at_any_moment_lose_no_operation_and_do_nothing_twice() {
     let starts = member.status().engine.starts;
     for (index, pause) in PAUSES_MS.into_iter().enumerate() {
         let action = if index % 2 == 0 {
-            Act::Restart
+            OperationAction::Restart
         } else {
-            Act::Verb(Verb::Join)
+            OperationAction::Verb(Verb::Join)
         };
         let id = format!("operation-{index}");
         std::thread::scope(|scope| {

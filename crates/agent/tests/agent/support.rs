@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use backlot_standard::layout::names;
-use backlot_standard::operation::{Act, OperationRequest};
+use backlot_standard::operation::{OperationAction, OperationRequest};
 use backlot_standard::request::{CallReason, Member, MemberState, Plan};
 use backlot_standard::status::{EnginePhase, MemberStatus};
 use backlot_standard::verb::Verb;
@@ -336,7 +336,7 @@ impl TestMember {
     pub fn bootstrap(&mut self) {
         self.start();
         self.send_view(&view(1, false));
-        let report = self.operate(&operation("found", Act::Verb(Verb::Found)));
+        let report = self.operate(&operation("found", OperationAction::Verb(Verb::Found)));
         assert_eq!(report["state"], "done", "{report}\n{}", self.log());
         self.send_view(&view(2, true));
         self.wait_phase(EnginePhase::Running);
@@ -467,7 +467,7 @@ pub fn view(generation: u64, founded: bool) -> ClusterView {
     }
 }
 
-pub fn operation(id: &str, act: Act) -> OperationRequest {
+pub fn operation(id: &str, act: OperationAction) -> OperationRequest {
     OperationRequest {
         id: id.to_owned(),
         operator_epoch: 5,

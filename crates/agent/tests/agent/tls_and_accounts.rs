@@ -3,7 +3,7 @@
 
 use std::fs::read_to_string;
 
-use backlot_standard::operation::Act;
+use backlot_standard::operation::OperationAction;
 use backlot_standard::rotation::{self, RotationView};
 use backlot_standard::sealed::Sealed;
 use backlot_standard::status::EnginePhase;
@@ -180,7 +180,7 @@ fn a_tls_stage_or_address_that_needs_a_restart_is_confirmed_after_the_restart() 
         (Stage::Preferred, None)
     );
     assert_eq!(read_to_string(member.path("told")).unwrap(), "Preferred\n");
-    member.operate(&operation("restart", Act::Restart));
+    member.operate(&operation("restart", OperationAction::Restart));
     member.wait("the TLS stage is confirmed", || {
         member
             .status()
@@ -216,7 +216,7 @@ fn a_file_that_is_read_at_a_start_only_is_confirmed_after_a_restart() {
             config.pending_restart == ["tls"] && unconfirmed
         });
         assert_eq!(member.status().config.error, None);
-        member.operate(&operation(certificate, Act::Restart));
+        member.operate(&operation(certificate, OperationAction::Restart));
         serves(&member, certificate);
         assert!(member.status().config.pending_restart.is_empty());
     }

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::time::Duration;
 
 use backlot_agent::process::is_alive;
-use backlot_standard::operation::Act;
+use backlot_standard::operation::OperationAction;
 use backlot_standard::status::EnginePhase;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -79,14 +79,14 @@ fn the_lock_is_released_after_all_engine_processes_exit() {
     let daemon = Pid::from_raw(read().trim().parse().unwrap());
     assert!(is_alive(daemon) && !is_free(&member));
     // An engine restart within the container is not blocked by the container's own lock.
-    let report = member.operate(&operation("restart", Act::Restart));
+    let report = member.operate(&operation("restart", OperationAction::Restart));
     assert_eq!(report["state"], "done", "{report}");
     assert!(!is_alive(daemon) && !member.log().contains("VolumeInUse"));
     kill(member.engine().unwrap(), Signal::SIGKILL).unwrap();
     member.wait("a third start", || member.status().engine.starts == 3);
     member.wait_phase(EnginePhase::Running);
     assert!(!member.log().contains("VolumeInUse"));
-    let report = member.operate(&operation("stop", Act::Stop));
+    let report = member.operate(&operation("stop", OperationAction::Stop));
     assert_eq!(report["state"], "done", "{report}");
     assert!(is_free(&member));
 }
@@ -100,7 +100,10 @@ fn a_verb_that_works_on_the_stopped_engines_data_holds_the_volume() {
     );
     member.start();
     member.send_view(&crate::support::view(1, false));
-    let found = operation("found", Act::Verb(backlot_standard::verb::Verb::Found));
+    let found = operation(
+        "found",
+        OperationAction::Verb(backlot_standard::verb::Verb::Found),
+    );
     member.post(&found);
     member.wait("bootstrap begins", || member.path("founding").exists());
     assert!(!is_free(&member));

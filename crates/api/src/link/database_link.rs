@@ -1,6 +1,6 @@
 //! `DatabaseLink`: replication between two Databases.
 
-use backlot_standard::link::Family;
+use backlot_standard::link::Topology;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
@@ -53,7 +53,7 @@ pub struct DatabaseLinkSpec {
     /// or Peer (two writable clusters). An image supports at most one. Defaults to Mirror.
     /// Immutable.
     #[serde(default)]
-    pub topology: Family,
+    pub topology: Topology,
     /// The Database that initially holds the data. Immutable.
     pub source: Address,
     /// The Database that receives the data. It must run the same engine as the source, and must be

@@ -1,6 +1,6 @@
 //! `LocalDatabaseLink`: the desired and observed state of a link at one site.
 
-use backlot_standard::link::{Family, Flow, LinkRole};
+use backlot_standard::link::{LinkRole, ReplicationState, Topology};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
@@ -53,7 +53,7 @@ pub struct LocalDatabaseLinkSpec {
     #[schemars(length(max = 64))]
     pub link_uid: String,
     /// Replication topology of the link.
-    pub topology: Family,
+    pub topology: Topology,
     /// Names or prefixes of the objects to replicate. An empty list replicates everything.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "crate::schema::patterns")]
@@ -81,9 +81,9 @@ impl LocalDatabaseLinkSpec {
     /// Whether this side starts empty and receives a copy of the peer's data.
     pub fn is_seeded(&self) -> bool {
         match self.topology {
-            Family::Mirror => self.side != self.decision.writer,
-            Family::Stretch => self.side == Side::Target,
-            Family::Peer => false,
+            Topology::Mirror => self.side != self.decision.writer,
+            Topology::Stretch => self.side == Side::Target,
+            Topology::Peer => false,
         }
     }
 }
@@ -132,7 +132,7 @@ pub struct LocalDatabaseLinkStatus {
     pub reached: Option<String>,
     /// State of incoming replication.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub replication_state: Option<Flow>,
+    pub replication_state: Option<ReplicationState>,
     /// Lag of incoming replication.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lag: Option<Lag>,

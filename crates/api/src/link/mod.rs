@@ -7,7 +7,7 @@ mod decision;
 mod grant;
 mod local;
 
-pub use backlot_standard::link::{Family, Flow, LinkRole};
+pub use backlot_standard::link::{LinkRole, ReplicationState, Topology};
 pub use database_link::{DataLossConfirmation, DatabaseLink, DatabaseLinkSpec, DatabaseLinkStatus};
 pub use decision::{Decision, Identity, Lag, Phase, Side};
 pub use grant::{LinkEndpoint, LinkEndpointType, LinkGrant, LinkGrantSpec};

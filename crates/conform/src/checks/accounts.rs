@@ -5,7 +5,7 @@ use anyhow::{Context as _, Result, anyhow, ensure};
 use backlot_api::DatabaseAccount;
 use backlot_standard::accounts::{Access, Grant, GrantKind};
 use backlot_standard::refusal::Refusal;
-use backlot_standard::tls::AUTHORITIES;
+use backlot_standard::tls::CA_BUNDLE;
 use serde_json::json;
 
 use super::member::REFUSAL_TIMEOUT;
@@ -84,7 +84,7 @@ impl<'a> User<'a> {
             .kit
             .entries(&secret.context("the DatabaseAccount names no binding")?.name)?;
         Ok(Client {
-            ca: binding.remove(AUTHORITIES),
+            ca: binding.remove(CA_BUNDLE),
             user: binding.remove("username"),
             password: binding.remove("password").unwrap_or_default(),
         })

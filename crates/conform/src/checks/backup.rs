@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use backlot_api::DatabaseBackup;
-use backlot_mover::member::{Input, Member, NotDone};
+use backlot_mover::member::{Input, Member, VerbFailed};
 use backlot_standard::backup::{Method, Scope, SetOutput};
 use backlot_standard::refusal::Refusal;
 use backlot_standard::result::Exit;
@@ -169,7 +169,7 @@ fn send_broken_streams(
                 length.unwrap_or(0),
                 stream.len()
             ),
-            Err(error) if error.is::<NotDone>() => {}
+            Err(error) if error.is::<VerbFailed>() => {}
             Err(error) => return Err(error),
         }
     }
@@ -197,7 +197,7 @@ fn send_broken_streams(
 
 /// Whether a verb failed permanently. A member that was just killed may be busy or unreachable.
 fn is_final(error: &anyhow::Error) -> bool {
-    let not_done = error.downcast_ref::<NotDone>();
+    let not_done = error.downcast_ref::<VerbFailed>();
     not_done.is_some_and(|it| !matches!(it.0.exit, Exit::Busy | Exit::Later))
 }
 

@@ -186,7 +186,7 @@ pub fn swapped_addresses(kit: &mut Kit) -> Result<()> {
     {
         let mut cluster = kit.world.cluster();
         // Block scheduling until the old pods have released their addresses.
-        cluster.trouble.scheduling = true;
+        cluster.faults.scheduling = true;
         let machine = cluster.workload();
         for (index, member) in members.iter().enumerate() {
             let next = &members[(index + 1) % members.len()];
@@ -197,7 +197,7 @@ pub fn swapped_addresses(kit: &mut Kit) -> Result<()> {
         }
     }
     let deleted = kit.delete_pods(&members, Some(0));
-    kit.world.cluster().trouble.scheduling = false;
+    kit.world.cluster().faults.scheduling = false;
     deleted?;
     kit.wait_ready(three(&kit.claims))
         .context("with each other's addresses")?;

@@ -3,7 +3,7 @@
 use anyhow::{Context as _, Result, ensure};
 use backlot_api::database::TlsMode;
 use backlot_standard::refusal::Refusal;
-use backlot_standard::tls::AUTHORITIES;
+use backlot_standard::tls::CA_BUNDLE;
 
 use super::member::REFUSAL_TIMEOUT;
 use super::{no_workload, single, three};
@@ -40,7 +40,7 @@ fn connect(kit: &Kit, ca: Option<&str>) -> Result<()> {
 
 fn ca(kit: &Kit) -> Result<String> {
     kit.binding()?
-        .remove(AUTHORITIES)
+        .remove(CA_BUNDLE)
         .context("the binding has no CA certificate")
 }
 

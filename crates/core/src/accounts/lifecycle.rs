@@ -110,10 +110,10 @@ fn rotate(
         return false;
     };
     let newest = entry.next.as_ref().or(entry.current.as_ref());
-    let is_requested = schedule.is_asked(entry.request_id.as_ref())
+    let is_requested = schedule.is_requested(entry.request_id.as_ref())
         || user_password.is_some() && user_password.as_ref() != newest.map(|it| &it.value);
     let wants_another =
-        entry.current.is_none() || is_requested || schedule.every.is_some_and(is_due);
+        entry.current.is_none() || is_requested || schedule.interval.is_some_and(is_due);
     if wants_another && entry.next.is_none() && entry.previous.is_none() {
         let slot = if entry.current.as_ref().is_some_and(|it| it.slot == 'a') {
             'b'
@@ -153,7 +153,7 @@ fn account_support<'a>(
         )
     };
     let desired = facts
-        .wanted
+        .desired
         .filter(|_| snapshot.objects.secret.is_some())
         .ok_or_else(not_ready)?;
     let manifest = &desired.manifest;

@@ -27,11 +27,11 @@ use crate::model::snapshot::{Snapshot, named};
 use crate::model::{gates, names};
 use crate::network::exposure;
 use crate::planning::build::{self, Kind, Login, Object};
-use crate::planning::desired::Wanted;
+use crate::planning::desired::Desired;
 use crate::planning::plan::{Target, Write};
 use crate::records::ledger::{Entry, Ledger};
 use crate::security::credentials;
-pub use secret_refs::slim_lent;
+pub use secret_refs::trim_referenced_secret;
 
 /// The inputs for reconciling the accounts of one Database.
 pub struct Facts<'a> {
@@ -40,14 +40,14 @@ pub struct Facts<'a> {
     /// The observed state of the Database, if it exists.
     pub snapshot: Option<&'a Snapshot>,
     /// The desired state of the Database, if known.
-    pub wanted: Option<&'a Wanted>,
+    pub desired: Option<&'a Desired>,
     /// All DatabaseAccounts that reference the Database.
     pub accounts: &'a [Shared<DatabaseAccount>],
     /// Secrets with the Database's label. Account bindings are reduced by [`hash_secret_values`].
     pub secrets: &'a [Shared<Secret>],
     /// Secrets in any namespace that are labeled for these accounts, reduced by
     /// [`trim_referenced_secret`].
-    pub lent: &'a [Shared<Secret>],
+    pub referenced_secrets: &'a [Shared<Secret>],
     /// Generates a random password.
     pub password: &'a dyn Fn() -> String,
 }
@@ -175,12 +175,12 @@ fn with_finalizer(account: &DatabaseAccount, is_present: bool) -> DatabaseAccoun
 }
 
 fn secret_name(account: &DatabaseAccount) -> String {
-    account.name_any() + names::ACCOUNT_ENDING
+    account.name_any() + names::ACCOUNT_SUFFIX
 }
 
 /// Builds an account's binding Secret. Returns `None` until a password is confirmed.
 fn binding(facts: &Facts<'_>, account: &DatabaseAccount, entry: &Entry) -> Option<Object> {
-    let (snapshot, desired, password) = (facts.snapshot?, facts.wanted?, entry.current.as_ref()?);
+    let (snapshot, desired, password) = (facts.snapshot?, facts.desired?, entry.current.as_ref()?);
     let granted = entry
         .grants
         .iter()
@@ -210,13 +210,13 @@ fn binding(facts: &Facts<'_>, account: &DatabaseAccount, entry: &Entry) -> Optio
 /// The patch that a binding needs, if any.
 fn binding_patch(facts: &Facts<'_>, live: &Secret, binding: Object) -> Option<Object> {
     let live = serde_json::to_value(live).ok()?;
-    let binding = build::without_leftovers(binding, facts.wanted?, &live);
+    let binding = build::without_leftovers(binding, facts.desired?, &live);
     let mut hashed = binding.body.clone();
     let entries = hashed["data"].as_object_mut()?.values_mut();
     entries
         .filter(|it| !it.is_null())
         .for_each(|it| *it = json!(digest(it)));
-    (!build::covers(&live, &hashed)).then(|| binding.at(&live))
+    (!build::covers(&live, &hashed)).then(|| binding.into_patch(&live))
 }
 
 fn digest(value: &Value) -> ByteString {
@@ -225,7 +225,7 @@ fn digest(value: &Value) -> ByteString {
 
 /// Replaces the values of a binding Secret with hashes, which suffice to detect changes. This
 /// bounds the cache, because any user can create many large Secrets with a matching name.
-pub fn veil(secret: &mut Secret) {
+pub fn hash_secret_values(secret: &mut Secret) {
     let entries = secret.data.take().into_iter().flatten().take(48);
     secret.data = Some(
         entries

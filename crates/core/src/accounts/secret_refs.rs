@@ -12,7 +12,7 @@ use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt as _;
 use serde_json::json;
 
-use super::{Facts, binding_patch, secret_name, veil};
+use super::{Facts, binding_patch, hash_secret_values, secret_name};
 use crate::model::reason::{Refusal, refuse};
 use crate::model::snapshot::{entry, label};
 use crate::planning::build::Object;
@@ -23,7 +23,7 @@ const MIN_PASSWORD_LENGTH: usize = 16;
 const MAX_PASSWORD_LENGTH: usize = 128;
 
 /// Strips a referenced Secret down to the fields that this module reads, for caching.
-pub fn slim_lent(secret: &mut Secret) {
+pub fn trim_referenced_secret(secret: &mut Secret) {
     let metadata = &mut secret.metadata;
     (
         metadata.annotations,
@@ -35,7 +35,7 @@ pub fn slim_lent(secret: &mut Secret) {
         .labels_mut()
         .retain(|key, _| [ACCOUNT, ACCOUNT_NAMESPACE, MANAGED_BY].contains(&&**key));
     if label(secret, ACCOUNT_NAMESPACE).is_some() {
-        return veil(secret);
+        return hash_secret_values(secret);
     }
     let data = secret.data.get_or_insert_default();
     // Any key may be referenced. Keep those that can hold a password and a trailing newline.
@@ -59,7 +59,7 @@ fn find<'a>(
         .namespace
         .as_deref()
         .filter(|it| *it != namespace);
-    facts.lent.iter().map(|it| &**it).find(|it| {
+    facts.referenced_secrets.iter().map(|it| &**it).find(|it| {
         it.namespace().unwrap_or_default() == namespace
             && it.name_any() == name
             && label(*it, ACCOUNT) == account.metadata.name.as_deref()

@@ -11,23 +11,23 @@ use k8s_openapi::api::core::v1::{Namespace, Pod};
 use kube::ResourceExt;
 
 use super::mover::{self, Mover, Work};
-use super::stores::Offers;
-use super::{Act, wants_archive};
+use super::stores::StoreAccess;
+use super::{BackupAction, archive_settings};
 use crate::lifecycle::stopping::final_archive::TIMEOUT;
-pub use crate::lifecycle::stopping::final_archive::is_served;
+pub use crate::lifecycle::stopping::final_archive::needs_archiver;
 use crate::model::snapshot::{OperatorFacts, belongs_to};
 use crate::model::{names, pods};
 
 /// Returns the archivers that these Databases of one namespace need.
-pub fn wanted(
+pub fn desired_archivers(
     databases: &[Shared<Database>],
-    offers: Offers<'_>,
+    offers: StoreAccess<'_>,
     operator: &OperatorFacts,
 ) -> Vec<Mover> {
     let archiver_for = |name: String| {
         let store = offers.store(&name).ok()?;
         let uses =
-            |it: &&Shared<Database>| wants_archive(it).is_some_and(|it| it.store_name == name);
+            |it: &&Shared<Database>| archive_settings(it).is_some_and(|it| it.store_name == name);
         let cluster = |database: &Shared<Database>| {
             let groups = database.status.iter().flat_map(|status| &status.groups);
             let members = groups.flat_map(|group| &group.members);
@@ -149,14 +149,14 @@ fn keep_running(archiver: &mut Mover, pods: &[Shared<Pod>]) {
 
 /// Returns the actions that reconcile the archiver pods with `desired`. The actions are independent
 /// of each other.
-pub fn acts(desired: Vec<Mover>, pods: &[Shared<Pod>]) -> Vec<Act> {
+pub fn plan_actions(desired: Vec<Mover>, pods: &[Shared<Pod>]) -> Vec<BackupAction> {
     let runs_job =
         |pod: &Pod, it: &Mover| mover::job_of(pod) == Some(&it.job) && !pods::has_mover_ended(pod);
     let stray = pods
         .iter()
         .filter(|pod| !desired.iter().any(|it| runs_job(pod, it)));
     let mut actions: Vec<_> = stray
-        .map(|pod| Act::Stop(Box::new((**pod).clone())))
+        .map(|pod| BackupAction::StopMover(Box::new((**pod).clone())))
         .collect();
     let needs_start = |it: &Mover| {
         let pod = pods.iter().find(|pod| pod.name_any() == it.name);
@@ -166,7 +166,7 @@ pub fn acts(desired: Vec<Mover>, pods: &[Shared<Pod>]) -> Vec<Act> {
         desired
             .into_iter()
             .filter(needs_start)
-            .map(|it| Act::Start(Box::new(it))),
+            .map(|it| BackupAction::StartMover(Box::new(it))),
     );
     actions
 }

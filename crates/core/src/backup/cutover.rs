@@ -20,7 +20,7 @@ use crate::model::reason::{Activity, paused, stuck, working};
 use crate::model::snapshot::{Counterpart, Snapshot, belongs_to};
 use crate::model::{names, pods};
 use crate::planning::build::Kind;
-use crate::planning::cluster::comes_up;
+use crate::planning::cluster::join_change;
 use crate::planning::plan::{Plan, Succession, Target, Write};
 use crate::records::origin::{PROTECTED, pending_switch};
 use crate::records::staging;
@@ -63,7 +63,7 @@ pub(crate) fn unstoppable_pod(snapshot: &Snapshot, cluster_uid: &str) -> Option<
             );
             stuck(Reason::PodTerminating, message)
         });
-        pods::overdue(pod, snapshot.now).or(unreachable)
+        pods::stuck_terminating(pod, snapshot.now).or(unreachable)
     })
 }
 
@@ -153,7 +153,7 @@ fn transfer_secret(
     }
     plan.writes.push(Write::Succession(Succession {
         name,
-        copy: names::secret_aside(&database, &restore.cluster_uid),
+        copy: names::superseded_secret(&database, &restore.cluster_uid),
         staged: names::cluster_secret(&staged.database.name_any()),
         old: restore.replaces.clone(),
         new: restore.cluster_uid.clone(),
@@ -184,7 +184,11 @@ pub(crate) fn status(
             status.tls = staged.tls;
             status.restart_request_time = None;
             for group in &mut status.groups {
-                group.changes = group.members.iter().map(|it| comes_up(&it.name)).collect();
+                group.changes = group
+                    .members
+                    .iter()
+                    .map(|it| join_change(&it.name))
+                    .collect();
             }
         }
         Phase::TransferSecret(_) | Phase::TransferClaims(_) | Phase::Interrupted => {}

@@ -13,10 +13,10 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
 use serde_json::json;
 
-use super::mover::{self, Run, Work};
+use super::mover::{self, JobState, Work};
 use super::{
-    Act, Facts, REQUEUE_BUSY, Step, Subject, creation_time, is_leader, is_unfinished,
-    set_condition, since, verification,
+    BackupAction, Facts, REQUEUE_BUSY, Step, Subject, creation_time, is_leader, is_unfinished,
+    seconds_between, set_condition, verification,
 };
 use crate::lifecycle::stopping;
 use crate::model::conditions::Conditions as _;
@@ -32,14 +32,14 @@ const SLOT_SECONDS: i64 = 3600;
 
 /// Fails the unfinished backups of a missing Database after 30 seconds. The delay allows for a
 /// Database that is applied together with its backups.
-pub(super) fn give_up(facts: &Facts<'_>, step: &mut Step) {
+pub(super) fn fail_orphaned_backups(facts: &Facts<'_>, step: &mut Step) {
     for backup in facts.backups.iter().filter(|backup| is_unfinished(backup)) {
         let message = format!(
             "spec.databaseName: Database {} does not exist",
             backup.spec.database_name
         );
-        if since(creation_time(backup), facts.now) < 30 {
-            step.again = Some(REQUEUE_BUSY);
+        if seconds_between(creation_time(backup), facts.now) < 30 {
+            step.requeue_after = Some(REQUEUE_BUSY);
         } else {
             let status = backup.status.clone().unwrap_or_default();
             record(
@@ -69,7 +69,7 @@ pub(super) fn advance(facts: &Facts<'_>, subject: Subject<'_>, step: &mut Step) 
     else {
         return;
     };
-    step.again = Some(REQUEUE_BUSY);
+    step.requeue_after = Some(REQUEUE_BUSY);
     for later in open.filter(|it| it.conditions().is_empty() && it.name_any() != backup.name_any())
     {
         let state = State::Open(
@@ -90,7 +90,7 @@ pub(super) fn advance(facts: &Facts<'_>, subject: Subject<'_>, step: &mut Step) 
     let run = mover::run(facts, &job(backup));
     step.job = run.as_ref().map(|_| job(backup));
     let state = match run {
-        Some(Run::Ended(
+        Some(JobState::Ended(
             Outcome::Taken {
                 taken,
                 kept,
@@ -100,25 +100,25 @@ pub(super) fn advance(facts: &Facts<'_>, subject: Subject<'_>, step: &mut Step) 
         )) => {
             delete_expired_resources(facts, &status, kept.as_deref(), step);
             let message = summary(&taken, warning);
-            status.namespace_uid = Some(facts.offers.uid.to_owned());
+            status.namespace_uid = Some(facts.store_access.uid.to_owned());
             status.result = Some(*taken);
             State::Complete(message)
         }
-        Some(Run::Ended(Outcome::Failed(why) | Outcome::Refused(why), _)) => {
+        Some(JobState::Ended(Outcome::Failed(why) | Outcome::Refused(why), _)) => {
             State::Failed(refuse(Reason::BackupFailed, why))
         }
-        Some(Run::Ended(
+        Some(JobState::Ended(
             Outcome::Restored(_) | Outcome::Done | Outcome::Verified | Outcome::Damaged(_),
             _,
         )) => State::Failed(refuse(
             Reason::BackupFailed,
             "the mover reported the outcome of a different task",
         )),
-        Some(Run::Running) => State::Open(
+        Some(JobState::Running) => State::Open(
             Reason::Running,
             "the mover is running; it retries an unreachable store for several minutes".to_owned(),
         ),
-        Some(Run::Waiting(_)) | None => {
+        Some(JobState::Waiting(_)) | None => {
             start_mover(facts, subject, backup, &status, step).unwrap_or_else(State::Failed)
         }
     };
@@ -194,7 +194,7 @@ fn start_mover(
         )
     };
     let store = facts
-        .offers
+        .store_access
         .store(status.store_name.as_deref().ok_or_else(unnamed)?)?;
     let members = sources(subject, method);
     let run = mover::run(facts, &job(backup));
@@ -229,15 +229,15 @@ fn start_mover(
             cluster,
             Box::new(backup_request(facts, subject, backup, method, store)),
         );
-        mover::want(
+        mover::request_job(
             facts,
             subject,
             &job(backup),
             (store, Work::Task(task)),
             step,
         );
-        match (run, facts.trouble) {
-            (Some(Run::Waiting(Some(why))), _) => why,
+        match (run, facts.mover_start_error) {
+            (Some(JobState::Waiting(Some(why))), _) => why,
             (_, Some(why)) => why.to_owned(),
             _ => {
                 return Ok(State::Open(
@@ -247,8 +247,9 @@ fn start_mover(
             }
         }
     };
-    if since(creation_time(backup), facts.now) > START_TIMEOUT_SECONDS {
-        step.acts.retain(|action| !matches!(action, Act::Start(_)));
+    if seconds_between(creation_time(backup), facts.now) > START_TIMEOUT_SECONDS {
+        step.actions
+            .retain(|action| !matches!(action, BackupAction::StartMover(_)));
         return Err(refuse(
             Reason::BackupFailed,
             format!("the backup did not start within an hour: {why}"),
@@ -277,8 +278,9 @@ fn is_busy(facts: &Facts<'_>, store: &BackupStore) -> bool {
             && mover::job_of(pod).is_some_and(|job| job.starts_with("backup-"))
             && !pods::has_mover_ended(pod)
     });
-    let is_own =
-        |pod: &Pod| names::moved(&pod.name_any()).is_some_and(|it| it.0 == facts.offers.namespace);
+    let is_own = |pod: &Pod| {
+        names::parse_mover(&pod.name_any()).is_some_and(|it| it.0 == facts.store_access.namespace)
+    };
     let slots = store.spec.max_concurrent_backups as usize;
     if writing.clone().any(|pod| is_own(pod)) {
         // The other half is reserved for namespaces with no running backup.
@@ -286,7 +288,7 @@ fn is_busy(facts: &Facts<'_>, store: &BackupStore) -> bool {
     }
     let is_recent = |pod: &Pod| {
         pod.creation_timestamp()
-            .is_none_or(|it| since(it.0, facts.now) < SLOT_SECONDS)
+            .is_none_or(|it| seconds_between(it.0, facts.now) < SLOT_SECONDS)
     };
     writing.filter(|pod| is_recent(pod)).count() >= slots
 }
@@ -303,7 +305,8 @@ fn backup_request(
     let is_unverified = |settings: &BackupSettings| {
         let last = verification::last(facts, subject);
         settings.policy.verify.is_some()
-            && (facts.trial.is_some() || last.is_some_and(|it| it.status == "False"))
+            && (facts.verification_database.is_some()
+                || last.is_some_and(|it| it.status == "False"))
     };
     let settings = subject.settings.filter(|it| {
         it.store_name == store.name_any() && !is_unverified(it) && !staging::is_announced(database)
@@ -318,8 +321,10 @@ fn backup_request(
         method: method.clone(),
         about: json!({"spec": database.spec, "manifest": manifest, "groups": groups}),
         minimum_retention_days: store.spec.minimum_retention_days.unwrap_or(0),
-        namespace_uid: Some(facts.offers.uid.to_owned()),
-        inherits_backups: facts.offers.may_copy(store, facts.offers.namespace),
+        namespace_uid: Some(facts.store_access.uid.to_owned()),
+        inherits_backups: facts
+            .store_access
+            .has_restore_grant(store, facts.store_access.namespace),
         is_restored: database
             .status
             .as_ref()
@@ -348,8 +353,14 @@ fn delete_expired_resources(
                 && named.is_some_and(|(taken, kept)| !kept.contains(&taken.snapshot))
         })
     };
-    step.acts
-        .extend(facts.backups.iter().filter(is_gone).cloned().map(Act::Drop));
+    step.actions.extend(
+        facts
+            .backups
+            .iter()
+            .filter(is_gone)
+            .cloned()
+            .map(BackupAction::DeleteBackupResource),
+    );
 }
 
 fn summary(taken: &BackupResult, warning: Option<String>) -> String {
@@ -359,7 +370,7 @@ fn summary(taken: &BackupResult, warning: Option<String>) -> String {
         _ => format!("{} GiB", bytes >> 30),
     };
     let (all, new) = (size(taken.bytes), size(taken.stored_bytes));
-    let seconds = since(taken.start_time.0, taken.completion_time.0);
+    let seconds = seconds_between(taken.start_time.0, taken.completion_time.0);
     let warning = warning.map(|why| format!("; warning: {why}"));
     format!(
         "{all} in {seconds} s, {new} added to the store{}",
@@ -393,14 +404,15 @@ pub(super) fn record(
     if backup.status.as_ref() != Some(&status) {
         let status = Some(status);
         let at = step
-            .acts
+            .actions
             .iter()
-            .position(|action| matches!(action, Act::Start(_)));
-        let recorded = Act::Record(Box::new(DatabaseBackup {
+            .position(|action| matches!(action, BackupAction::StartMover(_)));
+        let recorded = BackupAction::UpdateBackupStatus(Box::new(DatabaseBackup {
             status,
             ..backup.clone()
         }));
         // Write the status first, so that it explains the problem even if the mover cannot start.
-        step.acts.insert(at.unwrap_or(step.acts.len()), recorded);
+        step.actions
+            .insert(at.unwrap_or(step.actions.len()), recorded);
     }
 }

@@ -15,15 +15,15 @@ use backlot_api::{Database, DatabaseOperation, DatabaseSpec};
 use kube::{Resource as _, ResourceExt as _};
 
 use super::{
-    Act, Facts, REQUEUE_BUSY, Step, Subject, execution, is_unfinished, mover, preflight, since,
-    volume_snapshots,
+    BackupAction, Facts, REQUEUE_BUSY, Step, Subject, execution, is_unfinished, mover, preflight,
+    seconds_between, volume_snapshots,
 };
 use crate::backup::cutover;
 use crate::lifecycle::{stopping, validate};
 use crate::model::conditions::Conditions as _;
 use crate::model::operation_status;
-use crate::model::operation_status::Course::{self, Complete, Refused, Waits};
-use crate::model::quantity::show_bytes;
+use crate::model::operation_status::OperationProgress::{self, Complete, Refused, Waits};
+use crate::model::quantity::format_bytes;
 use crate::model::reason::{Refusal, refuse};
 use crate::model::snapshot::{Counterpart, ImageFacts, entry};
 use crate::planning::build::password_key;
@@ -81,18 +81,19 @@ pub(super) fn advance(facts: &Facts<'_>, subject: Option<Subject<'_>>, step: &mu
         status.start_time = operation.creation_timestamp();
         operation_status::update_status(status, state, operation, &facts.now.into());
         if updated.status != operation.status {
-            step.acts.push(Act::Answer(Box::new(updated)));
+            step.actions
+                .push(BackupAction::UpdateOperationStatus(Box::new(updated)));
         }
-        step.again = Some(REQUEUE_BUSY);
+        step.requeue_after = Some(REQUEUE_BUSY);
     }
     if let Some(subject) = subject {
         clean_up(subject, active, step);
     }
     // Only one write of the status can succeed. A running backup continues meanwhile.
     let writes_status = step
-        .acts
+        .actions
         .iter()
-        .any(|action| matches!(action, Act::Tell(_)));
+        .any(|action| matches!(action, BackupAction::UpdateDatabaseStatus(_)));
     if writes_status {
         step.job = facts.mover.and_then(mover::job_of).map(str::to_owned);
     }
@@ -107,7 +108,7 @@ fn has_started(operation: &DatabaseOperation) -> bool {
 
 /// The state of an operation that needs no staging Database, because it has switched or cannot
 /// continue.
-fn settled(facts: &Facts<'_>, operation: &DatabaseOperation) -> Option<Course> {
+fn settled(facts: &Facts<'_>, operation: &DatabaseOperation) -> Option<OperationProgress> {
     let database = facts.snapshot.map(|snapshot| &snapshot.database);
     let switch = database.and_then(origin::in_place);
     let switch = switch.filter(|it| Some(&it.operation) == operation.metadata.uid.as_ref());
@@ -140,7 +141,7 @@ fn settled(facts: &Facts<'_>, operation: &DatabaseOperation) -> Option<Course> {
             .is_none()
             .then(|| Refused(Reason::RestoreFailed, "the Database was deleted".to_owned()));
     }
-    (since(operation.creation_timestamp()?.0, facts.now) > START_TIMEOUT).then(|| {
+    (seconds_between(operation.creation_timestamp()?.0, facts.now) > START_TIMEOUT).then(|| {
         let last = operation.find_condition("Complete");
         let why = last.map_or("the operator was not running", |it| &it.message);
         Refused(
@@ -166,18 +167,21 @@ fn write_status(subject: Subject<'_>, step: &mut Step, change: impl FnOnce(&mut 
             .backup
             .get_or_insert_default(),
     );
-    step.acts.push(Act::Tell(Box::new(database)));
+    step.actions
+        .push(BackupAction::UpdateDatabaseStatus(Box::new(database)));
 }
 
 /// Deletes a staging Database that no operation needs, and then its name from the status.
 fn clean_up(subject: Subject<'_>, active: Option<&DatabaseOperation>, step: &mut Step) {
     let needed = active.and_then(|it| it.metadata.uid.as_deref());
     if let Some(Counterpart { database, .. }) = staging::of(subject.snapshot) {
-        step.again = Some(REQUEUE_BUSY);
+        step.requeue_after = Some(REQUEUE_BUSY);
         if staging::operation(database) != needed && database.metadata.deletion_timestamp.is_none()
         {
-            step.acts
-                .push(Act::Discard(Box::new(Database::clone(database))));
+            step.actions
+                .push(BackupAction::DeleteTemporaryDatabase(Box::new(
+                    Database::clone(database),
+                )));
         }
     } else if active.is_none() && staging::is_announced(subject.database()) {
         write_status(subject, step, |it| it.staging_database = None);
@@ -191,7 +195,7 @@ fn stage(
     operation: &DatabaseOperation,
     restore: &Restore,
     step: &mut Step,
-) -> Result<Course, Refusal> {
+) -> Result<OperationProgress, Refusal> {
     let name = staging::name(subject.database());
     let existing = staging::of(subject.snapshot);
     let own = existing.filter(|it| {
@@ -208,7 +212,7 @@ fn stage(
         ));
     }
     check_preconditions(subject, restore)?;
-    facts.offers.source(&restore.from)?;
+    facts.store_access.source(&restore.from)?;
     if let Err(refusal) = volume_snapshots::chosen(facts, subject, &restore.from, step) {
         // Snapshots are only watched from now on.
         return match facts.volume_snapshots {
@@ -219,9 +223,10 @@ fn stage(
     if !staging::is_announced(subject.database()) {
         write_status(subject, step, |it| it.staging_database = Some(name.clone()));
     } else if existing.is_none() {
-        step.acts.push(Act::Try(Box::new(staging_database(
-            subject, operation, restore,
-        ))));
+        step.actions
+            .push(BackupAction::CreateTemporaryDatabase(Box::new(
+                staging_database(subject, operation, restore),
+            )));
     }
     Ok(Waits(
         Reason::Starting,
@@ -236,10 +241,10 @@ fn track_staging(
     restore: &Restore,
     staged: &Counterpart,
     step: &mut Step,
-) -> Result<Course, Refusal> {
+) -> Result<OperationProgress, Refusal> {
     let database = &*staged.database;
     let (name, progress) = (database.name_any(), summary(database));
-    let restored = origin::told(database);
+    let restored = origin::restored_condition(database);
     let outcome = restored.map(|it| it.message.clone()).unwrap_or_default();
     for reason in [Reason::RestoreFailed, Reason::VerificationFailed] {
         if restored.is_some_and(|it| it.reason == reason) {
@@ -247,7 +252,7 @@ fn track_staging(
         }
     }
     let is_stuck = database.true_condition("Degraded").is_some_and(|it| {
-        since(it.last_transition_time.0, facts.now) > DEGRADED_TIMEOUT
+        seconds_between(it.last_transition_time.0, facts.now) > DEGRADED_TIMEOUT
             // Retries have their own limit.
             && restored.is_none_or(|it| it.reason != Reason::RestoreRetrying)
     });
@@ -338,7 +343,11 @@ fn staging_database(
     };
     if desired.growth.is_some() {
         let data = spec.component_or_insert(desired.manifest.bound_component());
-        data.storage.size = Some(show_bytes(preflight::volume_bytes(subject)).as_str().into());
+        data.storage.size = Some(
+            format_bytes(preflight::volume_bytes(subject))
+                .as_str()
+                .into(),
+        );
     }
     let mut database = Database::new(&staging::name(target), spec);
     database.metadata.namespace = Some(desired.namespace.clone());
@@ -373,7 +382,7 @@ fn check_preconditions(subject: Subject<'_>, restore: &Restore) -> Result<(), Re
         "spec.restore.clusterUid is not the Database's status.clusterUid; another restore may have come first"
     } else if staging::target(&snapshot.database).is_some() {
         "spec.databaseName is the staging Database of another restore; name its target"
-    } else if LinkRecord::within(snapshot).is_some_and(|it| !it.is_over()) {
+    } else if LinkRecord::from_snapshot(snapshot).is_some_and(|it| !it.has_ended()) {
         "the Database is linked; end the link first, or restore into a new Database"
     } else if validation.held.is_some() {
         "the Database has a pending plan, which new members would apply; approve the plan or \

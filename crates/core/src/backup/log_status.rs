@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
 
-use super::{Facts, Subject, conditions_of, creation_time, find, is_unfinished, taken};
+use super::{Facts, Subject, backup_result, conditions_of, creation_time, find, is_unfinished};
 use crate::model::snapshot::label;
 
 /// Seconds by which the clocks of the operator and an archiver may differ.
@@ -30,7 +30,10 @@ pub(super) fn archive_report(subject: Subject<'_>) -> Option<&ArchiveReport> {
 
 /// When each backup with a log finished.
 fn log_bases(facts: &Facts<'_>, subject: Subject<'_>) -> Vec<Time> {
-    let backups = subject.own(facts).into_iter().filter_map(|it| taken(it));
+    let backups = subject
+        .own_backups(facts)
+        .into_iter()
+        .filter_map(|it| backup_result(it));
     backups
         .filter(|it| it.log_from.is_some())
         .map(|it| it.completion_time.clone())
@@ -71,9 +74,9 @@ fn missing_backup(
     subject: Subject<'_>,
     report: &ArchiveReport,
 ) -> Option<ArchiveProblem> {
-    let mut own = subject.own(facts).into_iter();
-    let backup = own.rfind(|it| taken(it).is_some_and(|it| it.log_from.is_some()))?;
-    let finished = taken(backup)?.completion_time.0.as_second();
+    let mut own = subject.own_backups(facts).into_iter();
+    let backup = own.rfind(|it| backup_result(it).is_some_and(|it| it.log_from.is_some()))?;
+    let finished = backup_result(backup)?.completion_time.0.as_second();
     let completed = find(conditions_of(backup), "Complete")?
         .last_transition_time
         .0;
@@ -115,7 +118,7 @@ pub(super) fn lacks_base(facts: &Facts<'_>, subject: Subject<'_>) -> bool {
     let Some((first, last)) = starts.iter().min().zip(starts.iter().max()) else {
         return false;
     };
-    let own = subject.own(facts);
+    let own = subject.own_backups(facts);
     // While the settings named another store, the log was archived there.
     let elsewhere = facts
         .backups
@@ -128,13 +131,15 @@ pub(super) fn lacks_base(facts: &Facts<'_>, subject: Subject<'_>) -> bool {
     let later = own
         .iter()
         .filter(|backup| moved <= Some(creation_time(backup)));
-    !later.filter_map(|backup| taken(backup)).any(|taken| {
-        // A backup that started after every member began spooling cannot be improved on.
-        taken.start_time.0.as_second()
-            >= *(if taken.log_from.is_some() {
-                first
-            } else {
-                last
-            })
-    })
+    !later
+        .filter_map(|backup| backup_result(backup))
+        .any(|taken| {
+            // A backup that started after every member began spooling cannot be improved on.
+            taken.start_time.0.as_second()
+                >= *(if taken.log_from.is_some() {
+                    first
+                } else {
+                    last
+                })
+        })
 }

@@ -10,8 +10,8 @@ use backlot_api::backup_store::Mask;
 use backlot_api::protection::RestoreFrom;
 use kube::ResourceExt as _;
 
-use super::mover::{self, Run, Work};
-use super::{Facts, Step, Subject, since};
+use super::mover::{self, JobState, Work};
+use super::{Facts, Step, Subject, seconds_between};
 use crate::model::reason::{Refusal, refuse};
 use crate::model::{names, pods};
 use crate::planning::build;
@@ -49,7 +49,7 @@ pub(super) fn advance(
 ) -> Result<String, Refusal> {
     let failed = |why: String| refuse(Reason::MaskFailed, why);
     let store = facts
-        .offers
+        .store_access
         .store(&from.store_name)
         .map_err(|it| failed(it.message))?;
     let named = named(store, from).map_err(|it| failed(it.message))?;
@@ -63,18 +63,19 @@ pub(super) fn advance(
         .mover
         .and_then(|pod| Some(pods::termination(pod, pods::MOVER_CONTAINER)?.exit_code));
     match run {
-        Some(Run::Ended(..)) if exit_code == Some(0) => return Ok(name.clone()),
+        Some(JobState::Ended(..)) if exit_code == Some(0) => return Ok(name.clone()),
         // The pod's output may contain personal data, so it is not copied into the status.
-        Some(Run::Ended(_, at)) => {
-            step.job.take_if(|_| since(at, facts.now) >= RETRY_SECONDS);
+        Some(JobState::Ended(_, at)) => {
+            step.job
+                .take_if(|_| seconds_between(at, facts.now) >= RETRY_SECONDS);
             let pod = names::mover(&subject.desired.namespace, &subject.desired.name);
             let hint = format!("kubectl logs -n {} {pod}", operator.namespace);
             return Err(failed(format!(
                 "the mask {name} has failed and will be retried in five minutes. See {hint}"
             )));
         }
-        Some(Run::Running) => return Err(in_progress()),
-        Some(Run::Waiting(_)) | None => {}
+        Some(JobState::Running) => return Err(in_progress()),
+        Some(JobState::Waiting(_)) | None => {}
     }
     let (desired, serving) = (subject.desired, subject.serving());
     let members: Vec<_> = serving.iter().map(|it| &*it.member).collect();
@@ -93,7 +94,7 @@ pub(super) fn advance(
             )
         });
     if let Some(binding) = binding {
-        mover::want(
+        mover::request_job(
             facts,
             subject,
             &job,
@@ -101,6 +102,6 @@ pub(super) fn advance(
             step,
         );
     }
-    let started = mover::not_started(facts, &job);
+    let started = mover::check_startup(facts, &job);
     Err(started.map_or_else(|it| failed(it.message), |()| in_progress()))
 }

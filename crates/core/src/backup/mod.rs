@@ -70,15 +70,15 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use crate::lifecycle::stopping;
 use crate::model::reason::truncate;
 use crate::model::snapshot::Snapshot;
-use crate::planning::desired::Wanted;
-pub use crate::records::origin::{PROTECTED, wants_archive};
+use crate::planning::desired::Desired;
+pub use crate::records::origin::{PROTECTED, archive_settings};
 use crate::records::{origin, receipt};
 use mover::Mover;
-use stores::Offers;
+use stores::StoreAccess;
 
 pub use crate::records::origin::RESTORED;
 pub use pod::{listing_pod, mover_pod};
-pub use verification::trial_name;
+pub use verification::verification_name;
 
 const MAX_ACTIONS: usize = 10;
 /// Requeue interval while work is in progress that may produce no watch event.
@@ -94,9 +94,9 @@ pub struct Facts<'a> {
     /// The Database, if it exists.
     pub snapshot: Option<&'a Snapshot>,
     /// The desired state of the Database, if known.
-    pub wanted: Option<&'a Wanted>,
+    pub desired: Option<&'a Desired>,
     /// The BackupStores, and the access that the Database's namespace has to them.
-    pub offers: Offers<'a>,
+    pub store_access: StoreAccess<'a>,
     /// DatabaseBackups that reference the Database.
     pub backups: &'a [Shared<DatabaseBackup>],
     /// VolumeSnapshots that Backlot created in the namespace; `None` until they are listed.
@@ -110,50 +110,50 @@ pub struct Facts<'a> {
     /// Pods of all movers.
     pub movers: &'a [Shared<Pod>],
     /// The Database named by [`verification_name`], if it exists. It may have another owner.
-    pub trial: Option<&'a Database>,
+    pub verification_database: Option<&'a Database>,
     /// The error of the last attempt to start the mover.
-    pub trouble: Option<&'a str>,
+    pub mover_start_error: Option<&'a str>,
 }
 
 /// A write to the Kubernetes API. Writes to existing objects are guarded by UID and resource
 /// version.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Act {
+pub enum BackupAction {
     /// Write the status of the Database.
-    Tell(Box<Database>),
+    UpdateDatabaseStatus(Box<Database>),
     /// Write the status of a DatabaseBackup.
-    Record(Box<DatabaseBackup>),
+    UpdateBackupStatus(Box<DatabaseBackup>),
     /// Write the status of a DatabaseOperation.
-    Answer(Box<DatabaseOperation>),
+    UpdateOperationStatus(Box<DatabaseOperation>),
     /// Write the status of a BackupStore.
-    Judge(Box<BackupStore>),
+    UpdateStoreStatus(Box<BackupStore>),
     /// Create a VolumeSnapshot.
-    Snapshot(Box<VolumeSnapshot>),
+    CreateVolumeSnapshot(Box<VolumeSnapshot>),
     /// Record on a VolumeSnapshot that it was cut no later than this time.
-    Approve(Shared<VolumeSnapshot>, Timestamp),
+    MarkVolumeSnapshotCut(Shared<VolumeSnapshot>, Timestamp),
     /// Delete a VolumeSnapshot and its data.
-    Release(Shared<VolumeSnapshot>),
+    DeleteVolumeSnapshot(Shared<VolumeSnapshot>),
     /// Create a DatabaseBackup.
-    Order(Box<DatabaseBackup>),
+    CreateBackup(Box<DatabaseBackup>),
     /// Delete a DatabaseBackup resource. No stored data is deleted.
-    Drop(Shared<DatabaseBackup>),
+    DeleteBackupResource(Shared<DatabaseBackup>),
     /// Create a verification or staging Database.
-    Try(Box<Database>),
+    CreateTemporaryDatabase(Box<Database>),
     /// Delete a verification or staging Database.
-    Discard(Box<Database>),
+    DeleteTemporaryDatabase(Box<Database>),
     /// Create a mover's pod and Secret, unless they exist.
-    Start(Box<Mover>),
+    StartMover(Box<Mover>),
     /// Delete a mover's pod.
-    Stop(Box<Pod>),
+    StopMover(Box<Pod>),
 }
 
 /// The result of one reconcile of a Database's backups.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Step {
     /// The writes to perform, in order. The first failure ends the step.
-    pub acts: Vec<Act>,
+    pub actions: Vec<BackupAction>,
     /// When to reconcile again if no event arrives.
-    pub again: Option<Duration>,
+    pub requeue_after: Option<Duration>,
     /// Whether the controller must watch VolumeSnapshots. The watch starts on demand, because many
     /// Kubernetes clusters do not have that kind.
     pub needs_volume_snapshots: bool,
@@ -165,7 +165,7 @@ pub struct Step {
 #[derive(Clone, Copy)]
 struct Subject<'a> {
     snapshot: &'a Snapshot,
-    desired: &'a Wanted,
+    desired: &'a Desired,
     settings: Option<&'a BackupSettings>,
 }
 
@@ -179,10 +179,10 @@ pub fn step(facts: &Facts<'_>) -> Step {
         [&snapshots, &stored].map(|backups| Facts { backups, ..*facts });
     let database = facts.snapshot.map(|snapshot| &snapshot.database);
     let database = database.filter(|it| it.metadata.deletion_timestamp.is_none());
-    match (database, facts.snapshot.zip(facts.wanted)) {
+    match (database, facts.snapshot.zip(facts.desired)) {
         (None, _) => {
             in_place_restore::advance(facts, None, &mut step);
-            execution::give_up(facts, &mut step);
+            execution::fail_orphaned_backups(facts, &mut step);
         }
         (Some(_), Some((snapshot, desired))) => {
             plan_database(
@@ -196,16 +196,17 @@ pub fn step(facts: &Facts<'_>) -> Step {
             in_place_restore::advance(facts, None, &mut step);
             // Leave a running mover alone until the desired state is known again.
             step.job = facts.mover.and_then(mover::job_of).map(str::to_owned);
-            step.again = Some(REQUEUE_BUSY);
+            step.requeue_after = Some(REQUEUE_BUSY);
         }
     }
     let is_idle = |pod: &&Pod| mover::job_of(pod) != step.job.as_deref();
     let idle = facts.mover.filter(is_idle).cloned();
-    step.acts.extend(idle.map(|pod| Act::Stop(Box::new(pod))));
+    step.actions
+        .extend(idle.map(|pod| BackupAction::StopMover(Box::new(pod))));
     // Limit the writes so that other Databases are not starved. The next step plans the rest.
-    step.acts.truncate(MAX_ACTIONS);
-    if !step.acts.is_empty() || step.job.is_some() {
-        step.again = Some(REQUEUE_BUSY);
+    step.actions.truncate(MAX_ACTIONS);
+    if !step.actions.is_empty() || step.job.is_some() {
+        step.requeue_after = Some(REQUEUE_BUSY);
     }
     step
 }
@@ -215,24 +216,25 @@ pub fn step(facts: &Facts<'_>) -> Step {
 fn plan_database(
     [facts, snapshot_facts]: [&Facts<'_>; 2],
     snapshot: &Snapshot,
-    desired: &Wanted,
+    desired: &Desired,
     step: &mut Step,
 ) {
     let database = &snapshot.database;
     // Keep the inherited settings while the store is missing. Otherwise members would discard their
     // spools, including unarchived log segments.
-    let spooled = wants_archive(database)
-        .filter(|it| database.spec.backup.is_none() && facts.offers.store(&it.store_name).is_err());
+    let spooled = archive_settings(database).filter(|it| {
+        database.spec.backup.is_none() && facts.store_access.store(&it.store_name).is_err()
+    });
     let inherited = spooled
         .cloned()
-        .or_else(|| facts.offers.default_for(database));
+        .or_else(|| facts.store_access.default_for(database));
     let subject = Subject {
         snapshot,
         desired,
         settings: database.spec.backup.as_ref().or(inherited.as_ref()),
     };
     if in_place_restore::advance(facts, Some(subject), step) {
-        step.again = Some(REQUEUE_BUSY);
+        step.requeue_after = Some(REQUEUE_BUSY);
         return;
     }
     let mut status = database.status.clone().unwrap_or_default();
@@ -243,9 +245,9 @@ fn plan_database(
         execution::advance(facts, subject, step);
         volume_snapshots::finish(snapshot_facts, subject, step);
         presence::advance(facts, subject, &mut status, step);
-        verdict::tell_stopped(facts, subject, &mut status);
+        verdict::update_stopped_status(facts, subject, &mut status);
         if subject.settings.is_some() {
-            step.again.get_or_insert(REQUEUE_IDLE);
+            step.requeue_after.get_or_insert(REQUEUE_IDLE);
         }
         return write_status(database, status, step);
     }
@@ -257,7 +259,7 @@ fn plan_database(
         presence::advance(facts, subject, &mut status, step);
         volume_snapshots::advance(snapshot_facts, subject, step);
     }
-    verdict::tell([facts, snapshot_facts], subject, &mut status);
+    verdict::update_status([facts, snapshot_facts], subject, &mut status);
     let backup = status.backup.get_or_insert_default();
     backup.inherited.clone_from(&inherited);
     status
@@ -265,9 +267,9 @@ fn plan_database(
         .take_if(|it| *it == ProtectionStatus::default());
     write_status(database, status, step);
     if is_restoring {
-        step.again = Some(REQUEUE_BUSY);
+        step.requeue_after = Some(REQUEUE_BUSY);
     } else if subject.settings.is_some() {
-        step.again.get_or_insert(REQUEUE_IDLE);
+        step.requeue_after.get_or_insert(REQUEUE_IDLE);
     }
 }
 
@@ -278,7 +280,8 @@ fn write_status(database: &Database, status: DatabaseStatus, step: &mut Step) {
             status: Some(status),
             ..database.clone()
         };
-        step.acts.insert(0, Act::Tell(Box::new(updated)));
+        step.actions
+            .insert(0, BackupAction::UpdateDatabaseStatus(Box::new(updated)));
     }
 }
 
@@ -356,15 +359,19 @@ impl<'a> Subject<'a> {
 
     /// Returns this cluster's backups in the configured store, oldest first. Without backup
     /// settings, all stores are included.
-    fn own(self, facts: &Facts<'a>) -> Vec<&'a Shared<DatabaseBackup>> {
+    fn own_backups(self, facts: &Facts<'a>) -> Vec<&'a Shared<DatabaseBackup>> {
         // An earlier BackupStore with the same name may have had a different location.
         let store = self
             .settings
-            .and_then(|it| facts.offers.store(&it.store_name).ok());
+            .and_then(|it| facts.store_access.store(&it.store_name).ok());
         let first = store.and_then(|it| it.metadata.creation_timestamp.as_ref());
         let may_restore = |owner: &String| {
-            owner == facts.offers.uid
-                || store.is_some_and(|it| facts.offers.may_copy(it, facts.offers.namespace))
+            owner == facts.store_access.uid
+                || store.is_some_and(|it| {
+                    facts
+                        .store_access
+                        .has_restore_grant(it, facts.store_access.namespace)
+                })
         };
         let is_own = |backup: &&Shared<DatabaseBackup>| {
             let status = backup.status.as_ref();
@@ -410,7 +417,7 @@ fn creation_time(backup: &DatabaseBackup) -> Timestamp {
     receipt::created(backup).map_or(Timestamp::UNIX_EPOCH, |time| time.0)
 }
 
-fn taken(backup: &DatabaseBackup) -> Option<&backlot_api::backup::BackupResult> {
+fn backup_result(backup: &DatabaseBackup) -> Option<&backlot_api::backup::BackupResult> {
     backup.status.as_ref()?.result.as_ref()
 }
 
@@ -457,6 +464,6 @@ fn set_condition(
 }
 
 /// Whole seconds from `then` until `now`.
-fn since(then: Timestamp, now: Timestamp) -> i64 {
+fn seconds_between(then: Timestamp, now: Timestamp) -> i64 {
     now.as_second() - then.as_second()
 }

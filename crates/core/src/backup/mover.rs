@@ -13,7 +13,7 @@ use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
 
-use super::{Act, Facts, Step, Subject};
+use super::{BackupAction, Facts, Step, Subject};
 use crate::model::reason::{Refusal, refuse};
 use crate::model::snapshot::label;
 use crate::model::{names, pods};
@@ -58,7 +58,7 @@ pub enum Work {
 
 /// The state of a job.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum Run {
+pub(super) enum JobState {
     /// The pod is not running yet. Contains the cause if the pod is blocked.
     Waiting(Option<String>),
     Running,
@@ -71,20 +71,22 @@ pub(super) fn job_of(pod: &Pod) -> Option<&str> {
 }
 
 /// Returns the state of `job`, or `None` if the job has no pod.
-pub(super) fn run(facts: &Facts<'_>, job: &str) -> Option<Run> {
+pub(super) fn run(facts: &Facts<'_>, job: &str) -> Option<JobState> {
     let pod = facts.mover.filter(|pod| job_of(pod) == Some(job))?;
-    Some(of_pod(pod, facts.now, facts.trouble))
+    Some(of_pod(pod, facts.now, facts.mover_start_error))
 }
 
 /// Returns the state of a pod's job. `start_error` is the error from creating its Secret.
-pub(super) fn of_pod(pod: &Pod, now: Timestamp, start_error: Option<&str>) -> Run {
+pub(super) fn of_pod(pod: &Pod, now: Timestamp, start_error: Option<&str>) -> JobState {
     let status = pod.status.clone().unwrap_or_default();
     let ended = pods::termination(pod, pods::MOVER_CONTAINER).cloned();
     if !pods::has_mover_ended(pod) {
         return if is_pending(pod) {
-            Run::Waiting(pods::lasting_trouble(pod, now).or(start_error.map(str::to_owned)))
+            JobState::Waiting(
+                pods::persistent_startup_problem(pod, now).or(start_error.map(str::to_owned)),
+            )
         } else {
-            Run::Running
+            JobState::Running
         };
     }
     let ended = ended.unwrap_or_default();
@@ -99,13 +101,13 @@ pub(super) fn of_pod(pod: &Pod, now: Timestamp, start_error: Option<&str>) -> Ru
         ))
     });
     let at = ended.finished_at.or(pod.creation_timestamp());
-    Run::Ended(outcome, at.map_or(now, |time| time.0))
+    JobState::Ended(outcome, at.map_or(now, |time| time.0))
 }
 
 /// Fails if the pod of `job` is blocked from starting.
-pub(super) fn not_started(facts: &Facts<'_>, job: &str) -> Result<(), Refusal> {
-    match (run(facts, job), facts.trouble) {
-        (Some(Run::Waiting(Some(why))), _) => Err(refuse(Reason::MoverNotStarting, why)),
+pub(super) fn check_startup(facts: &Facts<'_>, job: &str) -> Result<(), Refusal> {
+    match (run(facts, job), facts.mover_start_error) {
+        (Some(JobState::Waiting(Some(why))), _) => Err(refuse(Reason::MoverNotStarting, why)),
         (None, Some(why)) => Err(refuse(Reason::MoverNotStarting, why)),
         _ => Ok(()),
     }
@@ -121,7 +123,7 @@ pub(super) fn is_pending(pod: &Pod) -> bool {
 }
 
 /// Requests a mover for `job`. The mover starts once the pod of any other job is gone.
-pub(super) fn want(
+pub(super) fn request_job(
     facts: &Facts<'_>,
     subject: Subject<'_>,
     job: &str,
@@ -129,16 +131,18 @@ pub(super) fn want(
     step: &mut Step,
 ) {
     if let Work::Task(Task::Restore(cluster, choice)) = &mut work.1
-        && !facts.offers.may_copy(work.0, cluster.directory())
+        && !facts
+            .store_access
+            .has_restore_grant(work.0, cluster.directory())
     {
-        choice.namespace_uid = Some(facts.offers.uid.to_owned());
+        choice.namespace_uid = Some(facts.store_access.uid.to_owned());
     }
     step.job = Some(job.to_owned());
     if facts
         .mover
         .is_none_or(|pod| job_of(pod) == Some(job) && is_pending(pod))
     {
-        step.acts.push(Act::Start(Box::new(Mover {
+        step.actions.push(BackupAction::StartMover(Box::new(Mover {
             name: names::mover(&subject.desired.namespace, &subject.desired.name),
             job: job.to_owned(),
             namespace: subject.desired.namespace.clone(),

@@ -3,14 +3,14 @@
 use backlot_api::Reason;
 use backlot_api::labels;
 
-use super::{Facts, Subject, log_status, taken};
+use super::{Facts, Subject, backup_result, log_status};
 use crate::lifecycle::volumes;
-use crate::model::quantity::show_bytes;
+use crate::model::quantity::format_bytes;
 use crate::model::reason::{Refusal, refuse};
 use crate::model::snapshot::{belongs_to, label};
-use crate::planning::desired::{Wanted, WantedComponent};
+use crate::planning::desired::{Desired, DesiredComponent};
 
-fn data_component(desired: &Wanted) -> Option<&WantedComponent> {
+fn data_component(desired: &Desired) -> Option<&DesiredComponent> {
     let mut components = desired.components.iter();
     components.find(|it| it.declared.name == desired.manifest.bound_component())
 }
@@ -44,7 +44,7 @@ pub(super) fn max_backup_bytes(subject: Subject<'_>) -> Option<u64> {
 }
 
 /// Fails if a component other than the data component bootstraps the cluster.
-pub(super) fn check_topology(desired: &Wanted) -> Result<(), String> {
+pub(super) fn check_topology(desired: &Desired) -> Result<(), String> {
     let data = desired.manifest.bound_component();
     match desired.root(data) {
         root if root == data => Ok(()),
@@ -58,10 +58,10 @@ pub(super) fn check_topology(desired: &Wanted) -> Result<(), String> {
 /// Sizes of the newest backup and of the log after it.
 fn restore_bytes(facts: &Facts<'_>, subject: Subject<'_>) -> Option<(u64, u64)> {
     let newest = subject
-        .own(facts)
+        .own_backups(facts)
         .into_iter()
         .rev()
-        .find_map(|it| taken(it))?;
+        .find_map(|it| backup_result(it))?;
     let report = log_status::archive_report(subject)
         .filter(|it| it.newest_backup == Some(newest.completion_time.0.as_second()));
     Some((newest.bytes, report.map_or(0, |it| it.log_bytes)))
@@ -88,7 +88,7 @@ pub(super) fn is_restorable(facts: &Facts<'_>, subject: Subject<'_>) -> Result<(
                  restore at most {} MiB. Raise spec.storage.size",
                 backup.saturating_add(log).div_ceil(1 << 20),
                 if log > 0 { " with its log" } else { "" },
-                show_bytes(volume_bytes(subject)),
+                format_bytes(volume_bytes(subject)),
                 max >> 20
             ),
         )),

@@ -9,8 +9,8 @@ use backlot_api::job::{Outcome, Task};
 use backlot_api::protection::{BackupCheck, BackupCheckResult};
 use backlot_api::{BackupStore, labels};
 
-use super::mover::{self, Run, Work};
-use super::{Facts, Step, Subject, archiver, is_unfinished, since, taken};
+use super::mover::{self, JobState, Work};
+use super::{Facts, Step, Subject, archiver, backup_result, is_unfinished, seconds_between};
 use crate::model::reason::{Refusal, refuse};
 use crate::model::snapshot::label;
 
@@ -30,7 +30,7 @@ pub(super) fn advance(
 ) {
     let store = subject
         .settings
-        .and_then(|it| facts.offers.store(&it.store_name).ok());
+        .and_then(|it| facts.store_access.store(&it.store_name).ok());
     let Some((backup, store)) = checked_backup(facts, subject).zip(store) else {
         return;
     };
@@ -49,24 +49,29 @@ pub(super) fn advance(
     let is_overdue = facts
         .mover
         .and_then(kube::ResourceExt::creation_timestamp)
-        .is_some_and(|start| since(start.0, facts.now) > TIMEOUT_SECONDS);
+        .is_some_and(|start| seconds_between(start.0, facts.now) > TIMEOUT_SECONDS);
     let (result, message) = match mover::run(facts, &job) {
-        Some(Run::Ended(Outcome::Done, _)) => (BackupCheckResult::Present, None),
-        Some(Run::Ended(Outcome::Damaged(why), _)) => (BackupCheckResult::Damaged, Some(why)),
-        Some(Run::Ended(Outcome::Failed(why), _)) => (BackupCheckResult::Failed, Some(why)),
+        Some(JobState::Ended(Outcome::Done, _)) => (BackupCheckResult::Present, None),
+        Some(JobState::Ended(Outcome::Damaged(why), _)) => (BackupCheckResult::Damaged, Some(why)),
+        Some(JobState::Ended(Outcome::Failed(why), _)) => (BackupCheckResult::Failed, Some(why)),
         Some(_) if is_overdue => {
             let why = "the mover pod did not finish in 15 minutes".to_owned();
             (BackupCheckResult::Failed, Some(why))
         }
-        None if facts.trouble.is_some() && facts.now.as_second() > due + TIMEOUT_SECONDS => {
-            (BackupCheckResult::Failed, facts.trouble.map(str::to_owned))
+        None if facts.mover_start_error.is_some()
+            && facts.now.as_second() > due + TIMEOUT_SECONDS =>
+        {
+            (
+                BackupCheckResult::Failed,
+                facts.mover_start_error.map(str::to_owned),
+            )
         }
         None if !has_free_slot(facts, store) => return,
         _ => {
             let domain = &subject.snapshot.operator.cluster_domain;
             let cluster = mover::cluster(subject.database(), [], domain);
             let task = Task::CheckPresence(cluster, backup.snapshot.clone());
-            return mover::want(facts, subject, &job, (store, Work::Task(task)), step);
+            return mover::request_job(facts, subject, &job, (store, Work::Task(task)), step);
         }
     };
     status.backup.get_or_insert_default().last_check = Some(BackupCheck {
@@ -109,10 +114,14 @@ pub(super) fn last_check<'a>(facts: &Facts<'a>, subject: Subject<'a>) -> Option<
 }
 
 fn checked_backup<'a>(facts: &Facts<'a>, subject: Subject<'a>) -> Option<&'a BackupResult> {
-    if subject.archives() && archiver::is_served(subject.database()) {
+    if subject.archives() && archiver::needs_archiver(subject.database()) {
         return None;
     }
-    subject.own(facts).iter().rev().find_map(|it| taken(it))
+    subject
+        .own_backups(facts)
+        .iter()
+        .rev()
+        .find_map(|it| backup_result(it))
 }
 
 fn has_free_slot(facts: &Facts<'_>, store: &BackupStore) -> bool {

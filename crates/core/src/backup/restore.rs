@@ -15,10 +15,10 @@ use backlot_standard::status::MemberStatus;
 use backlot_standard::verb::Verb;
 use jiff::Timestamp;
 
-use super::mover::{self, Run, Work};
+use super::mover::{self, JobState, Work};
 use super::{
-    Facts, REQUEUE_BUSY, RESTORED, Step, Subject, find, is_unfinished, masking, preflight, since,
-    volume_snapshots,
+    Facts, REQUEUE_BUSY, RESTORED, Step, Subject, find, is_unfinished, masking, preflight,
+    seconds_between, volume_snapshots,
 };
 use crate::model::conditions::Conditions as _;
 use crate::model::pods;
@@ -63,29 +63,29 @@ pub(super) fn advance(
     let (recipients, has_data) = recipients(subject, backup.restored.is_some());
     let job = format!("restore-{}", subject.desired.cluster_uid);
     let state = match mover::run(facts, &job) {
-        Some(Run::Ended(Outcome::Restored(restored), _)) if backup.restored.is_none() => {
+        Some(JobState::Ended(Outcome::Restored(restored), _)) if backup.restored.is_none() => {
             (backup.restored, backup.restore_failures) = (Some(restored), None);
             step.job = Some(job);
             Ok(None)
         }
-        Some(Run::Running) => {
+        Some(JobState::Running) => {
             step.job = Some(job);
             // The last failure stays in the status until an attempt succeeds.
             return true;
         }
         _ if has_data => finish(facts, subject, from, status, step),
-        Some(Run::Ended(Outcome::Refused(why), _)) => Err(refuse(Reason::RestoreFailed, why)),
-        Some(Run::Ended(Outcome::Failed(why), at)) => {
+        Some(JobState::Ended(Outcome::Refused(why), _)) => Err(refuse(Reason::RestoreFailed, why)),
+        Some(JobState::Ended(Outcome::Failed(why), at)) => {
             let failure = count_failure(status, at, &why);
             step.job = is_backing_off(facts, status).then_some(job);
             Err(failure)
         }
         // The bootstrap member has not reported the restored data yet.
-        Some(Run::Ended(..)) => {
+        Some(JobState::Ended(..)) => {
             step.job = Some(job);
             Ok(None)
         }
-        Some(Run::Waiting(_)) | None => {
+        Some(JobState::Waiting(_)) | None => {
             match start_mover(facts, subject, (from, &job), &recipients, status, step) {
                 Ok(())
                     if condition
@@ -107,7 +107,7 @@ pub(super) fn advance(
             subject.set_condition(status, (RESTORED, false, *reason, message));
         }
     }
-    step.again = Some(REQUEUE_BUSY);
+    step.requeue_after = Some(REQUEUE_BUSY);
     // A Database that accepts clients is backed up even while its verification is pending.
     !has_data || subject.is_closed() || step.job.is_some() && state.is_ok()
 }
@@ -116,7 +116,7 @@ pub(super) fn advance(
 fn count_failure(status: &mut DatabaseStatus, at: Timestamp, why: &str) -> Refusal {
     let failures = &mut status.backup.get_or_insert_default().restore_failures;
     let count = failures.as_ref().map_or(1, |it| {
-        it.count + u32::from(since(it.last_failure_time.0, at) > 0)
+        it.count + u32::from(seconds_between(it.last_failure_time.0, at) > 0)
     });
     *failures = Some(RestoreFailures {
         count,
@@ -142,7 +142,7 @@ fn is_backing_off(facts: &Facts<'_>, status: &DatabaseStatus) -> bool {
         .as_ref()
         .and_then(|it| it.restore_failures.as_ref());
     failures.is_some_and(|it| {
-        since(it.last_failure_time.0, facts.now)
+        seconds_between(it.last_failure_time.0, facts.now)
             < RETRY_SECONDS << (it.count.clamp(1, MAX_ATTEMPTS) - 1)
     })
 }
@@ -196,7 +196,7 @@ fn start_mover(
     status: &mut DatabaseStatus,
     step: &mut Step,
 ) -> Result<(), Refusal> {
-    let (store, repository) = facts.offers.source(from)?;
+    let (store, repository) = facts.store_access.source(from)?;
     masking::named(store, from)?;
     // Record the snapshot, which may be deleted once the bootstrap member's volume exists.
     let volume = &mut status.backup.get_or_insert_default().volume;
@@ -214,8 +214,8 @@ fn start_mover(
     let mut cluster = mover::cluster(subject.database(), names, domain);
     cluster.repository = repository;
     let work = Work::Task(Task::Restore(cluster, Box::new(choice)));
-    mover::want(facts, subject, job, (store, work), step);
-    mover::not_started(facts, job)
+    mover::request_job(facts, subject, job, (store, work), step);
+    mover::check_startup(facts, job)
 }
 
 fn choice(subject: Subject<'_>, from: &RestoreFrom, volume: Option<Volume>) -> Choice {
@@ -300,18 +300,21 @@ fn verify(
     let run = mover::run(facts, &job);
     step.job = run.as_ref().map(|_| job.clone());
     match run {
-        Some(Run::Ended(Outcome::Damaged(why), _)) => Err(refuse(Reason::VerificationFailed, why)),
-        Some(Run::Ended(Outcome::Failed(why), at)) if is_staging => {
+        Some(JobState::Ended(Outcome::Damaged(why), _)) => {
+            Err(refuse(Reason::VerificationFailed, why))
+        }
+        Some(JobState::Ended(Outcome::Failed(why), at)) if is_staging => {
             let failure = count_failure(status, at, &why);
             step.job.take_if(|_| !is_backing_off(facts, status));
             Err(failure)
         }
-        Some(Run::Ended(Outcome::Failed(why) | Outcome::Refused(why), at)) => {
-            step.job.take_if(|_| since(at, facts.now) >= RETRY_SECONDS);
+        Some(JobState::Ended(Outcome::Failed(why) | Outcome::Refused(why), at)) => {
+            step.job
+                .take_if(|_| seconds_between(at, facts.now) >= RETRY_SECONDS);
             Err(refuse(Reason::NotVerifiedYet, why))
         }
-        Some(Run::Ended(..)) => Ok(Some(format!("{description}; checked"))),
-        Some(Run::Running) => Ok(None),
+        Some(JobState::Ended(..)) => Ok(Some(format!("{description}; checked"))),
+        Some(JobState::Running) => Ok(None),
         _ if !subject.is_ready() || is_staging && is_changing => Ok(None),
         None if !subject.is_closed()
             && facts.backups.iter().any(|backup| is_unfinished(backup)) =>
@@ -319,18 +322,18 @@ fn verify(
             Ok(None)
         }
         _ if !subject.desired.has(Verb::Verify) => Ok(Some(description)),
-        Some(Run::Waiting(_)) | None => {
+        Some(JobState::Waiting(_)) | None => {
             let first = subject.serving().first().map(|member| &member.member);
             let cluster = mover::cluster(
                 subject.database(),
                 first,
                 &subject.snapshot.operator.cluster_domain,
             );
-            let store = facts.offers.store(&from.store_name)?;
+            let store = facts.store_access.store(&from.store_name)?;
             let is_new =
                 bootstrap_record::was_never_open(subject.snapshot, &subject.desired.manifest);
             if first.is_some() {
-                mover::want(
+                mover::request_job(
                     facts,
                     subject,
                     &job,
@@ -341,7 +344,7 @@ fn verify(
                     step,
                 );
             }
-            mover::not_started(facts, &job).map(|()| None)
+            mover::check_startup(facts, &job).map(|()| None)
         }
     }
 }

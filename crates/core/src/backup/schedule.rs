@@ -11,8 +11,8 @@ use kube::ResourceExt as _;
 use super::execution::method;
 use super::log_status::lacks_base;
 use super::{
-    Act, Facts, REQUEUE_BUSY, Step, Subject, conditions_of, creation_time, find, is_unfinished,
-    since, taken,
+    BackupAction, Facts, REQUEUE_BUSY, Step, Subject, backup_result, conditions_of, creation_time,
+    find, is_unfinished, seconds_between,
 };
 use crate::model::calendar;
 use crate::model::reason::{Refusal, refuse};
@@ -21,7 +21,7 @@ use crate::model::snapshot::label;
 /// Retry delay in seconds. It is multiplied by the number of retained consecutive failures.
 const RETRY_SECONDS: i64 = 300;
 /// Seconds that a backup may be late, in addition to the duration of the previous backup.
-pub(super) const GRACE: i64 = 3600;
+pub(super) const GRACE_SECONDS: i64 = 3600;
 /// Number of failed scheduled DatabaseBackups to retain.
 const FAILURES_KEPT: usize = 3;
 /// Minimum seconds between a backup and one that damage triggers. The cause may persist.
@@ -57,13 +57,16 @@ pub(super) fn is_due(
 ) -> bool {
     let mut scheduled = own.to_vec();
     scheduled.retain(|backup| label(*backup, labels::SCHEDULED).is_some());
-    let is_failed =
-        |backup: &&&Shared<DatabaseBackup>| !is_unfinished(backup) && taken(backup).is_none();
+    let is_failed = |backup: &&&Shared<DatabaseBackup>| {
+        !is_unfinished(backup) && backup_result(backup).is_none()
+    };
     let old = scheduled.iter().rev().filter(is_failed).skip(FAILURES_KEPT);
-    step.acts
-        .extend(old.map(|backup| Act::Drop((*backup).clone())));
+    step.actions
+        .extend(old.map(|backup| BackupAction::DeleteBackupResource((*backup).clone())));
 
-    let last = scheduled.iter().rfind(|backup| taken(backup).is_some());
+    let last = scheduled
+        .iter()
+        .rfind(|backup| backup_result(backup).is_some());
     // An invalid schedule is reported in the status, but does not prevent the first backup.
     let is_time = last.is_none_or(|last| {
         next(subject, schedule, creation_time(last)).is_ok_and(|next| next <= facts.now)
@@ -73,7 +76,7 @@ pub(super) fn is_due(
         .first()
         .and_then(|backup| find(conditions_of(backup), "Failed"));
     let is_backing_off = failed.is_some_and(|failed| {
-        since(failed.last_transition_time.0, facts.now)
+        seconds_between(failed.last_transition_time.0, facts.now)
             < RETRY_SECONDS * i64::try_from(failures.len()).unwrap_or(1)
     });
     (is_time || is_needed)
@@ -89,7 +92,7 @@ pub(super) fn advance(facts: &Facts<'_>, subject: Subject<'_>, step: &mut Step) 
     let is_time = is_due(
         facts,
         subject,
-        &subject.own(facts),
+        &subject.own_backups(facts),
         &settings.policy.schedule,
         lacks_base(facts, subject)
             || has_other_data(facts, subject)
@@ -98,20 +101,26 @@ pub(super) fn advance(facts: &Facts<'_>, subject: Subject<'_>, step: &mut Step) 
             || super::preflight::is_log_too_long(facts, subject),
         step,
     );
-    let is_possible = method(subject).is_ok() && facts.offers.store(&settings.store_name).is_ok();
+    let is_possible =
+        method(subject).is_ok() && facts.store_access.store(&settings.store_name).is_ok();
     if !is_possible || !is_time {
         return;
     }
-    step.again = Some(REQUEUE_BUSY);
+    step.requeue_after = Some(REQUEUE_BUSY);
     // While a new database adds members, the frequent changes would interrupt a backup.
-    if subject.is_ready() || subject.own(facts).iter().any(|it| taken(it).is_some()) {
-        order(facts, subject, None, step);
+    if subject.is_ready()
+        || subject
+            .own_backups(facts)
+            .iter()
+            .any(|it| backup_result(it).is_some())
+    {
+        create_backup(facts, subject, None, step);
     }
 }
 
 /// Creates a scheduled DatabaseBackup, at most once a minute. With `class`, the backup is a volume
 /// snapshot of that VolumeSnapshotClass.
-pub(super) fn order(
+pub(super) fn create_backup(
     facts: &Facts<'_>,
     subject: Subject<'_>,
     class: Option<&String>,
@@ -127,7 +136,8 @@ pub(super) fn order(
         .labels_mut()
         .insert(labels::SCHEDULED.to_owned(), "true".to_owned());
     if !facts.backups.iter().any(|backup| backup.name_any() == name) {
-        step.acts.push(Act::Order(Box::new(backup)));
+        step.actions
+            .push(BackupAction::CreateBackup(Box::new(backup)));
     }
 }
 
@@ -141,10 +151,10 @@ fn needs_repair(facts: &Facts<'_>, subject: Subject<'_>) -> bool {
 pub(super) fn has_other_data(facts: &Facts<'_>, subject: Subject<'_>) -> bool {
     let status = subject.database().status.as_ref();
     let seeded = status.and_then(|it| it.link.as_ref()?.last_seed_time.as_ref());
-    let own = subject.own(facts);
+    let own = subject.own_backups(facts);
     seeded.is_some_and(|at| {
         own.iter()
-            .filter_map(|it| taken(it))
+            .filter_map(|it| backup_result(it))
             .all(|it| it.start_time < *at)
     })
 }

@@ -16,7 +16,7 @@ use crate::model::snapshot::label;
 
 /// The BackupStores, and the identity of the namespace that requests access.
 #[derive(Clone, Copy, Debug)]
-pub struct Offers<'a> {
+pub struct StoreAccess<'a> {
     /// All BackupStores, in name order.
     pub stores: &'a [Shared<BackupStore>],
     /// Name of the namespace.
@@ -27,7 +27,7 @@ pub struct Offers<'a> {
     pub labels: &'a BTreeMap<String, String>,
 }
 
-impl<'a> Offers<'a> {
+impl<'a> StoreAccess<'a> {
     fn offered(self) -> impl Iterator<Item = &'a Shared<BackupStore>> {
         self.stores.iter().filter(move |store| {
             let selector = Selector::try_from(store.spec.namespace_selector.clone());
@@ -65,7 +65,7 @@ impl<'a> Offers<'a> {
             .database_name
             .split_once('/')
             .unwrap_or((own, &from.database_name));
-        if namespace != own && !self.may_copy(store, namespace) {
+        if namespace != own && !self.has_restore_grant(store, namespace) {
             let store = &from.store_name;
             let message = format!(
                 "spec.restoreFrom.databaseName: namespace {own} may not restore backups of \
@@ -79,7 +79,7 @@ impl<'a> Offers<'a> {
 
     /// Whether the store lets this namespace restore all backups stored under the namespace name
     /// `from`.
-    pub(super) fn may_copy(self, store: &BackupStore, from: &str) -> bool {
+    pub(super) fn has_restore_grant(self, store: &BackupStore, from: &str) -> bool {
         store.spec.restore_grants.iter().any(|it| {
             it.from_namespace == from
                 && it.to_namespace == self.namespace

@@ -16,23 +16,23 @@ use kube::ResourceExt as _;
 use super::log_status::{archive_problem, lacks_base, log, log_start, time};
 use super::verification::{self, VERIFIED};
 use super::{
-    Facts, PROTECTED, Subject, conditions_of, creation_time, execution, find, preflight, presence,
-    schedule, since, taken, volume_snapshots,
+    Facts, PROTECTED, Subject, backup_result, conditions_of, creation_time, execution, find,
+    preflight, presence, schedule, seconds_between, volume_snapshots,
 };
 use crate::lifecycle::stopping::final_archive;
 use crate::model::names;
 use crate::model::reason::{Refusal, refuse};
 use crate::model::snapshot::label;
 
-pub(super) fn tell(
+pub(super) fn update_status(
     [facts, snapshot_facts]: [&Facts<'_>; 2],
     subject: Subject<'_>,
     status: &mut DatabaseStatus,
 ) {
-    let own = subject.own(facts);
+    let own = subject.own_backups(facts);
     let completion_times = || {
         own.iter()
-            .filter_map(|backup| Some(taken(backup)?.completion_time.clone()))
+            .filter_map(|backup| Some(backup_result(backup)?.completion_time.clone()))
     };
     let verifications = own
         .iter()
@@ -50,7 +50,7 @@ pub(super) fn tell(
         .max(backup_status.last_verification_time.take());
     let has_log = own
         .iter()
-        .any(|it| taken(it).is_some_and(|it| it.log_from.is_some()));
+        .any(|it| backup_result(it).is_some_and(|it| it.log_from.is_some()));
     let before_gap = archive_problem(facts, subject).and_then(|it| time(it.recoverable_to?));
     backup_status.latest_restore_time = match log.filter(|_| has_log) {
         _ if before_gap.is_some() => before_gap,
@@ -96,8 +96,17 @@ fn set_protected(
 }
 
 /// Updates the status of a stopped Database, whose members no longer report on the log.
-pub(super) fn tell_stopped(facts: &Facts<'_>, subject: Subject<'_>, status: &mut DatabaseStatus) {
-    if subject.settings.is_some() && subject.own(facts).iter().all(|it| taken(it).is_none()) {
+pub(super) fn update_stopped_status(
+    facts: &Facts<'_>,
+    subject: Subject<'_>,
+    status: &mut DatabaseStatus,
+) {
+    if subject.settings.is_some()
+        && subject
+            .own_backups(facts)
+            .iter()
+            .all(|it| backup_result(it).is_none())
+    {
         let message = "the current data has no backup; start the Database to take one";
         return subject.set_condition(status, (PROTECTED, false, Reason::NoBackupYet, message));
     }
@@ -129,7 +138,7 @@ pub(super) fn tell_stopped(facts: &Facts<'_>, subject: Subject<'_>, status: &mut
             .and(check_backups(&at_stop, subject, settings));
         set_protected(subject, status, verdict);
     }
-    let has_log = subject.archives() && super::wants_archive(subject.database()).is_some();
+    let has_log = subject.archives() && super::archive_settings(subject.database()).is_some();
     let Some(stop) = status.stop.clone().filter(|_| has_log) else {
         return;
     };
@@ -159,7 +168,7 @@ fn check_backups(
     settings: &BackupSettings,
 ) -> Result<String, Refusal> {
     execution::method(subject)?;
-    let store = facts.offers.store(&settings.store_name)?;
+    let store = facts.store_access.store(&settings.store_name)?;
     let probe = store
         .status
         .as_ref()
@@ -170,11 +179,11 @@ fn check_backups(
             format!("BackupStore {}: {}", settings.store_name, failed.message),
         ));
     }
-    let own = subject.own(facts);
+    let own = subject.own_backups(facts);
     let newest = own
         .iter()
         .rev()
-        .find_map(|backup| Some((backup, taken(backup)?)));
+        .find_map(|backup| Some((backup, backup_result(backup)?)));
     let due = schedule::next(
         subject,
         &settings.policy.schedule,
@@ -183,7 +192,7 @@ fn check_backups(
     let mut later = own
         .iter()
         .rev()
-        .take_while(|backup| taken(backup).is_none());
+        .take_while(|backup| backup_result(backup).is_none());
     let of_schedule = later
         .clone()
         .filter(|it| label(**it, labels::SCHEDULED).is_some());
@@ -207,8 +216,8 @@ fn check_backups(
             format!("the first backup is not complete{why}"),
         ));
     };
-    if since(due, facts.now)
-        > schedule::GRACE + since(newest.start_time.0, newest.completion_time.0)
+    if seconds_between(due, facts.now)
+        > schedule::GRACE_SECONDS + seconds_between(newest.start_time.0, newest.completion_time.0)
     {
         return Err(refuse(
             Reason::BackupOverdue,
@@ -243,15 +252,15 @@ fn check_archive(
         let message = format!("{}. A new backup is taken automatically", problem.message);
         return Err(refuse(Reason::ArchiveDamaged, message));
     }
-    let pod = names::archiver(facts.offers.namespace, &settings.store_name);
+    let pod = names::archiver(facts.store_access.namespace, &settings.store_name);
     let hint = format!(
         "kubectl logs -n {} {pod}",
         subject.snapshot.operator.namespace
     );
-    let own = subject.own(facts);
+    let own = subject.own_backups(facts);
     let has_base = own
         .iter()
-        .any(|it| taken(it).is_some_and(|it| it.log_from.is_some()));
+        .any(|it| backup_result(it).is_some_and(|it| it.log_from.is_some()));
     match log(subject) {
         Some(LogState::Current) if has_base && !lacks_base(facts, subject) => {
             Ok("; the log is archived every minute")
@@ -290,15 +299,17 @@ fn check_verification(
             format!("a backup could not be restored: {}", failed.message),
         ));
     }
-    let own = subject.own(facts);
+    let own = subject.own_backups(facts);
     let mut completion_times = own
         .iter()
-        .filter_map(|backup| Some(taken(backup)?.completion_time.0));
+        .filter_map(|backup| Some(backup_result(backup)?.completion_time.0));
     // Each backup is verified at most once, so verification is due only for a newer backup.
     let unverified =
         completion_times.find(|end| verified.as_ref().is_none_or(|verified| *end > verified.0));
-    if unverified.is_some_and(|end| since(end, facts.now) > 2 * verification::seconds(interval)) {
-        let name = verification::trial_name(subject.database());
+    if unverified
+        .is_some_and(|end| seconds_between(end, facts.now) > 2 * verification::seconds(interval))
+    {
+        let name = verification::verification_name(subject.database());
         return Err(refuse(
             Reason::VerificationOverdue,
             format!("restore verification is overdue; see Database {name}"),

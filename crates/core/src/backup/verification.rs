@@ -14,18 +14,18 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::{Resource as _, ResourceExt as _};
 
 use super::{
-    Act, Facts, REQUEUE_BUSY, RESTORED, Step, Subject, conditions_of, find, set_condition, since,
-    taken,
+    BackupAction, Facts, REQUEUE_BUSY, RESTORED, Step, Subject, backup_result, conditions_of, find,
+    seconds_between, set_condition,
 };
 use crate::lifecycle::volumes;
-use crate::model::quantity::show_bytes;
+use crate::model::quantity::format_bytes;
 
 /// Type of the DatabaseBackup condition that records the result of a verification.
 pub(super) const VERIFIED: &str = "Verified";
 const DAY: i64 = 86_400;
 
 /// Returns the name of the temporary Database that verifies the backups of `database`.
-pub fn trial_name(database: &Database) -> String {
+pub fn verification_name(database: &Database) -> String {
     format!(
         "verify-{:.16}-{:.8}",
         database.name_any(),
@@ -42,7 +42,7 @@ pub(super) fn seconds(interval: VerificationInterval) -> i64 {
 
 /// Returns the result of the newest verification whose backup still exists.
 pub(super) fn last<'a>(facts: &Facts<'a>, subject: Subject<'a>) -> Option<&'a Condition> {
-    let own = subject.own(facts);
+    let own = subject.own_backups(facts);
     own.into_iter()
         .rev()
         .find_map(|backup| find(conditions_of(backup), VERIFIED))
@@ -52,14 +52,14 @@ pub(super) fn advance(facts: &Facts<'_>, subject: Subject<'_>, step: &mut Step) 
     let settings = subject
         .settings
         .and_then(|it| Some((it, it.policy.verify?)));
-    let own = subject.own(facts);
+    let own = subject.own_backups(facts);
     let is_unverified = |backup: &DatabaseBackup| find(conditions_of(backup), VERIFIED).is_none();
-    if let Some(verification_database) = facts.trial {
+    if let Some(verification_database) = facts.verification_database {
         let mut owners = verification_database.owner_references().iter();
         if !owners.any(|owner| Some(&owner.uid) == subject.database().metadata.uid.as_ref()) {
             return;
         }
-        step.again = Some(REQUEUE_BUSY);
+        step.requeue_after = Some(REQUEUE_BUSY);
         let snapshot_id = verification_database
             .spec
             .restore_from
@@ -67,19 +67,22 @@ pub(super) fn advance(facts: &Facts<'_>, subject: Subject<'_>, step: &mut Step) 
             .and_then(|from| from.backup_name.as_ref());
         let backup = own
             .iter()
-            .find(|it| taken(it).is_some_and(|it| Some(&it.snapshot) == snapshot_id));
+            .find(|it| backup_result(it).is_some_and(|it| Some(&it.snapshot) == snapshot_id));
         match backup.filter(|backup| is_unverified(backup) && settings.is_some()) {
-            Some(backup) => step
-                .acts
-                .extend(record_result(facts, backup, verification_database)),
+            Some(backup) => {
+                step.actions
+                    .extend(record_result(facts, backup, verification_database))
+            }
             None if verification_database.metadata.deletion_timestamp.is_some() => {}
             None => step
-                .acts
-                .push(Act::Discard(Box::new(verification_database.clone()))),
+                .actions
+                .push(BackupAction::DeleteTemporaryDatabase(Box::new(
+                    verification_database.clone(),
+                ))),
         }
         return;
     }
-    let newest = own.iter().rfind(|backup| taken(backup).is_some());
+    let newest = own.iter().rfind(|backup| backup_result(backup).is_some());
     let Some((newest, (settings, interval))) = newest.filter(|it| is_unverified(it)).zip(settings)
     else {
         return;
@@ -94,10 +97,12 @@ pub(super) fn advance(facts: &Facts<'_>, subject: Subject<'_>, step: &mut Step) 
         .map(|it| &it.last_transition_time)
         .max(status.and_then(|it| it.last_verification_time.as_ref()));
     let has_failed = last.is_some_and(|last| last.status == "False");
-    if !has_failed && time.is_some_and(|time| since(time.0, facts.now) < seconds(interval)) {
+    if !has_failed
+        && time.is_some_and(|time| seconds_between(time.0, facts.now) < seconds(interval))
+    {
         return;
     }
-    let has_log = subject.archives() && super::wants_archive(subject.database()).is_some();
+    let has_log = subject.archives() && super::archive_settings(subject.database()).is_some();
     // Protected already reports a log that is not ready for replay.
     let is_log_ready = super::log_status::log(subject) == Some(LogState::Current)
         && super::log_status::archive_problem(facts, subject).is_none()
@@ -106,14 +111,12 @@ pub(super) fn advance(facts: &Facts<'_>, subject: Subject<'_>, step: &mut Step) 
         return;
     }
     let now = Timestamp::from_second(facts.now.as_second()).unwrap_or(facts.now);
-    let base = taken(newest).filter(|it| has_log && it.log_from.is_some());
+    let base = backup_result(newest).filter(|it| has_log && it.log_from.is_some());
     let replay_until = base.map(|it| it.completion_time.0.max(now));
-    step.acts.push(Act::Try(Box::new(verification_database(
-        subject,
-        settings,
-        newest,
-        replay_until,
-    ))));
+    step.actions
+        .push(BackupAction::CreateTemporaryDatabase(Box::new(
+            verification_database(subject, settings, newest, replay_until),
+        )));
 }
 
 /// Records the result on the DatabaseBackup once the verification has finished or timed out.
@@ -121,7 +124,7 @@ fn record_result(
     facts: &Facts<'_>,
     backup: &DatabaseBackup,
     verification_database: &Database,
-) -> Option<Act> {
+) -> Option<BackupAction> {
     let observed = verification_database.status.as_ref();
     let restored = observed.and_then(|status| find(&status.conditions, RESTORED));
     let is_over = |it: &&Condition| {
@@ -135,7 +138,7 @@ fn record_result(
         .is_some_and(|it| it.reason == Reason::QuotaExceeded);
     let condition = match restored.filter(is_over) {
         Some(it) => (VERIFIED, it.status == "True", Reason::of(it), &*it.message),
-        None if since(verification_database.creation_timestamp()?.0, facts.now) > DAY
+        None if seconds_between(verification_database.creation_timestamp()?.0, facts.now) > DAY
             && !is_over_quota =>
         {
             (VERIFIED, false, Reason::RestoreFailed, &*timeout_message)
@@ -150,7 +153,7 @@ fn record_result(
         generation,
         facts.now,
     );
-    Some(Act::Record(Box::new(backup)))
+    Some(BackupAction::UpdateBackupStatus(Box::new(backup)))
 }
 
 /// Builds a copy of the Database with the fewest members that can hold its data.
@@ -186,7 +189,7 @@ fn verification_database(
         restore_from: Some(RestoreFrom {
             store_name: settings.store_name.clone(),
             database_name: desired.name.clone(),
-            backup_name: taken(backup).map(|taken| taken.snapshot.clone()),
+            backup_name: backup_result(backup).map(|taken| taken.snapshot.clone()),
             target_time: replay_until,
             ..RestoreFrom::default()
         }),
@@ -202,7 +205,7 @@ fn verification_database(
             .filter_map(|claim| volumes::requested(claim));
         let largest = claims.max().min(desired.growth.map(|it| it.max));
         spec.storage.size = largest
-            .map(|bytes| show_bytes(bytes).as_str().into())
+            .map(|bytes| format_bytes(bytes).as_str().into())
             .or(spec.storage.size);
         spec.components
             .iter_mut()
@@ -212,7 +215,7 @@ fn verification_database(
         .iter_mut()
         .filter(|_| !is_spread)
         .for_each(|component| component.members = None);
-    let mut verification_database = Database::new(&trial_name(database), spec);
+    let mut verification_database = Database::new(&verification_name(database), spec);
     verification_database.metadata.namespace = Some(desired.namespace.clone());
     verification_database
         .labels_mut()

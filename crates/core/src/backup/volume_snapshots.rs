@@ -19,8 +19,8 @@ use kube::ResourceExt as _;
 
 use super::execution::{State, is_running, record};
 use super::{
-    Act, Facts, REQUEUE_BUSY, Step, Subject, conditions_of, creation_time, find, is_unfinished,
-    schedule, since, taken,
+    BackupAction, Facts, REQUEUE_BUSY, Step, Subject, backup_result, conditions_of, creation_time,
+    find, is_unfinished, schedule, seconds_between,
 };
 use crate::model::reason::{Refusal, refuse};
 use crate::model::snapshot::{belongs_to, label};
@@ -83,15 +83,19 @@ pub(super) fn finish(facts: &Facts<'_>, subject: Subject<'_>, step: &mut Step) {
     for backup in facts.backups {
         if is_unfinished(backup) {
             advance_backup(facts, subject, backup, step);
-        } else if taken(backup).is_some()
+        } else if backup_result(backup).is_some()
             && facts.volume_snapshots.is_some()
             && named(facts, &backup.name_any()).is_none()
         {
-            step.acts.push(Act::Drop(backup.clone()));
+            step.actions
+                .push(BackupAction::DeleteBackupResource(backup.clone()));
         }
     }
-    step.acts
-        .extend(abandoned(facts, subject).cloned().map(Act::Release));
+    step.actions.extend(
+        abandoned(facts, subject)
+            .cloned()
+            .map(BackupAction::DeleteVolumeSnapshot),
+    );
 }
 
 pub(super) fn advance(facts: &Facts<'_>, subject: Subject<'_>, step: &mut Step) {
@@ -100,9 +104,9 @@ pub(super) fn advance(facts: &Facts<'_>, subject: Subject<'_>, step: &mut Step) 
         return;
     };
     let own = own(facts, subject);
-    let may_begin = subject.is_ready() || own.iter().any(|it| taken(it).is_some());
+    let may_begin = subject.is_ready() || own.iter().any(|it| backup_result(it).is_some());
     let is_offered = facts
-        .offers
+        .store_access
         .snapshot_class(&settings.volume_snapshot_class_name)
         .is_ok();
     // A manual backup may wait for a long time, and must not block the schedule.
@@ -116,7 +120,7 @@ pub(super) fn advance(facts: &Facts<'_>, subject: Subject<'_>, step: &mut Step) 
         && may_begin
         && is_offered
     {
-        schedule::order(
+        schedule::create_backup(
             facts,
             subject,
             Some(&settings.volume_snapshot_class_name),
@@ -134,7 +138,8 @@ pub(super) fn advance(facts: &Facts<'_>, subject: Subject<'_>, step: &mut Step) 
     // Delete one per step, so that failing deletions do not crowd out other actions.
     let mut old = valid.into_iter().skip(settings.retention_count as usize);
     let old = old.rfind(|it| !facts.snapshots_in_use.contains(&it.name_any()));
-    step.acts.extend(old.cloned().map(Act::Release));
+    step.actions
+        .extend(old.cloned().map(BackupAction::DeleteVolumeSnapshot));
 }
 
 /// Finds a snapshot that can never become valid, because its DatabaseBackup failed or was deleted
@@ -152,8 +157,8 @@ fn abandoned<'a>(facts: &Facts<'a>, subject: Subject<'_>) -> Option<&'a Shared<V
             && it.metadata.deletion_timestamp.is_none()
             && it
                 .creation_timestamp()
-                .is_some_and(|creation_time| since(creation_time.0, facts.now) > CUT_TIMEOUT_SECONDS)
-            && backup.is_none_or(|backup| !is_unfinished(backup) && taken(backup).is_none())
+                .is_some_and(|creation_time| seconds_between(creation_time.0, facts.now) > CUT_TIMEOUT_SECONDS)
+            && backup.is_none_or(|backup| !is_unfinished(backup) && backup_result(backup).is_none())
     })
 }
 
@@ -163,7 +168,7 @@ fn advance_backup(
     backup: &DatabaseBackup,
     step: &mut Step,
 ) {
-    step.again = Some(REQUEUE_BUSY);
+    step.requeue_after = Some(REQUEUE_BUSY);
     let mut status = backup.status.clone().unwrap_or_default();
     let uid = status
         .cluster_uid
@@ -193,7 +198,7 @@ fn advance_backup(
         &state.unwrap_or_else(State::Failed),
         step,
     );
-    step.acts.extend(actions);
+    step.actions.extend(actions);
 }
 
 /// Returns the message of a DatabaseBackup's `Complete` condition.
@@ -208,9 +213,9 @@ fn create_snapshot(
     facts: &Facts<'_>,
     subject: Subject<'_>,
     backup: &DatabaseBackup,
-    actions: &mut Vec<Act>,
+    actions: &mut Vec<BackupAction>,
 ) -> Result<State, Refusal> {
-    if since(creation_time(backup), facts.now) > CUT_TIMEOUT_SECONDS {
+    if seconds_between(creation_time(backup), facts.now) > CUT_TIMEOUT_SECONDS {
         return Err(refuse(
             Reason::BackupFailed,
             format!("timed out: {}", last_message(backup)),
@@ -224,7 +229,7 @@ fn create_snapshot(
             .clone()
             .unwrap_or_default(),
     );
-    facts.offers.snapshot_class(&class)?;
+    facts.store_access.snapshot_class(&class)?;
     is_running(subject)?;
     let all = facts.volume_snapshots.unwrap_or_default().iter();
     if all
@@ -266,7 +271,7 @@ fn create_snapshot(
             snapshot
                 .annotations_mut()
                 .insert(labels::CONTENT.into(), content);
-            actions.push(Act::Snapshot(Box::new(snapshot)));
+            actions.push(BackupAction::CreateVolumeSnapshot(Box::new(snapshot)));
             "waiting for the VolumeSnapshot to be created".to_owned()
         }
     };
@@ -292,7 +297,7 @@ fn track_snapshot(
     subject: Subject<'_>,
     (backup, snapshot): (&DatabaseBackup, &Shared<VolumeSnapshot>),
     taken: &mut Option<BackupResult>,
-    actions: &mut Vec<Act>,
+    actions: &mut Vec<BackupAction>,
 ) -> Result<State, Refusal> {
     let content = snapshot
         .content()
@@ -307,7 +312,9 @@ fn track_snapshot(
     let content = content.ok_or_else(name_conflict)?;
     if snapshot.metadata.deletion_timestamp.is_some() {
         return match State::Open(Reason::Waiting, last_message(backup)) {
-            waits if since(creation_time(backup), facts.now) <= CUT_TIMEOUT_SECONDS => Ok(waits),
+            waits if seconds_between(creation_time(backup), facts.now) <= CUT_TIMEOUT_SECONDS => {
+                Ok(waits)
+            }
             _ => create_snapshot(facts, subject, backup, actions),
         };
     }
@@ -342,9 +349,12 @@ fn track_snapshot(
             .map_or(CUT_TIMEOUT_SECONDS, |_| READY_TIMEOUT_SECONDS),
     );
     if is_same == Some(true) && status.creation_time.is_some() {
-        actions.push(Act::Approve(snapshot.clone(), facts.now));
-    } else if has_changed || since(creation_time(backup), facts.now) > timeout {
-        actions.push(Act::Release(snapshot.clone()));
+        actions.push(BackupAction::MarkVolumeSnapshotCut(
+            snapshot.clone(),
+            facts.now,
+        ));
+    } else if has_changed || seconds_between(creation_time(backup), facts.now) > timeout {
+        actions.push(BackupAction::DeleteVolumeSnapshot(snapshot.clone()));
     }
     Ok(match status.error {
         _ if has_changed => State::Open(Reason::Waiting, "the leader has changed".to_owned()),
@@ -367,7 +377,7 @@ fn size(snapshot: &VolumeSnapshot) -> u64 {
 /// Returns the time of the newest complete snapshot.
 pub(super) fn last(facts: &Facts<'_>, subject: Subject<'_>) -> Option<Time> {
     let own = own(facts, subject).into_iter();
-    own.filter_map(|backup| Some(taken(backup)?.start_time.clone()))
+    own.filter_map(|backup| Some(backup_result(backup)?.start_time.clone()))
         .max()
 }
 
@@ -386,7 +396,7 @@ pub(super) fn verdict(facts: &Facts<'_>, subject: Subject<'_>) -> Result<(), Ref
             .map_or(Ok(()), |_| Err(refusal));
     }
     facts
-        .offers
+        .store_access
         .snapshot_class(&settings.volume_snapshot_class_name)?;
     let own = own(facts, subject);
     let mut scheduled = own
@@ -400,14 +410,14 @@ pub(super) fn verdict(facts: &Facts<'_>, subject: Subject<'_>) -> Result<(), Ref
     )?;
     if let Some(failed) = scheduled
         .rfind(|it| !is_unfinished(it))
-        .filter(|it| taken(it).is_none())
+        .filter(|it| backup_result(it).is_none())
     {
         return Err(refuse(
             Reason::BackupFailed,
             format!("{}: {}", failed.name_any(), last_message(failed)),
         ));
     }
-    if since(due, facts.now) > schedule::GRACE {
+    if seconds_between(due, facts.now) > schedule::GRACE_SECONDS {
         return Err(refuse(
             Reason::BackupOverdue,
             format!("the volume snapshot due at {due} has not started"),
@@ -462,13 +472,13 @@ pub(super) fn chosen(
             content.engine, desired.manifest.engine
         )
     } else if sizes.map(|it| it.storage_bytes).min() < Some(min_size) {
-        let min_size = quantity::show_bytes(min_size);
+        let min_size = quantity::format_bytes(min_size);
         format!("the snapshot needs a spec.storage.size of {min_size} or more")
     } else if from.target_time.is_some() && !content.has_log {
         "no log was archived when the snapshot was taken; remove targetTime".to_owned()
     } else if from
         .target_time
-        .is_some_and(|time| since(cut_by, time) < CLOCK_SKEW_SECONDS)
+        .is_some_and(|time| seconds_between(cut_by, time) < CLOCK_SKEW_SECONDS)
     {
         format!(
             "the snapshot may contain writes until {cut_by:.0}; targetTime must be at least {CLOCK_SKEW_SECONDS} seconds later"

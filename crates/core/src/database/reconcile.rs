@@ -15,7 +15,7 @@ use crate::model::reason::paused;
 use crate::model::snapshot::Snapshot;
 use crate::network::exposure;
 use crate::planning::cluster::Group;
-use crate::planning::desired::Wanted;
+use crate::planning::desired::Desired;
 use crate::planning::plan::{Event, Plan, Target, Write};
 use crate::planning::{build, inheritance, ownership};
 use crate::records::origin;
@@ -35,31 +35,32 @@ pub fn plan(snapshot: &Snapshot, validation: &Validation) -> Plan {
     if let Some(restore) = origin::pending_switch(&snapshot.database) {
         return cutover::plan(snapshot, restore);
     }
-    let mut plan = match &validation.followed {
-        Some(desired) => follow(snapshot, desired),
+    let mut plan = match &validation.effective {
+        Some(desired) => plan_towards(snapshot, desired),
         None => Plan {
-            writes: exposure::close_what_is_forbidden(snapshot),
+            writes: exposure::withdraw_forbidden(snapshot),
             ..Plan::untouched(snapshot)
         },
     };
-    if let Some(desired) = validation.followed.as_ref().filter(|it| !it.paused) {
+    if let Some(desired) = validation.effective.as_ref().filter(|it| !it.paused) {
         plan.writes
             .extend(inheritance::patches(snapshot, desired, &plan.groups));
         plan.writes.extend(ownership::patches(snapshot, desired));
     }
     if let Some(held) = &validation.held {
         // Status shows one pending plan at a time, so this also replaces an upgrade's last step.
-        plan.held = Some(held.plan.clone());
+        plan.pending_plan = Some(held.plan.clone());
         plan.activities.splice(0..0, held.why.clone());
     }
     plan
 }
 
 /// Plans one reconcile for a valid spec.
-pub fn follow(snapshot: &Snapshot, desired: &Wanted) -> Plan {
+pub fn plan_towards(snapshot: &Snapshot, desired: &Desired) -> Plan {
     let mut plan = Plan::default();
     let (groups, mut next) = groups(snapshot, desired);
-    plan.activities.extend(desired.kept.iter().cloned());
+    plan.activities
+        .extend(desired.unapplied_changes.iter().cloned());
     if desired.paused || desired.stopped {
         return plan_paused_or_stopped(
             snapshot,
@@ -125,13 +126,12 @@ pub fn follow(snapshot: &Snapshot, desired: &Wanted) -> Plan {
 /// keep their current view, including its settings.
 fn plan_paused_or_stopped(
     snapshot: &Snapshot,
-    desired: &Wanted,
+    desired: &Desired,
     records: Vec<GroupStatus>,
     mut plan: Plan,
 ) -> Plan {
     let activity = if desired.paused {
-        plan.writes
-            .extend(exposure::close_what_is_forbidden(snapshot));
+        plan.writes.extend(exposure::withdraw_forbidden(snapshot));
         paused(
             Reason::Paused,
             "spec.paused is set: the operator only updates status and client routing",
@@ -176,7 +176,7 @@ fn published_group(group: &Group<'_>, next: &GroupStatus) -> GroupStatus {
 }
 
 /// Returns an event if the durability level changes. Scaling can change the level implicitly.
-fn changed_durability(snapshot: &Snapshot, desired: &Wanted) -> Option<Event> {
+fn changed_durability(snapshot: &Snapshot, desired: &Desired) -> Option<Event> {
     let before = validate::accepted_durability(snapshot)?;
     let level = desired.durability.filter(|level| *level != before)?;
     Some(Event {
@@ -189,7 +189,7 @@ fn changed_durability(snapshot: &Snapshot, desired: &Wanted) -> Option<Event> {
 
 /// Adds the finalizer if it is required and missing. The patch replaces all other writes of the
 /// plan, so that an immediate deletion leaves no objects behind.
-fn ensure_finalizer(snapshot: &Snapshot, desired: &Wanted, plan: &mut Plan) {
+fn ensure_finalizer(snapshot: &Snapshot, desired: &Desired, plan: &mut Plan) {
     let finalizers = snapshot.database.finalizers();
     let is_required = desired.deletion_policy == DeletionPolicy::Delete
         || stopping::final_archive::applies(&snapshot.database, &desired.manifest);

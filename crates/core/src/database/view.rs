@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use backlot_api::database::GroupStatus;
 use backlot_standard::link;
 use backlot_standard::request::{Member, MemberState, Plan, Resources};
-use backlot_standard::sealed::{OTHER, Sealed};
+use backlot_standard::sealed::{ALTERNATE_KEY_PREFIX, Sealed};
 use backlot_standard::tls::{self, Stage};
 use backlot_standard::view::{ClusterView, ComponentView, GroupView};
 
@@ -13,7 +13,7 @@ use crate::backup;
 use crate::model::names;
 use crate::model::snapshot::{Observed, Snapshot, belongs_to, entry};
 use crate::network::exposure;
-use crate::planning::desired::Wanted;
+use crate::planning::desired::Desired;
 use crate::records::keyring::Keyring;
 use crate::records::ledger::Ledger;
 use crate::records::link_record::LinkRecord;
@@ -24,7 +24,7 @@ use crate::security::{credentials, escrow};
 /// changes only when information that members need changes.
 pub fn view(
     snapshot: &Snapshot,
-    desired: &Wanted,
+    desired: &Desired,
     groups: &[GroupStatus],
     stage: Stage,
 ) -> ClusterView {
@@ -78,19 +78,21 @@ fn seal(
     let mut files = ledger.files();
     files.extend(keyring.map(|it| (tls::DIRECTORY.to_owned(), it.files())));
     files.extend(
-        LinkRecord::within(snapshot).and_then(|it| Some((link::DIRECTORY.to_owned(), it.files()?))),
+        LinkRecord::from_snapshot(snapshot)
+            .and_then(|it| Some((link::DIRECTORY.to_owned(), it.files()?))),
     );
     let present = members
         .iter()
         .filter(|it| !matches!(it.state, MemberState::Left | MemberState::Dead));
     // Seal for both keys of a rotation: the stored view must be readable with whichever key the
     // kubelet has mounted at the next start.
-    let readers = present.flat_map(|it| ["", OTHER].map(|prefix| format!("{prefix}{}", it.id)));
+    let readers = present
+        .flat_map(|it| ["", ALTERNATE_KEY_PREFIX].map(|prefix| format!("{prefix}{}", it.id)));
     let readers = readers.filter_map(|it| entry(secret, &format!("{it}.key")).map(|key| (it, key)));
     Sealed::new(&files, entry(secret, "ca.key")?, readers)
 }
 
-fn members(snapshot: &Snapshot, desired: &Wanted, groups: &[GroupStatus]) -> Vec<Member> {
+fn members(snapshot: &Snapshot, desired: &Desired, groups: &[GroupStatus]) -> Vec<Member> {
     let members = groups.iter().flat_map(|group| {
         group.members.iter().map(|record| {
             let pod = snapshot
@@ -140,13 +142,13 @@ fn members(snapshot: &Snapshot, desired: &Wanted, groups: &[GroupStatus]) -> Vec
     members.collect()
 }
 
-fn archives(snapshot: &Snapshot, desired: &Wanted) -> bool {
+fn archives(snapshot: &Snapshot, desired: &Desired) -> bool {
     let backup = desired.manifest.backup.as_ref();
     let owner = crate::records::staging::archiving_target(snapshot).unwrap_or(&snapshot.database);
-    backup::wants_archive(owner).is_some() && backup.is_some_and(|it| it.spool.is_some())
+    backup::archive_settings(owner).is_some() && backup.is_some_and(|it| it.spool.is_some())
 }
 
-fn group_view(desired: &Wanted, group: &GroupStatus) -> GroupView {
+fn group_view(desired: &Desired, group: &GroupStatus) -> GroupView {
     let target = desired
         .components
         .iter()
@@ -181,7 +183,7 @@ fn group_view(desired: &Wanted, group: &GroupStatus) -> GroupView {
     }
 }
 
-fn components(desired: &Wanted) -> BTreeMap<String, ComponentView> {
+fn components(desired: &Desired) -> BTreeMap<String, ComponentView> {
     desired
         .components
         .iter()

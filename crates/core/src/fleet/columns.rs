@@ -10,7 +10,7 @@ use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
 
-use crate::model::quantity::about;
+use crate::model::quantity::format_approximate;
 
 /// Column headers for [`database`].
 pub const DATABASE: [&str; 9] = [
@@ -112,8 +112,8 @@ pub fn footprints<'a>(databases: impl IntoIterator<Item = &'a FleetDatabase>) ->
             site,
             count,
             sum.members.to_string(),
-            about(sum.memory_bytes),
-            about(sum.storage_bytes),
+            format_approximate(sum.memory_bytes),
+            format_approximate(sum.storage_bytes),
         ]
     };
     by_namespace.into_iter().map(row).collect()

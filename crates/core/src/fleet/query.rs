@@ -6,7 +6,7 @@
 use std::str::FromStr;
 
 use backlot_api::fleet::{FleetDatabase, Health};
-use backlot_standard::changes::numbers;
+use backlot_standard::changes::version_numbers;
 use jiff::{SignedDuration, Timestamp};
 
 /// How long a backup verification stays valid: the longest verification interval, plus one day for
@@ -75,7 +75,7 @@ impl FromStr for Version {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let mut numbers = numbers(text)
+        let mut numbers = version_numbers(text)
             .ok_or_else(|| format!("`{text}` is not a valid version; use e.g. 4.1.2"))?;
         while numbers.pop_if(|last| *last == 0).is_some() {}
         Ok(Self(numbers))

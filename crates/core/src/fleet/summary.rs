@@ -40,9 +40,9 @@ pub fn of(site: &str, database: &Database) -> FleetDatabase {
             .maintenance_window
             .as_ref()
             .map(|it| MaintenanceWindow {
-                schedule: line(&it.schedule),
+                schedule: sanitize_line(&it.schedule),
                 duration: short_text(&it.duration),
-                time_zone: it.time_zone.as_deref().map(line),
+                time_zone: it.time_zone.as_deref().map(sanitize_line),
             });
     let members = status.groups.iter().flat_map(|group| &group.members);
     let zones: BTreeSet<_> = members.filter_map(|it| it.zone.as_deref()).collect();
@@ -62,7 +62,9 @@ pub fn of(site: &str, database: &Database) -> FleetDatabase {
         } else {
             Health::Unknown
         },
-        summary: line(summary.unwrap_or("the operator has not observed the current spec yet")),
+        summary: sanitize_line(
+            summary.unwrap_or("the operator has not observed the current spec yet"),
+        ),
         version: status.version.as_deref().map(short_text),
         ready_members: status.ready_members,
         desired_members: status.desired_members,
@@ -73,7 +75,7 @@ pub fn of(site: &str, database: &Database) -> FleetDatabase {
         link: status
             .link
             .as_ref()
-            .map(|it| line(&format!("{}: {:?}, with {}", it.name, it.role, it.peer))),
+            .map(|it| sanitize_line(&format!("{}: {:?}, with {}", it.name, it.role, it.peer))),
         unapplied_settings: status
             .unapplied_settings
             .iter()
@@ -109,7 +111,7 @@ pub fn unreadable(site: &str, metadata: &ObjectMeta) -> FleetDatabase {
 fn from_metadata(site: &str, metadata: &ObjectMeta) -> FleetDatabase {
     let database = short_text(metadata.name.as_deref().unwrap_or_default());
     let own = metadata.labels.iter().flatten().take(MAX_KEYS);
-    let own = own.map(|(key, value)| (line(key), short_text(value)));
+    let own = own.map(|(key, value)| (sanitize_line(key), short_text(value)));
     let mark = metadata
         .annotations
         .as_ref()
@@ -125,7 +127,7 @@ fn from_metadata(site: &str, metadata: &ObjectMeta) -> FleetDatabase {
                 own.chain([(labels::SITE.to_owned(), site.to_owned())])
                     .collect(),
             ),
-            annotations: mark.map(|(key, value)| [(key.clone(), line(value))].into()),
+            annotations: mark.map(|(key, value)| [(key.clone(), sanitize_line(value))].into()),
             ..ObjectMeta::default()
         },
         spec: FleetDatabaseSpec {
@@ -138,7 +140,7 @@ fn from_metadata(site: &str, metadata: &ObjectMeta) -> FleetDatabase {
 }
 
 /// Truncates an entry by removing the fields that a tenant can make large.
-pub fn outline(mut entry: FleetDatabase) -> FleetDatabase {
+pub fn truncated(mut entry: FleetDatabase) -> FleetDatabase {
     entry
         .metadata
         .labels
@@ -156,7 +158,7 @@ pub fn outline(mut entry: FleetDatabase) -> FleetDatabase {
 }
 
 /// Returns a copy of the entry that is marked as unreachable since the given time.
-pub fn away(entry: &FleetDatabase, since: Timestamp) -> FleetDatabase {
+pub fn mark_unreachable(entry: &FleetDatabase, since: Timestamp) -> FleetDatabase {
     let mut entry = entry.clone();
     let status = entry.status.get_or_insert_default();
     status.summary = format!(
@@ -183,7 +185,7 @@ pub fn class_version(database: &Database) -> Option<&str> {
 }
 
 /// Converts untrusted text to a single line, truncated after 300 bytes.
-pub fn line(text: &str) -> String {
+pub fn sanitize_line(text: &str) -> String {
     clip(text, 300)
 }
 
@@ -216,7 +218,7 @@ fn shortened(condition: &Condition) -> Condition {
         type_: short_text(&condition.type_),
         status: short_text(&condition.status),
         reason: short_text(&condition.reason),
-        message: line(&condition.message),
+        message: sanitize_line(&condition.message),
         last_transition_time: condition.last_transition_time.clone(),
         observed_generation: condition.observed_generation,
     }

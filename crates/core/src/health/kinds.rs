@@ -15,7 +15,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 
 use super::{Conditions, Health, HealthRules};
 use crate::fleet::rollout;
-use crate::model::reason::NEEDS_A_PERSON;
+use crate::model::reason::NEEDS_INTERVENTION;
 use crate::records::origin;
 
 /// How long a Database must be blocked before it is stalled: the cause may be transient.
@@ -87,10 +87,10 @@ impl HealthRules for Database {
         let blocked = degraded.filter(|it| {
             let reason = Reason::of(it);
             let stops_update = is_updating && reason == Reason::PodNotStarting;
-            (stops_update || NEEDS_A_PERSON.contains(&reason) || BLOCKING.contains(&reason))
+            (stops_update || NEEDS_INTERVENTION.contains(&reason) || BLOCKING.contains(&reason))
                 && now.duration_since(it.last_transition_time.0) >= STALL_DELAY
         });
-        let failed_restore = origin::told(self)
+        let failed_restore = origin::restored_condition(self)
             .filter(|it| ready.status != "True" && has_reason(it, &RESTORE_FAILURES));
         if let Some(cause) = blocked.or(failed_restore) {
             return Health::Stalled(cause);
@@ -213,6 +213,6 @@ impl HealthRules for DatabaseRollout {
     }
 
     fn is_finished(&self) -> bool {
-        rollout::is_over(self)
+        rollout::is_finished(self)
     }
 }

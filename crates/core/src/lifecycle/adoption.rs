@@ -11,7 +11,7 @@ use backlot_api::Reason;
 use backlot_api::database::{GroupStatus, MemberRecord, ProcessedRequest, Revision};
 use backlot_api::labels;
 use backlot_standard::config::Apply;
-use backlot_standard::manifest::{Component, Founding, Manifest};
+use backlot_standard::manifest::{BootstrapMode, Component, Manifest};
 use backlot_standard::request::MemberState;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -22,11 +22,11 @@ use crate::model::reason::{Refusal, refuse};
 use crate::model::snapshot::{Snapshot, annotation, belongs_to, label};
 use crate::model::{names, pods};
 use crate::planning::build::Kind;
-use crate::planning::cluster::comes_up;
-use crate::planning::desired::{Wanted, WantedComponent};
+use crate::planning::cluster::join_change;
+use crate::planning::desired::{Desired, DesiredComponent};
 use crate::planning::plan::{Plan, Target, Write};
 use crate::planning::revision;
-use crate::records::bootstrap_record::{self, FoundedGroup, FoundingRecord};
+use crate::records::bootstrap_record::{self, BootstrapGroup, BootstrapRecord};
 use crate::records::{origin, staging};
 
 /// The cluster identity of a Database.
@@ -34,7 +34,7 @@ use crate::records::{origin, staging};
 pub(crate) struct Identity {
     pub(crate) cluster_uid: String,
     /// The bootstrap record, if the status has no cluster UID.
-    pub(crate) adopted: Option<FoundingRecord>,
+    pub(crate) adopted: Option<BootstrapRecord>,
 }
 
 /// Determines the cluster of a Database: its own, or the cluster whose volumes and Secret a deleted
@@ -66,9 +66,9 @@ pub(crate) fn identity(snapshot: &Snapshot) -> Result<Identity, Refusal> {
     };
     let claims = snapshot.objects.claims.iter();
     let mut own = claims.filter(|claim| label(*claim, labels::DATABASE) == Some(&name));
-    if let Some(claim) = own
-        .find(|claim| !belongs_to(*claim, &cluster_uid) && !staging::is_set_aside(snapshot, *claim))
-    {
+    if let Some(claim) = own.find(|claim| {
+        !belongs_to(*claim, &cluster_uid) && !staging::is_superseded(snapshot, *claim)
+    }) {
         let claim = claim.name_any();
         return Err(refuse(
             Reason::VolumeIdentityMismatch,
@@ -99,7 +99,7 @@ pub(crate) fn identity(snapshot: &Snapshot) -> Result<Identity, Refusal> {
 fn check_restore_completed(
     snapshot: &Snapshot,
     cluster_uid: &str,
-    record: Option<&FoundingRecord>,
+    record: Option<&BootstrapRecord>,
 ) -> Result<(), Refusal> {
     if !record.is_some_and(|it| it.unfinished) || origin::of(&snapshot.database).is_some() {
         return Ok(());
@@ -162,13 +162,14 @@ pub(crate) fn check_adopted(
     let database = snapshot.database.name_any();
     let secret = names::cluster_secret(&database);
     // An optional component that only joined needs no volumes: its members can join again.
-    let can_rejoin =
-        |group: &FoundedGroup, known: &Component| group.founder.is_none() && known.members.min == 0;
-    let is_stateful = |group: &&FoundedGroup| {
+    let can_rejoin = |group: &BootstrapGroup, known: &Component| {
+        group.founder.is_none() && known.members.min == 0
+    };
+    let is_stateful = |group: &&BootstrapGroup| {
         let component = manifest.component(&group.component);
         component.is_some_and(|known| !known.stateless && !can_rejoin(group, known))
     };
-    let has_volume = |group: &FoundedGroup| {
+    let has_volume = |group: &BootstrapGroup| {
         let claims = snapshot.objects.claims.iter();
         let mut own = claims.filter(|claim| is_member_claim(claim, &identity.cluster_uid));
         own.any(|claim| label(claim, labels::COMPONENT) == Some(&group.component))
@@ -205,8 +206,8 @@ pub(crate) fn has_older_volume(snapshot: &Snapshot, manifest: &Manifest, member:
 /// bootstrap record and the existing volumes.
 pub(crate) fn stored_group(
     snapshot: &Snapshot,
-    desired: &Wanted,
-    component: &WantedComponent,
+    desired: &Desired,
+    component: &DesiredComponent,
     shard: u32,
 ) -> GroupStatus {
     let name = &component.declared.name;
@@ -229,7 +230,7 @@ pub(crate) fn stored_group(
     let mut group = GroupStatus {
         component: name.clone(),
         shard,
-        changes: joined.map(|member| comes_up(&member.name)).collect(),
+        changes: joined.map(|member| join_change(&member.name)).collect(),
         members,
         bootstrap_member: recorded.founder,
         bootstrapped: recorded.founded,
@@ -241,7 +242,7 @@ pub(crate) fn stored_group(
     };
     let image = desired.adopted.as_ref().and_then(|it| it.image.as_ref());
     let image = image.and_then(|image| snapshot.images.get(image));
-    revision::begin(desired, component, image, &mut group);
+    revision::assign_initial(desired, component, image, &mut group);
     group
 }
 
@@ -249,10 +250,10 @@ pub(crate) fn stored_group(
 /// and members that are still part of the engine's membership.
 fn retained_members(
     snapshot: &Snapshot,
-    desired: &Wanted,
-    component: &WantedComponent,
+    desired: &Desired,
+    component: &DesiredComponent,
     shard: u32,
-    recorded: &FoundedGroup,
+    recorded: &BootstrapGroup,
 ) -> Vec<MemberRecord> {
     let name = &component.declared.name;
     let mut members: Vec<MemberRecord> = ordinals_with_volume(snapshot, desired, name, shard)
@@ -315,7 +316,7 @@ fn retained_members(
 /// Ordinals of a group's members that have a first volume.
 fn ordinals_with_volume<'a>(
     snapshot: &'a Snapshot,
-    desired: &'a Wanted,
+    desired: &'a Desired,
     component: &'a str,
     shard: u32,
 ) -> impl Iterator<Item = u32> + 'a {
@@ -336,7 +337,7 @@ fn ordinals_with_volume<'a>(
 
 /// Returns the executed `DatabaseOperation` requests from the status or, if that was lost, from the
 /// bootstrap record.
-pub(crate) fn requests(snapshot: &Snapshot, desired: &Wanted) -> Vec<ProcessedRequest> {
+pub(crate) fn requests(snapshot: &Snapshot, desired: &Desired) -> Vec<ProcessedRequest> {
     let adopted = desired.adopted.as_ref().map(|it| &it.requests);
     let stored = snapshot
         .database
@@ -350,7 +351,7 @@ pub(crate) fn requests(snapshot: &Snapshot, desired: &Wanted) -> Vec<ProcessedRe
 /// there.
 pub(crate) fn record(
     snapshot: &Snapshot,
-    desired: &Wanted,
+    desired: &Desired,
     groups: &[GroupStatus],
     plan: &mut Plan,
 ) {
@@ -368,7 +369,7 @@ pub(crate) fn record(
         return;
     }
     let immutable = before.as_ref().map(|record| record.immutable.clone());
-    let record = FoundingRecord {
+    let record = BootstrapRecord {
         groups: founded,
         immutable: immutable.unwrap_or_else(|| immutable_settings(desired)),
         image: common_image(groups).or_else(|| before.as_ref()?.image.clone()),
@@ -377,7 +378,7 @@ pub(crate) fn record(
         requests: requests(snapshot, desired),
     };
     let is_sufficient =
-        |before: &FoundingRecord| has_pending_members(groups) && before.is_as_good_as(&record);
+        |before: &BootstrapRecord| has_pending_members(groups) && before.can_defer_update(&record);
     if before.as_ref() != Some(&record)
         && !before.as_ref().is_some_and(is_sufficient)
         && let Ok(text) = serde_json::to_string(&record)
@@ -396,15 +397,15 @@ fn has_pending_members(groups: &[GroupStatus]) -> bool {
 }
 
 fn recorded_group(
-    before: Option<&FoundingRecord>,
+    before: Option<&BootstrapRecord>,
     group: &GroupStatus,
-    desired: &Wanted,
-) -> FoundedGroup {
+    desired: &Desired,
+) -> BootstrapGroup {
     let mut known = before.into_iter().flat_map(|record| &record.groups);
     let known =
         known.find(|known| known.component == group.component && known.shard == group.shard);
     // A member that started together with the bootstrap member may hold all of its data.
-    let bootstraps_together = desired.manifest.membership.founding == Founding::Together;
+    let bootstraps_together = desired.manifest.membership.founding == BootstrapMode::Together;
     let counts = |member: &&MemberRecord| match member.state {
         MemberState::Joined | MemberState::Leaving => true,
         MemberState::Joining => bootstraps_together && member.incarnation.is_some(),
@@ -413,7 +414,7 @@ fn recorded_group(
     // A leaving member is recorded as leaving, because the engine may already have removed it.
     let members: Vec<_> = group.members.iter().filter(counts).cloned().collect();
     let is_run = |revision: &&Revision| members.iter().any(|it| it.revision == revision.number);
-    FoundedGroup {
+    BootstrapGroup {
         component: group.component.clone(),
         shard: group.shard,
         founder: group.bootstrap_member.clone(),
@@ -443,7 +444,7 @@ fn common_image(groups: &[GroupStatus]) -> Option<String> {
     images.all(|image| image == first).then(|| first.clone())
 }
 
-fn immutable_settings(desired: &Wanted) -> BTreeMap<String, BTreeMap<String, String>> {
+fn immutable_settings(desired: &Desired) -> BTreeMap<String, BTreeMap<String, String>> {
     let settings = desired.manifest.config.iter();
     let immutable: Vec<_> = settings
         .filter(|(_, setting)| setting.apply == Apply::Immutable)
@@ -452,7 +453,7 @@ fn immutable_settings(desired: &Wanted) -> BTreeMap<String, BTreeMap<String, Str
     let of = |config: &BTreeMap<String, String>| -> BTreeMap<_, _> {
         let settings = immutable.iter().filter_map(|(key, setting)| {
             let given = config.get(*key).map(String::as_str);
-            Some(((*key).clone(), setting.in_force(given)?))
+            Some(((*key).clone(), setting.effective_value(given)?))
         });
         settings.collect()
     };

@@ -136,7 +136,7 @@ pub(crate) fn stop_pods(
     let pods = pods.filter(|pod| belongs_to(*pod, cluster_uid));
     let overdue = pods
         .clone()
-        .find_map(|pod| pods::overdue(pod, snapshot.now));
+        .find_map(|pod| pods::stuck_terminating(pod, snapshot.now));
     let remaining = delete(Kind::Pod, pods, why, plan);
     let stop = || format!("waiting for {} to stop", counted(remaining, "pod", "pods"));
     overdue

@@ -5,13 +5,13 @@ use backlot_api::database::GroupStatus;
 use crate::lifecycle::{adoption, volumes};
 use crate::model::snapshot::Snapshot;
 use crate::planning::cluster::Group;
-use crate::planning::desired::{Wanted, WantedComponent};
+use crate::planning::desired::{Desired, DesiredComponent};
 use crate::planning::revision;
 
 /// Returns every group that has or should have members, and the next record of each.
 pub(crate) fn groups<'a>(
     snapshot: &'a Snapshot,
-    desired: &'a Wanted,
+    desired: &'a Desired,
 ) -> (Vec<Group<'a>>, Vec<GroupStatus>) {
     let components = desired.components.iter();
     let all: Vec<_> = components
@@ -22,19 +22,19 @@ pub(crate) fn groups<'a>(
             )
         })
         .collect();
-    let is_active = |(component, record): &&(&WantedComponent, GroupStatus)| {
+    let is_active = |(component, record): &&(&DesiredComponent, GroupStatus)| {
         component.members > 0 || !record.members.is_empty()
     };
     let mut next = vec![];
     let groups = all.iter().filter(is_active).map(|(component, record)| {
-        let engine_cluster = desired.manifest.top(&record.component);
+        let engine_cluster = desired.manifest.root_component(&record.component);
         let is_peer = |other: &&GroupStatus| {
             other.component != record.component
-                && desired.manifest.top(&other.component) == engine_cluster
+                && desired.manifest.root_component(&other.component) == engine_cluster
         };
         let mut changed = record.clone();
         let volume_bytes = volumes::size_for_new_pods(snapshot, desired, record);
-        let revision = revision::want(
+        let revision = revision::record_desired(
             &snapshot.objects,
             desired,
             component,
@@ -46,7 +46,7 @@ pub(crate) fn groups<'a>(
         next.push(changed);
         Group {
             snapshot,
-            wanted: desired,
+            desired,
             component,
             record: record.clone(),
             revision,

@@ -22,7 +22,7 @@ use crate::model::{names, pods};
 use crate::network::exposure;
 use crate::planning::build::{self, Kind};
 use crate::planning::cluster::Group;
-use crate::planning::desired::{Wanted, WantedComponent};
+use crate::planning::desired::{Desired, DesiredComponent};
 use crate::planning::member_defaults;
 use crate::planning::plan::{Event, Plan, Target, Write};
 use crate::records::keyring::Keyring;
@@ -35,7 +35,7 @@ use crate::security::credentials::{self, Record};
 /// a deletion. The Secret is never regenerated while data exists.
 pub(crate) fn cluster_secret(
     snapshot: &Snapshot,
-    desired: &Wanted,
+    desired: &Desired,
     next: &[GroupStatus],
     plan: &mut Plan,
 ) {
@@ -67,7 +67,7 @@ pub(crate) fn cluster_secret(
     }
     let members = next.iter().flat_map(|group| &group.members);
     let names: Vec<_> = members.clone().map(|member| member.name.clone()).collect();
-    let Some(mut order) = build::secret_order(objects.secret.as_deref(), desired, names) else {
+    let Some(mut order) = build::secret_request(objects.secret.as_deref(), desired, names) else {
         return;
     };
     order.inherited = inherited_credentials(snapshot);
@@ -157,7 +157,7 @@ fn is_new_credential(snapshot: &Snapshot, next: &[GroupStatus], credential: &str
 /// Reconciles the Services, disruption budgets, network policy and binding Secret.
 pub(crate) fn common(
     snapshot: &Snapshot,
-    desired: &Wanted,
+    desired: &Desired,
     groups: &[Group<'_>],
     next: &[GroupStatus],
     plan: &mut Plan,
@@ -197,7 +197,7 @@ pub(crate) fn common(
             _ => object,
         };
         if !build::covers(&live, &object.body) {
-            plan.writes.push(Write::Apply(object.at(&live)));
+            plan.writes.push(Write::Apply(object.into_patch(&live)));
         }
     }
 }
@@ -246,15 +246,15 @@ fn claims(group: &Group<'_>, next: &GroupStatus, member: &MemberRecord, plan: &m
         return true;
     }
     let mut may_run = true;
-    for (volume, name) in names::claims(&group.wanted.manifest, &member.name) {
+    for (volume, name) in names::claims(&group.desired.manifest, &member.name) {
         let Some(claim) = group.snapshot.objects.claim(&name) else {
             let shard = group.record.shard;
-            let component = WantedComponent {
+            let component = DesiredComponent {
                 storage_bytes: volumes::size(group, &volume)
                     .max(volumes::replaced_size(group, &volume)),
                 ..group.component.clone()
             };
-            let mut claim = build::claim(group.wanted, &component, member, shard, &volume, &name);
+            let mut claim = build::claim(group.desired, &component, member, shard, &volume, &name);
             let database = &group.snapshot.database;
             let will_bootstrap = !next.bootstrapped
                 && next.bootstrap_member.is_none()
@@ -265,7 +265,7 @@ fn claims(group: &Group<'_>, next: &GroupStatus, member: &MemberRecord, plan: &m
                 // immutable.
                 let Some(source) = backup_status.and_then(|it| it.volume.as_ref()) else {
                     plan.activities
-                        .extend(origin::awaited(database, &member.name));
+                        .extend(origin::restore_activity(database, &member.name));
                     return false;
                 };
                 claim.body["spec"]["dataSource"] = json!({"apiGroup": "snapshot.storage.k8s.io", "kind": "VolumeSnapshot", "name": source.name});
@@ -275,7 +275,7 @@ fn claims(group: &Group<'_>, next: &GroupStatus, member: &MemberRecord, plan: &m
             may_run = false;
             continue;
         };
-        if !belongs_to(claim, &group.wanted.cluster_uid) {
+        if !belongs_to(claim, &group.desired.cluster_uid) {
             may_run = false;
             plan.activities.push(stuck(
                 Reason::NameConflict,
@@ -310,11 +310,11 @@ fn pod(group: &Group<'_>, next: &GroupStatus, member: &MemberRecord, plan: &mut 
     // Deleting the pod would complete the deletion of a terminating claim.
     let may_delete_pod = !group.is_volume_deleted(name);
     if pod.metadata.deletion_timestamp.is_some() {
-        let overdue = pods::overdue(pod, group.snapshot.now);
+        let overdue = pods::stuck_terminating(pod, group.snapshot.now);
         plan.activities.push(overdue.unwrap_or_else(|| {
             working(Reason::PodTerminating, format!("pod {name} is terminating"))
         }));
-    } else if !belongs_to(pod, &group.wanted.cluster_uid) {
+    } else if !belongs_to(pod, &group.desired.cluster_uid) {
         plan.activities.push(stuck(
             Reason::NameConflict,
             format!(
@@ -340,7 +340,7 @@ fn pod(group: &Group<'_>, next: &GroupStatus, member: &MemberRecord, plan: &mut 
         });
     } else if group.has_lost_node(name) == Some(true) {
         // `change::replacing` reports the lost node.
-    } else if let Some(why) = pods::lasting_trouble(pod, group.snapshot.now) {
+    } else if let Some(why) = pods::persistent_startup_problem(pod, group.snapshot.now) {
         let claim = volumes::why_unbound(group, name, &why).unwrap_or_default();
         let message = format!("pod {name}: {why}{claim}");
         plan.activities.push(stuck(Reason::PodNotStarting, message));
@@ -366,7 +366,7 @@ pub(crate) fn replace_pod(pod: &Pod, plan: &mut Plan) {
 
 /// Whether a member's volume was created from a snapshot, according to its claim.
 pub(crate) fn is_from_snapshot(group: &Group<'_>, member: &str) -> bool {
-    let claims = names::claims(&group.wanted.manifest, member);
+    let claims = names::claims(&group.desired.manifest, member);
     let mut claims = claims
         .values()
         .filter_map(|name| group.snapshot.objects.claim(name));
@@ -382,7 +382,7 @@ pub(crate) fn member_pod(
     use_default_nodes: bool,
 ) -> build::Object {
     build::pod(&build::MemberPod {
-        wanted: group.wanted,
+        desired: group.desired,
         component: group.component,
         member,
         shard: group.record.shard,
@@ -391,7 +391,7 @@ pub(crate) fn member_pod(
         operator: &group.snapshot.operator,
         use_default_nodes,
         is_from_snapshot: is_from_snapshot(group, &member.name),
-        succeeds: (group.changes(ChangeKind::Move))
+        replaces: (group.changes(ChangeKind::Move))
             .find_map(|change| Some(group.member(&change.member)?.ordinal))
             .filter(|_| member.state != MemberState::Joined),
     })
@@ -440,11 +440,11 @@ fn create_pod(group: &Group<'_>, next: &GroupStatus, member: &MemberRecord, plan
 /// the cleanup is complete.
 pub(crate) fn remove_member(group: &Group<'_>, member: &MemberRecord, plan: &mut Plan) -> bool {
     let objects = &group.snapshot.objects;
-    let cluster_uid = &group.wanted.cluster_uid;
+    let cluster_uid = &group.desired.cluster_uid;
     let pod = objects
         .pod(&member.name)
         .filter(|pod| belongs_to(*pod, cluster_uid));
-    let claims: Vec<_> = names::claims(&group.wanted.manifest, &member.name)
+    let claims: Vec<_> = names::claims(&group.desired.manifest, &member.name)
         .values()
         .filter_map(|claim| objects.claim(claim))
         .filter(|claim| belongs_to(*claim, cluster_uid))
@@ -454,7 +454,7 @@ pub(crate) fn remove_member(group: &Group<'_>, member: &MemberRecord, plan: &mut
     // data.
     let policy = match group.change(ChangeKind::Rebuild, &member.name) {
         Some(_) => DeletionPolicy::Retain,
-        None => group.wanted.deletion_policy,
+        None => group.desired.deletion_policy,
     };
     for claim in claims
         .iter()
@@ -481,7 +481,7 @@ pub(crate) fn remove_member(group: &Group<'_>, member: &MemberRecord, plan: &mut
             why: "the member left",
         });
     }
-    let overdue = pod.and_then(|pod| pods::overdue(pod, group.snapshot.now));
+    let overdue = pod.and_then(|pod| pods::stuck_terminating(pod, group.snapshot.now));
     plan.activities.extend(overdue);
     pod.is_none() && claims.is_empty()
 }
@@ -490,7 +490,7 @@ pub(crate) fn remove_member(group: &Group<'_>, member: &MemberRecord, plan: &mut
 /// created after losing its leadership.
 pub(crate) fn delete_stray_pods(
     snapshot: &Snapshot,
-    desired: &Wanted,
+    desired: &Desired,
     next: &[GroupStatus],
     plan: &mut Plan,
 ) {
@@ -500,7 +500,7 @@ pub(crate) fn delete_stray_pods(
     };
     let pods = snapshot.objects.pods.iter();
     let ours = pods.filter(|pod| {
-        belongs_to(*pod, &desired.cluster_uid) || staging::is_set_aside(snapshot, *pod)
+        belongs_to(*pod, &desired.cluster_uid) || staging::is_superseded(snapshot, *pod)
     });
     for pod in ours.filter(|pod| pod.metadata.deletion_timestamp.is_none()) {
         if !is_known(&pod.name_any()) {

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use backlot_api::database::{Disruption, ExposureType, GroupStatus, MemberRecord, TlsMode};
-use backlot_standard::changes::{PointOfNoReturn, line};
+use backlot_standard::changes::{PointOfNoReturn, release_line};
 use backlot_standard::manifest::Elections;
 use backlot_standard::verb::Verb;
 use jiff::Timestamp;
@@ -14,10 +14,10 @@ pub use crate::lifecycle::change::point_of_no_return;
 use crate::lifecycle::change::{self, Misplacement, is_live};
 use crate::lifecycle::groups::groups;
 use crate::model::gates;
-use crate::model::quantity::show_bytes;
+use crate::model::quantity::format_bytes;
 use crate::model::snapshot::Snapshot;
 use crate::planning::cluster::Group;
-use crate::planning::desired::{Growth, Wanted, WantedComponent};
+use crate::planning::desired::{Desired, DesiredComponent, Growth};
 use crate::planning::revision;
 
 /// The predicted effects of a spec edit.
@@ -94,12 +94,16 @@ pub enum WriteGap {
 
 /// Predicts the effects of changing from `before` to `desired`. `before` is `None` for a new
 /// Database.
-pub(crate) fn preview(snapshot: &Snapshot, before: Option<&Wanted>, desired: &Wanted) -> Preview {
+pub(crate) fn preview(snapshot: &Snapshot, before: Option<&Desired>, desired: &Desired) -> Preview {
     let mut preview = Preview {
         changes: before
             .map(|before| changes(before, desired))
             .unwrap_or_default(),
-        kept: desired.kept.iter().map(|it| it.message.clone()).collect(),
+        kept: desired
+            .unapplied_changes
+            .iter()
+            .map(|it| it.message.clone())
+            .collect(),
         ..Preview::default()
     };
     let accepted = snapshot
@@ -113,7 +117,7 @@ pub(crate) fn preview(snapshot: &Snapshot, before: Option<&Wanted>, desired: &Wa
     let to = &desired.manifest.version;
     let from = before
         .map(|it| &it.manifest.version)
-        .filter(|from| line(from) != line(to));
+        .filter(|from| release_line(from) != release_line(to));
     if let Some(range) = from.and_then(|from| desired.manifest.upgrade.from(from)) {
         preview.point_of_no_return = point_of_no_return(range, to);
         // An `upgrade-step` is approved separately.
@@ -229,8 +233,8 @@ fn membership(
 }
 
 /// Returns the resize and restart steps for `members`.
-fn disruptions(group: &Group<'_>, before: Option<&Wanted>, members: &[MemberRecord]) -> Vec<Step> {
-    let (desired, config) = (group.wanted, &group.component.config);
+fn disruptions(group: &Group<'_>, before: Option<&Desired>, members: &[MemberRecord]) -> Vec<Step> {
+    let (desired, config) = (group.desired, &group.component.config);
     let followed = before.and_then(|it| component(it, &group.record.component));
     let pending = |member: &MemberRecord| -> BTreeMap<&String, Option<&String>> {
         let running = group
@@ -275,8 +279,8 @@ fn disruptions(group: &Group<'_>, before: Option<&Wanted>, members: &[MemberReco
 }
 
 /// Returns the TLS and exposure changes that require an engine restart.
-fn restarts_for_listeners(group: &Group<'_>, before: &Wanted) -> Vec<String> {
-    let (desired, manifest) = (group.wanted, &group.wanted.manifest);
+fn restarts_for_listeners(group: &Group<'_>, before: &Desired) -> Vec<String> {
+    let (desired, manifest) = (group.desired, &group.desired.manifest);
     let from = before.tls.as_ref().map(|it| it.stage).unwrap_or_default();
     let restarts = manifest.tls.as_ref().zip(desired.tls.as_ref());
     let tls = match restarts.map_or(0, |(offer, to)| {
@@ -287,7 +291,7 @@ fn restarts_for_listeners(group: &Group<'_>, before: &Wanted) -> Vec<String> {
         times => Some(format!("tls ({times} times)")),
     };
     // `PodAddress` and `LoadBalancer` both use the engine's own port.
-    let port = |it: &Wanted| match it.exposure.as_ref()?.kind {
+    let port = |it: &Desired| match it.exposure.as_ref()?.kind {
         ExposureType::PodAddress => Some(ExposureType::LoadBalancer),
         kind => Some(kind),
     };
@@ -300,10 +304,10 @@ fn restarts_for_listeners(group: &Group<'_>, before: &Wanted) -> Vec<String> {
 }
 
 fn step(group: &Group<'_>, action: Action, member: &MemberRecord, why: Vec<String>) -> Step {
-    let (manifest, members) = (&group.wanted.manifest, group.component.members);
+    let (manifest, members) = (&group.desired.manifest, group.component.members);
     let leads = group.is_leader(&member.name);
     let has_elections = group.record.leader.is_none() || group.record.lease_milliseconds.is_some();
-    let votes = group.wanted.root(&group.record.component) == group.record.component;
+    let votes = group.desired.root(&group.record.component) == group.record.component;
     let is_needed = members == 1
         || (members == 2 && votes && manifest.membership.quorum)
         || (leads && !has_elections && manifest.elections == Elections::Agent);
@@ -321,7 +325,7 @@ fn step(group: &Group<'_>, action: Action, member: &MemberRecord, why: Vec<Strin
     }
 }
 
-fn component<'a>(desired: &'a Wanted, name: &str) -> Option<&'a WantedComponent> {
+fn component<'a>(desired: &'a Desired, name: &str) -> Option<&'a DesiredComponent> {
     desired
         .components
         .iter()
@@ -329,7 +333,7 @@ fn component<'a>(desired: &'a Wanted, name: &str) -> Option<&'a WantedComponent>
 }
 
 /// Describes every difference between the specs that affects members.
-fn changes(before: &Wanted, desired: &Wanted) -> Vec<String> {
+fn changes(before: &Desired, desired: &Desired) -> Vec<String> {
     let mut all = vec![];
     let mut note = |text: String| {
         if !all.contains(&text) {
@@ -370,8 +374,8 @@ fn changes(before: &Wanted, desired: &Wanted) -> Vec<String> {
         ));
         found.extend(differ(
             "volumes",
-            show_bytes(from.storage_bytes),
-            show_bytes(to.storage_bytes),
+            format_bytes(from.storage_bytes),
+            format_bytes(to.storage_bytes),
         ));
         for key in from
             .config
@@ -390,7 +394,7 @@ fn changes(before: &Wanted, desired: &Wanted) -> Vec<String> {
         }
         found.into_iter().for_each(&mut note);
     }
-    let class = |it: &Wanted| text(it.storage_class.as_ref());
+    let class = |it: &Desired| text(it.storage_class.as_ref());
     let others = [
         differ("StorageClass", class(before), class(desired)),
         differ("durability", level(before), level(desired)),
@@ -403,17 +407,17 @@ fn changes(before: &Wanted, desired: &Wanted) -> Vec<String> {
     all
 }
 
-fn level(desired: &Wanted) -> String {
+fn level(desired: &Desired) -> String {
     let level = desired.durability.map(|level| format!("{level:?}"));
     level.unwrap_or_default()
 }
 
-fn rotation(desired: &Wanted) -> String {
+fn rotation(desired: &Desired) -> String {
     let request = desired.rotation.request_id.as_deref();
     request.unwrap_or("none").to_owned()
 }
 
-fn tls(desired: &Wanted) -> String {
+fn tls(desired: &Desired) -> String {
     let Some(tls) = &desired.tls else {
         return format!("{:?}", TlsMode::Disabled);
     };
@@ -425,7 +429,7 @@ fn tls(desired: &Wanted) -> String {
     format!("{:?}{}", tls.mode, request.collect::<String>())
 }
 
-fn exposure(desired: &Wanted) -> String {
+fn exposure(desired: &Desired) -> String {
     desired.exposure.as_ref().map_or("none".to_owned(), |it| {
         let members = if it.per_member { " per member" } else { "" };
         let ranges: String = it
@@ -437,13 +441,13 @@ fn exposure(desired: &Wanted) -> String {
     })
 }
 
-fn growth(desired: &Wanted) -> String {
+fn growth(desired: &Desired) -> String {
     let show = |it: Growth| {
         format!(
             "{} at {} % up to {}",
-            show_bytes(it.step),
+            format_bytes(it.step),
             it.threshold,
-            show_bytes(it.max)
+            format_bytes(it.max)
         )
     };
     desired.growth.map_or("none".to_owned(), show)

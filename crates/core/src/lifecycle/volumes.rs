@@ -16,13 +16,13 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use kube::ResourceExt;
 use serde_json::{Value, json};
 
-use crate::model::quantity::{self, show_bytes};
+use crate::model::quantity::{self, format_bytes};
 use crate::model::reason::{Activity, paused, stuck, working};
 use crate::model::snapshot::{Snapshot, annotation, belongs_to, label};
 use crate::model::{names, pods};
 use crate::planning::build::Kind;
 use crate::planning::cluster::Group;
-use crate::planning::desired::Wanted;
+use crate::planning::desired::Desired;
 use crate::planning::plan::{Plan, Target, Write};
 use crate::security::escrow;
 
@@ -59,11 +59,11 @@ fn fullness(snapshot: &Snapshot, member: &str, volume: &str) -> Option<(u8, u64)
 /// is recorded only in the claims.
 pub(crate) fn size(group: &Group<'_>, volume: &str) -> u64 {
     let minimum = group.component.storage_bytes;
-    let Some(growth) = group.wanted.growth else {
+    let Some(growth) = group.desired.growth else {
         return minimum;
     };
     let needs = |member: &MemberRecord| {
-        let claims = names::claims(&group.wanted.manifest, &member.name);
+        let claims = names::claims(&group.desired.manifest, &member.name);
         let claim = group.snapshot.objects.claim(claims.get(volume)?)?;
         let (requested_bytes, capacity_bytes) = (requested(claim)?, capacity(claim).unwrap_or(0));
         // A report from before the last expansion must not trigger another one.
@@ -86,7 +86,7 @@ pub(crate) fn size(group: &Group<'_>, volume: &str) -> u64 {
 /// been expanded. Returns 0 if no member is moving or if shrinking was approved.
 pub(crate) fn replaced_size(group: &Group<'_>, volume: &str) -> u64 {
     let size = |change: &Change| {
-        let claims = names::claims(&group.wanted.manifest, &change.member);
+        let claims = names::claims(&group.desired.manifest, &change.member);
         requested(group.snapshot.objects.claim(claims.get(volume)?)?)
     };
     let replaced = group.changes(ChangeKind::Move).find_map(size);
@@ -114,10 +114,10 @@ pub(crate) fn grow(
     let is_too_much = refusal.is_some() && requested > desired;
     if requested < desired || (is_too_much && lacks(desired)) {
         let mut patch =
-            json!({"spec": {"resources": {"requests": {"storage": show_bytes(desired)}}}});
+            json!({"spec": {"resources": {"requests": {"storage": format_bytes(desired)}}}});
         if let Some((_, size)) =
             group
-                .wanted
+                .desired
                 .growth
                 .and(fullness(group.snapshot, &member.name, volume))
         {
@@ -125,11 +125,14 @@ pub(crate) fn grow(
         }
         let target = Target::of(Kind::Claim, claim);
         plan.writes.push(Write::Patch { target, patch });
-        let message = format!("requesting expansion of {name} to {}", show_bytes(desired));
+        let message = format!(
+            "requesting expansion of {name} to {}",
+            format_bytes(desired)
+        );
         plan.activities
             .push(working(Reason::VolumeExpanding, message));
     } else if lacks(requested) && !is_too_much {
-        let message = format!("expanding {name} to {}", show_bytes(requested));
+        let message = format!("expanding {name} to {}", format_bytes(requested));
         let obstacle = refusal.or_else(|| timeout_message(group, member, claim));
         plan.activities.push(match obstacle {
             Some(why) => stuck(Reason::VolumeResizeFailed, format!("{message}, but {why}")),
@@ -212,7 +215,11 @@ fn needs_remount(snapshot: &Snapshot, member: &str, claim: &PersistentVolumeClai
 
 /// Returns the largest requested size, in bytes, whose expansion requires a new pod, or 0 if none
 /// does.
-pub(crate) fn size_for_new_pods(snapshot: &Snapshot, desired: &Wanted, group: &GroupStatus) -> u64 {
+pub(crate) fn size_for_new_pods(
+    snapshot: &Snapshot,
+    desired: &Desired,
+    group: &GroupStatus,
+) -> u64 {
     let sizes = group.members.iter().flat_map(|member| {
         let claims = names::claims(&desired.manifest, &member.name).into_values();
         let claims = claims.filter_map(|claim| snapshot.objects.claim(&claim));
@@ -257,7 +264,7 @@ pub(crate) fn why_unbound(group: &Group<'_>, member: &str, scheduler: &str) -> O
     if !scheduler.contains("PersistentVolumeClaim") {
         return None;
     }
-    let claims = names::claims(&group.wanted.manifest, member).into_values();
+    let claims = names::claims(&group.desired.manifest, member).into_values();
     let mut claims = claims.filter_map(|claim| group.snapshot.objects.claim(&claim));
     let (name, spec) = claims.find_map(|claim| {
         let spec = claim.spec.as_ref()?;
@@ -277,7 +284,12 @@ pub(crate) fn why_unbound(group: &Group<'_>, member: &str, scheduler: &str) -> O
 
 /// Applies the current `deletionPolicy` to all volumes, including those of former members. A volume
 /// is always retained if its claim is deleted while its member still needs it.
-pub(crate) fn keep(snapshot: &Snapshot, desired: &Wanted, groups: &[GroupStatus], plan: &mut Plan) {
+pub(crate) fn keep(
+    snapshot: &Snapshot,
+    desired: &Desired,
+    groups: &[GroupStatus],
+    plan: &mut Plan,
+) {
     let members = groups.iter().flat_map(|group| &group.members);
     let needed: BTreeSet<String> = members
         .filter(|member| member.state != MemberState::Left)

@@ -25,7 +25,7 @@ pub(crate) fn hash(content: &Value) -> String {
 }
 
 /// Returns what blocks a plan that requires approval: the approval itself or a recent backup.
-pub(crate) fn why_held(
+pub(crate) fn plan_blocker(
     snapshot: &Snapshot,
     policy: &ChangePolicy,
     plan: &PendingPlan,
@@ -48,11 +48,11 @@ pub(crate) fn why_held(
     }
     plan.point_of_no_return
         .as_ref()
-        .and_then(|_| lacks_backup(snapshot, policy, &change))
+        .and_then(|_| backup_blocker(snapshot, policy, &change))
 }
 
 /// Blocks `change` before its point of no return unless the last backup satisfies `backupMaxAge`.
-pub(crate) fn lacks_backup(
+pub(crate) fn backup_blocker(
     snapshot: &Snapshot,
     policy: &ChangePolicy,
     change: &str,
@@ -78,13 +78,16 @@ pub(crate) fn lacks_backup(
 /// Returns when the maintenance window opens next; `None` if it is open or not configured.
 pub(crate) fn closed_until(policy: &ChangePolicy, now: Timestamp) -> Option<Timestamp> {
     // Parse errors can be ignored because validation never accepts an invalid window.
-    opens(policy.maintenance_window.as_ref()?, now)
+    window_start(policy.maintenance_window.as_ref()?, now)
         .ok()
         .filter(|opens| *opens > now)
 }
 
 /// Returns the start of the current maintenance window, or of the next window if none is open.
-pub(crate) fn opens(window: &MaintenanceWindow, now: Timestamp) -> Result<Timestamp, String> {
+pub(crate) fn window_start(
+    window: &MaintenanceWindow,
+    now: Timestamp,
+) -> Result<Timestamp, String> {
     let length = duration(&window.duration)
         .map_err(|error| format!("maintenanceWindow.duration: {error}"))?;
     let schedule = &window.schedule;
@@ -102,7 +105,7 @@ pub(crate) fn check(policy: &ChangePolicy, now: Timestamp) -> Vec<Refusal> {
     let window = policy
         .maintenance_window
         .as_ref()
-        .and_then(|it| opens(it, now).err());
+        .and_then(|it| window_start(it, now).err());
     let age = policy
         .backup_max_age
         .as_ref()

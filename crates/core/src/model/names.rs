@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use backlot_standard::manifest::{Component, Leadership, Manifest, Volume};
 
 /// Maximum length of a Database name. Derived member and host names must fit in 63 characters.
-pub const LONGEST_DATABASE_NAME: usize = 32;
+pub const MAX_DATABASE_NAME_LENGTH: usize = 32;
 
 /// Name of a member: `<db>[-<component>][-<shard>]-<ordinal>`. The component appears unless it is
 /// `data`, the shard when the component has a leader per shard.
@@ -82,7 +82,7 @@ pub fn member_service(member: &str) -> String {
 }
 
 /// Service that the peer of a link connects to. No Database or member can have this name.
-pub fn door(database: &str) -> String {
+pub fn link_service(database: &str) -> String {
     format!("{database}-link-cluster")
 }
 
@@ -92,7 +92,7 @@ pub fn cluster_secret(database: &str) -> String {
 }
 
 /// Copy of the cluster Secret from before the in-place restore that created cluster `successor`.
-pub fn secret_aside(database: &str, successor: &str) -> String {
+pub fn superseded_secret(database: &str, successor: &str) -> String {
     format!("{database}-before-{successor}")
 }
 
@@ -117,7 +117,7 @@ pub fn mover(namespace: &str, database: &str) -> String {
 }
 
 /// Parses the name of a mover pod into the namespace and name of its Database.
-pub fn moved(pod: &str) -> Option<(&str, &str)> {
+pub fn parse_mover(pod: &str) -> Option<(&str, &str)> {
     pod.strip_prefix("mover.")?.split_once('.')
 }
 
@@ -151,7 +151,7 @@ pub fn external(database: &str, namespace: &str, domain: &str) -> String {
 }
 
 /// DNS names in the server certificate of a Database. The first is a wildcard for all members.
-pub fn certified(database: &str, namespace: &str, cluster_domain: &str) -> Vec<String> {
+pub fn certificate_names(database: &str, namespace: &str, cluster_domain: &str) -> Vec<String> {
     let mut names = vec![dns("*", database, namespace, cluster_domain)];
     names.push(format!("*.{}.{namespace}.svc", members_service(database)));
     for name in [service(database), read_only_service(database)] {
@@ -167,7 +167,7 @@ pub fn certified(database: &str, namespace: &str, cluster_domain: &str) -> Vec<S
 }
 
 /// Name suffix of a DatabaseAccount's binding Secret.
-pub const ACCOUNT_ENDING: &str = "-account";
+pub const ACCOUNT_SUFFIX: &str = "-account";
 
 /// Name of the cluster for its engine: the Database's name and the first eight characters of the
 /// UID.

@@ -4,7 +4,7 @@ use backlot_api::{DatabaseOperation, DatabaseOperationStatus, Reason};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 
 /// The progress of a DatabaseOperation, with the message for its conditions.
-pub(crate) enum Course {
+pub(crate) enum OperationProgress {
     Complete(String),
     Waits(Reason, String),
     Refused(Reason, String),
@@ -15,7 +15,7 @@ use Course::{Complete, Refused, Waits};
 /// Sets the conditions, and the completion time if the operation has ended.
 pub(crate) fn update_status(
     status: &mut DatabaseOperationStatus,
-    progress: Course,
+    progress: OperationProgress,
     operation: &DatabaseOperation,
     now: &Time,
 ) {
@@ -26,7 +26,7 @@ pub(crate) fn update_status(
 }
 
 fn conditions(
-    progress: Course,
+    progress: OperationProgress,
     before: &[Condition],
     operation: &DatabaseOperation,
     now: &Time,

@@ -91,7 +91,7 @@ pub(crate) fn has_ended(pod: &Pod) -> bool {
 }
 
 /// Reports a pod that is stuck terminating. `deletionTimestamp` is the end of the grace period.
-pub(crate) fn overdue(pod: &Pod, now: Timestamp) -> Option<Activity> {
+pub(crate) fn stuck_terminating(pod: &Pod, now: Timestamp) -> Option<Activity> {
     let due = pod.metadata.deletion_timestamp.as_ref()?.0.as_second();
     let spec = pod.spec.as_ref();
     let node = spec.and_then(|spec| spec.node_name.as_deref());
@@ -123,7 +123,7 @@ pub(crate) fn has_stale_status(pod: &Pod) -> bool {
 }
 
 /// Returns the problem that prevents a pod from running, as the scheduler or kubelet reports it.
-pub fn trouble(pod: &Pod) -> Option<String> {
+pub fn startup_problem(pod: &Pod) -> Option<String> {
     if let Some(message) = unschedulable(pod) {
         return Some(message);
     }
@@ -160,13 +160,13 @@ fn pull_secret_hint(pod: &Pod) -> Option<String> {
 
 /// Returns the problem that prevents a pod from running. New pods are exempt because volume binding
 /// and scheduling take a few seconds.
-pub(crate) fn lasting_trouble(pod: &Pod, now: Timestamp) -> Option<String> {
+pub(crate) fn persistent_startup_problem(pod: &Pod, now: Timestamp) -> Option<String> {
     let created = pod.metadata.creation_timestamp.as_ref();
     // The age is negative if the operator's clock is behind.
     let is_new = created.is_some_and(|created| {
         (0..PLACEMENT_GRACE_SECONDS).contains(&(now.as_second() - created.0.as_second()))
     });
-    let reported = trouble(pod).filter(|_| !is_new);
+    let reported = startup_problem(pod).filter(|_| !is_new);
     reported.or_else(|| ignored_by_scheduler(pod, now))
 }
 
@@ -250,7 +250,8 @@ mod tests {
             "spec": {"containers": [], "schedulerName": "typo"},
         }))
         .unwrap();
-        let after = |seconds| lasting_trouble(&pod, Timestamp::from_second(seconds).unwrap());
+        let after =
+            |seconds| persistent_startup_problem(&pod, Timestamp::from_second(seconds).unwrap());
         assert_eq!(after(30), None);
         assert!(after(180).unwrap().starts_with("scheduler typo has not"));
     }

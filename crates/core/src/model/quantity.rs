@@ -14,7 +14,7 @@ pub fn millis(quantity: &Scalar) -> Option<u64> {
 }
 
 /// Formats a size approximately, rounding down: `1.5Gi`.
-pub fn about(bytes: u64) -> String {
+pub fn format_approximate(bytes: u64) -> String {
     match bytes {
         0..0x10_0000 => format!("{}Ki", bytes >> 10),
         0x10_0000..0x4000_0000 => format!("{}Mi", bytes >> 20),
@@ -23,7 +23,7 @@ pub fn about(bytes: u64) -> String {
 }
 
 /// Formats a size exactly, in the largest binary unit that divides it: `512Mi`, `20Gi`.
-pub fn show_bytes(bytes: u64) -> String {
+pub fn format_bytes(bytes: u64) -> String {
     let units = [
         (60, "Ei"),
         (50, "Pi"),
@@ -121,7 +121,7 @@ mod tests {
             (512 << 20, "512Mi"),
             (1000, "1000"),
         ] {
-            assert_eq!(show_bytes(bytes), text);
+            assert_eq!(format_bytes(bytes), text);
         }
     }
 }

@@ -100,7 +100,7 @@ pub(crate) fn is_unapplied(activity: &Activity) -> bool {
 }
 
 /// `Degraded` reasons that, if they persist, mean that a spec change requires manual intervention.
-pub const NEEDS_A_PERSON: [Reason; 6] = [
+pub const NEEDS_INTERVENTION: [Reason; 6] = [
     Reason::MoveRefused,
     Reason::SettingsNotApplied,
     Reason::UpdateRefused,

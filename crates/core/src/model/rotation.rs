@@ -9,7 +9,7 @@ use crate::model::calendar;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Schedule {
     /// Interval between automatic rotations.
-    pub every: Option<SignedDuration>,
+    pub interval: Option<SignedDuration>,
     /// ID of the latest manual rotation request.
     pub request_id: Option<String>,
     /// How long both the old and the new credential are valid.
@@ -36,7 +36,7 @@ impl Schedule {
         }
         let request_id = rotation.request_id.clone();
         Ok(Self {
-            every,
+            interval: every,
             request_id,
             overlap,
         })
@@ -44,7 +44,7 @@ impl Schedule {
 
     /// Whether the spec requests a rotation other than the last processed request. Removing
     /// `requestId` does not request a rotation.
-    pub(crate) fn is_asked(&self, processed: Option<&String>) -> bool {
+    pub(crate) fn is_requested(&self, processed: Option<&String>) -> bool {
         self.request_id.is_some() && self.request_id.as_ref() != processed
     }
 }

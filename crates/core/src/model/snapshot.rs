@@ -128,7 +128,7 @@ pub struct Objects {
     /// The quotas of the Database's namespace.
     pub quotas: Vec<Shared<DatabaseQuota>>,
     /// Quota usage of the other Databases in the namespace.
-    pub taken_by_others: Footprint,
+    pub used_by_others: Footprint,
     /// During an in-place restore: its staging Database or, for a staging Database, the target.
     pub counterpart: Option<Counterpart>,
 }
@@ -289,7 +289,7 @@ pub struct Answers {
     /// By name: `Absent` when there is no such claim.
     pub claims: BTreeMap<String, Observed<()>>,
     /// By volume: `Absent` if the volume's node is permanently lost.
-    pub homes: BTreeMap<String, Observed<()>>,
+    pub volume_nodes: BTreeMap<String, Observed<()>>,
     /// By volume: `Absent` if no selected node can mount the volume.
     pub reaches: BTreeMap<String, Observed<()>>,
     /// Zones by node name; empty for a node without a zone.

@@ -5,15 +5,15 @@ use std::num::NonZeroU16;
 
 use backlot_api::database::ExposureType;
 use backlot_api::link::{LinkEndpoint, LinkEndpointType};
-use backlot_standard::layout::DOOR_PORT;
+use backlot_standard::layout::LINK_PORT;
 use ipnet::IpNet;
 
 use crate::model::snapshot::{ExposurePolicy, Snapshot, named};
 use crate::model::{names, pods};
-use crate::planning::desired::{Wanted, WantedExposure};
+use crate::planning::desired::{Desired, DesiredExposure};
 
 /// Maximum number of addresses that are published to a peer.
-pub(crate) const ADDRESSES: usize = 9;
+pub(crate) const MAX_ADDRESSES: usize = 9;
 
 fn exposure_type(endpoint: &LinkEndpoint) -> Option<ExposureType> {
     match endpoint.kind {
@@ -29,7 +29,7 @@ fn port_of(address: &str) -> Option<&str> {
 }
 
 /// Validates the endpoint of a link grant and returns the first problem.
-pub(crate) fn why_not(endpoint: &LinkEndpoint, policy: &ExposurePolicy) -> Option<String> {
+pub(crate) fn validation_error(endpoint: &LinkEndpoint, policy: &ExposurePolicy) -> Option<String> {
     let (kind, ranges) = (endpoint.kind, &endpoint.source_ranges);
     if exposure_type(endpoint).is_some_and(|it| !policy.allows(it)) {
         return Some(format!(
@@ -56,14 +56,14 @@ pub(crate) fn why_not(endpoint: &LinkEndpoint, policy: &ExposurePolicy) -> Optio
 /// The exposure of the endpoint's Service; `None` for endpoint types that require none.
 pub(crate) fn exposure(
     endpoint: &LinkEndpoint,
-    desired: &Wanted,
+    desired: &Desired,
     policy: &ExposurePolicy,
-) -> Option<WantedExposure> {
-    Some(WantedExposure {
+) -> Option<DesiredExposure> {
+    Some(DesiredExposure {
         kind: exposure_type(endpoint)?,
         host: format!(
             "{}.{}.{}",
-            names::door(&desired.name),
+            names::link_service(&desired.name),
             desired.namespace,
             policy.domain
         ),
@@ -76,13 +76,13 @@ pub(crate) fn exposure(
 pub(crate) fn addresses(
     endpoint: &LinkEndpoint,
     snapshot: &Snapshot,
-    desired: &Wanted,
+    desired: &Desired,
 ) -> Option<Vec<String>> {
-    let (name, operator) = (names::door(&desired.name), &snapshot.operator);
+    let (name, operator) = (names::link_service(&desired.name), &snapshot.operator);
     let service = named(&snapshot.objects.services, &name)?;
     let port = match endpoint.kind {
         LinkEndpointType::NodePort => service.spec.as_ref()?.ports.as_ref()?.first()?.node_port?,
-        _ => DOOR_PORT.into(),
+        _ => LINK_PORT.into(),
     };
     let bracketed = |host: &str| {
         if host.contains(':') {
@@ -127,5 +127,11 @@ pub(crate) fn addresses(
             format!("{host}:{port}")
         }
     };
-    Some(hosts.into_iter().take(ADDRESSES).map(with_port).collect())
+    Some(
+        hosts
+            .into_iter()
+            .take(MAX_ADDRESSES)
+            .map(with_port)
+            .collect(),
+    )
 }

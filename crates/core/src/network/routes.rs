@@ -13,7 +13,7 @@ use crate::model::snapshot::{Observed, Snapshot, annotation, label, named};
 use crate::model::{names, pods};
 use crate::planning::build::{self, Endpoint, Kind};
 use crate::planning::cluster;
-use crate::planning::desired::Wanted;
+use crate::planning::desired::Desired;
 use crate::planning::plan::{Target, Write};
 use crate::records::origin;
 
@@ -22,7 +22,7 @@ use crate::records::origin;
 /// An unreachable leader keeps its route until a leader with a newer epoch reports, or until the
 /// member itself reports that it is no longer the leader. The address of a deleted pod is removed
 /// immediately, because it may have been reassigned.
-pub fn routes(snapshot: &Snapshot, desired: &Wanted) -> Vec<Write> {
+pub fn routes(snapshot: &Snapshot, desired: &Desired) -> Vec<Write> {
     if !build::has_leader(desired) {
         return vec![];
     }
@@ -65,7 +65,7 @@ pub fn routes(snapshot: &Snapshot, desired: &Wanted) -> Vec<Write> {
 /// That is the first sign of a leader change. kube-proxy applies at most one change per
 /// `minSyncPeriod` (1 s by default), so publishing it at once would delay the route to the next
 /// leader.
-pub fn can_wait_for_leader(snapshot: &Snapshot, desired: &Wanted) -> bool {
+pub fn can_wait_for_leader(snapshot: &Snapshot, desired: &Desired) -> bool {
     let [writable, read_only] = [names::service, names::read_only_service]
         .map(|name| named(&snapshot.objects.slices, &name(&desired.name)));
     let has_stale_address = [writable, read_only]
@@ -201,7 +201,7 @@ fn followers(snapshot: &Snapshot, live: Option<&EndpointSlice>) -> Vec<Endpoint>
 ///
 /// A member's own report is not enough to move a route. The operator must have designated the
 /// member as leader, or another member must know its term.
-pub(crate) fn leader<'a>(snapshot: &'a Snapshot, desired: &Wanted) -> Option<&'a MemberStatus> {
+pub(crate) fn leader<'a>(snapshot: &'a Snapshot, desired: &Desired) -> Option<&'a MemberStatus> {
     let live = named(&snapshot.objects.slices, &names::service(&desired.name));
     let (_, routed) = parse_route(&current_route(live));
     let is_routed = |member: &str| {
@@ -291,7 +291,7 @@ fn is_running_follower(status: &MemberStatus) -> bool {
     let is_mirror = status
         .link
         .as_ref()
-        .is_some_and(|it| !it.link.role.takes_writes());
+        .is_some_and(|it| !it.link.role.accepts_writes());
     status.engine.phase == EnginePhase::Running
         && status
             .role
@@ -349,7 +349,7 @@ fn slice_family<'a>(
 
 fn write(
     snapshot: &Snapshot,
-    desired: &Wanted,
+    desired: &Desired,
     service: &str,
     route: &str,
     endpoints: &[Endpoint],
@@ -382,7 +382,7 @@ fn write(
         return vec![];
     }
     if live.address_type == family {
-        return vec![Write::Apply(object.at(&value))];
+        return vec![Write::Apply(object.into_patch(&value))];
     }
     let delete = Write::Delete {
         target: Target::of(Kind::Slice, live),

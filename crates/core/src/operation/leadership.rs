@@ -16,7 +16,7 @@ use serde_json::{Map, json};
 
 use super::{Request, Step};
 use crate::lifecycle::change::prove_loss;
-use crate::model::operation_status::Course::{self, Complete, Refused, Waits};
+use crate::model::operation_status::OperationProgress::{self, Complete, Refused, Waits};
 use crate::planning::cluster::Group;
 use crate::planning::plan::Plan;
 
@@ -24,7 +24,11 @@ use crate::planning::plan::Plan;
 /// lease.
 const ELECTION_SECONDS: u64 = 60;
 
-pub(super) fn switch_over(group: &Group<'_>, switchover: &Switchover, step: &mut Step) -> Course {
+pub(super) fn switch_over(
+    group: &Group<'_>,
+    switchover: &Switchover,
+    step: &mut Step,
+) -> OperationProgress {
     let Some(leader) = group.acting_leader() else {
         return Waits(
             Reason::NoWritableLeader,
@@ -79,7 +83,11 @@ pub(super) fn switch_over(group: &Group<'_>, switchover: &Switchover, step: &mut
 }
 
 /// Chooses the next leader: the requested member, or else the healthy follower with the most data.
-fn successor(group: &Group<'_>, leader: &str, desired: Option<&str>) -> Result<String, Course> {
+fn successor(
+    group: &Group<'_>,
+    leader: &str,
+    desired: Option<&str>,
+) -> Result<String, OperationProgress> {
     let members = group.record.members.iter();
     let mut candidates: Vec<&MemberRecord> = members
         .filter(|member| member.name != leader && member.state == MemberState::Joined)
@@ -115,7 +123,7 @@ pub(super) fn recover_quorum(
     group: &Group<'_>,
     recovery: &RecoverQuorum,
     step: &mut Step,
-) -> Course {
+) -> OperationProgress {
     if group.record.lease_milliseconds.is_none() {
         let why =
             "this Database's engine manages its own quorum, or it was created without elections";
@@ -168,8 +176,8 @@ fn force_leader(
     member: &str,
     recovery: &RecoverQuorum,
     step: &mut Step,
-) -> Course {
-    if recovery.cluster_uid.as_ref() != Some(&group.wanted.cluster_uid) {
+) -> OperationProgress {
+    if recovery.cluster_uid.as_ref() != Some(&group.desired.cluster_uid) {
         let why = "spec.recoverQuorum.clusterUid is not the Database's status.clusterUid. Check that the DatabaseOperation is meant for this Database";
         return Refused(Reason::ClusterUidMismatch, why.to_owned());
     }
@@ -230,7 +238,7 @@ fn term_to_replace(
     group: &Group<'_>,
     recovery: &RecoverQuorum,
     step: &mut Step,
-) -> Result<u64, Course> {
+) -> Result<u64, OperationProgress> {
     let members = group.record.members.iter();
     let term = members
         .filter_map(|it| Some(group.status(&it.name)?.election.as_ref()?.term))
@@ -276,7 +284,10 @@ fn has_majority(group: &Group<'_>) -> bool {
 
 /// Returns the members that have data and can vote. Fails until all members that are not running
 /// are proven lost.
-fn surviving_members<'a>(group: &'a Group<'_>, step: &mut Step) -> Result<Vec<&'a str>, Course> {
+fn surviving_members<'a>(
+    group: &'a Group<'_>,
+    step: &mut Step,
+) -> Result<Vec<&'a str>, OperationProgress> {
     let voters = voters(group);
     let mut plan = Plan::default();
     let (mut survivors, mut unaccounted) = (vec![], None);

@@ -11,14 +11,19 @@ use backlot_standard::verb::Verb;
 use serde_json::{Map, json};
 
 use super::{Request, Step};
-use crate::lifecycle::change::{how_far, why_not_done};
-use crate::model::operation_status::Course::{self, Complete, Refused, Waits};
+use crate::lifecycle::change::{failure_message, progress_suffix};
+use crate::model::operation_status::OperationProgress::{self, Complete, Refused, Waits};
 use crate::planning::cluster::Group;
 
 /// Advances the task `name`. `group` belongs to the binding's component, and `uid` is the UID of
 /// the DatabaseOperation.
-pub(super) fn maintain(group: &Group<'_>, name: &str, uid: &str, step: &mut Step) -> Course {
-    let offered = &group.wanted.manifest.maintenance;
+pub(super) fn maintain(
+    group: &Group<'_>,
+    name: &str,
+    uid: &str,
+    step: &mut Step,
+) -> OperationProgress {
+    let offered = &group.desired.manifest.maintenance;
     let Some(task) = offered.iter().find(|task| task.name == name) else {
         return no_such_task(name, offered);
     };
@@ -52,13 +57,13 @@ pub(super) fn maintain(group: &Group<'_>, name: &str, uid: &str, step: &mut Step
             Some((report, OperationState::Failed)) => {
                 return Refused(
                     Reason::TaskFailed,
-                    format!("{name} on {member}: {}", why_not_done(report)),
+                    format!("{name} on {member}: {}", failure_message(report)),
                 );
             }
             Some((_, OperationState::Running)) | None => {
                 let message = format!(
                     "{member} is running {name}{}; {} done",
-                    how_far(report),
+                    progress_suffix(report),
                     status.completed_members.len()
                 );
                 step.requests
@@ -97,7 +102,7 @@ pub(super) fn maintain(group: &Group<'_>, name: &str, uid: &str, step: &mut Step
     Waits(Reason::Maintaining, format!("{next} is next"))
 }
 
-fn no_such_task(name: &str, offered: &[Task]) -> Course {
+fn no_such_task(name: &str, offered: &[Task]) -> OperationProgress {
     let names: Vec<_> = offered.iter().map(|task| &*task.name).collect();
     let names = if names.is_empty() {
         "none".to_owned()

@@ -22,10 +22,10 @@ use serde_json::{Map, Value};
 
 use crate::lifecycle::groups::groups;
 use crate::model::conditions::Conditions as _;
-use crate::model::operation_status::Course::{self, Complete, Refused, Waits};
+use crate::model::operation_status::OperationProgress::{self, Complete, Refused, Waits};
 use crate::model::operation_status::update_status;
 use crate::model::snapshot::{Question, Snapshot};
-use crate::planning::desired::Wanted;
+use crate::planning::desired::Desired;
 
 /// Timeout for a switchover to finish, or for another operation to start. Users would not expect
 /// the operation to run later.
@@ -45,7 +45,7 @@ pub struct Step {
     pub status: DatabaseOperationStatus,
     /// The Database's status with the request added. It is written only if the Database is
     /// unchanged.
-    pub order: Option<DatabaseStatus>,
+    pub database_status: Option<DatabaseStatus>,
     /// Verb calls to send to members.
     pub requests: Vec<Request>,
 }
@@ -72,11 +72,11 @@ pub struct Request {
 #[derive(Clone, Copy)]
 pub struct Facts<'a> {
     /// The Database, if it exists, and its desired state, if known.
-    pub database: Option<(&'a Snapshot, Option<&'a Wanted>)>,
+    pub database: Option<(&'a Snapshot, Option<&'a Desired>)>,
     /// The DatabaseOperations in the same namespace.
     pub others: &'a [&'a DatabaseOperation],
     /// The error of the last call to a member.
-    pub trouble: Option<&'a str>,
+    pub last_error: Option<&'a str>,
     /// The current time.
     pub now: Timestamp,
 }
@@ -137,17 +137,17 @@ pub fn step(facts: Facts<'_>, operation: &DatabaseOperation) -> Step {
                 restart::withdraw(&mut order);
             }
             rebuild::withdraw(&mut order, &operation.uid().unwrap_or_default());
-            let message = format!("{cause}: {}", facts.trouble.unwrap_or(&why));
+            let message = format!("{cause}: {}", facts.last_error.unwrap_or(&why));
             if order == stored {
                 Refused(reason.unwrap_or(wait_reason), message)
             } else {
                 Waits(Reason::Cancelling, message)
             }
         }
-        (Waits(reason, why), None) => Waits(reason, facts.trouble.map_or(why, str::to_owned)),
+        (Waits(reason, why), None) => Waits(reason, facts.last_error.map_or(why, str::to_owned)),
         (progress, _) => progress,
     };
-    step.order = (order != stored).then_some(order);
+    step.database_status = (order != stored).then_some(order);
     update_status(&mut step.status, progress, operation, &Time(facts.now));
     step
 }
@@ -184,7 +184,7 @@ fn is_processed(status: &DatabaseStatus, operation: &DatabaseOperation) -> bool 
 }
 
 /// Completes an operation whose request ID another operation has already used.
-fn repeated(status: &DatabaseStatus, operation: &DatabaseOperation) -> Option<Course> {
+fn repeated(status: &DatabaseStatus, operation: &DatabaseOperation) -> Option<OperationProgress> {
     let id = operation
         .spec
         .request_id
@@ -241,7 +241,10 @@ fn abort_reason(
 }
 
 /// Returns the Database if it can run operations now.
-fn active<'a>(facts: Facts<'a>, name: &str) -> Result<(&'a Snapshot, &'a Wanted), Course> {
+fn active<'a>(
+    facts: Facts<'a>,
+    name: &str,
+) -> Result<(&'a Snapshot, &'a Desired), OperationProgress> {
     Err(match facts.database {
         None => Waits(
             Reason::DatabaseNotFound,
@@ -266,7 +269,7 @@ fn dispatch(
     operation: &DatabaseOperation,
     step: &mut Step,
     order: &mut DatabaseStatus,
-) -> Course {
+) -> OperationProgress {
     let (spec, uid) = (&operation.spec, operation.uid().unwrap_or_default());
     let (snapshot, desired) = match active(facts, &spec.database_name) {
         Ok(database) => database,
@@ -291,13 +294,13 @@ fn dispatch(
         with_leader,
     ) {
         _ if spec.restart.is_some() => restart::restart(snapshot, &groups, operation, order),
-        (Some(it), ..) if is_processed => rebuild::follow(
+        (Some(it), ..) if is_processed => rebuild::rebuild_progress(
             &groups,
             &it.member,
             &uid,
             order.summary.as_deref().unwrap_or_default(),
         ),
-        (Some(it), ..) => rebuild::order(&groups, &it.member, &uid, order),
+        (Some(it), ..) => rebuild::request_rebuild(&groups, &it.member, &uid, order),
         (_, Some((it, group)), ..) => maintain::maintain(group, &it.task, &uid, step),
         (_, _, Some(it), Some(group)) => leadership::switch_over(group, it, step),
         (_, _, None, Some(group)) if spec.recover_quorum.is_some() => {

@@ -5,17 +5,17 @@ use backlot_api::Reason;
 use backlot_api::database::{Change, ChangeKind, DatabaseStatus, MemberRecord};
 use backlot_standard::request::MemberState;
 
-use crate::lifecycle::change::why_nobody_moves;
-use crate::model::operation_status::Course::{self, Complete, Refused, Waits};
+use crate::lifecycle::change::move_blocker;
+use crate::model::operation_status::OperationProgress::{self, Complete, Refused, Waits};
 use crate::planning::cluster::{Group, stays};
 
 /// Records the rebuild of member `name` under the operation ID `id`.
-pub(super) fn order(
+pub(super) fn request_rebuild(
     groups: &[Group<'_>],
     name: &str,
     id: &str,
     order: &mut DatabaseStatus,
-) -> Course {
+) -> OperationProgress {
     let has_member =
         |members: &[MemberRecord]| members.iter().any(|it| it.name == name && stays(it));
     let group = groups
@@ -37,7 +37,7 @@ pub(super) fn order(
             format!("{name} is unhealthy, and no other member has its data. Restore a backup"),
         );
     }
-    if let Some(why) = why_nobody_moves(group).filter(|_| group.is_healthy(name)) {
+    if let Some(why) = move_blocker(group).filter(|_| group.is_healthy(name)) {
         return Refused(Reason::Unsupported, why);
     }
     record.changes.retain(|it| {
@@ -54,7 +54,12 @@ pub(super) fn order(
 }
 
 /// Returns the progress of a requested rebuild.
-pub(super) fn follow(groups: &[Group<'_>], name: &str, id: &str, summary: &str) -> Course {
+pub(super) fn rebuild_progress(
+    groups: &[Group<'_>],
+    name: &str,
+    id: &str,
+    summary: &str,
+) -> OperationProgress {
     let is_done = |group: &Group<'_>| {
         let (record, is_healthy) = (&group.record, |it: &MemberRecord| {
             it.state == MemberState::Joined && group.is_healthy(&it.name)

@@ -5,7 +5,7 @@ use backlot_api::Reason;
 use backlot_api::database::{ChangeKind, DatabaseStatus, MemberRecord};
 use kube::ResourceExt;
 
-use crate::model::operation_status::Course::{self, Complete, Waits};
+use crate::model::operation_status::OperationProgress::{self, Complete, Waits};
 use crate::model::pods;
 use crate::model::snapshot::Snapshot;
 use crate::planning::cluster::Group;
@@ -25,7 +25,7 @@ pub(super) fn restart(
     groups: &[Group<'_>],
     operation: &DatabaseOperation,
     database_status: &mut DatabaseStatus,
-) -> Course {
+) -> OperationProgress {
     let request_time = operation.creation_timestamp();
     if !is_restarting(snapshot, operation) {
         database_status.restart_request_time = request_time;

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use backlot_api::database::{Change, ChangeKind, GroupStatus, MemberRecord, Revision};
 use backlot_standard::block_reason::BlockReason;
 use backlot_standard::manifest::Manifest;
-use backlot_standard::operation::{Act, OperationReport, OperationRequest};
+use backlot_standard::operation::{OperationAction, OperationReport, OperationRequest};
 use backlot_standard::request::{CallReason, MemberState};
 use backlot_standard::result::{ClusterHealth, DataState, HealthOutput, Role};
 use backlot_standard::status::{EnginePhase, MemberStatus};
@@ -15,7 +15,7 @@ use k8s_openapi::api::core::v1::Pod;
 
 use crate::model::snapshot::{Observed, Snapshot};
 use crate::model::{names, pods};
-use crate::planning::desired::{Wanted, WantedComponent};
+use crate::planning::desired::{Desired, DesiredComponent};
 use crate::planning::plan::Operation;
 
 /// Seconds that the agent of a restarted member may stay unreachable although its pod has started.
@@ -27,8 +27,8 @@ const CATCH_UP_SECONDS: i64 = 60;
 /// A group's status record, together with its observed and desired state.
 pub(crate) struct Group<'a> {
     pub(crate) snapshot: &'a Snapshot,
-    pub(crate) wanted: &'a Wanted,
-    pub(crate) component: &'a WantedComponent,
+    pub(crate) desired: &'a Desired,
+    pub(crate) component: &'a DesiredComponent,
     /// The record from status or, in the first reconcile, the record recovered from volumes.
     pub(crate) record: GroupStatus,
     /// Number of the desired revision.
@@ -77,7 +77,11 @@ pub(crate) fn is_ready(status: &MemberStatus) -> bool {
 }
 
 /// Whether an error, rather than an expected wait, prevents a member's engine from starting.
-pub(crate) fn is_held_up(snapshot: &Snapshot, manifest: &Manifest, status: &MemberStatus) -> bool {
+pub(crate) fn is_start_blocked(
+    snapshot: &Snapshot,
+    manifest: &Manifest,
+    status: &MemberStatus,
+) -> bool {
     let Some(blocked) = &status.blocked else {
         return false;
     };
@@ -95,7 +99,7 @@ pub(crate) fn is_held_up(snapshot: &Snapshot, manifest: &Manifest, status: &Memb
 }
 
 /// The change record for a member that has joined but is not ready yet.
-pub(crate) fn comes_up(member: &str) -> Change {
+pub(crate) fn join_change(member: &str) -> Change {
     Change::new(ChangeKind::Join, member)
 }
 
@@ -119,11 +123,11 @@ pub(crate) fn is_coming_up(snapshot: &Snapshot, manifest: &Manifest, change: &Ch
         change.kind,
         ChangeKind::Join | ChangeKind::Restart | ChangeKind::Update
     ) && since.is_none_or(|since| now <= since + limit)
-        && !agent.is_some_and(|status| is_held_up(snapshot, manifest, status))
+        && !agent.is_some_and(|status| is_start_blocked(snapshot, manifest, status))
 }
 
 /// Whether a member's agent currently reports the leader role.
-pub(crate) fn says_it_leads(snapshot: &Snapshot, member: &str) -> bool {
+pub(crate) fn reports_leader_role(snapshot: &Snapshot, member: &str) -> bool {
     let status = snapshot.agents.get(member).and_then(Observed::known);
     let role = status.and_then(|status| status.role.as_ref());
     role.is_some_and(|role| role.role == Role::Leader)
@@ -142,13 +146,13 @@ impl<'a> Group<'a> {
     }
 
     /// ID of the operation that bootstraps the group.
-    pub(crate) fn founding_id(&self) -> String {
-        format!("found/{}/{}", self.id_part(), self.wanted.cluster_uid)
+    pub(crate) fn bootstrap_id(&self) -> String {
+        format!("found/{}/{}", self.id_part(), self.desired.cluster_uid)
     }
 
     /// The name of the group for use in messages.
-    pub(crate) fn in_words(&self) -> String {
-        if self.wanted.manifest.components.len() == 1 {
+    pub(crate) fn display_name(&self) -> String {
+        if self.desired.manifest.components.len() == 1 {
             "the cluster".to_owned()
         } else {
             format!("component {}", self.record.component)
@@ -157,7 +161,7 @@ impl<'a> Group<'a> {
 
     /// The top-level component, which identifies the engine cluster that this group belongs to.
     pub(crate) fn engine_cluster(&self) -> &str {
-        self.wanted.manifest.top(&self.record.component)
+        self.desired.manifest.root_component(&self.record.component)
     }
 
     /// Every recorded member of the engine's cluster that this group is part of.
@@ -167,8 +171,8 @@ impl<'a> Group<'a> {
     }
 
     /// The group that bootstraps the engine cluster, if it belongs to another component.
-    pub(crate) fn founding_group(&self) -> Option<&GroupStatus> {
-        let root = self.wanted.root(&self.record.component);
+    pub(crate) fn bootstrap_group(&self) -> Option<&GroupStatus> {
+        let root = self.desired.root(&self.record.component);
         self.peers.iter().find(|peer| peer.component == root)
     }
 
@@ -212,8 +216,8 @@ impl<'a> Group<'a> {
 
     /// The change to record for a member that has just joined; `None` if the member is ready and
     /// the cluster is not degraded.
-    pub(crate) fn arrival(&self, member: &str) -> Option<Change> {
-        (!self.is_ready(member) || self.is_degraded()).then(|| comes_up(member))
+    pub(crate) fn pending_join(&self, member: &str) -> Option<Change> {
+        (!self.is_ready(member) || self.is_degraded()).then(|| join_change(member))
     }
 
     /// Whether the engine may still be catching up after a change: it reports a degraded cluster
@@ -259,14 +263,14 @@ impl<'a> Group<'a> {
     /// Returns the name of a claim that held the member's data and no longer exists.
     pub(crate) fn lost_claim(&self, member: &MemberRecord) -> Option<String> {
         let component = self
-            .wanted
+            .desired
             .manifest
             .component(&self.component_of(&member.name));
         if component.is_some_and(|component| component.stateless) {
             return None;
         }
         member.incarnation.as_ref()?;
-        names::claims(&self.wanted.manifest, &member.name)
+        names::claims(&self.desired.manifest, &member.name)
             .into_values()
             .find(|claim| self.snapshot.objects.claim(claim).is_none())
     }
@@ -295,12 +299,12 @@ impl<'a> Group<'a> {
     }
 
     /// The volumes of a member whose pod is unschedulable. One may be on a permanently lost node.
-    pub(crate) fn homeless_volumes(&self, member: &str) -> Vec<String> {
+    pub(crate) fn unschedulable_volumes(&self, member: &str) -> Vec<String> {
         let pod = self.snapshot.objects.pod(member);
         if pod.and_then(pods::unschedulable).is_none() {
             return vec![];
         }
-        let claims = names::claims(&self.wanted.manifest, member).into_values();
+        let claims = names::claims(&self.desired.manifest, member).into_values();
         let claims = claims.filter_map(|claim| self.snapshot.objects.claim(&claim));
         let volumes = claims.filter_map(|claim| claim.spec.as_ref()?.volume_name.clone());
         volumes.collect()
@@ -308,9 +312,9 @@ impl<'a> Group<'a> {
 
     /// Whether a node that holds a volume of the member is permanently lost; `None` if unknown.
     pub(crate) fn has_lost_node(&self, member: &str) -> Option<bool> {
-        let homes = &self.snapshot.answers.homes;
+        let homes = &self.snapshot.answers.volume_nodes;
         let mut is_known = true;
-        for volume in self.homeless_volumes(member) {
+        for volume in self.unschedulable_volumes(member) {
             match homes.get(&volume) {
                 Some(Observed::Absent) => return Some(true),
                 Some(Observed::Known(())) => {}
@@ -322,7 +326,7 @@ impl<'a> Group<'a> {
 
     /// Whether a claim of the member is terminating and will disappear with the member's pod.
     pub(crate) fn is_volume_deleted(&self, member: &str) -> bool {
-        let claims = names::claims(&self.wanted.manifest, member).into_values();
+        let claims = names::claims(&self.desired.manifest, member).into_values();
         let mut claims = claims.filter_map(|claim| self.snapshot.objects.claim(&claim));
         claims.any(|claim| claim.metadata.deletion_timestamp.is_some())
     }
@@ -337,7 +341,7 @@ impl<'a> Group<'a> {
     pub(crate) fn leader(&self) -> Option<String> {
         let self_reported = || {
             let mut members = self.cluster_members();
-            members.find(|member| says_it_leads(self.snapshot, &member.name))
+            members.find(|member| reports_leader_role(self.snapshot, &member.name))
         };
         let decided = self.record.leader.clone();
         decided.or_else(|| self_reported().map(|member| member.name.clone()))
@@ -347,12 +351,12 @@ impl<'a> Group<'a> {
     /// have assumed the role yet.
     pub(crate) fn acting_leader(&self) -> Option<String> {
         let is_acting =
-            |leader: &String| self.is_running(leader) && says_it_leads(self.snapshot, leader);
+            |leader: &String| self.is_running(leader) && reports_leader_role(self.snapshot, leader);
         self.leader().filter(is_acting)
     }
 
     pub(crate) fn is_leader(&self, member: &str) -> bool {
-        self.record.leader.as_deref() == Some(member) || says_it_leads(self.snapshot, member)
+        self.record.leader.as_deref() == Some(member) || reports_leader_role(self.snapshot, member)
     }
 
     /// Joined members other than `subject` whose engine is up, the leader first.
@@ -379,8 +383,8 @@ impl<'a> Group<'a> {
         let own = pod.and_then(|pod| self.snapshot.images.get(pods::image(pod)?));
         own.or_else(recorded).map_or(
             Image {
-                manifest: &self.wanted.manifest,
-                verbs: &self.wanted.verbs,
+                manifest: &self.desired.manifest,
+                verbs: &self.desired.verbs,
             },
             |image| Image {
                 manifest: &image.manifest,
@@ -397,7 +401,7 @@ impl<'a> Group<'a> {
     }
 
     /// The revision that all members should run.
-    pub(crate) fn wanted_revision(&self) -> Option<&Revision> {
+    pub(crate) fn desired_revision(&self) -> Option<&Revision> {
         self.revisions
             .iter()
             .find(|known| known.number == self.revision)
@@ -405,7 +409,7 @@ impl<'a> Group<'a> {
 
     /// Selects the member that runs `verb` for `subject`, by the rule in the subject's image.
     /// Returns `None` if no member is currently eligible.
-    pub(crate) fn place(&self, verb: Verb, subject: &str) -> Option<String> {
+    pub(crate) fn executor_for(&self, verb: Verb, subject: &str) -> Option<String> {
         let first = || {
             let mut survivors = self.survivors(subject).into_iter();
             let able = survivors.find(|member| self.image(&member.name).has(verb))?;
@@ -420,7 +424,7 @@ impl<'a> Group<'a> {
 
     /// Whether joined members other than `subject` exist and none of them implements `verb`. This
     /// can happen during an update, when members run different images.
-    pub(crate) fn is_alone_with(&self, verb: Verb, subject: &str) -> bool {
+    pub(crate) fn others_lack_verb(&self, verb: Verb, subject: &str) -> bool {
         let others = self
             .cluster_members()
             .filter(|member| member.name != subject && member.state == MemberState::Joined);
@@ -439,7 +443,7 @@ impl<'a> Group<'a> {
         &self,
         member: &str,
         id: &str,
-        act: Act,
+        act: OperationAction,
         reason: CallReason,
         subject: &str,
     ) -> Operation {
@@ -491,7 +495,7 @@ pub(crate) fn reasons(health: &HealthOutput) -> String {
 }
 
 /// Describes the cluster health that an engine reports.
-pub(crate) fn verdict(health: &HealthOutput) -> String {
+pub(crate) fn describe_health(health: &HealthOutput) -> String {
     let state = match health.cluster {
         ClusterHealth::Ok => "the cluster is healthy",
         ClusterHealth::Degraded => "the cluster is degraded",

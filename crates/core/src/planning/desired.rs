@@ -16,11 +16,11 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use crate::model::reason::Activity;
 pub use crate::model::rotation::Schedule;
-use crate::records::bootstrap_record::FoundingRecord;
+use crate::records::bootstrap_record::BootstrapRecord;
 
 /// The validated desired state of a Database.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Wanted {
+pub struct Desired {
     /// Name of the Database.
     pub name: String,
     /// The name that members are named after. It differs from `name` only for a staging Database.
@@ -46,17 +46,17 @@ pub struct Wanted {
     /// Verbs of the image.
     pub verbs: BTreeSet<Verb>,
     /// Components in the manifest's order.
-    pub components: Vec<WantedComponent>,
+    pub components: Vec<DesiredComponent>,
     /// The resources that all components reserve.
     pub footprint: Footprint,
     /// Durability level.
     pub durability: Option<DurabilityLevel>,
     /// TLS settings; `None` if the image does not support TLS.
-    pub tls: Option<WantedTls>,
+    pub tls: Option<DesiredTls>,
     /// Rotation schedule for the agents' keys and the built-in passwords.
     pub rotation: Schedule,
     /// External access, if it is requested and the installation allows it.
-    pub exposure: Option<WantedExposure>,
+    pub exposure: Option<DesiredExposure>,
     /// Scheduling constraints for members.
     pub placement: Placement,
     /// Labels and annotations for member pods.
@@ -82,18 +82,18 @@ pub struct Wanted {
     /// Whether all members should be stopped.
     pub stopped: bool,
     /// Time of the latest request to restart all members.
-    pub restart_ordered: Option<Time>,
+    pub restart_request_time: Option<Time>,
     /// The bootstrap record of retained volumes that are being adopted.
-    pub adopted: Option<FoundingRecord>,
+    pub adopted: Option<BootstrapRecord>,
     /// Explanations of the spec or class changes that are not applied.
-    pub kept: Vec<Activity>,
+    pub unapplied_changes: Vec<Activity>,
     /// Keys of the settings that keep their previous value.
     pub unapplied_settings: Vec<String>,
 }
 
 /// The desired state of a component.
 #[derive(Clone, Debug, PartialEq)]
-pub struct WantedComponent {
+pub struct DesiredComponent {
     /// The component's declaration in the manifest.
     pub declared: Component,
     /// Number of members in each group.
@@ -114,7 +114,7 @@ pub struct WantedComponent {
 
 /// Validated TLS settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct WantedTls {
+pub struct DesiredTls {
     /// The target mode.
     pub mode: TlsMode,
     /// The stage that was last sent to members.
@@ -127,7 +127,7 @@ pub struct WantedTls {
     pub issuer: Option<IssuerRef>,
 }
 
-impl WantedTls {
+impl DesiredTls {
     /// Whether bindings direct clients to use TLS, which requires that every member accepts TLS.
     pub(crate) fn is_bound(&self) -> bool {
         self.stage >= Stage::Preferred
@@ -136,7 +136,7 @@ impl WantedTls {
 
 /// Validated settings for external access.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct WantedExposure {
+pub struct DesiredExposure {
     /// How the Database is exposed.
     pub kind: ExposureType,
     /// The Database's external DNS name. Member names are subdomains of it.
@@ -147,7 +147,7 @@ pub struct WantedExposure {
     pub source_ranges: Vec<String>,
 }
 
-impl WantedExposure {
+impl DesiredExposure {
     /// The DNS name of a member, or of the Database.
     pub(crate) fn host_of(&self, member: Option<&str>) -> String {
         member.map_or(self.host.clone(), |member| {
@@ -167,7 +167,7 @@ pub struct Growth {
     pub max: u64,
 }
 
-impl Wanted {
+impl Desired {
     /// Returns the component that bootstraps the engine cluster of `component`: the last component
     /// with members in its join chain, or `component` itself (SPEC §9.11).
     pub fn root<'a>(&'a self, component: &'a str) -> &'a str {
@@ -185,7 +185,7 @@ impl Wanted {
 
     /// The port that bindings publish.
     pub(crate) fn bound_port(&self) -> Option<&Port> {
-        let is_encrypted = self.tls.as_ref().is_some_and(WantedTls::is_bound);
+        let is_encrypted = self.tls.as_ref().is_some_and(DesiredTls::is_bound);
         self.manifest
             .port(&self.manifest.binding_with(is_encrypted).port)
     }

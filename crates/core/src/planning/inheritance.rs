@@ -9,12 +9,16 @@ use crate::model::platform::metadata_patch;
 use crate::model::pods;
 use crate::model::snapshot::{Snapshot, annotation, belongs_to};
 use crate::planning::build::Kind;
-use crate::planning::desired::Wanted;
+use crate::planning::desired::Desired;
 use crate::planning::plan::{Target, Write};
 
 /// Patches for the objects whose inherited metadata is outdated. They belong at the end of a plan,
 /// where a conflict with another write to the same object delays only the patch.
-pub(crate) fn patches(snapshot: &Snapshot, desired: &Wanted, groups: &[GroupStatus]) -> Vec<Write> {
+pub(crate) fn patches(
+    snapshot: &Snapshot,
+    desired: &Desired,
+    groups: &[GroupStatus],
+) -> Vec<Write> {
     let objects = &snapshot.objects;
     let mut patches = Patches {
         snapshot,
@@ -42,7 +46,7 @@ pub(crate) fn patches(snapshot: &Snapshot, desired: &Wanted, groups: &[GroupStat
 
 struct Patches<'a> {
     snapshot: &'a Snapshot,
-    desired: &'a Wanted,
+    desired: &'a Desired,
     writes: Vec<Write>,
 }
 

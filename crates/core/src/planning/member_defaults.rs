@@ -39,12 +39,12 @@ pub(crate) fn use_default_nodes(
     let snapshot = group.snapshot;
     let selector = &snapshot.operator.platform.pod_defaults.node_selector;
     // With a selector in the spec, `answers.reaches` refers to that one.
-    let has_own = !group.wanted.placement.node_selector.is_empty()
+    let has_own = !group.desired.placement.node_selector.is_empty()
         || !revision.placement.node_selector.is_empty();
     if selector.is_empty() || has_own {
         return Some(false);
     }
-    let volumes = names::claims(&group.wanted.manifest, &member.name)
+    let volumes = names::claims(&group.desired.manifest, &member.name)
         .into_values()
         .filter_map(|claim| {
             snapshot

@@ -7,13 +7,13 @@ use serde_json::json;
 
 use crate::model::snapshot::{Snapshot, annotation, belongs_to};
 use crate::planning::build::{self, Kind};
-use crate::planning::desired::Wanted;
+use crate::planning::desired::Desired;
 use crate::planning::plan::{Target, Write};
 use crate::records::origin;
 
 /// Adopts the pods of the cluster that have no owner, and records on the Database that
 /// `spec.restoreFrom` is done.
-pub(crate) fn patches(snapshot: &Snapshot, desired: &Wanted) -> Vec<Write> {
+pub(crate) fn patches(snapshot: &Snapshot, desired: &Desired) -> Vec<Write> {
     let (database, uid) = (&snapshot.database, &desired.cluster_uid);
     let orphans = snapshot.objects.pods.iter().filter(|pod| {
         belongs_to(*pod, uid)

@@ -9,7 +9,7 @@ use serde_json::Value;
 
 pub use crate::model::reason::{Activity, ActivityKind, stuck, working};
 use crate::model::snapshot::{Question, Snapshot};
-use crate::planning::build::{self, Object, SecretOrder};
+use crate::planning::build::{self, Object, SecretRequest};
 use crate::records::keyring;
 
 /// The actions of one reconcile. They are executed in the order of the fields.
@@ -22,7 +22,7 @@ pub struct Plan {
     /// Current activities for status. The first is shown to users.
     pub activities: Vec<Activity>,
     /// The plan that is waiting for user action, for status.
-    pub held: Option<PendingPlan>,
+    pub pending_plan: Option<PendingPlan>,
     /// TLS progress for status; `None` if TLS was not evaluated.
     pub tls: Option<TlsStatus>,
     /// Progress of `spec.rotation`, for status.
@@ -75,13 +75,13 @@ impl Plan {
 pub enum Write {
     /// Create the cluster Secret or add entries to it. The operator generates keys and passwords
     /// when it applies the write.
-    ClusterSecret(SecretOrder),
+    ClusterSecret(SecretRequest),
     /// Generate or replace TLS keys in the observed version of the cluster Secret.
     Keyring {
         /// The Secret.
         target: Target,
         /// The keyring update.
-        order: Box<keyring::Order>,
+        order: Box<keyring::KeyringUpdate>,
     },
     /// Transfer the cluster Secret to a new cluster.
     Succession(Succession),

@@ -7,17 +7,17 @@ use backlot_api::database::{GroupStatus, MemberRecord, Placement, Revision};
 use backlot_standard::changes::Resource;
 
 use crate::model::pods;
-use crate::model::quantity::show_bytes;
+use crate::model::quantity::format_bytes;
 use crate::model::snapshot::{Objects, UsableImage};
-use crate::planning::desired::{Wanted, WantedComponent};
+use crate::planning::desired::{Desired, DesiredComponent};
 
 /// Records the desired revision if it is new, and returns its number. Drops revisions that no
 /// member record or pod refers to. `volume_bytes` is a volume size that takes effect only when pods
 /// are replaced.
-pub(crate) fn want(
+pub(crate) fn record_desired(
     objects: &Objects,
-    desired: &Wanted,
-    component: &WantedComponent,
+    desired: &Desired,
+    component: &DesiredComponent,
     volume_bytes: u64,
     group: &mut GroupStatus,
 ) -> u32 {
@@ -29,7 +29,7 @@ pub(crate) fn want(
     let new = Revision {
         volume_bytes: volume_bytes.max(before),
         restart_request_time: restart_times
-            .chain([&desired.restart_ordered])
+            .chain([&desired.restart_request_time])
             .max()
             .cloned()
             .flatten(),
@@ -52,7 +52,7 @@ pub(crate) fn want(
 }
 
 /// Builds the desired revision of a component, without a number.
-pub(crate) fn of(desired: &Wanted, component: &WantedComponent) -> Revision {
+pub(crate) fn of(desired: &Desired, component: &DesiredComponent) -> Revision {
     Revision {
         number: 0,
         image: desired.image.clone(),
@@ -61,7 +61,7 @@ pub(crate) fn of(desired: &Wanted, component: &WantedComponent) -> Revision {
         cpu_millis: component.cpu_millis,
         cpu_request_millis: component.cpu_request_millis,
         volume_bytes: 0,
-        restart_request_time: desired.restart_ordered.clone(),
+        restart_request_time: desired.restart_request_time.clone(),
         placement: desired.placement.clone(),
         pod_metadata: desired.pod_metadata.clone(),
     }
@@ -92,9 +92,9 @@ fn record_revision(new: Revision, group: &mut GroupStatus) -> u32 {
 
 /// Assigns an initial revision to adopted members. They start with their previous image, if it is
 /// known. A rolling update applies a newer image afterwards.
-pub(crate) fn begin(
-    desired: &Wanted,
-    component: &WantedComponent,
+pub(crate) fn assign_initial(
+    desired: &Desired,
+    component: &DesiredComponent,
     image: Option<&UsableImage>,
     group: &mut GroupStatus,
 ) {
@@ -132,7 +132,10 @@ pub(crate) fn differences(from: &Revision, to: &Revision) -> Vec<String> {
         });
     }
     if from.memory_bytes != to.memory_bytes {
-        let (from, to) = (show_bytes(from.memory_bytes), show_bytes(to.memory_bytes));
+        let (from, to) = (
+            format_bytes(from.memory_bytes),
+            format_bytes(to.memory_bytes),
+        );
         changes.push(format!("memory {from} → {to}"));
     }
     if from.cpu_millis != to.cpu_millis {
@@ -147,7 +150,7 @@ pub(crate) fn differences(from: &Revision, to: &Revision) -> Vec<String> {
         changes.push(format!("cpu request {from} → {to}"));
     }
     if from.volume_bytes != to.volume_bytes {
-        changes.push(format!("volumes of {}", show_bytes(to.volume_bytes)));
+        changes.push(format!("volumes of {}", format_bytes(to.volume_bytes)));
     }
     if from.restart_request_time != to.restart_request_time {
         changes.push("requested restart".to_owned());

@@ -20,9 +20,9 @@ use crate::records::origin;
 /// bootstraps, and is updated on every membership change.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct FoundingRecord {
+pub struct BootstrapRecord {
     /// Groups that are bootstrapped or have a bootstrap member.
-    pub groups: Vec<FoundedGroup>,
+    pub groups: Vec<BootstrapGroup>,
     /// Immutable settings that the user specified before bootstrap, by component.
     #[serde(default)]
     pub immutable: BTreeMap<String, BTreeMap<String, String>>,
@@ -43,7 +43,7 @@ pub struct FoundingRecord {
 /// A group that is bootstrapped or has a bootstrap member.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct FoundedGroup {
+pub struct BootstrapGroup {
     /// Component.
     pub component: String,
     /// Shard.
@@ -75,11 +75,11 @@ pub struct FoundedGroup {
     pub upgrade: Option<UpgradeRecord>,
 }
 
-impl FoundingRecord {
+impl BootstrapRecord {
     /// Whether writing `next` can be deferred until a second member has joined. That is safe if
     /// this record names the bootstrap member and no other member has data, because bootstrap is
     /// idempotent.
-    pub(crate) fn is_as_good_as(&self, next: &Self) -> bool {
+    pub(crate) fn can_defer_update(&self, next: &Self) -> bool {
         let bootstrap_members = |record: &Self| -> Vec<_> {
             let groups = record.groups.iter();
             groups.map(|group| group.founder.clone()).collect()
@@ -95,7 +95,7 @@ impl FoundingRecord {
 
 /// Reads the bootstrap record from the cluster Secret. An unreadable record is an error and is
 /// never treated as absent.
-pub(crate) fn read(snapshot: &Snapshot) -> Result<Option<FoundingRecord>, Refusal> {
+pub(crate) fn read(snapshot: &Snapshot) -> Result<Option<BootstrapRecord>, Refusal> {
     let secret = snapshot.objects.secret.as_ref();
     let text = secret.and_then(|secret| annotation(secret, labels::BOOTSTRAPPED));
     text.map(serde_json::from_str).transpose().map_err(|error| {
@@ -114,5 +114,5 @@ pub(crate) fn read(snapshot: &Snapshot) -> Result<Option<FoundingRecord>, Refusa
 /// stays false even if the status is lost.
 pub(crate) fn was_never_open(snapshot: &Snapshot, manifest: &Manifest) -> bool {
     let is_unfinished = || read(snapshot).is_ok_and(|record| record.is_none_or(|it| it.unfinished));
-    origin::goes_on(&snapshot.database, manifest) && is_unfinished()
+    origin::has_post_bootstrap_work(&snapshot.database, manifest) && is_unfinished()
 }

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use backlot_api::database::IssuerRef;
-use backlot_standard::tls::{AUTHORITIES, PEER, SERVER, Stage, TlsView};
+use backlot_standard::tls::{CA_BUNDLE, PEER, SERVER, Stage, TlsView};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Secret;
 use serde::{Deserialize, Serialize};
@@ -21,20 +21,20 @@ use crate::model::snapshot::entry;
 #[serde(rename_all = "camelCase")]
 pub struct Keyring {
     /// The CA that currently signs.
-    pub authority: Authority,
+    pub authority: CertificateAuthority,
     /// The announced CA that will sign next.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub next: Option<Authority>,
+    pub next: Option<CertificateAuthority>,
     /// When all members and the binding were first observed to trust `next`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trusted_since: Option<Timestamp>,
     /// The former CA, whose certificate some members may still serve.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub previous: Option<Authority>,
+    pub previous: Option<CertificateAuthority>,
     /// The server certificate and key of all members.
     pub server: Pair,
     /// The parameters that the server certificate was issued with.
-    pub issued: Terms,
+    pub issued: CertificateTerms,
     /// Expiry of the server certificate, if an external issuer determined it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ends: Option<Timestamp>,
@@ -50,7 +50,7 @@ pub struct Keyring {
 /// A certificate authority (CA).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Authority {
+pub struct CertificateAuthority {
     /// The CA certificate and key. The key is never sent to members, and is unknown for an external
     /// issuer.
     pub root: Pair,
@@ -79,7 +79,7 @@ pub struct Pair {
 
 /// The parameters of a certificate.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Terms {
+pub struct CertificateTerms {
     /// DNS names. The first is a wildcard for all members.
     pub names: Vec<String>,
     /// Start of the validity period.
@@ -107,13 +107,13 @@ pub enum Step {
 
 /// A keyring step with all of its inputs except randomness.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Order {
+pub struct KeyringUpdate {
     /// The step.
     pub step: Step,
     /// The observed keyring.
     pub keyring: Option<Keyring>,
     /// The parameters for a newly issued certificate.
-    pub terms: Terms,
+    pub terms: CertificateTerms,
     /// `spec.tls.rotation.requestId`.
     pub request_id: Option<String>,
     /// The stage in status.
@@ -137,7 +137,7 @@ pub struct Signed {
 
 /// Generates keys and certificates. Callers implement this trait because the crate has no source of
 /// randomness.
-pub trait Keymaker {
+pub trait KeyGenerator {
     /// A failure to generate a key or certificate.
     type Error;
     /// Generates a root CA that is valid for ten years, and a peer certificate for members.
@@ -145,16 +145,16 @@ pub trait Keymaker {
     /// # Errors
     ///
     /// Fails if a key or certificate cannot be generated.
-    fn authority(&self, terms: &Terms) -> Result<(Pair, Pair), Self::Error>;
+    fn authority(&self, terms: &CertificateTerms) -> Result<(Pair, Pair), Self::Error>;
     /// Generates a server certificate signed by `root`.
     ///
     /// # Errors
     ///
     /// Fails if `root` is invalid or the certificate cannot be generated.
-    fn certificate(&self, root: &Pair, terms: &Terms) -> Result<Pair, Self::Error>;
+    fn certificate(&self, root: &Pair, terms: &CertificateTerms) -> Result<Pair, Self::Error>;
 }
 
-impl Order {
+impl KeyringUpdate {
     /// The external issuer that must sign a certificate for this step, if any. The first request to
     /// a new issuer serves only to discover its CA.
     pub fn signer(&self) -> Option<&IssuerRef> {
@@ -176,7 +176,7 @@ impl Order {
     /// # Errors
     ///
     /// Returns the error of `generator` if a key or certificate cannot be generated.
-    pub fn carry_out<K: Keymaker>(
+    pub fn apply<K: KeyGenerator>(
         &self,
         generator: &K,
         signed: Option<&Signed>,
@@ -184,7 +184,7 @@ impl Order {
         let new_ca = || {
             generator
                 .authority(&self.terms)
-                .map(|(root, peer)| Authority {
+                .map(|(root, peer)| CertificateAuthority {
                     root: signed.map_or(root, |it| it.root.clone()),
                     issuer: self.signer().cloned(),
                     peer,
@@ -192,28 +192,30 @@ impl Order {
                     request_id: self.request_id.clone(),
                 })
         };
-        let issue_with = |authority: Authority, next: Option<Authority>, previous| {
-            Ok(Keyring {
-                server: match signed {
-                    Some(it) => it.server.clone(),
-                    None => generator.certificate(&authority.root, &self.terms)?,
-                },
-                issued: self.terms.clone(),
-                ends: signed.map(|it| it.ends),
-                is_spent: false,
-                stage: self.stage,
-                trusted_since: next
-                    .as_ref()
-                    .and(self.keyring.as_ref().and_then(|it| it.trusted_since)),
-                authority,
-                next,
-                previous,
-            })
-        };
+        let issue_with =
+            |authority: CertificateAuthority, next: Option<CertificateAuthority>, previous| {
+                Ok(Keyring {
+                    server: match signed {
+                        Some(it) => it.server.clone(),
+                        None => generator.certificate(&authority.root, &self.terms)?,
+                    },
+                    issued: self.terms.clone(),
+                    ends: signed.map(|it| it.ends),
+                    is_spent: false,
+                    stage: self.stage,
+                    trusted_since: next
+                        .as_ref()
+                        .and(self.keyring.as_ref().and_then(|it| it.trusted_since)),
+                    authority,
+                    next,
+                    previous,
+                })
+            };
         let Some(mut ring) = self.keyring.clone() else {
             return issue_with(new_ca()?, None, None);
         };
-        let signs = |authority: &Authority| signed.is_none_or(|it| it.root == authority.root);
+        let signs =
+            |authority: &CertificateAuthority| signed.is_none_or(|it| it.root == authority.root);
         match (self.step, ring.next.clone()) {
             (Step::Switch, Some(next)) if signs(&next) => {
                 return issue_with(next, None, Some(ring.authority));
@@ -245,7 +247,7 @@ impl Keyring {
     }
 
     /// The announced CA or, if there is none, the current CA.
-    pub(crate) fn newest(&self) -> &Authority {
+    pub(crate) fn newest(&self) -> &CertificateAuthority {
         self.next.as_ref().unwrap_or(&self.authority)
     }
 
@@ -257,7 +259,7 @@ impl Keyring {
         serde_json::from_slice(entry(secret?, Self::ENTRY)?).ok()
     }
 
-    fn authorities(&self) -> impl Iterator<Item = &Authority> {
+    fn authorities(&self) -> impl Iterator<Item = &CertificateAuthority> {
         [&self.authority]
             .into_iter()
             .chain(&self.next)
@@ -278,7 +280,7 @@ impl Keyring {
         BTreeMap::from([
             (SERVER.to_owned(), combined_pem(&self.server)),
             (PEER.to_owned(), combined_pem(&self.authority.peer)),
-            (AUTHORITIES.to_owned(), self.roots() + &peers),
+            (CA_BUNDLE.to_owned(), self.roots() + &peers),
         ])
     }
 

@@ -42,7 +42,7 @@ pub(crate) fn of(database: &Database) -> Option<&RestoreFrom> {
 
 /// Whether the restore has failed permanently with the current spec.
 pub(crate) fn has_failed(database: &Database) -> bool {
-    told(database).is_some_and(|it| {
+    restored_condition(database).is_some_and(|it| {
         it.reason == Reason::RestoreFailed && it.observed_generation == database.metadata.generation
     })
 }
@@ -61,7 +61,9 @@ pub(crate) fn unfinished(database: &Database) -> Option<&RestoreFrom> {
     let is_done = |from: &RestoreFrom, condition: &Condition| {
         condition.status == "True" || is_over(condition) && from.mask_name.is_none()
     };
-    of(database).filter(|from| !told(database).is_some_and(|condition| is_done(from, condition)))
+    of(database).filter(|from| {
+        !restored_condition(database).is_some_and(|condition| is_done(from, condition))
+    })
 }
 
 pub(crate) fn is_over(restored: &Condition) -> bool {
@@ -69,20 +71,20 @@ pub(crate) fn is_over(restored: &Condition) -> bool {
 }
 
 /// The condition [`RESTORED`].
-pub fn told(database: &Database) -> Option<&Condition> {
+pub fn restored_condition(database: &Database) -> Option<&Condition> {
     let mut conditions = database.status.iter().flat_map(|status| &status.conditions);
     conditions.find(|it| it.type_ == RESTORED)
 }
 
 /// Whether restore work remains after bootstrap before clients get access: masking, or loading data
 /// into a running cluster.
-pub(crate) fn goes_on(database: &Database, manifest: &Manifest) -> bool {
+pub(crate) fn has_post_bootstrap_work(database: &Database, manifest: &Manifest) -> bool {
     unfinished(database).is_some_and(|from| from.mask_name.is_some() || manifest.restores_running())
 }
 
 /// Whether clients get neither a route nor a binding.
 pub(crate) fn is_closed(database: &Database, manifest: &Manifest) -> bool {
-    is_loading(database) || goes_on(database, manifest)
+    is_loading(database) || has_post_bootstrap_work(database, manifest)
 }
 
 /// The VolumeSnapshot for the bootstrap member's volume, until the restore has finished.
@@ -102,8 +104,8 @@ pub(crate) fn is_from_snapshot(database: &Database, claim: &PersistentVolumeClai
 }
 
 /// The activity of a bootstrap member that is waiting for a backup; `None` without a restore.
-pub(crate) fn awaited(database: &Database, bootstrap_member: &str) -> Option<Activity> {
-    let (from, condition) = (of(database)?, told(database));
+pub(crate) fn restore_activity(database: &Database, bootstrap_member: &str) -> Option<Activity> {
+    let (from, condition) = (of(database)?, restored_condition(database));
     Some(
         match condition.filter(|condition| condition.reason != Reason::Restoring) {
             Some(condition) if condition.reason == Reason::RestoreRetrying => {
@@ -123,7 +125,7 @@ pub(crate) fn awaited(database: &Database, bootstrap_member: &str) -> Option<Act
 
 /// The backup settings, if the Database's log should be archived. Does not check whether the image
 /// supports archiving.
-pub fn wants_archive(database: &Database) -> Option<&BackupSettings> {
+pub fn archive_settings(database: &Database) -> Option<&BackupSettings> {
     let inherited = || {
         database
             .status

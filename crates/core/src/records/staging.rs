@@ -96,7 +96,7 @@ pub fn credentials(secret: &Secret) -> BTreeMap<String, Vec<u8>> {
 }
 
 /// Whether an object belongs to a cluster that an in-place restore has superseded.
-pub(crate) fn is_set_aside<K: kube::Resource>(snapshot: &Snapshot, object: &K) -> bool {
+pub(crate) fn is_superseded<K: kube::Resource>(snapshot: &Snapshot, object: &K) -> bool {
     let objects = &snapshot.objects;
     let secret = objects.secret.as_ref().or(objects.deleted_secret.as_ref());
     let all = secret.and_then(|secret| annotation(secret, labels::SUPERSEDED));

@@ -7,7 +7,7 @@
 
 use backlot_api::labels;
 use backlot_standard::request::MemberState;
-use backlot_standard::sealed::{Files, OTHER, Sealed};
+use backlot_standard::sealed::{ALTERNATE_KEY_PREFIX, Files, Sealed};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolume, Secret};
 use serde::{Deserialize, Serialize};
@@ -95,8 +95,8 @@ pub(crate) fn annotations(
     let text = build::restored_secret(secret)?.body.to_string();
     let files = Files::from([(NAME.to_owned(), [(NAME.to_owned(), text)].into())]);
     // During a rotation, the view on a volume may have either key.
-    let keys =
-        ["", OTHER].map(|prefix| Some((format!("{prefix}{NAME}"), derive_key(secret, prefix)?)));
+    let keys = ["", ALTERNATE_KEY_PREFIX]
+        .map(|prefix| Some((format!("{prefix}{NAME}"), derive_key(secret, prefix)?)));
     let readers = keys
         .iter()
         .flatten()

@@ -6,7 +6,7 @@
 use backlot_api::Reason;
 use backlot_api::database::{GroupStatus, MemberRecord, TlsMode, TlsStatus};
 use backlot_standard::request::MemberState;
-use backlot_standard::tls::{AUTHORITIES, AppliedTls, Stage};
+use backlot_standard::tls::{AppliedTls, CA_BUNDLE, Stage};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
@@ -16,9 +16,9 @@ use crate::model::rotation::after;
 use crate::model::snapshot::{Snapshot, entry};
 use crate::planning::build::Kind;
 use crate::planning::cluster;
-use crate::planning::desired::{Wanted, WantedTls};
+use crate::planning::desired::{Desired, DesiredTls};
 use crate::planning::plan::{Event, Plan, Target, Write};
-use crate::records::keyring::{Keyring, Order, Step, Terms};
+use crate::records::keyring::{CertificateTerms, Keyring, KeyringUpdate, Step};
 
 /// Default CA rotation interval: half of a CA's lifetime.
 const CA_ROTATION_INTERVAL: SignedDuration = SignedDuration::from_hours(24 * 1825);
@@ -35,7 +35,7 @@ pub(crate) fn goal(mode: TlsMode) -> Stage {
 }
 
 /// Whether every member has confirmed the TLS mode. A new cluster starts in the desired mode.
-pub(crate) fn is_in_force(snapshot: &Snapshot, tls: &WantedTls) -> bool {
+pub(crate) fn is_mode_applied(snapshot: &Snapshot, tls: &DesiredTls) -> bool {
     let status = snapshot.database.status.as_ref();
     let is_bootstrapped = status
         .iter()
@@ -89,7 +89,7 @@ fn all_images_support_tls(snapshot: &Snapshot, groups: &[GroupStatus]) -> bool {
 /// false while required keys are missing.
 pub(crate) fn advance(
     snapshot: &Snapshot,
-    desired: &Wanted,
+    desired: &Desired,
     groups: &[GroupStatus],
     plan: &mut Plan,
 ) -> bool {
@@ -150,7 +150,7 @@ pub(crate) fn advance(
     if !needs_no_keys || tls.mode != TlsMode::Disabled {
         let is_distributed =
             lacks(&has_files).is_none() && is_bound(snapshot, tls, keyring.as_ref());
-        let tls = WantedTls {
+        let tls = DesiredTls {
             stage,
             ..tls.clone()
         };
@@ -160,12 +160,12 @@ pub(crate) fn advance(
 }
 
 /// Whether the binding has the keyring's CA bundle or does not need it.
-fn is_bound(snapshot: &Snapshot, tls: &WantedTls, keyring: Option<&Keyring>) -> bool {
+fn is_bound(snapshot: &Snapshot, tls: &DesiredTls, keyring: Option<&Keyring>) -> bool {
     let has = snapshot
         .objects
         .binding
         .as_ref()
-        .and_then(|it| entry(it, AUTHORITIES));
+        .and_then(|it| entry(it, CA_BUNDLE));
     !tls.is_bound() || has == keyring.map(Keyring::roots).as_deref().map(str::as_bytes)
 }
 
@@ -173,8 +173,8 @@ fn is_bound(snapshot: &Snapshot, tls: &WantedTls, keyring: Option<&Keyring>) -> 
 /// the binding use the current keyring.
 fn next_step(
     keyring: &Keyring,
-    tls: &WantedTls,
-    terms: &Terms,
+    tls: &DesiredTls,
+    terms: &CertificateTerms,
     is_distributed: bool,
 ) -> (Timestamp, Step) {
     let (issued, ca, now) = (&keyring.issued, &keyring.authority, terms.since);
@@ -194,11 +194,14 @@ fn next_step(
             Some(since) => (switch_at(keyring, tls, since), Step::Switch),
             None => (now, Step::Trust),
         }),
-        (None, None) if tls.rotation.is_asked(ca.request_id.as_ref()) => {
+        (None, None) if tls.rotation.is_requested(ca.request_id.as_ref()) => {
             Some((now, Step::Announce))
         }
         (None, None) => Some((
-            after(ca.since, tls.rotation.every.unwrap_or(CA_ROTATION_INTERVAL)),
+            after(
+                ca.since,
+                tls.rotation.interval.unwrap_or(CA_ROTATION_INTERVAL),
+            ),
             Step::Announce,
         )),
     };
@@ -228,7 +231,7 @@ fn lifetime(keyring: &Keyring) -> SignedDuration {
 
 /// When the next CA starts signing: after the overlap, but before an external issuer's certificate
 /// expires.
-fn switch_at(keyring: &Keyring, tls: &WantedTls, trusted_since: Timestamp) -> Timestamp {
+fn switch_at(keyring: &Keyring, tls: &DesiredTls, trusted_since: Timestamp) -> Timestamp {
     let latest = keyring
         .ends
         .map(|_| after(keyring.issued.since, lifetime(keyring) / 6 * 5));
@@ -236,12 +239,12 @@ fn switch_at(keyring: &Keyring, tls: &WantedTls, trusted_since: Timestamp) -> Ti
 }
 
 /// The parameters for a certificate that is issued now.
-fn terms(snapshot: &Snapshot, desired: &Wanted, tls: &WantedTls) -> Terms {
+fn terms(snapshot: &Snapshot, desired: &Desired, tls: &DesiredTls) -> CertificateTerms {
     let domain = &snapshot.operator.cluster_domain;
-    let mut names = names::certified(&desired.cluster_name, &desired.namespace, domain);
+    let mut names = names::certificate_names(&desired.cluster_name, &desired.namespace, domain);
     let outside = desired.exposure.iter();
     names.extend(outside.flat_map(|it| [None, Some("*")].map(|member| it.host_of(member))));
-    Terms {
+    CertificateTerms {
         names,
         // Certificates and status store whole seconds.
         since: Timestamp::from_second(snapshot.now.as_second()).unwrap_or(snapshot.now),
@@ -251,7 +254,7 @@ fn terms(snapshot: &Snapshot, desired: &Wanted, tls: &WantedTls) -> Terms {
 
 fn plan_keyring_update(
     snapshot: &Snapshot,
-    (desired, tls): (&Wanted, &WantedTls),
+    (desired, tls): (&Desired, &DesiredTls),
     keyring: Option<Keyring>,
     is_distributed: bool,
     plan: &mut Plan,
@@ -292,7 +295,7 @@ fn plan_keyring_update(
     let request_id = tls.rotation.request_id.clone();
     plan.writes.push(Write::Keyring {
         target: Target::of(Kind::Secret, secret),
-        order: Box::new(Order {
+        order: Box::new(KeyringUpdate {
             step,
             keyring,
             terms,
@@ -306,9 +309,9 @@ fn plan_keyring_update(
 }
 
 /// Returns the status, reason and message of the `Encrypted` condition.
-pub(crate) fn verdict(
+pub(crate) fn encrypted_condition(
     snapshot: &Snapshot,
-    desired: &Wanted,
+    desired: &Desired,
     status: Option<&TlsStatus>,
 ) -> (bool, Reason, String) {
     let Some(tls) = &desired.tls else {

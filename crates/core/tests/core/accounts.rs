@@ -74,21 +74,21 @@ impl Fixture {
     fn apply_next_write(&mut self) -> bool {
         let snapshot = self.world.snapshot();
         let redacted = self.bindings.iter().cloned().map(|mut it| {
-            accounts::veil(&mut it);
+            accounts::hash_secret_values(&mut it);
             it.into()
         });
         let lent = self.lent.iter().map(|it| {
             let mut secret = from(it.clone());
-            accounts::slim_lent(&mut secret);
+            accounts::trim_referenced_secret(&mut secret);
             secret.into()
         });
         let step = accounts::step(&Facts {
             now: self.world.now,
             snapshot: Some(&snapshot),
-            wanted: validate::routed(&snapshot).as_ref(),
+            desired: validate::routed(&snapshot).as_ref(),
             accounts: &self.accounts,
             secrets: &redacted.collect::<Vec<_>>(),
-            lent: &lent.collect::<Vec<_>>(),
+            referenced_secrets: &lent.collect::<Vec<_>>(),
             password: &|| {
                 format!(
                     "password-{}",

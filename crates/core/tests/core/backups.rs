@@ -2,7 +2,7 @@
 
 use backlot_api::job::Task;
 use backlot_api::{BackupStore, DatabaseBackup, labels};
-use backlot_core::backup::{self, Act, archiver};
+use backlot_core::backup::{self, BackupAction, archiver};
 use backlot_core::database::reconcile;
 use backlot_core::lifecycle::validate;
 use backlot_standard::backup::{LogState, LogStatus};
@@ -147,13 +147,13 @@ fn log_archive_protects_only_with_a_later_backup_and_no_lag() {
         [fixture.world.database.clone().into()],
         fixture.snapshot().operator,
     );
-    let desired = archiver::wanted(&databases, fixture.offers(), &operator);
+    let desired = archiver::desired_archivers(&databases, fixture.offers(), &operator);
     let mut pod: Pod = read(backup::mover_pod(&desired[0], 1, &operator));
     pod.status = read(json!({"phase": "Running"}));
-    assert_eq!(archiver::acts(desired, &[pod.clone().into()]), []);
+    assert_eq!(archiver::plan_actions(desired, &[pod.clone().into()]), []);
     assert!(matches!(
-        archiver::acts(vec![], &[pod.into()])[..],
-        [Act::Stop(_)]
+        archiver::plan_actions(vec![], &[pod.into()])[..],
+        [BackupAction::StopMover(_)]
     ));
 }
 

@@ -91,13 +91,13 @@ impl Fixture {
                     now: snapshot.now,
                     object,
                     snapshot: Some(&snapshot),
-                    wanted: desired.as_ref(),
+                    desired: desired.as_ref(),
                     others: &others,
                 };
                 let mut step = facts.step();
-                if let Step::Ask(question) = &step {
+                if let Step::Call(question) = &step {
                     let answer = self.engine(&question.request.params);
-                    step = facts.answered(
+                    step = facts.handle_response(
                         question,
                         if round < 2 {
                             Err("lost".into())
@@ -108,8 +108,8 @@ impl Fixture {
                 }
                 match step {
                     Step::Finalize(all) => self.objects[index].metadata.finalizers = Some(all),
-                    Step::Tell(status) => self.objects[index].status = Some(status),
-                    Step::Ask(_) | Step::Nothing => {}
+                    Step::UpdateStatus(status) => self.objects[index].status = Some(status),
+                    Step::Call(_) | Step::Nothing => {}
                 }
             }
             self.objects.retain(|it| {

@@ -31,7 +31,7 @@ fn step(world: &World, operation: &mut DatabaseOperation) -> Step {
             Facts {
                 database,
                 others: &[],
-                trouble: None,
+                last_error: None,
                 now: snapshot.now,
             },
             operation,

@@ -7,8 +7,8 @@ use backlot_api::{
     BackupStore, Database, DatabaseBackup, DatabaseOperation, Shared, VolumeSnapshot, labels,
 };
 use backlot_core::backup::mover::{Mover, Work};
-use backlot_core::backup::stores::Offers;
-use backlot_core::backup::{self, Act, Facts};
+use backlot_core::backup::stores::StoreAccess;
+use backlot_core::backup::{self, BackupAction, Facts};
 use backlot_core::lifecycle::validate;
 use backlot_core::model::snapshot::{Counterpart, Observed, Snapshot};
 use backlot_core::records::staging;
@@ -100,9 +100,9 @@ impl Fixture {
         snapshot
     }
 
-    pub fn offers(&self) -> Offers<'_> {
+    pub fn offers(&self) -> StoreAccess<'_> {
         static LABELS: BTreeMap<String, String> = BTreeMap::new();
-        Offers {
+        StoreAccess {
             stores: &self.stores,
             namespace: "default",
             uid: "namespace-1",
@@ -110,26 +110,26 @@ impl Fixture {
         }
     }
 
-    pub fn acts(&self) -> Vec<Act> {
+    pub fn acts(&self) -> Vec<BackupAction> {
         let snapshot = self.snapshot();
         let facts = Facts {
             now: self.now,
             snapshot: Some(&snapshot),
-            wanted: Some(&validate::routed(&snapshot).unwrap()),
-            offers: self.offers(),
+            desired: Some(&validate::routed(&snapshot).unwrap()),
+            store_access: self.offers(),
             backups: &self.backups,
             volume_snapshots: Some(&self.snapshots),
             snapshots_in_use: &self.in_use,
             operations: &self.operations,
             mover: self.mover.as_ref().map(|it| &it.1),
             movers: &self.other_movers,
-            trial: self
+            verification_database: self
                 .temporary_database
                 .as_ref()
                 .filter(|it| staging::target(it).is_none()),
-            trouble: None,
+            mover_start_error: None,
         };
-        backup::step(&facts).acts
+        backup::step(&facts).actions
     }
 
     /// Reconciles until no writes remain. Each reconcile applies only its first write, as if the
@@ -138,19 +138,27 @@ impl Fixture {
         for _ in 0..30 {
             match self.acts().into_iter().next() {
                 None => return,
-                Some(Act::Tell(database)) => self.world.database.status = database.status,
-                Some(Act::Record(backup)) => {
+                Some(BackupAction::UpdateDatabaseStatus(database)) => {
+                    self.world.database.status = database.status
+                }
+                Some(BackupAction::UpdateBackupStatus(backup)) => {
                     self.backups
                         .retain(|it| it.metadata.name != backup.metadata.name);
                     self.backups.push((*backup).into());
                 }
-                Some(Act::Answer(operation)) => self.operations = vec![(*operation).into()],
-                Some(Act::Judge(_)) => {
+                Some(BackupAction::UpdateOperationStatus(operation)) => {
+                    self.operations = vec![(*operation).into()]
+                }
+                Some(BackupAction::UpdateStoreStatus(_)) => {
                     unreachable!("a Database never updates the status of a store")
                 }
-                Some(Act::Snapshot(snapshot)) => self.snapshots.push((*snapshot).into()),
-                Some(Act::Release(snapshot)) => self.snapshots.retain(|it| *it != snapshot),
-                Some(Act::Approve(snapshot, time)) => {
+                Some(BackupAction::CreateVolumeSnapshot(snapshot)) => {
+                    self.snapshots.push((*snapshot).into())
+                }
+                Some(BackupAction::DeleteVolumeSnapshot(snapshot)) => {
+                    self.snapshots.retain(|it| *it != snapshot)
+                }
+                Some(BackupAction::MarkVolumeSnapshotCut(snapshot, time)) => {
                     let own = self
                         .snapshots
                         .iter_mut()
@@ -159,16 +167,18 @@ impl Fixture {
                     let annotations = own.metadata.annotations.as_mut().unwrap();
                     annotations.insert(labels::CUT_BY.into(), time.to_string());
                 }
-                Some(Act::Order(backup)) => self.ask(*backup),
-                Some(Act::Drop(backup)) => self.backups.retain(|it| *it != backup),
-                Some(Act::Try(mut database)) => {
+                Some(BackupAction::CreateBackup(backup)) => self.ask(*backup),
+                Some(BackupAction::DeleteBackupResource(backup)) => {
+                    self.backups.retain(|it| *it != backup)
+                }
+                Some(BackupAction::CreateTemporaryDatabase(mut database)) => {
                     database.metadata.creation_timestamp = Some(self.now.into());
                     database.metadata.uid = Some("trial".into());
                     self.temporary_database = Some(*database);
                 }
-                Some(Act::Discard(_)) => self.temporary_database = None,
-                Some(Act::Stop(_)) => self.mover = None,
-                Some(Act::Start(mover)) => {
+                Some(BackupAction::DeleteTemporaryDatabase(_)) => self.temporary_database = None,
+                Some(BackupAction::StopMover(_)) => self.mover = None,
+                Some(BackupAction::StartMover(mover)) => {
                     let mut pod: Pod =
                         read(backup::mover_pod(&mover, 1, &self.snapshot().operator));
                     pod.status = read(json!({"phase": "Running"}));

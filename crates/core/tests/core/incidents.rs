@@ -5,7 +5,7 @@ use backlot_api::labels;
 use backlot_core::database::{reconcile, status};
 use backlot_core::lifecycle::validate;
 use backlot_core::model::snapshot::{Observed, Snapshot};
-use backlot_standard::operation::{Act, OperationState};
+use backlot_standard::operation::{OperationAction, OperationState};
 use backlot_standard::result::Exit;
 use backlot_standard::status::EnginePhase;
 use backlot_standard::verb::Verb;
@@ -221,7 +221,7 @@ fn gets_better_image_when_it_fails(verb: Verb) {
             world.pass(Fault::default());
             let journals = world.volumes.values_mut().map(|volume| &mut volume.journal);
             for (request, report) in journals.flatten() {
-                if request.act == Act::Verb(verb) {
+                if request.act == OperationAction::Verb(verb) {
                     report.state = OperationState::Failed;
                     report.exit = Some(Exit::Failed);
                 }

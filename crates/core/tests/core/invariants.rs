@@ -149,7 +149,7 @@ fn refuse(world: &mut World, other: u32) {
     let (members, before) = (world.database.spec.members, accepted(world));
     world.edit(json!({"members": other, "config": {"no-such-key": "1"}}));
     for _ in 0..3 {
-        let followed = validate::validate(&world.snapshot()).followed;
+        let followed = validate::validate(&world.snapshot()).effective;
         let wants = followed.and_then(|desired| {
             let mut components = desired.components.into_iter();
             let data = components.find(|component| component.declared.name == "data")?;

@@ -4,7 +4,7 @@ use backlot_api::job::Task;
 use backlot_api::link::{LinkGrantSpec, LocalDatabaseLink, LocalDatabaseLinkStatus};
 use backlot_core::backup::archiver;
 use backlot_core::lifecycle::validate;
-use backlot_core::link::site::{self, End, Facts, Step};
+use backlot_core::link::site::{self, Facts, LinkedDatabase, Step};
 use backlot_core::model::names;
 use backlot_core::records::link_record::LinkRecord;
 use jiff::SignedDuration;
@@ -39,20 +39,20 @@ fn follow(world: &mut World, epoch: usize, endpoint: &Value) -> LocalDatabaseLin
     let local_link = LocalDatabaseLink::new(NAME, from(spec));
     for _ in 0..10 {
         let snapshot = world.snapshot();
-        let end = End {
+        let end = LinkedDatabase {
             links: from(json!({"mirror": {"mechanism": "log", "port": 4000, "lagUnit": "bytes"}})),
-            ..End::of(&snapshot, &validate::routed(&snapshot).unwrap())
+            ..LinkedDatabase::of(&snapshot, &validate::routed(&snapshot).unwrap())
         };
         let record = match site::step(&Facts {
             now: world.now,
-            half: &local_link,
+            local_link: &local_link,
             grant: Some(&grant),
             end: Some(&end),
             random: [7; 32],
         }) {
-            Step::Store(record) => ByteString(serde_json::to_vec(&record).unwrap()),
-            Step::Tell(status) => return *status,
-            step @ (Step::Remove | Step::Rest) => panic!("{step:?}"),
+            Step::StoreRecord(record) => ByteString(serde_json::to_vec(&record).unwrap()),
+            Step::UpdateStatus(status) => return *status,
+            step @ (Step::Remove | Step::Idle) => panic!("{step:?}"),
         };
         let data = &mut world.objects.secret.as_mut().unwrap().data;
         data.as_mut()
@@ -73,7 +73,7 @@ fn go_through(world: &mut World, epochs: std::ops::RangeInclusive<usize>) {
 fn endpoint_service(world: &mut World) -> Option<&mut Service> {
     let mut services = world.objects.services.iter_mut();
     services
-        .find(|it| it.name_any() == names::door(NAME))
+        .find(|it| it.name_any() == names::link_service(NAME))
         .map(|it| &mut **it)
 }
 
@@ -82,7 +82,7 @@ fn endpoint_gets_a_service_and_is_published_once_it_has_an_address() {
     let ready = World::ready(Shape::Quorum, json!({"members": 3}));
     let host = format!(
         "{}.{}",
-        names::door(NAME),
+        names::link_service(NAME),
         ready.database.namespace().unwrap()
     );
     let pods = ready.objects.pods.iter();
@@ -232,7 +232,8 @@ fn mirror_archives_no_log_and_is_backed_up_again_after_seeding() {
         Fixture::new(json!({"members": 3, "backup": {"storeName": "vault", "logArchive": true}}));
     let archives = |fixture: &Fixture| {
         let databases = [fixture.world.database.clone().into()];
-        let movers = archiver::wanted(&databases, fixture.offers(), &fixture.snapshot().operator);
+        let movers =
+            archiver::desired_archivers(&databases, fixture.offers(), &fixture.snapshot().operator);
         (
             fixture.world.held_view("orders-0").unwrap().log_archive,
             movers.len(),
@@ -321,7 +322,7 @@ fn a_secret_that_was_copied_from_another_namespace_has_no_link() {
     for (namespace, is_copy) in [("shop", false), ("staging", true)] {
         secret.metadata.namespace = Some(namespace.to_owned());
         let record = LinkRecord::of(Some(&secret)).unwrap();
-        assert_eq!(record.is_over(), is_copy);
+        assert_eq!(record.has_ended(), is_copy);
         assert_eq!(json!(record)["keys"].is_null(), is_copy);
     }
 }

@@ -1,7 +1,7 @@
 //! Long-running operations: rebuilds, maintenance, queueing, deadlines, cancellation and request
 //! IDs.
 
-use backlot_standard::operation::{Act, OperationRequest};
+use backlot_standard::operation::{OperationAction, OperationRequest};
 use backlot_standard::status::EnginePhase;
 use backlot_standard::verb::Verb;
 use serde_json::json;
@@ -160,7 +160,7 @@ fn maintenance_task_runs_once_per_member_in_sequence() {
             assert!(step.requests.len() <= 1);
             // Every second request is lost.
             for request in step.requests.into_iter().filter(|_| round % 2 == 0) {
-                let (id, act) = (request.id, Act::Verb(request.verb));
+                let (id, act) = (request.id, OperationAction::Verb(request.verb));
                 let asked: OperationRequest = from(
                     json!({"id": id, "operatorEpoch": 1, "viewGeneration": 0, "act": act, "reason": "config"}),
                 );

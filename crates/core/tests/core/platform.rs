@@ -189,7 +189,7 @@ fn a_pull_error_names_the_secrets_and_their_namespace() {
         "status": {"initContainerStatuses": [{"state": {"waiting": {"reason": "ErrImagePull", "message": "401"}}}]},
     }));
     assert_eq!(
-        backlot_core::model::pods::trouble(&pod).unwrap(),
+        backlot_core::model::pods::startup_problem(&pod).unwrap(),
         "ErrImagePull: 401. Check that each pull Secret (regcred) exists in namespace shop and is valid"
     );
 }

@@ -5,7 +5,7 @@ use backlot_core::database::reconcile;
 use backlot_core::lifecycle::validate;
 use backlot_core::model::snapshot::{ImageFacts, Observed};
 use backlot_core::planning::plan;
-use backlot_standard::operation::{Act, OperationState};
+use backlot_standard::operation::{OperationAction, OperationState};
 use backlot_standard::result::{Blocker, Exit};
 use backlot_standard::verb::Verb;
 use kube::ResourceExt;
@@ -141,7 +141,10 @@ fn refuse_leaves(world: &mut World) {
         .values_mut()
         .flat_map(|volume| &mut volume.journal)
     {
-        let is_leave = matches!(request.act, Act::Verb(Verb::Leave | Verb::Forget));
+        let is_leave = matches!(
+            request.act,
+            OperationAction::Verb(Verb::Leave | Verb::Forget)
+        );
         if is_leave && is_small && report.state != OperationState::Done {
             report.state = OperationState::Failed;
             report.exit = Some(Exit::Unsafe);

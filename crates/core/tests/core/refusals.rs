@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use backlot_api::{Database, DatabaseClass, DatabaseImage, database_class::ClassVersion};
-use backlot_core::class::{self, Recorded};
+use backlot_core::class::{self, RecordedImages};
 use backlot_core::model::snapshot::ImageFacts;
 use backlot_standard::operation::OperationState;
 use backlot_standard::result::{Blocker, Exit, VerbError, VerbResult};
@@ -159,7 +159,7 @@ fn version() -> ClassVersion {
 
 /// The result of resolving a Database's image before any image has been inspected.
 fn uninspected(database: &Database, class: Option<&DatabaseClass>) -> ImageFacts {
-    class::image_of(database, &Recorded::of(database, None), class, |_| {
+    class::image_of(database, &RecordedImages::of(database, None), class, |_| {
         None::<&DatabaseImage>
     })
 }
@@ -169,9 +169,10 @@ fn inspection_message(manifest: &Value, verbs: &[&str]) -> String {
     let mut class = acme(&["1"]);
     let verbs = verbs.iter().map(ToString::to_string).collect();
     let pinned = "acme@sha256:00".to_owned();
-    let (inspected, image) = class::judge(&class, &version(), pinned, manifest, verbs);
+    let (inspected, image) =
+        class::evaluate_inspection(&class, &version(), pinned, manifest, verbs);
     class.status.as_mut().unwrap().versions = vec![inspected];
-    let none = Recorded::default();
+    let none = RecordedImages::default();
     refusal(&class::image_of(
         &database_with_version(None),
         &none,

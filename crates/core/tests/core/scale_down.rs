@@ -172,7 +172,7 @@ fn leaving(shape: Shape, list: &Observed<MembershipOutput>) -> Plan {
         answers.insert(witness.into(), list.clone());
     }
     let desired = backlot_core::lifecycle::validate::check(&snapshot).unwrap();
-    backlot_core::database::reconcile::follow(&snapshot, &desired)
+    backlot_core::database::reconcile::plan_towards(&snapshot, &desired)
 }
 
 fn listed(ids: &[(Option<&str>, &str)]) -> Observed<MembershipOutput> {
@@ -252,7 +252,7 @@ fn unidentified_engine_member_blocks_removal_of_a_member_without_engine_id() {
         answers.insert(witness.into(), list.clone());
     }
     let desired = backlot_core::lifecycle::validate::check(&snapshot).unwrap();
-    let plan = backlot_core::database::reconcile::follow(&snapshot, &desired);
+    let plan = backlot_core::database::reconcile::plan_towards(&snapshot, &desired);
     assert_eq!(
         reasons(&plan),
         [
@@ -400,7 +400,7 @@ fn removal_needs_confirmation_from_two_remaining_members() {
         let answers = answers.map(|(name, list)| (name.to_owned(), list));
         snapshot.answers.memberships.extend(answers);
         let desired = backlot_core::lifecycle::validate::check(&snapshot).unwrap();
-        let plan = backlot_core::database::reconcile::follow(&snapshot, &desired);
+        let plan = backlot_core::database::reconcile::plan_towards(&snapshot, &desired);
         let state = plan.groups[0].members[2].state;
         assert_eq!(state == MemberState::Left, has_left, "{:?}", reasons(&plan));
     }

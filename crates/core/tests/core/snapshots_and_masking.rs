@@ -3,7 +3,7 @@
 use backlot_api::job::Task;
 use backlot_api::{DatabaseBackup, Shared};
 use backlot_core::backup::mover::Work;
-use backlot_core::backup::{self, Act, probes};
+use backlot_core::backup::{self, BackupAction, probes};
 use backlot_core::lifecycle::validate;
 use backlot_core::network::routes;
 use jiff::SignedDuration;
@@ -370,11 +370,11 @@ fn store_is_probed_after_each_edit_and_until_it_is_available() {
     let mut reported = vec![];
     for second in 0..200 {
         store.metadata.generation = Some(1 + second / 100);
-        match probes::acts(&store, pod.as_ref(), None, now)
+        match probes::plan_actions(&store, pod.as_ref(), None, now)
             .into_iter()
             .next()
         {
-            Some(Act::Start(mover)) => {
+            Some(BackupAction::StartMover(mover)) => {
                 let mut new: Pod = read(backup::mover_pod(&mover, 1, &fixture.snapshot().operator));
                 let ended = json!({"exitCode": 0, "message": tries.next().unwrap().to_string(), "finishedAt": now});
                 new.status = read(
@@ -382,7 +382,7 @@ fn store_is_probed_after_each_edit_and_until_it_is_available() {
                 );
                 pod = Some(new);
             }
-            Some(Act::Judge(judged)) => {
+            Some(BackupAction::UpdateStoreStatus(judged)) => {
                 reported.push((
                     second,
                     judged.status.as_ref().unwrap().conditions[0].reason.clone(),

@@ -3,7 +3,7 @@
 use backlot_api::Reason;
 use backlot_api::job::Task;
 use backlot_api::labels;
-use backlot_core::backup::{Act, archiver, probes};
+use backlot_core::backup::{BackupAction, archiver, probes};
 use backlot_core::database::{reconcile, status};
 use backlot_core::lifecycle::validate;
 use backlot_core::planning::plan::{Plan, Write};
@@ -95,7 +95,7 @@ fn a_stop_or_a_deletion_waits_for_the_archiver_but_not_forever() {
         fixture.world.database.spec.stopped = !is_deleted;
         fixture.world.database.metadata.deletion_timestamp = is_deleted.then(|| fixture.now.into());
         assert_eq!(plan(&mut fixture).writes, []);
-        assert!(archiver::is_served(&fixture.world.database));
+        assert!(archiver::needs_archiver(&fixture.world.database));
         if is_store_up {
             fixture.archive = read(json!({"draining": true}));
         } else {
@@ -189,7 +189,7 @@ fn a_ready_store_is_probed_again_and_its_failure_ends_protection() {
     };
     fixture.stores[0].status = probed("True", "StoreAvailable");
     let after = |minutes| {
-        probes::acts(
+        probes::plan_actions(
             &fixture.stores[0],
             None,
             None,
@@ -197,7 +197,7 @@ fn a_ready_store_is_probed_again_and_its_failure_ends_protection() {
         )
     };
     assert_eq!(after(4), []);
-    assert!(matches!(after(5)[..], [Act::Start(_)]));
+    assert!(matches!(after(5)[..], [BackupAction::StartMover(_)]));
     fixture.stores[0].status = probed("False", "StoreFailed");
     fixture.settle();
     fixture.assert("Protected", "False StoreFailed");
@@ -262,7 +262,7 @@ fn an_archiver_is_not_replaced_while_members_shut_down() {
         fixture.world.objects.pods[0].metadata.deletion_timestamp = Some(end.into());
         let databases = [fixture.world.database.clone().into()];
         let mut desired =
-            archiver::wanted(&databases, fixture.offers(), &fixture.snapshot().operator);
+            archiver::desired_archivers(&databases, fixture.offers(), &fixture.snapshot().operator);
         let metadata = json!({"name": desired[0].name, "labels": {labels::JOB: "archive-earlier"}});
         let pods =
             [read::<Pod>(json!({"metadata": metadata, "status": {"phase": "Running"}})).into()];
@@ -272,7 +272,7 @@ fn an_archiver_is_not_replaced_while_members_shut_down() {
             &fixture.world.objects.pods,
             fixture.now,
         );
-        assert_eq!(archiver::acts(desired, &pods).is_empty(), stays);
+        assert_eq!(archiver::plan_actions(desired, &pods).is_empty(), stays);
     }
 }
 
@@ -288,7 +288,7 @@ fn an_archiver_is_not_replaced_during_a_cascading_deletion() {
         fixture.world.database.metadata.finalizers = Some(vec![finalizer.to_owned()]);
         let databases = [fixture.world.database.clone().into()];
         let mut desired =
-            archiver::wanted(&databases, fixture.offers(), &fixture.snapshot().operator);
+            archiver::desired_archivers(&databases, fixture.offers(), &fixture.snapshot().operator);
         let metadata = json!({"name": desired[0].name, "labels": {labels::JOB: "archive-earlier"}});
         let pods = [read(
             json!({"metadata": metadata, "status": {"phase": "Running"}}),
@@ -298,7 +298,7 @@ fn an_archiver_is_not_replaced_during_a_cascading_deletion() {
             json!({"metadata": {"name": desired[0].namespace, "deletionTimestamp": deleted}}),
         )];
         archiver::keep_during_cascade(&mut desired, &pods, &databases, &namespaces, fixture.now);
-        assert_eq!(archiver::acts(desired, &pods).is_empty(), stays);
+        assert_eq!(archiver::plan_actions(desired, &pods).is_empty(), stays);
     }
 }
 

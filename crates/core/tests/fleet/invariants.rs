@@ -2,7 +2,7 @@
 //! DatabaseRollout terminates, and a rollback restores the previous values.
 
 use backlot_api::fleet::Address;
-use backlot_core::fleet::rollout::Order;
+use backlot_core::fleet::rollout::RolloutCommand;
 use backlot_core::fleet::summary::{self, class_version};
 use proptest::prelude::*;
 use serde_json::json;
@@ -100,7 +100,7 @@ proptest! {
             prop_assert_eq!(world.run(20), "RolledOut: 12 done, 0 unchanged, 0 skipped");
             prop_assert_eq!(world.changed(), DATABASES);
         }
-        world.order(&Order::Rollback);
+        world.order(&RolloutCommand::Rollback);
         prop_assert!(world.run(20).starts_with("RolledBack"));
         for number in 0..DATABASES {
             let (is, original) = (&world.databases[&at(number)], database(number));

@@ -1,7 +1,7 @@
 //! Rollout scenarios. Database 0 is the canary unless a test selects another.
 
 use backlot_api::rollout::Phase;
-use backlot_core::fleet::rollout::Order;
+use backlot_core::fleet::rollout::RolloutCommand;
 use serde_json::json;
 
 use crate::world::{World, at, conditions, merge};
@@ -48,9 +48,9 @@ fn unhealthy_canary_halts_the_rollout_until_retried() {
         assert_settles(&mut world, "Halted: east/team-0/db-0", 1);
         world.patch(&at(0), &conditions(&["Available", "Ready"]));
         assert_settles(&mut world, "Halted", 1);
-        world.order(&Order::Retry);
+        world.order(&RolloutCommand::Retry);
         assert_settles(&mut world, "RolledOut: 6 done", 6);
-        world.order(&Order::Rollback);
+        world.order(&RolloutCommand::Rollback);
         assert_settles(&mut world, "RolledBack: 6 done", 0);
     }
 }
@@ -86,7 +86,7 @@ fn site_that_never_connected_is_not_treated_as_empty() {
     let mut world = World::new(6, &json!({}));
     world.connect("west", false);
     assert_settles(&mut world, "site west is unreachable", 3);
-    world.order(&Order::Skip {
+    world.order(&RolloutCommand::Skip {
         place: "west".into(),
     });
     assert_settles(&mut world, "RolledOut", 3);
@@ -116,16 +116,16 @@ fn pauses_and_maintenance_windows_block_updates() {
         "canaries": {"count": 2, "labelSelector": {"matchLabels": {"tier": "test"}}, "pauseAfter": true}}),
     );
     assert_settles(&mut world, "Paused", 0);
-    world.order(&Order::Resume);
+    world.order(&RolloutCommand::Resume);
     assert_settles(&mut world, "the window opens at 2026-01-05T02:00:00Z", 0);
     world.run(160);
     assert_settles(&mut world, "spec.canaries.labelSelector", 0);
     world.patch(&at(5), &json!({"metadata": {"labels": {"tier": "test"}}}));
     assert_settles(&mut world, "CanariesDone", 1);
     assert_eq!(world.phase(5), Phase::Done);
-    world.order(&Order::Resume);
+    world.order(&RolloutCommand::Resume);
     assert_settles(&mut world, "CanariesDone", 1);
-    world.order(&Order::Promote);
+    world.order(&RolloutCommand::Promote);
     assert_settles(&mut world, "RolledOut", 6);
 }
 
@@ -143,8 +143,8 @@ fn rollback_preserves_external_changes_and_recreated_databases() {
     assert_settles(&mut world, "RolledOut", 3);
     world.patch(&at(0), &json!({"spec": {"config": {"cache": "7"}}}));
     world.patch(&at(1), &json!({"metadata": {"uid": "another"}}));
-    world.order(&Order::Rollback);
-    world.order(&Order::Skip {
+    world.order(&RolloutCommand::Rollback);
+    world.order(&RolloutCommand::Skip {
         place: at(2).to_string(),
     });
     assert_settles(&mut world, "RolledBack: 1 done, 1 unchanged, 1 skipped", 2);
@@ -194,13 +194,17 @@ fn failure_survives_a_retry_an_unreachable_site_and_a_lost_status() {
     let mut world = with_second_unhealthy();
     assert_settles(&mut world, "Halted", 2);
     world.rollout.spec.max_concurrent.total = 10;
-    world.order(&Order::Retry);
+    world.order(&RolloutCommand::Retry);
     assert_settles(&mut world, "Updating", 2);
     world.connect("west", false);
     assert_settles(&mut world, "Blocked", 2);
     world.connect("west", true);
     world.rollout.status = None;
-    for order in [Order::Resume, Order::Retry, Order::Rollback] {
+    for order in [
+        RolloutCommand::Resume,
+        RolloutCommand::Retry,
+        RolloutCommand::Rollback,
+    ] {
         world.order(&order);
         assert_settles(&mut world, "an earlier DatabaseRollout of this name", 2);
     }
@@ -232,7 +236,7 @@ fn unapplied_setting_blocks_rollback_and_rollout() {
     assert_settles(&mut world, "RolledOut", 2);
     let kept = json!({"status": {"unappliedSettings": ["other", "cache"]}});
     world.patch(&at(0), &kept);
-    world.order(&Order::Rollback);
+    world.order(&RolloutCommand::Rollback);
     assert_settles(
         &mut world,
         "Refused: 1 is left; east/team-0/db-0: cache keeps its value",
@@ -272,7 +276,7 @@ fn version_below_is_evaluated_once_the_version_is_known() {
     world.run(1);
     world.patch(&at(0), &json!({"status": {"version": "1.9"}}));
     world.patch(&at(1), &json!({"status": {"version": "3"}}));
-    world.order(&Order::Resume);
+    world.order(&RolloutCommand::Resume);
     assert_settles(&mut world, "1 done, 1 unchanged", 1);
 }
 
@@ -280,7 +284,7 @@ fn version_below_is_evaluated_once_the_version_is_known() {
 fn too_many_databases_can_be_skipped() {
     let mut world = World::new(1501, &json!({}));
     assert!(world.run(1).contains("more than 1500"));
-    world.order(&Order::Skip {
+    world.order(&RolloutCommand::Skip {
         place: "west/team-1".into(),
     });
     assert!(world.run(1).starts_with("Updating"));
@@ -301,10 +305,10 @@ fn refused_canaries_halt_the_rollout_and_a_mistyped_skip_is_rejected() {
     );
     for place in ["wset", "west/team", "team-1/db-1"] {
         assert!(
-            Order::Skip {
+            RolloutCommand::Skip {
                 place: place.into()
             }
-            .objection(&world.rollout)
+            .validation_error(&world.rollout)
             .is_some()
         );
     }
@@ -315,7 +319,7 @@ fn truncated_entry_is_not_treated_as_a_spec_without_settings() {
     let mut world = World::new(2, &json!({}));
     world.run(2);
     let entry = world.fleet.databases.get_mut(&at(0)).unwrap();
-    *entry = backlot_core::fleet::summary::outline((**entry).clone()).into();
+    *entry = backlot_core::fleet::summary::truncated((**entry).clone()).into();
     world.decide();
     assert!(world.status().summary.starts_with("Blocked"));
     assert_settles(&mut world, "RolledOut: 2 done", 2);
@@ -334,7 +338,7 @@ fn match_expressions_select_databases_and_canaries() {
     world.patch(&at(3), &json!({"metadata": {"labels": {"tier": "test"}}}));
     assert_settles(&mut world, "CanariesDone", 1);
     assert_eq!(world.phase(3), Phase::Done);
-    world.order(&Order::Promote);
+    world.order(&RolloutCommand::Promote);
     assert_settles(&mut world, "RolledOut", 3);
 }
 
@@ -348,6 +352,6 @@ fn only_a_new_request_id_retries() {
         world.rollout.spec.retry_request_id = request_id;
         assert_settles(&mut world, "Refused", 0);
     }
-    world.order(&Order::Retry);
+    world.order(&RolloutCommand::Retry);
     assert_settles(&mut world, "RolledOut", 1);
 }

@@ -44,7 +44,7 @@ fn ready_requires_the_current_spec_to_be_applied() {
             "{patch}"
         );
     }
-    let away = summary::away(&summary::of("east", &database(0)), Timestamp::UNIX_EPOCH);
+    let away = summary::mark_unreachable(&summary::of("east", &database(0)), Timestamp::UNIX_EPOCH);
     assert_eq!(away.condition("Ready").unwrap().status, "Unknown");
 }
 

@@ -7,7 +7,9 @@ use std::sync::Arc;
 use backlot_api::fleet::Address;
 use backlot_api::rollout::{DatabaseRolloutStatus, Phase, Target};
 use backlot_api::{Database, DatabaseRollout};
-use backlot_core::fleet::rollout::{DryRun, Edit, Fleet, Order, Values, is_over, step};
+use backlot_core::fleet::rollout::{
+    DryRun, Edit, Fleet, RolloutCommand, Values, is_finished, step,
+};
 use backlot_core::fleet::summary;
 use jiff::SignedDuration;
 use serde_json::{Value, from_value, json};
@@ -96,13 +98,13 @@ impl World {
     pub fn decide(&mut self) -> Vec<Edit> {
         self.fleet.now += SignedDuration::from_secs(30);
         self.fleet.dry_runs.clear();
-        while !is_over(&self.rollout) {
+        while !is_finished(&self.rollout) {
             let step = step(&self.rollout, &self.fleet);
-            if step.wanted_dry_runs.is_empty() {
+            if step.required_dry_runs.is_empty() {
                 self.rollout.status = from_value(json!(step.status)).unwrap();
                 return step.edits;
             }
-            for target in step.wanted_dry_runs {
+            for target in step.required_dry_runs {
                 self.fleet
                     .dry_runs
                     .insert(target.address.clone(), self.dry_run(target));
@@ -118,7 +120,7 @@ impl World {
         let database = &self.databases[&target.address];
         let spec = &self.rollout.spec;
         target.version.clone_from(&spec.change.version);
-        let before = Values::goal(spec, &target).current_in(database);
+        let before = Values::desired(spec, &target).current_in(database);
         DryRun::Accepted {
             generation: database.metadata.generation.unwrap(),
             before,
@@ -159,8 +161,8 @@ impl World {
         self.status().summary
     }
 
-    pub fn order(&mut self, order: &Order) {
-        assert_eq!(order.objection(&self.rollout), None);
+    pub fn order(&mut self, order: &RolloutCommand) {
+        assert_eq!(order.validation_error(&self.rollout), None);
         let patch = order.patch(&self.rollout);
         merge(&mut self.rollout, &patch);
     }

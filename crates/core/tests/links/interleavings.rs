@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use backlot_api::link::{Family, LocalDatabaseLink, Phase, Side};
+use backlot_api::link::{LocalDatabaseLink, Phase, Side, Topology};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
@@ -44,7 +44,7 @@ impl Run {
     }
 
     fn is_mirror(&self) -> bool {
-        self.world.link.spec.topology == Family::Mirror
+        self.world.link.spec.topology == Topology::Mirror
     }
 
     fn delete_link(&mut self) {
@@ -105,7 +105,7 @@ impl Run {
             .sites
             .each_ref()
             .map(crate::world::Site::observed);
-        let mut local_links = self.world.decide(&read).halves;
+        let mut local_links = self.world.decide(&read).local_links;
         local_links.retain(|_| self.random.random_bool(0.7));
         self.in_flight.extend(local_links);
         self.is_forced |= self.world.phase() == Some(Phase::Forced);
@@ -281,9 +281,9 @@ fn link_deletion_never_creates_two_writers_or_loses_a_write() {
 fn stretch_and_peer_links_never_fence_the_source_or_discard_data() {
     for seed in 0..seeds() {
         let topology = if seed % 5 == 0 {
-            Family::Peer
+            Topology::Peer
         } else {
-            Family::Stretch
+            Topology::Stretch
         };
         let mut run = Run::new(seed, World::of(topology));
         // In some runs a client writes to the target, maybe too early.
@@ -302,7 +302,7 @@ fn stretch_and_peer_links_never_fence_the_source_or_discard_data() {
         ) = (None, None);
         let (reason, is_stretch_target) = (run.world.settle(), run.world.sites[1].was_seeded());
         let [source, target] = &run.world.sites;
-        let expected = if is_stretch_target || topology == Family::Peer {
+        let expected = if is_stretch_target || topology == Topology::Peer {
             ("Replicating", true)
         } else {
             ("NotEmpty", false)

@@ -1,6 +1,6 @@
 //! Tests of Stretch and Peer links, in which both sides accept writes.
 
-use backlot_api::link::{Family, Flow, LinkRole, Phase, Side};
+use backlot_api::link::{LinkRole, Phase, ReplicationState, Side, Topology};
 use backlot_core::link::hub::step;
 use backlot_core::model::snapshot::Observed;
 use jiff::SignedDuration;
@@ -11,7 +11,7 @@ use crate::{EAST, assert_settles, promote};
 
 const BOTH: [bool; 2] = [true; 2];
 
-fn joined(topology: Family) -> World {
+fn joined(topology: Topology) -> World {
     let mut world = World::of(topology);
     assert_settles(&mut world, "Replicating", BOTH);
     world
@@ -24,8 +24,8 @@ fn role(world: &World) -> Option<LinkRole> {
 #[test]
 fn peers_keep_their_data_and_a_stretch_rejects_a_non_empty_target() {
     for (topology, reason, records) in [
-        (Family::Peer, "Replicating", 2),
-        (Family::Stretch, "NotEmpty", 1),
+        (Topology::Peer, "Replicating", 2),
+        (Topology::Stretch, "NotEmpty", 1),
     ] {
         let mut world = World::of(topology);
         world.write(1);
@@ -39,7 +39,7 @@ fn peers_keep_their_data_and_a_stretch_rejects_a_non_empty_target() {
 
 #[test]
 fn replication_requires_send_and_receive_on_both_sides() {
-    for topology in [Family::Stretch, Family::Peer] {
+    for topology in [Topology::Stretch, Topology::Peer] {
         let mut world = joined(topology);
         for (side, send) in [(0, true), (0, false), (1, true), (1, false)] {
             let own = world.sites[side].grant.as_mut().unwrap();
@@ -59,7 +59,7 @@ fn replication_requires_send_and_receive_on_both_sides() {
 
 #[test]
 fn stretch_target_starts_only_after_all_members_are_seeded() {
-    let mut world = World::of(Family::Stretch);
+    let mut world = World::of(Topology::Stretch);
     let mut before = world.clone();
     while role(&world) != Some(LinkRole::Seeding) {
         before = world.clone();
@@ -84,7 +84,7 @@ fn stretch_target_starts_only_after_all_members_are_seeded() {
 
 #[test]
 fn stretch_target_is_fenced_after_link_deletion_until_promoted() {
-    let mut world = joined(Family::Stretch);
+    let mut world = joined(Topology::Stretch);
     world.sites[0].is_unreachable = true;
     world.link.metadata.deletion_timestamp = Some(Time(world.now));
     assert_settles(&mut world, "LinkDeleted", EAST);
@@ -94,7 +94,7 @@ fn stretch_target_is_fenced_after_link_deletion_until_promoted() {
     assert_eq!(record["guestOf"], record["view"]["link"]["id"]);
 
     for side in 0..2 {
-        let mut world = joined(Family::Stretch);
+        let mut world = joined(Topology::Stretch);
         assert_eq!(world.reason("SplitBrainRisk"), "MultipleWriters");
         promote(&mut world, side);
         assert_settles(&mut world, "Released", BOTH);
@@ -107,7 +107,7 @@ fn stretch_target_is_fenced_after_link_deletion_until_promoted() {
 
 #[test]
 fn malicious_hub_cannot_reseed_either_side_of_a_stretch() {
-    let mut world = joined(Family::Stretch);
+    let mut world = joined(Topology::Stretch);
     for (writer, phase) in [
         (Side::Target, Phase::Seeding),
         (Side::Source, Phase::Seeding),
@@ -116,7 +116,7 @@ fn malicious_hub_cannot_reseed_either_side_of_a_stretch() {
         for site in &mut world.sites {
             let spec = &mut site.local_link.as_mut().unwrap().spec;
             (spec.topology, spec.decision.writer, spec.decision.phase) =
-                (Family::Mirror, writer, phase);
+                (Topology::Mirror, writer, phase);
             spec.decision.epoch += 1;
         }
         (0..6).for_each(|_| world.round_without_hub());
@@ -129,7 +129,7 @@ fn malicious_hub_cannot_reseed_either_side_of_a_stretch() {
 
 #[test]
 fn stretch_target_is_promoted_without_a_member_that_never_caught_up() {
-    let mut world = World::of(Family::Stretch);
+    let mut world = World::of(Topology::Stretch);
     world.can_replicate = false;
     assert_settles(&mut world, "Stalled", BOTH);
     world.sites[1].end.members[1].report = None;
@@ -140,14 +140,14 @@ fn stretch_target_is_promoted_without_a_member_that_never_caught_up() {
 
 #[test]
 fn forged_report_of_one_member_does_not_seed_others() {
-    let mut refused = World::of(Family::Stretch);
+    let mut refused = World::of(Topology::Stretch);
     while refused.phase() != Some(Phase::Joined) {
         refused.round();
     }
     refused.sites[1].data.push(7);
     (0..2).for_each(|member| refused.receive_report(1, member));
     assert_settles(&mut refused, "NotEmpty", BOTH);
-    for mut world in [refused, joined(Family::Stretch)] {
+    for mut world in [refused, joined(Topology::Stretch)] {
         let before = role(&world);
         let forged = world.sites[1].end.members[0].report.as_mut().unwrap();
         (forged.serial, forged.link.role) = (forged.serial + 2, LinkRole::Seeding);
@@ -158,7 +158,7 @@ fn forged_report_of_one_member_does_not_seed_others() {
 
 #[test]
 fn site_cannot_prevent_the_link_from_ending_at_its_peer() {
-    for topology in [Family::Stretch, Family::Peer] {
+    for topology in [Topology::Stretch, Topology::Peer] {
         let mut world = joined(topology);
         world.link.metadata.deletion_timestamp = Some(Time(world.now));
         for _ in 0..10 {
@@ -175,11 +175,11 @@ fn site_cannot_prevent_the_link_from_ending_at_its_peer() {
 #[test]
 fn promotion_is_suggested_only_when_the_stretch_source_is_unreachable() {
     for (topology, unreachable, flow, is_advised) in [
-        (Family::Stretch, 0, Flow::Connecting, true),
-        (Family::Stretch, 0, Flow::Replicating, false),
-        (Family::Stretch, 0, Flow::CatchingUp, false),
-        (Family::Stretch, 1, Flow::Connecting, false),
-        (Family::Peer, 0, Flow::Connecting, false),
+        (Topology::Stretch, 0, ReplicationState::Connecting, true),
+        (Topology::Stretch, 0, ReplicationState::Replicating, false),
+        (Topology::Stretch, 0, ReplicationState::CatchingUp, false),
+        (Topology::Stretch, 1, ReplicationState::Connecting, false),
+        (Topology::Peer, 0, ReplicationState::Connecting, false),
     ] {
         let mut world = joined(topology);
         world.sites[unreachable].is_unreachable = true;
@@ -202,7 +202,7 @@ fn hub_adopts_a_lost_join_only_if_the_writer_is_the_source() {
         (Side::Source, Phase::Joined),
         (Side::Target, Phase::Proposed),
     ] {
-        let mut world = joined(Family::Stretch);
+        let mut world = joined(Topology::Stretch);
         world.link.status = None;
         world.sites[0].is_unreachable = true;
         world.sites[1]
@@ -219,10 +219,10 @@ fn hub_adopts_a_lost_join_only_if_the_writer_is_the_source() {
 
 #[test]
 fn decision_with_a_future_start_time_does_not_cause_fast_polling() {
-    let mut world = joined(Family::Peer);
+    let mut world = joined(Topology::Peer);
     let decision = &mut world.link.status.as_mut().unwrap().decision;
     decision.as_mut().unwrap().start_time = Time(world.now);
-    let pause = |now| step(&world.link, &[Observed::Absent, Observed::Absent], now).pause;
+    let pause = |now| step(&world.link, &[Observed::Absent, Observed::Absent], now).requeue_after;
     assert!(pause(world.now).as_millis() < 100);
     assert!(pause(world.now - SignedDuration::from_hours(1)).as_secs() >= 1);
 }

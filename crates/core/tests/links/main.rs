@@ -10,7 +10,7 @@ mod joint;
 mod safeguards;
 mod world;
 
-use backlot_api::link::{Family, LinkRole, Phase, Side};
+use backlot_api::link::{LinkRole, Phase, Side, Topology};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use world::{Site, World, grant};
 
@@ -58,7 +58,7 @@ fn invalid_link_is_refused_without_fencing() {
         }),
         ("NotEmpty", "use a new Database", |it| assert!(it.write(1))),
         ("Unsupported", "Mirror it", |it| {
-            it.link.spec.topology = Family::Stretch;
+            it.link.spec.topology = Topology::Stretch;
         }),
         ("Unsupported", "spec.include", |it| {
             it.link.spec.include = vec!["a".into()];

@@ -1,6 +1,6 @@
 //! Explicit promotion, data loss confirmations and the selection of grants.
 
-use backlot_api::link::{Family, LinkGrant, LinkRole, Side};
+use backlot_api::link::{LinkGrant, LinkRole, Side, Topology};
 use backlot_core::link::site::{self, Facts, Step};
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -14,7 +14,7 @@ fn a_deletion_waits_for_a_promotion_that_names_this_link() {
     for (mut world, side, role) in [
         (World::linked(), 1, LinkRole::Mirror),
         (switching(), 0, LinkRole::Fenced),
-        (World::of(Family::Stretch), 1, LinkRole::Guest),
+        (World::of(Topology::Stretch), 1, LinkRole::Guest),
     ] {
         if role == LinkRole::Guest {
             world.settle();
@@ -79,7 +79,7 @@ fn a_writer_or_a_deleted_database_needs_no_promotion() {
     assert!(world.sites[0].local_link.is_none());
     let without_database = Facts {
         now: world.now,
-        half: world.sites[1].local_link.as_ref().unwrap(),
+        local_link: world.sites[1].local_link.as_ref().unwrap(),
         grant: None,
         end: None,
         random: [7; 32],

@@ -2,13 +2,13 @@
 //! separate event.
 
 use backlot_api::link::{
-    DataLossConfirmation, DatabaseLink, Family, Flow, LinkGrantSpec, LinkRole, LocalDatabaseLink,
-    Phase, Side,
+    DataLossConfirmation, DatabaseLink, LinkGrantSpec, LinkRole, LocalDatabaseLink, Phase,
+    ReplicationState, Side, Topology,
 };
 use backlot_core::link::hub;
-use backlot_core::link::site::{self, End, Facts, Member, Step};
+use backlot_core::link::site::{self, Facts, LinkedDatabase, Member, Step};
 use backlot_core::model::snapshot::Observed;
-use backlot_member::view::may_follow;
+use backlot_member::view::may_replace_link;
 use backlot_standard::link::{LinkOutput, LinkReport, LinkView, Seed};
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, from_value, json};
@@ -20,7 +20,7 @@ pub struct Site {
     pub local_link: Option<LocalDatabaseLink>,
     pub grant: Option<LinkGrantSpec>,
     /// The operator's state, including the link record and the last report of each member.
-    pub end: End,
+    pub end: LinkedDatabase,
     pub is_unreachable: bool,
     pub views: [Option<LinkView>; MEMBERS],
     seeded: [Option<Seed>; MEMBERS],
@@ -58,7 +58,7 @@ impl Site {
             ..Member::default()
         };
         let links = json!({"mirror": {"mechanism": "log", "port": 1, "lagUnit": "records"}, "instead": {"Stretch": "Mirror it"}});
-        let end = End {
+        let end = LinkedDatabase {
             cluster_uid: format!("uid-{side}"),
             engine: "acme".to_owned(),
             links: from_value(links).unwrap(),
@@ -66,7 +66,7 @@ impl Site {
             is_available: true,
             addresses: vec![format!("endpoint-{side}:7445")],
             members: (0..MEMBERS).map(member).collect(),
-            ..End::default()
+            ..LinkedDatabase::default()
         };
         Self {
             local_link: None,
@@ -83,7 +83,7 @@ impl Site {
     pub fn is_writable(&self) -> bool {
         self.views
             .iter()
-            .any(|it| it.as_ref().is_none_or(|it| it.link.role.takes_writes()))
+            .any(|it| it.as_ref().is_none_or(|it| it.link.role.accepts_writes()))
     }
 
     pub fn was_seeded(&self) -> bool {
@@ -118,7 +118,7 @@ impl World {
     }
 
     /// Creates a fixture whose link and image use the given topology.
-    pub fn of(topology: Family) -> Self {
+    pub fn of(topology: Topology) -> Self {
         let mut world = Self::new();
         world.link.spec.topology = topology;
         for site in &mut world.sites {
@@ -205,18 +205,18 @@ impl World {
         let site = &mut self.sites[side];
         match site::step(&Facts {
             now: self.now,
-            half: &local_link,
+            local_link: &local_link,
             grant: site.grant.as_ref(),
             end: Some(&site.end),
             random,
         }) {
-            Step::Store(record) => site.end.record = Some(*record),
-            Step::Tell(status) => self.store(LocalDatabaseLink {
+            Step::StoreRecord(record) => site.end.record = Some(*record),
+            Step::UpdateStatus(status) => self.store(LocalDatabaseLink {
                 status: Some(*status),
                 ..local_link
             }),
             Step::Remove => drop(site.local_link.take_if(|it| *it == local_link)),
-            Step::Rest => {}
+            Step::Idle => {}
         }
     }
 
@@ -227,7 +227,7 @@ impl World {
             site.end.record.as_ref().map(|it| &it.view),
             &mut site.views[member],
         );
-        if held.as_ref().is_none_or(|held| may_follow(new, held)) {
+        if held.as_ref().is_none_or(|held| may_replace_link(new, held)) {
             *held = new.cloned();
         }
     }
@@ -251,7 +251,7 @@ impl World {
         let Some(view) = self.sites[side].views[member].clone() else {
             return;
         };
-        if view.link.family != Family::Mirror {
+        if view.link.family != Topology::Mirror {
             return self.exchange(side, member, view);
         }
         let Some(peer_records) = self.peers_data(side, &view).filter(|_| self.can_replicate) else {
@@ -290,16 +290,18 @@ impl World {
         let report = site.views[member].as_ref().map(|view| {
             let peer_records = self.peers_data(side, view);
             let flow = match &peer_records {
-                None => Flow::Connecting,
-                Some(_) if view.link.family != Family::Mirror => {
+                None => ReplicationState::Connecting,
+                Some(_) if view.link.family != Topology::Mirror => {
                     if self.can_replicate {
-                        Flow::Replicating
+                        ReplicationState::Replicating
                     } else {
-                        Flow::Stalled
+                        ReplicationState::Stalled
                     }
                 }
-                Some(peer_records) if peer_records.starts_with(&site.data) => Flow::Replicating,
-                Some(_) => Flow::Diverged,
+                Some(peer_records) if peer_records.starts_with(&site.data) => {
+                    ReplicationState::Replicating
+                }
+                Some(_) => ReplicationState::Diverged,
             };
             let output = LinkOutput {
                 empty: Some(site.data.is_empty()),
@@ -339,11 +341,11 @@ impl World {
     /// Runs one step of the hub and then of the sites. Returns whether the link can be removed.
     pub fn round(&mut self) -> bool {
         let step = self.decide(&self.sites.each_ref().map(Site::observed));
-        for local_link in step.halves {
+        for local_link in step.local_links {
             self.store(local_link);
         }
         self.round_without_hub();
-        step.is_over
+        step.is_finished
     }
 
     /// Runs until the state stops changing. Returns the reason of the `Ready` condition.

@@ -114,7 +114,7 @@ impl Group {
         let count = usize::from(begin.max(end));
         let member = |ordinal| {
             let disk = if ordinal == 0 {
-                Stored::founder(id(0), Durability::Quorum, 1500)
+                Stored::bootstrap(id(0), Durability::Quorum, 1500)
             } else {
                 Stored::newcomer()
             };

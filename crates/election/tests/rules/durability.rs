@@ -20,7 +20,7 @@ fn higher_durability_is_guaranteed_once_a_quorum_has_caught_up() {
     let at = advance(&mut leader, Replica::InSync);
     leader.step(view_input(voters(3), Durability::Async), at);
     let at = advance(&mut leader, Replica::InSync);
-    assert_eq!(leader.0.promises(), Some(Durability::Async));
+    assert_eq!(leader.0.guaranteed_durability(), Some(Durability::Async));
     assert_eq!(needed(&leader), 0);
 
     let Input::View(mut view) = view_input(voters(3), Durability::Quorum) else {
@@ -29,9 +29,9 @@ fn higher_durability_is_guaranteed_once_a_quorum_has_caught_up() {
     view.generation = 3;
     leader.step(Input::View(view), at + 1);
     let mut at = advance(&mut leader, Replica::CatchingUp);
-    assert_eq!(leader.0.promises(), Some(Durability::Async));
+    assert_eq!(leader.0.guaranteed_durability(), Some(Durability::Async));
     let mut confirmations = 0;
-    while leader.0.promises() == Some(Durability::Async) {
+    while leader.0.guaranteed_durability() == Some(Durability::Async) {
         confirmations = needed(&leader);
         at += 1;
         leader.ack_from(1, at, Replica::InSync);
@@ -40,7 +40,7 @@ fn higher_durability_is_guaranteed_once_a_quorum_has_caught_up() {
         confirmations, 1,
         "the rule must apply before it is reported"
     );
-    assert_eq!(leader.0.promises(), Some(Durability::Quorum));
+    assert_eq!(leader.0.guaranteed_durability(), Some(Durability::Quorum));
 }
 
 /// The data of a failed candidate must not look newer than it is.

@@ -131,7 +131,7 @@ fn a_forced_recovery_outranks_known_terms_even_if_the_clock_is_wrong() {
 
 #[test]
 fn the_previous_leader_cannot_undo_a_seed() {
-    let seeded = stored(voters(3)).refounded(id(2), Durability::Quorum, LEASE);
+    let seeded = stored(voters(3)).with_new_history(id(2), Durability::Quorum, LEASE);
     assert_chosen_prevails(leader(3), sole_voter(2, seeded));
 }
 

@@ -460,7 +460,7 @@ fn a_copy_that_is_too_far_behind_waits_for_permission_to_rebuild() {
 
 #[test]
 fn a_seeded_member_leads_alone_and_outranks_elections_that_it_missed() {
-    let seeded = stored(voters(3)).refounded(id(2), Durability::Quorum, LEASE);
+    let seeded = stored(voters(3)).with_new_history(id(2), Durability::Quorum, LEASE);
     let (mut leader, mut now) = (Member::start(2, seeded), 0);
     while !matches!(leader.0.order().1, Order::Lead { .. }) {
         now += 100;

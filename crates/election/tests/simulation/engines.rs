@@ -25,7 +25,10 @@ impl World {
     pub fn commit_writes(&mut self, index: usize) {
         if self.members[index].writable(self.now) {
             let member = &mut self.members[index];
-            let promises = member.participant.as_ref().and_then(Participant::promises);
+            let promises = member
+                .participant
+                .as_ref()
+                .and_then(Participant::guaranteed_durability);
             if let Mode::Leads { term } = member.database.mode {
                 let committed = member.database.newly_committed();
                 self.invariants.record_commits(term, committed, promises);

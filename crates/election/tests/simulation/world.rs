@@ -146,7 +146,7 @@ impl World {
                 Member {
                     id,
                     disk: if ordinal == 0 {
-                        Stored::founder(id, durability, LEASE)
+                        Stored::bootstrap(id, durability, LEASE)
                     } else {
                         Stored::newcomer()
                     },

@@ -12,7 +12,7 @@ use backlot_api::fleet::{Address, FleetDatabase};
 use backlot_api::{Database, DatabaseBackup, DatabaseStatus, labels};
 use backlot_core::fleet::columns::{age, member_ratio, or_dash};
 use backlot_core::fleet::summary;
-use backlot_core::model::quantity::{about, show_bytes};
+use backlot_core::model::quantity::{format_approximate, format_bytes};
 use backlot_kubeio::cache::Key;
 use backlot_kubeio::item::Item;
 use http::StatusCode;
@@ -121,8 +121,8 @@ fn overview(entry: &FleetDatabase) -> Markup {
             "Members ready",
             member_ratio(state.ready_members, state.desired_members),
         ),
-        ("Memory", about(state.footprint.memory_bytes)),
-        ("Storage", about(state.footprint.storage_bytes)),
+        ("Memory", format_approximate(state.footprint.memory_bytes)),
+        ("Storage", format_approximate(state.footprint.storage_bytes)),
         ("Link", or_dash(state.link.as_ref())),
         ("Last backup", ago(state.last_backup_time.as_ref())),
         (
@@ -172,7 +172,7 @@ fn members(status: &DatabaseStatus) -> Markup {
                 plain(&json!(member.state))
             },
             or_dash(revision.map(|it| &it.version)),
-            or_dash(revision.map(|it| show_bytes(it.memory_bytes))),
+            or_dash(revision.map(|it| format_bytes(it.memory_bytes))),
             or_dash(member.zone.as_ref()),
             or_dash(change.map(|it| format!("{:?}", it.kind))),
         ]

@@ -13,7 +13,7 @@ use backlot_api::{Database, DatabaseClass, DatabaseImage, Shared, labels};
 use backlot_core::class::image_name_of;
 use backlot_core::fleet::summary::class_version;
 use backlot_core::model::names::is_dns_label;
-use backlot_core::model::quantity::show_bytes;
+use backlot_core::model::quantity::format_bytes;
 use backlot_preview::{Inspections, Report, STEP, plan};
 use backlot_standard::config::{Apply, Setting, SettingType};
 use backlot_standard::manifest::Manifest;
@@ -346,7 +346,7 @@ fn sizes(class: &DatabaseClass, manifest: &Manifest) -> Vec<Field> {
     let memory = main.map(|it| {
         format!(
             "Per member; at least {}",
-            show_bytes(it.minimum_memory_bytes)
+            format_bytes(it.minimum_memory_bytes)
         )
     });
     vec![

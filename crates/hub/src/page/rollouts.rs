@@ -8,7 +8,7 @@ use axum::response::{IntoResponse as _, Redirect, Response};
 use backlot_api::DatabaseRollout;
 use backlot_api::rollout::{Canaries, DEFAULT_SOAK, Limits, Phase};
 use backlot_core::fleet::columns::{self, age};
-use backlot_core::fleet::rollout::{Order, is_over};
+use backlot_core::fleet::rollout::{RolloutCommand, is_finished};
 use backlot_core::model::names::is_dns_label;
 use jiff::Timestamp;
 use kube::api::{ListParams, Patch, PatchParams, PostParams};
@@ -61,10 +61,10 @@ pub(super) async fn show(caller: Caller, Path(name): Path<String>) -> Result<Pag
 pub(super) async fn order(
     caller: Caller,
     Path(name): Path<String>,
-    Form(order): Form<Order>,
+    Form(order): Form<RolloutCommand>,
 ) -> Result<Redirect, Failure> {
     let rollout = get(&caller, &name).await?;
-    if let Some(message) = order.objection(&rollout) {
+    if let Some(message) = order.validation_error(&rollout) {
         return Err(Failure::bad_request(message));
     }
     let patch = Patch::Merge(order.patch(&rollout));
@@ -140,7 +140,7 @@ fn change(rollout: &DatabaseRollout) -> String {
 
 fn controls(rollout: &DatabaseRollout) -> Markup {
     let spec = &rollout.spec;
-    let is_open = !is_over(rollout);
+    let is_open = !is_finished(rollout);
     let mut targets = rollout.status.iter().flat_map(|it| &it.targets);
     let buttons = [
         ("pause", "Pause", !spec.paused),

@@ -150,7 +150,7 @@ impl Budget {
         let namespace = self.namespaces.entry(key.namespace.clone()).or_default();
         let mut size = serde_json::to_vec(&entry)?.len().max(TRUNCATED_ENTRY_BYTES);
         if size > ENTRY_BYTES || *namespace + size > NAMESPACE_BYTES {
-            (entry, size) = (summary::outline(entry), TRUNCATED_ENTRY_BYTES);
+            (entry, size) = (summary::truncated(entry), TRUNCATED_ENTRY_BYTES);
         }
         *namespace += size;
         self.sum += size;

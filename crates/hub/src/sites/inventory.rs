@@ -129,16 +129,16 @@ async fn synced_cache<K>(api: Api<Item<K>>, config: Config, changes: &Arc<Notify
 where
     K: Resource + Clone + PartialEq + DeserializeOwned + Debug + Send + Sync + 'static,
 {
-    let cache = Cache::new(Rules::whole(Grouping::Own));
+    let cache = Cache::new(Rules::new(Grouping::Own));
     let changes = Arc::clone(changes);
-    tokio::spawn(cache::keep(
+    tokio::spawn(cache::run_watch(
         api,
         String::new(),
         config,
         Arc::clone(&cache),
         move |_| changes.notify_one(),
     ));
-    while cache.first_list("") == FirstList::Awaited {
+    while cache.first_list("") == FirstList::Pending {
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     cache

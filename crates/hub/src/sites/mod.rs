@@ -106,7 +106,7 @@ impl Sites {
                 .map_or_else(|other| describe(&*other), |it| Failure::from(it).message);
             tracing::warn!(
                 site,
-                error = backlot_core::fleet::summary::line(&message),
+                error = backlot_core::fleet::summary::sanitize_line(&message),
                 "site is unreachable"
             );
             self.hub.view.disconnect(&site, &message);

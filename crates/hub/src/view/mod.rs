@@ -144,10 +144,10 @@ impl View {
             .filter(|_| was_connected)
         {
             self.databases
-                .put(self.with_update_time(summary::away(database, now)));
+                .put(self.with_update_time(summary::mark_unreachable(database, now)));
         }
         self.edit_site(site, |it| {
-            (it.connected, it.message) = (false, Some(summary::line(message)));
+            (it.connected, it.message) = (false, Some(summary::sanitize_line(message)));
             it.last_transition_time = was_connected
                 .then_some(Time(now))
                 .or(it.last_transition_time.take());

@@ -186,7 +186,7 @@ async fn expired_watch_and_unreadable_database_do_not_affect_other_entries() {
     world.server.expire_watches();
     sleep_seconds(20).await;
     assert_eq!(world.hub.view.databases.all(), before);
-    world.server.plant::<Database>(
+    world.server.insert_unchecked::<Database>(
         json!({"metadata": {"namespace": "shop", "name": "odd"}, "spec": {"className": 7}}),
     );
     sleep_seconds(1).await;
@@ -222,9 +222,9 @@ async fn large_databases_of_one_tenant_do_not_disconnect_the_site() {
     for number in 0..950 {
         let metadata =
             json!({"namespace": "billing", "name": format!("a{number}"), "labels": labels});
-        world
-            .server
-            .plant::<Database>(json!({"metadata": metadata, "spec": {"className": "fake"}}));
+        world.server.insert_unchecked::<Database>(
+            json!({"metadata": metadata, "spec": {"className": "fake"}}),
+        );
     }
     sleep_seconds(30).await;
     assert_eq!(list(&world, "shopper", "").await, ["orders.east Ready"]);

@@ -44,9 +44,9 @@ pub fn cluster() -> ApiServer {
     }
     let (manifest, pinned) = (image.manifest, "registry.example/fake@sha256:00");
     let version = json!({"version": "1", "image": pinned, "pinnedImage": pinned, "engine": manifest.engine, "engineVersion": manifest.version});
-    server.plant::<DatabaseClass>(json!({"metadata": {"name": "fake"}, "spec": {"versions": [version]}, "status": {"versions": [version]}}));
+    server.insert_unchecked::<DatabaseClass>(json!({"metadata": {"name": "fake"}, "spec": {"versions": [version]}, "status": {"versions": [version]}}));
     let name = backlot_core::class::image_name(&manifest.engine, &manifest.version, pinned);
-    server.plant::<DatabaseImage>(
+    server.insert_unchecked::<DatabaseImage>(
         json!({"metadata": {"name": name}, "spec": {"image": pinned, "manifest": manifest}}),
     );
     for (namespace, name) in [("shop", "orders"), ("billing", "ledger")] {
@@ -119,7 +119,8 @@ impl World {
 
     pub fn limit(&self, namespace: &str, members: u32) {
         let quota = json!({"metadata": {"namespace": namespace, "name": "team"}, "spec": {"members": members}});
-        self.server.plant::<backlot_api::DatabaseQuota>(quota);
+        self.server
+            .insert_unchecked::<backlot_api::DatabaseQuota>(quota);
     }
 
     pub fn orders(&self) -> Database {

@@ -30,14 +30,15 @@ async fn deeply_nested_objects_stop_neither_list_nor_watch() {
         object["metadata"]["managedFields"] = json!([{"manager": "m", "fieldsV1": deep()}]);
         object
     };
-    let put = |objects: [Value; 3]| objects.map(|object| server.plant::<ConfigMap>(object));
+    let put =
+        |objects: [Value; 3]| objects.map(|object| server.insert_unchecked::<ConfigMap>(object));
     put([
         managed("a"),
         object("b", &json!({"data": deep()})),
         object("c", &json!({})),
     ]);
-    let cache = Cache::<ConfigMap>::new(Rules::whole(Grouping::Own));
-    let watcher = cache::keep(
+    let cache = Cache::<ConfigMap>::new(Rules::new(Grouping::Own));
+    let watcher = cache::run_watch(
         Api::all(server.client()),
         String::new(),
         Config::default(),

@@ -1,6 +1,6 @@
 //! Hung requests time out.
 
-use backlot_kubeio::deadline::{ANSWER, WATCH_SILENCE, with_deadlines};
+use backlot_kubeio::deadline::{REQUEST_TIMEOUT, WATCH_IDLE_TIMEOUT, with_deadlines};
 use backlot_testkit::api_server::ApiServer;
 use backlot_testkit::fault::{Fault, When};
 use futures::StreamExt as _;
@@ -16,7 +16,7 @@ async fn a_request_that_is_never_answered_ends_at_its_deadline() {
     connection.inject(When::Request(2), Fault::Hang);
     let began = Instant::now();
     pods.get_opt("orders-0").await.unwrap_err();
-    assert_eq!(began.elapsed().as_secs(), ANSWER.as_secs());
+    assert_eq!(began.elapsed().as_secs(), REQUEST_TIMEOUT.as_secs());
 }
 
 #[tokio::test(start_paused = true)]
@@ -27,7 +27,7 @@ async fn a_watch_outlives_the_deadline_and_ends_after_a_long_silence() {
     let watch = pods.watch(&WatchParams::default(), "0").await.unwrap();
     let event = Box::pin(watch).next().await;
     assert!(event.is_none_or(|event| event.is_err()));
-    assert_eq!(began.elapsed().as_secs(), WATCH_SILENCE.as_secs());
+    assert_eq!(began.elapsed().as_secs(), WATCH_IDLE_TIMEOUT.as_secs());
 }
 
 #[tokio::test]

@@ -127,7 +127,7 @@ impl Repository {
     /// # Errors
     /// Fails if the store is unavailable, the password is wrong, or snapshots exist without
     /// `config`.
-    pub fn open_or_make(site: &Site) -> Result<Self> {
+    pub fn open_or_create(site: &Site) -> Result<Self> {
         if let Some(repository) = Self::open(site)? {
             return Ok(repository);
         }

@@ -138,7 +138,7 @@ impl Store {
     ///
     /// # Errors
     /// Fails if the store cannot be listed.
-    pub fn places(&self) -> Result<Vec<String>> {
+    pub fn directories(&self) -> Result<Vec<String>> {
         let found = self.objects.list_with_delimiter(Some(&self.prefix));
         let found = self
             .runtime

@@ -161,7 +161,7 @@ fn an_archiver_that_starts_during_a_shutdown_marks_the_last_segment() {
     write(&fixture, "10-F");
     let mut cluster = fixture.cluster();
     cluster.is_stopping = true;
-    drop(archive::keep(&cluster, &fixture));
+    drop(archive::archive_cluster(&cluster, &fixture));
     let (end, _) = fixture.restore(json!({})).unwrap().pop().unwrap();
     assert_eq!(end["segment"], "10-F");
 }

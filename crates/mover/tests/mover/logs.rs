@@ -219,7 +219,7 @@ fn wrong_password_prevents_archiving() {
     write(&fixture, "01");
     fixture.back_up("first", 1).unwrap();
     fixture.password = "a typing mistake".into();
-    let why = archive::keep(&fixture.cluster(), &fixture);
+    let why = archive::archive_cluster(&fixture.cluster(), &fixture);
     assert!(format!("{why:#}").contains("password"), "{why:#}");
     assert_eq!(fixture.members[1].state().spool.len(), 1);
 }
@@ -250,7 +250,7 @@ fn an_unreachable_member_costs_one_timeout_per_round() {
     fixture.back_up("first", 1).unwrap();
     fixture.members[0].state().requests = 0;
     fixture.members[0].state().is_unreachable = true;
-    drop(archive::keep(&fixture.cluster(), &once));
+    drop(archive::archive_cluster(&fixture.cluster(), &once));
     assert!(fixture.members[1].state().spool.is_empty());
     assert_eq!(fixture.members[0].state().requests, 1);
 }

@@ -123,7 +123,7 @@ fn open(
 }
 
 fn list_error(store: &Store) -> String {
-    backlot_mover::sentence(&store.list().unwrap_err())
+    backlot_mover::format_error(&store.list().unwrap_err())
 }
 
 /// Exercises backups, log archiving, retention, a restore and listing.
@@ -147,7 +147,7 @@ fn exercise_store(fixture: &Fixture) {
     assert!(parts[0].1 == data && parts[1].1 == b"03");
     let snapshots = fixture.store.below("shop/orders/snapshots");
     assert_eq!(snapshots.list().unwrap().len(), 2);
-    assert_eq!(fixture.store.places().unwrap(), ["shop"]);
+    assert_eq!(fixture.store.directories().unwrap(), ["shop"]);
 }
 
 #[test]

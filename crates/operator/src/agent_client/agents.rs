@@ -14,7 +14,7 @@ use backlot_api::Shared;
 use backlot_core::model::snapshot::Observed;
 use backlot_kubeio::cache::Key;
 use backlot_standard::layout::{self, names};
-use backlot_standard::operation::{Act, OperationReport, OperationRequest};
+use backlot_standard::operation::{OperationAction, OperationReport, OperationRequest};
 use backlot_standard::request::CallReason;
 use backlot_standard::status::MemberStatus;
 use backlot_standard::verb::Verb;
@@ -310,7 +310,10 @@ impl Agents for NetworkAgents {
             member,
             to,
             body,
-            (request_key, request.act == Act::Verb(Verb::Object)),
+            (
+                request_key,
+                request.act == OperationAction::Verb(Verb::Object),
+            ),
         )
         .await
     }
@@ -418,7 +421,7 @@ mod tests {
     }
 
     fn access(address: &str) -> Access {
-        let order = backlot_core::planning::build::SecretOrder {
+        let order = backlot_core::planning::build::SecretRequest {
             name: "orders-cluster".into(),
             cluster_uid: "u".into(),
             other_keys: false,

@@ -90,7 +90,7 @@ impl<A: Agents> AccountController<A> {
         let written = self.write_account(account, step).await;
         let mut outcome = WriteOutcome::of(&written);
         for (secret, failure) in failures {
-            let is_affected = match secret.strip_suffix(names::ACCOUNT_ENDING) {
+            let is_affected = match secret.strip_suffix(names::ACCOUNT_SUFFIX) {
                 Some(owner) => owner == name,
                 None => step.changed_entries.is_empty() || step.changed_entries.contains(&name),
             };
@@ -141,10 +141,10 @@ impl<A: Agents> Controller for AccountController<A> {
         let step = accounts::step(&Facts {
             now: Timestamp::now(),
             snapshot: snapshot.as_ref(),
-            wanted: desired.as_ref(),
+            desired: desired.as_ref(),
             accounts: &accounts,
             secrets: &secrets,
-            lent: &lent,
+            referenced_secrets: &lent,
             password: &|| pki::password(Generate::default()),
         });
         let mut failures = match &snapshot {

@@ -12,7 +12,7 @@ use backlot_core::class;
 use backlot_core::health::{Conditions as _, Source};
 use backlot_core::model::platform::Platform;
 use backlot_core::model::pods;
-use backlot_core::planning::build::{self, SecretOrder};
+use backlot_core::planning::build::{self, SecretRequest};
 use backlot_kubeio::cache::Key;
 use backlot_kubeio::controller::Controller;
 use backlot_kubeio::writes::WriteOutcome;
@@ -280,7 +280,8 @@ async fn inspect(
         .and_then(|engine| engine.state.as_ref()?.running.as_ref())
         .is_some();
     let (Some(address), Some(engine), true) = (status.pod_ip.clone(), engine, is_running) else {
-        let wait_reason = pods::trouble(&pod).unwrap_or_else(|| format!("pod {name} is starting"));
+        let wait_reason =
+            pods::startup_problem(&pod).unwrap_or_else(|| format!("pod {name} is starting"));
         return Ok(pending(version, &wait_reason, POLL_INTERVAL));
     };
     let outcome = fetch_manifest(
@@ -322,8 +323,13 @@ async fn fetch_manifest(
         .await
     {
         Ok(response) => {
-            let (inspected, image) =
-                class::judge(class, version, pinned, &response.manifest, response.verbs);
+            let (inspected, image) = class::evaluate_inspection(
+                class,
+                version,
+                pinned,
+                &response.manifest,
+                response.verbs,
+            );
             Outcome::Complete(Box::new(inspected), image.map(Box::new))
         }
         Err(CallError::Refused { message, .. }) => {
@@ -395,7 +401,7 @@ fn exit_message(pod: &Pod) -> String {
 /// Loads the TLS identity for inspections, and creates its Secret on first use.
 async fn identity(inspector: &Inspector) -> Result<Identity, ClassError> {
     let secrets: Api<Secret> = Api::namespaced(inspector.client.clone(), &inspector.namespace);
-    let order = SecretOrder {
+    let order = SecretRequest {
         name: IDENTITY.to_owned(),
         cluster_uid: UID.to_owned(),
         other_keys: false,

@@ -13,7 +13,7 @@ use backlot_core::lifecycle::validate;
 use backlot_kubeio::cache::Key;
 use backlot_kubeio::controller::Controller;
 use backlot_kubeio::writes::WriteOutcome;
-use backlot_standard::objects::ObjectAct;
+use backlot_standard::objects::ObjectAction;
 use jiff::Timestamp;
 use kube::ResourceExt as _;
 use kube::api::{Api, Patch, PatchParams};
@@ -76,13 +76,13 @@ impl<A: Agents> ObjectController<A> {
             now: Timestamp::now(),
             object: &object,
             snapshot: snapshot.as_ref(),
-            wanted: desired.as_ref(),
+            desired: desired.as_ref(),
             others: &others,
         };
         let api = Api::<DatabaseObject>::namespaced(operator.client.clone(), &key.namespace);
         let mut step = facts.step();
-        if let (Step::Ask(question), Some(snapshot)) = (&step, &snapshot) {
-            if question.act == ObjectAct::Drop {
+        if let (Step::Call(question), Some(snapshot)) = (&step, &snapshot) {
+            if question.action == ObjectAction::Drop {
                 // Fails if the object has changed since it was read.
                 status::write(&operator.client, &*object).await?;
                 tracing::info!(database = %database_key, kind = object.spec.type_, name = object.engine_name(), "drop");
@@ -90,12 +90,12 @@ impl<A: Agents> ObjectController<A> {
             if let Some(answer) =
                 queries::request(operator, &database_key, snapshot, &question.request).await
             {
-                step = facts.answered(question, answer);
+                step = facts.handle_response(question, answer);
             }
         }
         Ok(match step {
             Step::Nothing => None,
-            Step::Ask(_) => Some(POLL_INTERVAL),
+            Step::Call(_) => Some(POLL_INTERVAL),
             Step::Finalize(finalizers) => {
                 let metadata =
                     json!({"resourceVersion": object.resource_version(), "finalizers": finalizers});
@@ -104,7 +104,7 @@ impl<A: Agents> ObjectController<A> {
                     .await?;
                 Some(RETRY_DELAY)
             }
-            Step::Tell(status) => {
+            Step::UpdateStatus(status) => {
                 let is_settled = status
                     .conditions
                     .first()

@@ -10,8 +10,8 @@ use backlot_api::labels::UNLINK;
 use backlot_api::link::LocalDatabaseLink;
 use backlot_core::health::Source;
 use backlot_core::lifecycle::validate;
-use backlot_core::link::hub::new_half;
-use backlot_core::link::site::{self, End, Facts, Step};
+use backlot_core::link::hub::new_local_link;
+use backlot_core::link::site::{self, Facts, LinkedDatabase, Step};
 use backlot_core::model::names;
 use backlot_core::records::link_record::LinkRecord;
 use backlot_kubeio::cache::Key;
@@ -72,7 +72,7 @@ impl<A: Agents> LinkController<A> {
             .group(key)
             .into_iter()
             .find(|it| it.name_any() == name);
-        let recorded = LinkRecord::of(secret.as_deref()).filter(|it| !it.is_over());
+        let recorded = LinkRecord::of(secret.as_deref()).filter(|it| !it.has_ended());
         let is_linked = recorded.is_some();
         let recorded = recorded.filter(|_| caches.databases.get(key).is_some());
         let api = Api::<LocalDatabaseLink>::namespaced(operator.client.clone(), &key.namespace);
@@ -81,7 +81,9 @@ impl<A: Agents> LinkController<A> {
             _ if !is_synced => return Ok(RESYNC_INTERVAL),
             (Some(local_link), _) => local_link,
             // The grant is enforced even while the LocalDatabaseLink is missing or unreadable.
-            (None, Some(record)) => Arc::new(new_half(&key.namespace, &key.name, record.half)),
+            (None, Some(record)) => {
+                Arc::new(new_local_link(&key.namespace, &key.name, record.half))
+            }
         };
         let snapshot = operator
             .snapshot(key, epoch)
@@ -89,17 +91,17 @@ impl<A: Agents> LinkController<A> {
         let secret = snapshot.as_ref().and_then(|it| it.objects.secret.as_ref());
         let end = secret
             .and(snapshot.as_ref())
-            .and_then(|it| Some(End::of(it, &validate::routed(it)?)));
+            .and_then(|it| Some(LinkedDatabase::of(it, &validate::routed(it)?)));
         let is_abandoned = snapshot.is_none() && local_link.metadata.deletion_timestamp.is_some();
         let grants = caches.link_grants.group(key);
         match site::step(&Facts {
             now: Timestamp::now(),
-            half: &local_link,
+            local_link: &local_link,
             grant: site::select_grant(grants.iter().map(Arc::as_ref), &local_link, end.as_ref()),
             end: end.as_ref(),
             random: rand::random(),
         }) {
-            Step::Store(record) => {
+            Step::StoreRecord(record) => {
                 let secrets = Api::namespaced(operator.client.clone(), &key.namespace);
                 if let Some(secret) = secret {
                     store(&secrets, secret, &record).await?;
@@ -111,12 +113,12 @@ impl<A: Agents> LinkController<A> {
             _ if local_link.resource_version().is_none() => {
                 api.create(&PostParams::default(), &local_link).await?;
             }
-            Step::Tell(status) => {
+            Step::UpdateStatus(status) => {
                 let updated = LocalDatabaseLink {
                     status: Some(*status),
                     ..LocalDatabaseLink::clone(&local_link)
                 };
-                caches.local_links.advance(
+                caches.local_links.record_write(
                     &local_link,
                     status::write(&operator.client, &updated).await?,
                 );
@@ -126,7 +128,7 @@ impl<A: Agents> LinkController<A> {
             Step::Remove if end.is_some() || !is_linked || is_abandoned => {
                 remove(&api, &local_link).await?;
             }
-            Step::Remove | Step::Rest => {}
+            Step::Remove | Step::Idle => {}
         }
         Ok(RESYNC_INTERVAL)
     }

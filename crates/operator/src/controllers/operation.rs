@@ -158,7 +158,7 @@ impl<A: Agents> OperationController<A> {
                 Facts {
                     database,
                     others,
-                    trouble,
+                    last_error: trouble,
                     now,
                 },
                 &operation,
@@ -185,7 +185,7 @@ impl<A: Agents> OperationController<A> {
         if operation.status.as_ref() != Some(&step.status) {
             self.record(&operation, step.status).await?;
         }
-        if let Some((snapshot, order)) = snapshot.as_ref().zip(step.order) {
+        if let Some((snapshot, order)) = snapshot.as_ref().zip(step.database_status) {
             self.update_database_status(&snapshot.database, order)
                 .await?;
         }

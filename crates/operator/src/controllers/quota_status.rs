@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use backlot_api::DatabaseQuota;
 use backlot_api::database_quota::{DatabaseQuotaStatus, Footprint, QuotaUsage};
-use backlot_core::model::quantity::show_bytes;
+use backlot_core::model::quantity::format_bytes;
 use backlot_kubeio::cache::Key;
 use backlot_kubeio::controller::Controller;
 use backlot_kubeio::writes;
@@ -36,8 +36,8 @@ impl QuotaController {
             .sum();
         QuotaUsage {
             members: total.members,
-            memory: show_bytes(total.memory_bytes),
-            storage: show_bytes(total.storage_bytes),
+            memory: format_bytes(total.memory_bytes),
+            storage: format_bytes(total.storage_bytes),
         }
     }
 }
@@ -62,7 +62,7 @@ impl Controller for QuotaController {
             let mut updated = DatabaseQuota::clone(&quota);
             updated.status = status;
             let stored = writes::replace_status(&self.client, &updated).await?;
-            self.caches.quotas.advance(&quota, stored);
+            self.caches.quotas.record_write(&quota, stored);
         }
         Ok(Some(RESYNC_INTERVAL))
     }

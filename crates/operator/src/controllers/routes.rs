@@ -6,7 +6,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use backlot_core::class::Recorded;
+use backlot_core::class::RecordedImages;
 use backlot_core::health::{Conditions as _, Source};
 use backlot_core::lifecycle::validate;
 use backlot_core::network::routes;
@@ -108,7 +108,7 @@ pub async fn reconcile<A: Agents>(
         // The Database is enqueued again when the pending list arrives.
         return Ok(Some(RESYNC_INTERVAL));
     }
-    let in_use = Recorded::of(&database, None).images;
+    let in_use = RecordedImages::of(&database, None).images;
     let mut known = in_use.iter().filter_map(|used| operator.caches.image(used));
     let has_leader = known.any(|image| {
         let mut components = image.spec.manifest.components.iter();

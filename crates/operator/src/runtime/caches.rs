@@ -15,7 +15,7 @@ use backlot_core::model::snapshot::{belongs_to, label};
 use backlot_core::model::{names, platform, pods};
 use backlot_core::records::{origin, staging};
 use backlot_core::{accounts, class};
-use backlot_kubeio::cache::{Cache, FirstList, Grouping, Key, Rules, is_same_but_version};
+use backlot_kubeio::cache::{Cache, FirstList, Grouping, Key, Rules, is_equal_ignoring_version};
 use k8s_openapi::api::core::v1::{
     ContainerState, ContainerStateRunning, ContainerStateTerminated, ContainerStatus, Namespace,
     ObjectReference, PersistentVolume, PersistentVolumeClaim, PersistentVolumeSpec, Pod,
@@ -88,45 +88,48 @@ impl Default for Caches {
     fn default() -> Self {
         let ours = Grouping::Label(labels::DATABASE);
         let databases = Cache::new(Rules {
-            slim: keep_own_annotations,
+            strip: keep_own_annotations,
             is_same: is_equal_for_planning,
-            ..Rules::whole(Grouping::Own)
+            ..Rules::new(Grouping::Own)
         });
         let known = Arc::clone(&databases);
         Self {
             databases,
-            quotas: Cache::new(Rules::whole(Grouping::Own).slimmed(keep_own_annotations)),
-            classes: Cache::new(Rules::whole(Grouping::Own).slimmed(keep_own_annotations)),
-            pods: Cache::new(Rules::whole(ours).slimmed(strip_pod)),
-            claims: Cache::new(Rules::whole(ours).slimmed(keep_own_annotations)),
-            volumes: Cache::new(Rules::whole(Grouping::Own).slimmed(strip_volume)),
+            quotas: Cache::new(Rules::new(Grouping::Own).with_strip(keep_own_annotations)),
+            classes: Cache::new(Rules::new(Grouping::Own).with_strip(keep_own_annotations)),
+            pods: Cache::new(Rules::new(ours).with_strip(strip_pod)),
+            claims: Cache::new(Rules::new(ours).with_strip(keep_own_annotations)),
+            volumes: Cache::new(Rules::new(Grouping::Own).with_strip(strip_volume)),
             // Retain deleted cluster Secrets, so that a running replica can restore their keys and
             // passwords.
             secrets: Cache::new(Rules {
-                remembers: Some(Box::new(move |secret| is_cluster_secret(&known, secret))),
-                ..Rules::whole(ours).slimmed(strip_secret)
+                retain_deleted: Some(Box::new(move |secret| is_cluster_secret(&known, secret))),
+                ..Rules::new(ours).with_strip(strip_secret)
             }),
-            services: Cache::new(Rules::whole(ours).slimmed(strip_service)),
-            tls_routes: Cache::new(Rules::whole(ours).slimmed(keep_own_annotations)),
+            services: Cache::new(Rules::new(ours).with_strip(strip_service)),
+            tls_routes: Cache::new(Rules::new(ours).with_strip(keep_own_annotations)),
             tls_routes_needed: Arc::default(),
-            slices: Cache::new(Rules::whole(ours).slimmed(strip_slice)),
-            budgets: Cache::new(Rules::whole(ours).slimmed(strip_budget)),
-            policies: Cache::new(Rules::whole(ours).slimmed(keep_own_annotations)),
-            images: Cache::new(Rules::whole(Grouping::Own).slimmed(keep_own_annotations)),
-            operations: Cache::new(Rules::whole(Grouping::Own).slimmed(keep_own_annotations)),
-            accounts: Cache::new(Rules::whole(ours).slimmed(label_account)),
-            database_objects: Cache::new(Rules::whole(Grouping::Own).slimmed(keep_own_annotations)),
-            local_links: Cache::new(Rules::whole(Grouping::Own).slimmed(keep_own_annotations)),
-            link_grants: Cache::new(Rules::whole(ours).slimmed(label_grant)),
-            account_secrets: Cache::new(
-                Rules::whole(Grouping::Label(labels::ACCOUNT)).slimmed(accounts::slim_lent),
+            slices: Cache::new(Rules::new(ours).with_strip(strip_slice)),
+            budgets: Cache::new(Rules::new(ours).with_strip(strip_budget)),
+            policies: Cache::new(Rules::new(ours).with_strip(keep_own_annotations)),
+            images: Cache::new(Rules::new(Grouping::Own).with_strip(keep_own_annotations)),
+            operations: Cache::new(Rules::new(Grouping::Own).with_strip(keep_own_annotations)),
+            accounts: Cache::new(Rules::new(ours).with_strip(label_account)),
+            database_objects: Cache::new(
+                Rules::new(Grouping::Own).with_strip(keep_own_annotations),
             ),
-            backups: Cache::new(Rules::whole(ours).slimmed(label_backup)),
-            volume_snapshots: Cache::new(Rules::whole(ours).slimmed(keep_own_annotations)),
+            local_links: Cache::new(Rules::new(Grouping::Own).with_strip(keep_own_annotations)),
+            link_grants: Cache::new(Rules::new(ours).with_strip(label_grant)),
+            account_secrets: Cache::new(
+                Rules::new(Grouping::Label(labels::ACCOUNT))
+                    .with_strip(accounts::trim_referenced_secret),
+            ),
+            backups: Cache::new(Rules::new(ours).with_strip(label_backup)),
+            volume_snapshots: Cache::new(Rules::new(ours).with_strip(keep_own_annotations)),
             snapshots_needed: Arc::default(),
-            stores: Cache::new(Rules::whole(Grouping::Own).slimmed(keep_own_annotations)),
-            namespaces: Cache::new(Rules::whole(Grouping::Own).slimmed(keep_own_annotations)),
-            movers: Cache::new(Rules::whole(Grouping::Own).slimmed(strip_pod_spec)),
+            stores: Cache::new(Rules::new(Grouping::Own).with_strip(keep_own_annotations)),
+            namespaces: Cache::new(Rules::new(Grouping::Own).with_strip(keep_own_annotations)),
+            movers: Cache::new(Rules::new(Grouping::Own).with_strip(strip_pod_spec)),
         }
     }
 }
@@ -143,7 +146,7 @@ impl Caches {
         let is_decided = |scope: &String| {
             self.has_listed(scope) || self.first_lists(scope).contains(&FirstList::Refused)
         };
-        global == [FirstList::Arrived; 3]
+        global == [FirstList::Complete; 3]
             && scopes.iter().all(is_decided)
             && scopes.iter().any(|scope| self.has_listed(scope))
     }
@@ -160,7 +163,7 @@ impl Caches {
             [
                 self.accounts.first_list(scope),
                 self.account_secrets.first_list(scope),
-            ] == [FirstList::Arrived; 2]
+            ] == [FirstList::Complete; 2]
         };
         self.has_synced(namespace) && (has("") || has(namespace))
     }
@@ -171,7 +174,7 @@ impl Caches {
             [
                 self.local_links.first_list(scope),
                 self.link_grants.first_list(scope),
-            ] == [FirstList::Arrived; 2]
+            ] == [FirstList::Complete; 2]
         };
         self.has_synced(namespace) && (has("") || has(namespace))
     }
@@ -214,7 +217,7 @@ impl Caches {
     /// Like [`Self::has_synced`], but also requires the resources for backups. `own` is the
     /// operator's namespace.
     pub fn has_synced_backups(&self, namespace: &str, own: &str) -> bool {
-        let has = |list| list == FirstList::Arrived;
+        let has = |list| list == FirstList::Complete;
         let others = [
             self.stores.first_list(""),
             self.namespaces.first_list(""),
@@ -228,7 +231,7 @@ impl Caches {
     pub fn volume_snapshots_in(&self, namespace: &str) -> Option<Vec<Arc<VolumeSnapshot>>> {
         let lists = ["", namespace].map(|scope| self.volume_snapshots.first_list(scope));
         let mut all = lists
-            .contains(&FirstList::Arrived)
+            .contains(&FirstList::Complete)
             .then(|| self.volume_snapshots.all())?;
         all.retain(|it| it.metadata.namespace.as_deref() == Some(namespace));
         Some(all)
@@ -237,8 +240,8 @@ impl Caches {
     fn has_listed(&self, scope: &str) -> bool {
         let mut lists = self.first_lists(scope).into_iter();
         // A failed list counts as empty, because the DatabaseQuota CRD may not be installed.
-        lists.all(|list| list == FirstList::Arrived)
-            && self.quotas.first_list(scope) != FirstList::Awaited
+        lists.all(|list| list == FirstList::Complete)
+            && self.quotas.first_list(scope) != FirstList::Pending
     }
 
     fn first_lists(&self, scope: &str) -> [FirstList; 8] {
@@ -285,7 +288,7 @@ impl Caches {
     /// cannot replace the manifest of running databases.
     pub fn image(&self, pinned: &str) -> Option<Arc<DatabaseImage>> {
         let mut images = self.images.all();
-        images.retain(|image| class::is_kept(image, pinned));
+        images.retain(|image| class::is_record_of(image, pinned));
         let created_at = |image: &Arc<DatabaseImage>| image.creation_timestamp().map(|time| time.0);
         images.into_iter().min_by_key(created_at)
     }
@@ -348,7 +351,9 @@ fn label_grant(grant: &mut LinkGrant) {
 /// and the `Restored` condition, which gates client access, are not informational.
 pub(crate) fn is_equal_for_planning(before: &Database, after: &Database) -> bool {
     let rejections = |it: &Database| it.conditions().iter().filter(|it| is_rejection(it)).count();
-    if origin::told(before) != origin::told(after) || rejections(before) != rejections(after) {
+    if origin::restored_condition(before) != origin::restored_condition(after)
+        || rejections(before) != rejections(after)
+    {
         return false;
     }
     let mut before = before.clone();
@@ -358,7 +363,7 @@ pub(crate) fn is_equal_for_planning(before: &Database, after: &Database) -> bool
         before.ready_members = after.ready_members;
         before.desired_members = after.desired_members;
     }
-    is_same_but_version(&before, after)
+    is_equal_ignoring_version(&before, after)
 }
 
 /// Keeps a pod's labels, node, phase, addresses, readiness, scheduling state and container states.
@@ -446,8 +451,8 @@ fn strip_secret(secret: &mut Secret) {
     let is_read = database.is_some_and(|database| {
         name == names::cluster_secret(&database) || name == names::binding_secret(&database)
     });
-    if name.ends_with(names::ACCOUNT_ENDING) {
-        accounts::veil(secret);
+    if name.ends_with(names::ACCOUNT_SUFFIX) {
+        accounts::hash_secret_values(secret);
     } else if !is_read {
         secret.data = None;
     }

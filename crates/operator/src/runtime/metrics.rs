@@ -201,7 +201,7 @@ impl Metrics {
         };
         self.passes.get_or_create(&labels).inc();
         if done.controller == "database" {
-            self.pass_seconds.observe(done.took.as_secs_f64());
+            self.pass_seconds.observe(done.duration.as_secs_f64());
         }
     }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use backlot_api::Database;
 use backlot_api::link::LocalDatabaseLink;
 use backlot_kubeio::cache::{Cache, Key};
-use backlot_kubeio::queue::{Queue, Rank};
+use backlot_kubeio::queue::{Priority, Queue};
 use backlot_standard::request::MemberState;
 use jiff::{SignedDuration, Timestamp};
 
@@ -37,31 +37,31 @@ impl Queues {
         let priority = move |key: &Key| priority(databases.get(key).as_deref());
         Self {
             databases: Arc::new(Queue::new(priority)),
-            classes: Arc::new(Queue::new(|_| Rank::Urgent)),
-            routes: Arc::new(Queue::new(|_| Rank::Urgent)),
-            operations: Arc::new(Queue::new(|_| Rank::Urgent)),
-            accounts: Arc::new(Queue::new(|_| Rank::Urgent)),
-            database_objects: Arc::new(Queue::new(|_| Rank::Urgent)),
-            links: Arc::new(Queue::new(|_| Rank::Urgent)),
-            backups: Arc::new(Queue::new(|_| Rank::Urgent)),
+            classes: Arc::new(Queue::new(|_| Priority::Urgent)),
+            routes: Arc::new(Queue::new(|_| Priority::Urgent)),
+            operations: Arc::new(Queue::new(|_| Priority::Urgent)),
+            accounts: Arc::new(Queue::new(|_| Priority::Urgent)),
+            database_objects: Arc::new(Queue::new(|_| Priority::Urgent)),
+            links: Arc::new(Queue::new(|_| Priority::Urgent)),
+            backups: Arc::new(Queue::new(|_| Priority::Urgent)),
             local_links: Arc::clone(&caches.local_links),
-            quotas: Arc::new(Queue::new(|_| Rank::Urgent)),
-            stores: Arc::new(Queue::new(|_| Rank::Urgent)),
+            quotas: Arc::new(Queue::new(|_| Priority::Urgent)),
+            stores: Arc::new(Queue::new(|_| Priority::Urgent)),
         }
     }
 
     pub(crate) fn touch(&self, key: &Key) {
-        self.databases.touch(key);
-        self.routes.touch(key);
-        self.accounts.touch(key);
+        self.databases.enqueue(key);
+        self.routes.enqueue(key);
+        self.accounts.enqueue(key);
     }
 
     /// Enqueues a Database after a member report. Rate-limited, because members can report at any
     /// rate.
     pub(crate) fn enqueue_for_member_report(&self, key: &Key) {
-        self.databases.touch_paced(key);
-        self.routes.touch_paced(key);
-        self.accounts.touch_paced(key);
+        self.databases.enqueue_rate_limited(key);
+        self.routes.enqueue_rate_limited(key);
+        self.accounts.enqueue_rate_limited(key);
         let Some(local_link) = self.local_links.get(key) else {
             return;
         };
@@ -71,19 +71,19 @@ impl Queues {
             .abs()
             < LINK_DECISION_WINDOW
         {
-            self.links.touch(key);
-            self.routes.touch(key);
+            self.links.enqueue(key);
+            self.routes.enqueue(key);
         } else {
-            self.links.touch_paced(key);
+            self.links.enqueue_rate_limited(key);
         }
     }
 }
 
 /// Edited Databases come first, because a user is waiting. Serving Databases come next, then those
 /// being created, then those not yet started. In a large batch, the first ones thus finish early.
-fn priority(database: Option<&Database>) -> Rank {
+fn priority(database: Option<&Database>) -> Priority {
     let Some(database) = database else {
-        return Rank::Usual;
+        return Priority::Normal;
     };
     let status = database.status.as_ref();
     let observed_generation = status.and_then(|status| status.observed_generation);
@@ -94,13 +94,13 @@ fn priority(database: Option<&Database>) -> Rank {
     let is_edited = observed_generation.is_some_and(|it| it >= 0)
         && observed_generation != database.metadata.generation;
     if is_edited {
-        Rank::Urgent
+        Priority::Urgent
     } else if serves {
-        Rank::Serving
+        Priority::Serving
     } else if groups.is_empty() {
-        Rank::Patient
+        Priority::Low
     } else {
-        Rank::Usual
+        Priority::Normal
     }
 }
 
@@ -126,14 +126,20 @@ mod tests {
             let member = json!({"name": "orders-0", "ordinal": 0, "state": state});
             json!([{"component": "data", "shard": 0, "bootstrapped": bootstrapped, "epoch": 0, "members": [member]}])
         };
-        assert_eq!(priority(Some(&database(1, &json!({})))), Rank::Patient);
+        assert_eq!(priority(Some(&database(1, &json!({})))), Priority::Low);
         let begun = json!({"observedGeneration": 1, "groups": group(false, "New")});
-        assert_eq!(priority(Some(&database(1, &begun))), Rank::Usual);
+        assert_eq!(priority(Some(&database(1, &begun))), Priority::Normal);
         let bootstrapped = json!({"observedGeneration": 1, "groups": group(true, "Joining")});
-        assert_eq!(priority(Some(&database(1, &bootstrapped))), Rank::Usual);
-        assert_eq!(priority(Some(&database(2, &bootstrapped))), Rank::Urgent);
+        assert_eq!(
+            priority(Some(&database(1, &bootstrapped))),
+            Priority::Normal
+        );
+        assert_eq!(
+            priority(Some(&database(2, &bootstrapped))),
+            Priority::Urgent
+        );
         let serving = json!({"observedGeneration": 1, "groups": group(true, "Joined")});
-        assert_eq!(priority(Some(&database(1, &serving))), Rank::Serving);
-        assert_eq!(priority(Some(&database(2, &serving))), Rank::Urgent);
+        assert_eq!(priority(Some(&database(1, &serving))), Priority::Serving);
+        assert_eq!(priority(Some(&database(2, &serving))), Priority::Urgent);
     }
 }

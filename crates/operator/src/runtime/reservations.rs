@@ -41,11 +41,11 @@ impl Reservations {
         };
         let mut others = caches.databases.in_namespace(&key.namespace);
         others.retain(|it| it.metadata.name.as_ref() != Some(&key.name));
-        snapshot.objects.taken_by_others = others.iter().map(|it| usage(it)).sum();
+        snapshot.objects.used_by_others = others.iter().map(|it| usage(it)).sum();
         snapshot.objects.quotas = quotas.into_iter().map(Shared::from).collect();
         granted.extend(
             validate(snapshot)
-                .followed
+                .effective
                 .map(|it| (key.clone(), it.footprint)),
         );
     }

@@ -34,11 +34,17 @@ pub(crate) fn watch_kind<K>(
         Api::namespaced(client.clone(), scope)
     };
     let cache = Arc::clone(cache);
-    tokio::spawn(cache::keep(api, scope.to_owned(), config, cache, on_change));
+    tokio::spawn(cache::run_watch(
+        api,
+        scope.to_owned(),
+        config,
+        cache,
+        on_change,
+    ));
 }
 
 /// Returns a callback that adds a key to each of `queues`.
 pub(crate) fn enqueue_into(queues: &[&Arc<Queue>]) -> impl Fn(Key) + use<> {
     let queues: Vec<_> = queues.iter().copied().cloned().collect();
-    move |key| queues.iter().for_each(|queue| queue.touch(&key))
+    move |key| queues.iter().for_each(|queue| queue.enqueue(&key))
 }

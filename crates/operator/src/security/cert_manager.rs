@@ -6,7 +6,7 @@
 use backlot_api::database::IssuerRef;
 use backlot_api::{Database, labels};
 use backlot_core::model::platform::Platform;
-use backlot_core::records::keyring::{Pair, Signed, Terms};
+use backlot_core::records::keyring::{CertificateTerms, Pair, Signed};
 use backlot_kubeio::errors::describe;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -53,7 +53,7 @@ impl<'a> Request<'a> {
         client: Client,
         database: &'a Database,
         issuer: &'a IssuerRef,
-        (key, terms): (&str, &Terms),
+        (key, terms): (&str, &CertificateTerms),
     ) -> Result<Self, rcgen::Error> {
         // Other clients trust the issuer too, so Database `bank` in namespace `com` must not obtain
         // a certificate for `bank.com`.
@@ -262,7 +262,7 @@ mod tests {
         )
         .unwrap();
         let issuer = serde_json::from_value(json!({"name": "house"})).unwrap();
-        let terms = Terms {
+        let terms = CertificateTerms {
             names: ["bank.com.svc", "bank.com"].map(str::to_owned).into(),
             since: Timestamp::now(),
             duration: RETRY_DELAY,

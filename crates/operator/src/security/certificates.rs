@@ -3,7 +3,7 @@
 //! Keys are ECDSA P-256, which all clients support. Their CA is separate from the agents' CA
 //! (`pki`), which is not meant for clients.
 
-use backlot_core::records::keyring::{Keymaker, Pair, Terms};
+use backlot_core::records::keyring::{CertificateTerms, KeyGenerator, Pair};
 use jiff::{SignedDuration, Timestamp};
 use rcgen::{
     BasicConstraints, Certificate, CertificateParams, DistinguishedName, DnType,
@@ -62,10 +62,10 @@ fn pair(certificate: &Certificate, key: &KeyPair) -> Pair {
     }
 }
 
-impl Keymaker for BuiltInIssuer {
+impl KeyGenerator for BuiltInIssuer {
     type Error = PkiError;
 
-    fn authority(&self, terms: &Terms) -> Result<(Pair, Pair), PkiError> {
+    fn authority(&self, terms: &CertificateTerms) -> Result<(Pair, Pair), PkiError> {
         let mut root = self.params("authority", &[], terms.since, CA_VALIDITY)?;
         root.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         root.key_usages = vec![KeyUsagePurpose::KeyCertSign];
@@ -78,7 +78,7 @@ impl Keymaker for BuiltInIssuer {
         ))
     }
 
-    fn certificate(&self, root: &Pair, terms: &Terms) -> Result<Pair, PkiError> {
+    fn certificate(&self, root: &Pair, terms: &CertificateTerms) -> Result<Pair, PkiError> {
         let issuer =
             rcgen::Issuer::from_ca_cert_pem(&root.certificate, KeyPair::from_pem(&root.key)?)?;
         let (mut params, key) = (

@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 
 use backlot_api::backup_store;
 use backlot_api::job::{Cluster, Keys};
-use backlot_core::planning::build::SecretOrder;
+use backlot_core::planning::build::SecretRequest;
 use backlot_standard::binding::{Generate, SecretFormat};
 use backlot_standard::layout::names;
-use backlot_standard::sealed::OTHER;
+use backlot_standard::sealed::ALTERNATE_KEY_PREFIX;
 use backlot_standard::view::SignedView;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -77,7 +77,7 @@ fn issue(ca_certificate: &str, ca_key: &str, name: &str) -> Result<(String, Stri
 /// Issues member certificates from the CA whose entries start with `prefix`. With `is_new`, also
 /// generates that CA and the operator's certificate.
 fn keys(
-    order: &SecretOrder,
+    order: &SecretRequest,
     prefix: &str,
     is_new: bool,
     members: &[String],
@@ -116,11 +116,11 @@ fn keys(
 ///
 /// Fails if an existing Secret has no usable CA, or if key generation fails.
 pub fn fill(
-    order: &SecretOrder,
+    order: &SecretRequest,
     present: &BTreeMap<String, Vec<u8>>,
 ) -> Result<BTreeMap<String, Vec<u8>>, PkiError> {
     let mut entries = keys(order, "", order.is_new, &order.members, present)?;
-    let has_other = present.contains_key(&format!("{OTHER}{CA_KEY}"));
+    let has_other = present.contains_key(&format!("{ALTERNATE_KEY_PREFIX}{CA_KEY}"));
     if has_other || order.other_keys {
         let mut members = order.members.clone();
         let holders = present.keys().filter(|_| !has_other);
@@ -131,7 +131,13 @@ pub fn fill(
                 .filter_map(|it| it.strip_suffix(".crt"))
                 .map(str::to_owned),
         );
-        entries.extend(keys(order, OTHER, !has_other, &members, present)?);
+        entries.extend(keys(
+            order,
+            ALTERNATE_KEY_PREFIX,
+            !has_other,
+            &members,
+            present,
+        )?);
     }
     for (name, generate) in &order.passwords {
         entries.insert(format!("secret.{name}"), password(*generate).into_bytes());
@@ -227,7 +233,7 @@ mod tests {
 
     #[test]
     fn a_new_secret_holds_every_entry_and_a_later_order_only_adds() {
-        let mut order = SecretOrder {
+        let mut order = SecretRequest {
             name: "orders-cluster".into(),
             cluster_uid: "uid-1".into(),
             other_keys: false,
@@ -269,12 +275,12 @@ mod tests {
 
     #[test]
     fn members_get_an_alternate_key_even_when_added_during_a_rotation() {
-        let order = |is_new, other_keys, members: &[&str]| SecretOrder {
+        let order = |is_new, other_keys, members: &[&str]| SecretRequest {
             is_new,
             other_keys,
             cluster_uid: "u".into(),
             members: members.iter().map(|it| (*it).to_owned()).collect(),
-            ..SecretOrder::default()
+            ..SecretRequest::default()
         };
         let mut all = BTreeMap::new();
         for order in [
@@ -285,15 +291,18 @@ mod tests {
             all.extend(fill(&order, &all).unwrap());
         }
         assert_eq!(all.len(), 16);
-        for (key, value) in all.iter().filter(|it| !it.0.starts_with(OTHER)) {
-            assert_ne!(all[&format!("{OTHER}{key}")], *value);
+        for (key, value) in all
+            .iter()
+            .filter(|it| !it.0.starts_with(ALTERNATE_KEY_PREFIX))
+        {
+            assert_ne!(all[&format!("{ALTERNATE_KEY_PREFIX}{key}")], *value);
         }
         assert_eq!(fill(&order(false, true, &[]), &all).unwrap().len(), 0);
     }
 
     #[test]
     fn a_secret_without_its_ca_is_an_error_and_not_a_new_ca() {
-        let order = SecretOrder {
+        let order = SecretRequest {
             name: "x".into(),
             cluster_uid: "u".into(),
             other_keys: false,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;
 
-use backlot_core::planning::build::SecretOrder;
+use backlot_core::planning::build::SecretRequest;
 use backlot_operator::agent_client::connection::{Identity, Peer};
 use backlot_operator::security::pki;
 use backlot_standard::layout::names;
@@ -24,7 +24,7 @@ use tokio_rustls::TlsAcceptor;
 /// Starts a fake agent that responds to a call with the connection's number, and to a watch with
 /// two lines.
 async fn agent() -> Peer {
-    let order = SecretOrder {
+    let order = SecretRequest {
         name: "orders-cluster".into(),
         cluster_uid: "u".into(),
         other_keys: false,

@@ -30,31 +30,40 @@ fn kinds() -> [(Plant, Value); 11] {
     let pod = json!({"spec": {"containers": [{"name": "x", "image": "x"}]}});
     [
         (
-            ApiServer::plant::<Database>,
+            ApiServer::insert_unchecked::<Database>,
             json!({"spec": {"className": "x"}}),
         ),
         (
-            ApiServer::plant::<DatabaseClass>,
+            ApiServer::insert_unchecked::<DatabaseClass>,
             json!({"spec": {"versions": []}}),
         ),
         (
-            ApiServer::plant::<DatabaseImage>,
+            ApiServer::insert_unchecked::<DatabaseImage>,
             json!({"spec": {"image": "x", "manifest": {}}}),
         ),
-        (ApiServer::plant::<Pod>, pod),
-        (ApiServer::plant::<PersistentVolumeClaim>, claim),
-        (ApiServer::plant::<PersistentVolume>, json!({"spec": {}})),
+        (ApiServer::insert_unchecked::<Pod>, pod),
+        (ApiServer::insert_unchecked::<PersistentVolumeClaim>, claim),
         (
-            ApiServer::plant::<Secret>,
+            ApiServer::insert_unchecked::<PersistentVolume>,
+            json!({"spec": {}}),
+        ),
+        (
+            ApiServer::insert_unchecked::<Secret>,
             json!({"data": {"ca.key": "eA=="}}),
         ),
-        (ApiServer::plant::<Service>, json!({"spec": {}})),
+        (ApiServer::insert_unchecked::<Service>, json!({"spec": {}})),
         (
-            ApiServer::plant::<EndpointSlice>,
+            ApiServer::insert_unchecked::<EndpointSlice>,
             json!({"addressType": "IPv4", "endpoints": []}),
         ),
-        (ApiServer::plant::<PodDisruptionBudget>, json!({"spec": {}})),
-        (ApiServer::plant::<NetworkPolicy>, json!({"spec": {}})),
+        (
+            ApiServer::insert_unchecked::<PodDisruptionBudget>,
+            json!({"spec": {}}),
+        ),
+        (
+            ApiServer::insert_unchecked::<NetworkPolicy>,
+            json!({"spec": {}}),
+        ),
     ]
 }
 

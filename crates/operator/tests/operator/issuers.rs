@@ -2,7 +2,7 @@
 
 use backlot_core::planning::build::Kind;
 use backlot_core::planning::plan::{Target, Write};
-use backlot_core::records::keyring::{Keyring, Order, Step, Terms};
+use backlot_core::records::keyring::{CertificateTerms, Keyring, KeyringUpdate, Step};
 use backlot_kubeio::writes::WriteOutcome;
 use backlot_operator::controllers::database::apply::Writer;
 use backlot_standard::tls::Stage;
@@ -68,12 +68,12 @@ fn requested_key(secret: &Secret) -> Option<String> {
 }
 
 fn write(secret: &Secret) -> Write {
-    let terms = Terms {
+    let terms = CertificateTerms {
         names: vec!["orders.default.svc".to_owned()],
         since: Timestamp::now(),
         duration: SignedDuration::from_hours(1),
     };
-    let order = Box::new(Order {
+    let order = Box::new(KeyringUpdate {
         step: Step::Issue,
         keyring: None,
         terms,

@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use backlot_api::Database;
 use backlot_api::labels::PROMOTE;
-use backlot_api::link::{Family, LinkGrant, LinkRole, LocalDatabaseLink};
-use backlot_core::link::hub::new_half;
+use backlot_api::link::{LinkGrant, LinkRole, LocalDatabaseLink, Topology};
+use backlot_core::link::hub::new_local_link;
 use backlot_core::model::names;
 use backlot_core::records::link_record::LinkRecord;
 use backlot_kubeio::cache::Key;
@@ -28,7 +28,7 @@ const GRANT: &str = "to-west";
 
 struct Site {
     world: World,
-    topology: Family,
+    topology: Topology,
     lists_grants: bool,
     lists_local_links: bool,
     /// Every public key that the present link has had.
@@ -42,7 +42,7 @@ fn decision(epoch: u64, phase: &str) -> Value {
 }
 
 impl Site {
-    async fn new(topology: Family) -> Self {
+    async fn new(topology: Topology) -> Self {
         let mut image = FakeImage::new(Elections::Engine).unwrap();
         image.manifest.standard = from(json!("0.11"));
         let mut link_spec = json!({"mechanism": "log", "port": 4000, "lagUnit": "bytes"});
@@ -51,7 +51,7 @@ impl Site {
             .binding
             .extra
             .insert("site".into(), "home".into());
-        if topology == Family::Stretch {
+        if topology == Topology::Stretch {
             link_spec["guestBinding"] = json!({"site": "at-{link}"});
         }
         image.manifest.links = from(json!({format!("{topology:?}").to_lowercase(): link_spec}));
@@ -123,7 +123,7 @@ impl Site {
     fn has_endpoint(&self) -> bool {
         self.world
             .server
-            .get::<Service>(NAMESPACE, &names::door(NAME))
+            .get::<Service>(NAMESPACE, &names::link_service(NAME))
             .is_some()
     }
 
@@ -162,7 +162,7 @@ impl Site {
         self.keys
             .extend(json!(record)["keys"]["public"].as_str().map(str::to_owned));
         if self.must_stay_linked {
-            assert!(!record.unwrap().role().stands_alone() && !self.role().stands_alone());
+            assert!(!record.unwrap().role().is_independent() && !self.role().is_independent());
         }
     }
 
@@ -192,13 +192,13 @@ impl Site {
         let spec = json!({"linkName": "it", "linkUid": server.revision().to_string(), "topology": self.topology, "side": "Target",
             "peer": peer, "decision": decision(1, "Proposed")});
         server
-            .create(&new_half(NAMESPACE, NAME, from(spec)))
+            .create(&new_local_link(NAMESPACE, NAME, from(spec)))
             .unwrap();
         self.until("fit", |it| it.reports("the Database is empty"))
             .await;
         assert_eq!((self.role(), self.has_endpoint()), (LinkRole::Writer, true));
         let (phase, role) = match self.topology {
-            Family::Mirror => ("Seeding", LinkRole::Mirror),
+            Topology::Mirror => ("Seeding", LinkRole::Mirror),
             _ => ("Joined", LinkRole::Guest),
         };
         self.edit_local_link(|it| {
@@ -235,7 +235,7 @@ impl Site {
         self.until("closed", |it| it.reports("LinkGrant") && !it.has_endpoint())
             .await;
         let (role, site) = match self.topology {
-            Family::Mirror => (LinkRole::Fenced, "home".to_owned()),
+            Topology::Mirror => (LinkRole::Fenced, "home".to_owned()),
             _ => (LinkRole::Guest, format!("at-{id}")),
         };
         assert_eq!(self.role(), role);
@@ -271,7 +271,7 @@ impl Site {
 
 /// Fails every third write of a lifecycle, once for each of the three offsets.
 async fn survives(fault: Fault) {
-    for topology in [Family::Mirror, Family::Stretch] {
+    for topology in [Topology::Mirror, Topology::Stretch] {
         run_lifecycles(Site::new(topology).await, fault).await;
     }
 }
@@ -306,7 +306,7 @@ async fn a_link_survives_a_conflict_at_every_write() {
 
 #[tokio::test(start_paused = true)]
 async fn a_grant_that_is_not_listed_yet_is_not_withdrawn() {
-    let mut site = Site::new(Family::Mirror).await;
+    let mut site = Site::new(Topology::Mirror).await;
     site.join().await;
     site.world.restart_operator();
     site.lists_grants = false;
@@ -321,7 +321,7 @@ async fn a_grant_that_is_not_listed_yet_is_not_withdrawn() {
 
 #[tokio::test(start_paused = true)]
 async fn an_unreadable_record_does_not_close_the_endpoint() {
-    let mut site = Site::new(Family::Mirror).await;
+    let mut site = Site::new(Topology::Mirror).await;
     site.join().await;
     site.must_stay_linked = false;
     let corrupt = |it: &mut Secret| {
@@ -349,7 +349,7 @@ async fn an_unreadable_record_does_not_close_the_endpoint() {
 
 #[tokio::test(start_paused = true)]
 async fn a_revoked_grant_is_enforced_while_the_local_link_is_unreadable() {
-    let mut site = Site::new(Family::Stretch).await;
+    let mut site = Site::new(Topology::Stretch).await;
     site.join().await;
     site.lists_local_links = false;
     site.world
@@ -361,7 +361,7 @@ async fn a_revoked_grant_is_enforced_while_the_local_link_is_unreadable() {
 
 #[tokio::test(start_paused = true)]
 async fn deleting_the_database_unblocks_the_deletion_of_its_local_link() {
-    let mut site = Site::new(Family::Mirror).await;
+    let mut site = Site::new(Topology::Mirror).await;
     site.join().await;
     site.delete_local_link();
     site.until("blocked", |it| it.reports(PROMOTE)).await;
@@ -371,5 +371,5 @@ async fn deleting_the_database_unblocks_the_deletion_of_its_local_link() {
         .delete::<Database>(NAMESPACE, NAME, None)
         .unwrap();
     site.until("deleted", |it| it.local_link().is_none()).await;
-    assert!(site.record().is_none_or(|it| !it.role().stands_alone()));
+    assert!(site.record().is_none_or(|it| !it.role().is_independent()));
 }

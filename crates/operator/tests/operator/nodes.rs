@@ -28,7 +28,7 @@ async fn an_image_pull_failure_is_reported_and_other_members_serve() {
     let mut world = three_members(json!({})).await;
     let (_, image) = node_and_image(&world);
     let message = format!("pod orders-1: ImagePullBackOff: image {image} cannot be pulled");
-    world.cluster.trouble.unpullable.insert(image);
+    world.cluster.faults.unpullable.insert(image);
     world
         .server
         .delete::<Pod>(NAMESPACE, "orders-1", Some(0))
@@ -39,7 +39,7 @@ async fn an_image_pull_failure_is_reported_and_other_members_serve() {
     assert_eq!(world.condition(NAME, "Available").0, "True");
     let written = world.members.write(&world.cluster_uid(), "meanwhile", "1");
     assert_eq!(written, Ok(()));
-    world.cluster.trouble.unpullable.clear();
+    world.cluster.faults.unpullable.clear();
     world.settle().await;
     assert_ready_with_data(&world);
 }
@@ -48,7 +48,7 @@ async fn an_image_pull_failure_is_reported_and_other_members_serve() {
 async fn a_pod_stuck_in_terminating_is_reported_and_not_duplicated() {
     let mut world = three_members(json!({})).await;
     let (pods, (node, _)) = (pod_uids(&world), node_and_image(&world));
-    let trouble = &mut world.cluster.trouble;
+    let trouble = &mut world.cluster.faults;
     trouble.unstoppable.insert("orders-1".to_owned());
     world
         .server
@@ -64,7 +64,7 @@ async fn a_pod_stuck_in_terminating_is_reported_and_not_duplicated() {
         pods,
         "no pod is duplicated or force-deleted"
     );
-    world.cluster.trouble.unstoppable.clear();
+    world.cluster.faults.unstoppable.clear();
     world.settle().await;
     assert_ready_with_data(&world);
     assert_ne!(pod_uids(&world), pods);
@@ -108,7 +108,7 @@ async fn a_node_that_is_registered_again_in_time_costs_no_member() {
 #[tokio::test(start_paused = true)]
 async fn no_member_restarts_while_another_pod_is_terminating() {
     let mut world = three_members(json!({})).await;
-    let trouble = &mut world.cluster.trouble;
+    let trouble = &mut world.cluster.faults;
     trouble.unstoppable.insert("orders-1".to_owned());
     let pods = &world.server;
     pods.delete::<Pod>(NAMESPACE, "orders-1", None).unwrap();

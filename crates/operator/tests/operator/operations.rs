@@ -51,7 +51,7 @@ async fn an_operation_result_is_written_once_despite_faults() {
         for _ in 0..4 {
             let stored: DatabaseOperation = world.server.get(NAMESPACE, "move").unwrap();
             let cache = &operator.caches.operations;
-            cache.take("", Event::Apply(stored));
+            cache.apply_event("", Event::Apply(stored));
             drop(controller.reconcile(&key, epoch).await);
         }
         let stored: DatabaseOperation = world.server.get(NAMESPACE, "move").unwrap();
@@ -102,10 +102,10 @@ async fn a_rebuild_is_requested_once_despite_faults() {
             let (caches, server) = (&operator.caches, &world.server);
             caches
                 .operations
-                .take("", Event::Apply(server.get(NAMESPACE, "rebuild").unwrap()));
+                .apply_event("", Event::Apply(server.get(NAMESPACE, "rebuild").unwrap()));
             caches
                 .databases
-                .take("", Event::Apply(server.get(NAMESPACE, NAME).unwrap()));
+                .apply_event("", Event::Apply(server.get(NAMESPACE, NAME).unwrap()));
             drop(controller.reconcile(&key, epoch).await);
         }
         let database: Database = world.server.get(NAMESPACE, NAME).unwrap();

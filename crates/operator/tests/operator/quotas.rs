@@ -107,7 +107,7 @@ async fn usage_is_written_only_when_it_or_the_generation_changes() {
     let footprint = world.database().status.unwrap().footprint.unwrap();
     let status = |generation: i64, members: u64| {
         let memory =
-            backlot_core::model::quantity::show_bytes(footprint.memory_bytes / 3 * members);
+            backlot_core::model::quantity::format_bytes(footprint.memory_bytes / 3 * members);
         let used = json!({"members": members, "memory": memory, "storage": format!("{members}Gi")});
         json!({"observedGeneration": generation, "used": used})
     };

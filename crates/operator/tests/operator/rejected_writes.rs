@@ -7,7 +7,7 @@ use backlot_api::{
     BackupStore, DatabaseAccount, DatabaseBackup, DatabaseClass, DatabaseObject, DatabaseOperation,
     VolumeSnapshot,
 };
-use backlot_core::link::hub::new_half;
+use backlot_core::link::hub::new_local_link;
 use backlot_kubeio::cache::Key;
 use backlot_kubeio::controller::Controller;
 use backlot_operator::controllers::accounts::AccountController;
@@ -100,11 +100,13 @@ impl Fixture {
         fill(&caches.operations, &server.list(""));
         fill(&caches.stores, &server.list(""));
         fill(&caches.volume_snapshots, &server.list(""));
-        caches.movers.take(SYSTEM, watcher::Event::Init);
+        caches.movers.apply_event(SYSTEM, watcher::Event::Init);
         for pod in server.list::<Pod>(SYSTEM) {
-            caches.movers.take(SYSTEM, watcher::Event::InitApply(pod));
+            caches
+                .movers
+                .apply_event(SYSTEM, watcher::Event::InitApply(pod));
         }
-        caches.movers.take(SYSTEM, watcher::Event::InitDone);
+        caches.movers.apply_event(SYSTEM, watcher::Event::InitDone);
     }
 
     async fn run(&self, controller: &impl Controller, namespace: &str, name: &str) {
@@ -287,7 +289,7 @@ fn add_link(world: &World) {
     let spec = json!({"linkName": "it", "linkUid": "1", "topology": "Mirror", "side": "Target", "peer": peer, "decision": decision});
     world
         .server
-        .create(&new_half(NAMESPACE, NAME, from(spec)))
+        .create(&new_local_link(NAMESPACE, NAME, from(spec)))
         .unwrap();
 }
 

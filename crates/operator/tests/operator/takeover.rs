@@ -52,7 +52,7 @@ async fn agents_refuse_an_operator_of_an_older_epoch() {
         namespace: NAMESPACE.into(),
         name: NAME.into(),
     };
-    let deeds = world.members.deeds().len();
+    let deeds = world.members.actions().len();
     for _ in 0..5 {
         let _refused = reconcile(&former, &key, world.epoch - 1).await;
         world.cluster.step().unwrap();
@@ -60,7 +60,7 @@ async fn agents_refuse_an_operator_of_an_older_epoch() {
     }
     assert!(agents.calls() > calls, "the previous leader sent requests");
     assert_eq!(
-        world.members.deeds().len(),
+        world.members.actions().len(),
         deeds,
         "no member executed a stale request"
     );

@@ -1,9 +1,9 @@
 //! Validates a manifest's optional features: TLS, accounts, discovery, objects, links and metrics.
 
 use super::Errors;
-use crate::binding::Told;
+use crate::binding::AddressKind;
 use crate::layout::{AGENT_PORT, LAST_TUNNEL_PORT, TUNNEL_PORT};
-use crate::link::{Family, Links};
+use crate::link::{Links, Topology};
 use crate::manifest::{Elections, Manifest, PortPurpose};
 use crate::verb::{EngineState, Verb};
 
@@ -54,7 +54,7 @@ impl Manifest {
         let discovery = self
             .discovery
             .as_ref()
-            .filter(|it| it.by == Told::Advertised);
+            .filter(|it| it.by == AddressKind::Advertised);
         let tls = self.tls.iter().map(|it| ("tls.port", self.port(&it.port)));
         let advertised = discovery.map(|_| ("discovery.port", self.advertised_port()));
         for (field, port) in tls.chain(advertised) {
@@ -77,7 +77,7 @@ impl Manifest {
             return;
         };
         let field_path = format!("links.{family:?}").to_lowercase();
-        let is_single_port_mirror = family == Family::Mirror && link.other_ports.is_empty();
+        let is_single_port_mirror = family == Topology::Mirror && link.other_ports.is_empty();
         let standard = if is_single_port_mirror {
             "0.10"
         } else {
@@ -92,7 +92,7 @@ impl Manifest {
         if self.links.iter().flat_map(Links::offered).count() > 1 {
             errors.add("links", "set only one of mirror, stretch and peer");
         }
-        if family != Family::Mirror && self.elections == Elections::Agent {
+        if family != Topology::Mirror && self.elections == Elections::Agent {
             errors.add(
                 &field_path,
                 "`elections: agent` supports only `links.mirror`",
@@ -119,14 +119,14 @@ impl Manifest {
         {
             errors.add(format!("{field_path}.worker"), "must name a component");
         }
-        let is_replaced = |key| family == Family::Stretch && self.binding.extra.contains_key(key);
+        let is_replaced = |key| family == Topology::Stretch && self.binding.extra.contains_key(key);
         if !link.guest_binding.keys().all(is_replaced) {
             errors.add(
                 format!("{field_path}.guestBinding"),
                 "is valid only for a stretch link, and only for keys of `binding.extra`",
             );
         }
-        if family == Family::Stretch && self.rule(Verb::LinkSeed).engine != EngineState::Stopped {
+        if family == Topology::Stretch && self.rule(Verb::LinkSeed).engine != EngineState::Stopped {
             errors.add("verbs.link-seed.engine", "must be `stopped` for a stretch");
         }
         if self

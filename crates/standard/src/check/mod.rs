@@ -6,10 +6,11 @@ mod features;
 use std::collections::BTreeSet;
 
 use crate::binding::{MEMBER_PLACEHOLDERS, PLACEHOLDERS, unknown_placeholders};
-use crate::changes::{PointOfNoReturn, numbers};
+use crate::changes::{PointOfNoReturn, version_numbers};
 use crate::layout;
 use crate::manifest::{
-    Component, Elections, Founding, Leadership, Manifest, MembershipChange, PortPurpose, StartOrder,
+    BootstrapMode, Component, Elections, Leadership, Manifest, MembershipChange, PortPurpose,
+    StartOrder,
 };
 use crate::verb::{EngineState, Verb};
 
@@ -93,7 +94,7 @@ impl Manifest {
     fn check_changes(&self, errors: &mut Errors) {
         for (index, range) in self.upgrade.ranges.iter().enumerate() {
             let field = |name: &str| format!("upgrade.ranges[{index}].{name}");
-            if numbers(&range.from).is_none() {
+            if version_numbers(&range.from).is_none() {
                 errors.add(field("from"), "must be a release line, such as \"4.0\"");
             }
             if range.point_of_no_return != PointOfNoReturn::None && range.why.is_empty() {
@@ -167,8 +168,9 @@ impl Manifest {
                 let others = self.ids(&other.name);
                 ids.min <= others.max && others.min <= ids.max
             };
-            let is_same_cluster =
-                |other: &&Component| self.top(&other.name) == self.top(&component.name);
+            let is_same_cluster = |other: &&Component| {
+                self.root_component(&other.name) == self.root_component(&component.name)
+            };
             if let Some(other) = before.iter().filter(is_same_cluster).find(overlaps) {
                 errors.add(
                     format!("{field}.ids"),
@@ -204,7 +206,7 @@ impl Manifest {
     /// Checks the requirements of `membership.founding: together`, where the other members start in
     /// parallel with the bootstrap member and need its engine to be running.
     fn check_bootstrap(&self, errors: &mut Errors) {
-        if self.membership.founding == Founding::Alone {
+        if self.membership.founding == BootstrapMode::Alone {
             return;
         }
         let requirements = [

@@ -171,7 +171,7 @@ impl ApiServer {
     }
 
     /// Stores an object without validation or defaulting.
-    pub fn plant<K: Resource<DynamicType = ()>>(&self, mut object: Value) {
+    pub fn insert_unchecked<K: Resource<DynamicType = ()>>(&self, mut object: Value) {
         object["kind"] = json!(K::kind(&()));
         object["apiVersion"] = json!(K::api_version(&()));
         let mut state = self.state();

@@ -111,7 +111,7 @@ impl Agent {
         self.config = ConfigStatus {
             applied_generation: view.map(|view| view.generation),
             applied: view
-                .map(|view| config::wanted(view, &self.member, manifest))
+                .map(|view| config::desired_settings(view, &self.member, manifest))
                 .unwrap_or_default(),
             ..ConfigStatus::default()
         };

@@ -160,7 +160,7 @@ pub(crate) struct State {
     misbehaviours: Vec<(String, Verb, Misbehaviour, u32)>,
     cut_off: BTreeSet<PodKey>,
     manifest: Option<Value>,
-    deeds: Vec<ActionRecord>,
+    actions: Vec<ActionRecord>,
     violations: Vec<String>,
     boots: u64,
     incarnations: u64,
@@ -178,7 +178,7 @@ impl FakeMembers {
             misbehaviours: vec![],
             cut_off: BTreeSet::new(),
             manifest: None,
-            deeds: vec![],
+            actions: vec![],
             violations: vec![],
             boots: 0,
             incarnations: 0,
@@ -279,7 +279,7 @@ impl FakeMembers {
     }
 
     /// Removes all injected verb faults.
-    pub fn behave(&self) {
+    pub fn clear_faults(&self) {
         self.state().misbehaviours.clear();
     }
 
@@ -344,8 +344,8 @@ impl FakeMembers {
     }
 
     /// All actions that agents performed, oldest first.
-    pub fn deeds(&self) -> Vec<ActionRecord> {
-        self.state().deeds.clone()
+    pub fn actions(&self) -> Vec<ActionRecord> {
+        self.state().actions.clone()
     }
 
     /// Counts how often `member` performed an action. An empty `member` selects all members.
@@ -354,7 +354,7 @@ impl FakeMembers {
         let hits = |action: &&ActionRecord| {
             (member.is_empty() || action.member == member) && action.act == act
         };
-        state.deeds.iter().filter(hits).count()
+        state.actions.iter().filter(hits).count()
     }
 
     /// The events that would have harmed a real cluster: a second bootstrap, quorum loss, two
@@ -406,8 +406,8 @@ impl State {
     }
 
     fn record(&mut self, member: &str, act: &str, subject: Option<&str>, operation: &str) {
-        self.deeds.push(ActionRecord {
-            number: self.deeds.len() as u64 + 1,
+        self.actions.push(ActionRecord {
+            number: self.actions.len() as u64 + 1,
             member: member.to_owned(),
             act: act.to_owned(),
             subject: subject.map(str::to_owned),

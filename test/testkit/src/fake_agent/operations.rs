@@ -3,7 +3,9 @@
 //! Invariant: a successful operation never runs again. Repeating the request returns its report.
 
 use backlot_member::operation::{self, Calls, Verdict};
-use backlot_standard::operation::{Act, OperationReport, OperationRequest, OperationState};
+use backlot_standard::operation::{
+    OperationAction, OperationReport, OperationRequest, OperationState,
+};
 use backlot_standard::result::{
     Blocker, CanDisruptOutput, Exit, JoinOutput, ReconfigureOutput, VerbError, VerbResult,
 };
@@ -49,8 +51,8 @@ impl State {
         };
         self.write_report(pod_key, report);
         let misbehaviour = match request.act {
-            Act::Verb(verb) => self.misbehaviour(&member, verb),
-            Act::Restart | Act::Stop => None,
+            OperationAction::Verb(verb) => self.misbehaviour(&member, verb),
+            OperationAction::Restart | OperationAction::Stop => None,
         };
         match misbehaviour {
             Some(Misbehaviour::Hang) => self.work(pod_key, request, None),
@@ -96,7 +98,7 @@ impl State {
         let changed = counting || !due.is_empty();
         for request in due {
             let misbehaviour = match request.act {
-                Act::Verb(verb) => {
+                OperationAction::Verb(verb) => {
                     let member = self
                         .agents
                         .get(pod_key)
@@ -105,7 +107,7 @@ impl State {
                     self.misbehaviour(&member, verb)
                         .filter(|how| !matches!(how, Misbehaviour::Slow(_)))
                 }
-                Act::Restart | Act::Stop => None,
+                OperationAction::Restart | OperationAction::Stop => None,
             };
             self.call(pod_key, &request, misbehaviour);
         }
@@ -164,7 +166,10 @@ impl State {
             unknowns: attempts,
             long: Some(0),
         };
-        let again = matches!(operation::judge(outcome.0, None, calls), Verdict::Again(_));
+        let again = matches!(
+            operation::classify_exit(outcome.0, None, calls),
+            Verdict::Retry(_)
+        );
         self.conclude(pod_key, &request.id, outcome);
         if again {
             if let Some(mut report) = self.read_report(pod_key, &request.id) {
@@ -212,9 +217,9 @@ impl State {
             .clone()
             .unwrap_or_else(|| agent.member.clone());
         let name = match request.act {
-            Act::Verb(verb) => verb.name(),
-            Act::Restart => "restart",
-            Act::Stop => "stop",
+            OperationAction::Verb(verb) => verb.name(),
+            OperationAction::Restart => "restart",
+            OperationAction::Stop => "stop",
         };
         if self
             .agents
@@ -225,23 +230,27 @@ impl State {
             self.record(&agent.member, name, request.subject.as_deref(), &request.id);
         }
         let outcome = match request.act {
-            Act::Verb(Verb::Found) | Act::Restart | Act::Stop => {
+            OperationAction::Verb(Verb::Found)
+            | OperationAction::Restart
+            | OperationAction::Stop => {
                 let agent = self.agents.get_mut(pod_key)?;
-                agent.held &= request.act == Act::Stop;
+                agent.held &= request.act == OperationAction::Stop;
                 agent.orders.push((request.clone(), false));
                 return None;
             }
-            Act::Verb(verb) if agent.phase != Phase::Running && verb != Verb::Prepare => {
+            OperationAction::Verb(verb)
+                if agent.phase != Phase::Running && verb != Verb::Prepare =>
+            {
                 (Exit::EngineState, VerbResult::default())
             }
-            Act::Verb(Verb::Join) => self.join(&id, &subject),
-            Act::Verb(Verb::Leave) => self.leave(&id, &subject, &agent.volume),
-            Act::Verb(Verb::Forget) => self.forget(&id, &subject),
-            Act::Verb(Verb::Membership) => done(false, &self.membership(&id)),
-            Act::Verb(Verb::CanDisrupt) => self.can_disrupt(&id, request),
-            Act::Verb(Verb::Reconfigure) => done(false, &ReconfigureOutput::default()),
-            Act::Verb(Verb::Rebalance) => done(false, &Value::Null),
-            Act::Verb(_) => (Exit::Unsupported, VerbResult::default()),
+            OperationAction::Verb(Verb::Join) => self.join(&id, &subject),
+            OperationAction::Verb(Verb::Leave) => self.leave(&id, &subject, &agent.volume),
+            OperationAction::Verb(Verb::Forget) => self.forget(&id, &subject),
+            OperationAction::Verb(Verb::Membership) => done(false, &self.membership(&id)),
+            OperationAction::Verb(Verb::CanDisrupt) => self.can_disrupt(&id, request),
+            OperationAction::Verb(Verb::Reconfigure) => done(false, &ReconfigureOutput::default()),
+            OperationAction::Verb(Verb::Rebalance) => done(false, &Value::Null),
+            OperationAction::Verb(_) => (Exit::Unsupported, VerbResult::default()),
         };
         self.run_engines();
         Some(outcome)
@@ -286,7 +295,7 @@ impl State {
     ) -> Option<()> {
         let agent = self.agents.get_mut(pod_key)?;
         let (request, _) = agent.orders.remove(0);
-        agent.held |= request.act == Act::Stop;
+        agent.held |= request.act == OperationAction::Stop;
         let mut result = self.read_report(pod_key, &request.id)?.result;
         let mut exit = Exit::Done;
         if let Some(Blocked { reason, message }) = refused {
@@ -297,7 +306,7 @@ impl State {
                 message,
             });
         } else {
-            result.changed |= request.act != Act::Verb(Verb::Found);
+            result.changed |= request.act != OperationAction::Verb(Verb::Found);
         }
         self.conclude(pod_key, &request.id, (exit, result));
         Some(())

@@ -88,7 +88,7 @@ impl State {
             history: format!("h{}", data.history),
         });
         let writable = (leads || (role == Role::Peer && self.is_ready(agent)))
-            && link(agent).is_none_or(|it| it.link.role.takes_writes());
+            && link(agent).is_none_or(|it| it.link.role.accepts_writes());
         Some(RoleOutput {
             role,
             writable,

@@ -136,8 +136,8 @@ impl State {
         };
         let held = agent.view.as_ref();
         let seen_epoch = held.map_or(0, |held| held.operator_epoch);
-        let accepted = view::read(&signed.payload, &agent.cluster_uid)
-            .and_then(|view| view::compare(&view, held, seen_epoch).map(|()| view));
+        let accepted = view::parse(&signed.payload, &agent.cluster_uid)
+            .and_then(|view| view::check_replacement(&view, held, seen_epoch).map(|()| view));
         let view = accepted.map_err(|refusal| AgentError::Refused {
             status: match refusal {
                 Refusal::Signature | Refusal::Cluster { .. } | Refusal::Namespace(_) => 403,
@@ -290,7 +290,7 @@ impl State {
         let step = self.next_step(pod_key)?;
         let agent = self.agents.get_mut(pod_key)?;
         match step {
-            Step::Rest(blocked) => {
+            Step::Wait(blocked) => {
                 if blocked.is_some() {
                     agent.phase = Phase::Waiting;
                 }
@@ -327,15 +327,17 @@ impl State {
             return None;
         }
         let (member, applied) = (agent.member.clone(), agent.config.applied.clone());
-        let desired = config::wanted(view, &member, &self.image.manifest);
-        let is_applied = config::untold(&applied, &desired, &self.image.manifest.config).is_empty();
+        let desired = config::desired_settings(view, &member, &self.image.manifest);
+        let is_applied =
+            config::unsent_live_keys(&applied, &desired, &self.image.manifest.config).is_empty();
         if !is_applied && self.misbehaviour(&member, Verb::Reconfigure).is_some() {
             self.agents.get_mut(pod_key)?.config.error = Some("reconfigure failed".to_owned());
             return None;
         }
         let waiting: Option<&[String]> = (!is_applied).then_some(&[]);
         let settings = &self.image.manifest.config;
-        let (applied, pending_restart) = config::settle(&applied, &desired, settings, waiting);
+        let (applied, pending_restart) =
+            config::applied_and_pending(&applied, &desired, settings, waiting);
         self.agents.get_mut(pod_key)?.config = ConfigStatus {
             applied_generation: generation,
             pending_restart,
@@ -361,7 +363,7 @@ impl State {
         let act = leadership::decide(&leadership::Facts {
             member: &agent.member,
             leader: Leader::of(agent.view.as_ref()?, &agent.member),
-            founded: true,
+            bootstrapped: true,
             running: agent.phase == Phase::Running,
             role: self.role(&agent).as_ref(),
             promoted: self.groups.leads(&agent),
@@ -370,9 +372,11 @@ impl State {
             can_demote: true,
         });
         let (verb, leader) = match act {
-            leadership::Act::Promote => (Verb::Promote, Some(agent.member.clone())),
-            leadership::Act::Demote => (Verb::Demote, None),
-            leadership::Act::Nothing | leadership::Act::Follow | leadership::Act::RestartFenced => {
+            leadership::Action::Promote => (Verb::Promote, Some(agent.member.clone())),
+            leadership::Action::Demote => (Verb::Demote, None),
+            leadership::Action::Nothing
+            | leadership::Action::Follow
+            | leadership::Action::RestartFenced => {
                 return None;
             }
         };

@@ -10,7 +10,7 @@ use crate::api_server::Refused;
 
 impl<W: Workload> Cluster<W> {
     pub(super) fn write_endpoints(&mut self) -> Result<(), Refused> {
-        if self.trouble.endpoints {
+        if self.faults.endpoints {
             return Ok(());
         }
         let services: Vec<Service> = self.server.list("");

@@ -98,7 +98,7 @@ impl<W: Workload> Cluster<W> {
             .filter_map(|one| one.image.as_ref());
         let bad = images
             .into_iter()
-            .find(|image| self.trouble.unpullable.contains(*image))?;
+            .find(|image| self.faults.unpullable.contains(*image))?;
         Some(("ImagePullBackOff", format!("image {bad} cannot be pulled")))
     }
 
@@ -206,7 +206,7 @@ impl<W: Workload> Cluster<W> {
         let (namespace, name) = (pod.namespace().unwrap_or_default(), pod.name_any());
         let key = (namespace.clone(), name.clone());
         let has_ended = !self.running.contains_key(&key) || self.workload.stop(pod);
-        if self.trouble.unstoppable.contains(&name) || !has_ended {
+        if self.faults.unstoppable.contains(&name) || !has_ended {
             return Ok(());
         }
         if self.running.remove(&key).is_some() {

@@ -65,7 +65,7 @@ pub struct Started {
 /// Cluster failures that tests can enable.
 #[derive(Clone, Debug, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "independent switches")]
-pub struct Trouble {
+pub struct ClusterFaults {
     /// No volume is provisioned.
     pub provisioning: bool,
     /// No volume is expanded.
@@ -85,7 +85,7 @@ pub struct Cluster<W: Workload = ()> {
     server: ApiServer,
     workload: W,
     /// The enabled failures.
-    pub trouble: Trouble,
+    pub faults: ClusterFaults,
     running: BTreeMap<(String, String), Running>,
     down: BTreeMap<String, Timestamp>,
     addresses: u32,
@@ -127,7 +127,7 @@ impl<W: Workload> Cluster<W> {
         let mut cluster = Self {
             server: server.clone(),
             workload,
-            trouble: Trouble::default(),
+            faults: ClusterFaults::default(),
             running: BTreeMap::new(),
             down: BTreeMap::new(),
             addresses: 0,

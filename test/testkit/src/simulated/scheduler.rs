@@ -25,7 +25,7 @@ enum Volumes {
 
 impl<W: Workload> Cluster<W> {
     pub(super) fn schedule(&mut self) -> Result<(), Refused> {
-        if self.trouble.scheduling {
+        if self.faults.scheduling {
             return Ok(());
         }
         for pod in self.pods() {

@@ -90,7 +90,7 @@ impl<W: Workload> Cluster<W> {
             .annotations()
             .get("volume.kubernetes.io/selected-node");
         let waits = class.volume_binding_mode.as_deref() == Some("WaitForFirstConsumer");
-        if self.trouble.provisioning || (waits && node.is_none()) {
+        if self.faults.provisioning || (waits && node.is_none()) {
             return Ok(());
         }
         let name = format!("pvc-{}", claim.uid().unwrap_or_default());
@@ -179,7 +179,7 @@ impl<W: Workload> Cluster<W> {
             .unwrap_or_default();
         let class: Option<StorageClass> = self.server.get("", &class);
         let expandable = class.is_some_and(|class| class.allow_volume_expansion == Some(true));
-        if self.trouble.resizing || !expandable || size(&desired) <= present {
+        if self.faults.resizing || !expandable || size(&desired) <= present {
             return Ok(());
         }
         let volume = claim

@@ -142,7 +142,7 @@ fn watch(runtime: &Rc<Runtime>, query: &str) -> Response<Body> {
             let due = loop {
                 tokio::select! {
                     _ = changed.changed() => {
-                        let is_awaited = runtime.state.borrow().link_view().is_some_and(|it| it.link.is_awaited());
+                        let is_awaited = runtime.state.borrow().link_view().is_some_and(|it| it.link.is_switchover_pending());
                         let delay = if is_awaited { COALESCE / 10 } else { COALESCE };
                         let _ = tokio::time::timeout(delay, runtime.until(|state| route_of(state) != route)).await;
                         changed.borrow_and_update();
@@ -261,7 +261,7 @@ async fn install_view(runtime: &Rc<Runtime>, held: VerifiedView) {
         state.view = Some(held);
         if let Ok(image) = &runtime.image {
             let desired = state.desired(&runtime.member.id, &image.manifest);
-            state.last_good.note_wanted(&desired);
+            state.last_good.record_desired(&desired);
         }
         // A step that failed under the old view may succeed under the new view.
         state.reset_backoff();
@@ -345,7 +345,7 @@ async fn post_operation(runtime: &Rc<Runtime>, request: Request<Incoming>) -> Re
         Err(refusal) => {
             let status = match refusal {
                 operation::Refusal::Id => StatusCode::BAD_REQUEST,
-                operation::Refusal::Leaving => StatusCode::SERVICE_UNAVAILABLE,
+                operation::Refusal::Terminating => StatusCode::SERVICE_UNAVAILABLE,
                 operation::Refusal::OldEpoch { seen, .. } => {
                     return old_epoch(&refusal.to_string(), seen);
                 }

@@ -11,7 +11,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use backlot_election::Stored;
-use backlot_election::storage::{Lost, SLOT, decode, encode};
+use backlot_election::storage::{SLOT, StorageError, decode, encode};
 
 use crate::runtime::disk;
 use crate::runtime::marks::STARTED;
@@ -30,7 +30,7 @@ pub enum StateError {
     InUse,
     /// The state is corrupt or missing.
     #[error(transparent)]
-    Lost(#[from] Lost),
+    Lost(#[from] StorageError),
 }
 
 /// The open and locked election state file.
@@ -105,7 +105,7 @@ pub(super) fn open_state(directory: &Path) -> Result<(StateFile, Stored), StateE
     match StateFile::open(directory)? {
         Some(found) => Ok(found),
         // A member that has data but lost its votes must not vote again.
-        None if directory.join(STARTED).exists() => Err(Lost::BothSlots.into()),
+        None if directory.join(STARTED).exists() => Err(StorageError::Corrupted.into()),
         None => {
             let stored = Stored::newcomer();
             Ok((StateFile::create(directory, &stored)?, stored))
@@ -160,7 +160,7 @@ mod tests {
             ordinal: 0,
             volume: 7,
         };
-        let founder = Stored::founder(member, Durability::Quorum, 1500);
+        let founder = Stored::bootstrap(member, Durability::Quorum, 1500);
         file.write(&founder).await.unwrap();
         assert!(matches!(StateFile::open(path), Err(StateError::InUse)));
         drop(file);

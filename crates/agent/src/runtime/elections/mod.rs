@@ -256,9 +256,9 @@ impl Elector {
             let stored = if resets_election {
                 let mut known = self.participant.stored().clone();
                 known.promised.epoch = known.promised.epoch.max(self.view.newest_term);
-                known.refounded(self.own, durability, self.lease)
+                known.with_new_history(self.own, durability, self.lease)
             } else {
-                Stored::founder(self.own, durability, self.lease)
+                Stored::bootstrap(self.own, durability, self.lease)
             };
             self.restart_with(stored).await?;
             if resets_election {
@@ -377,13 +377,13 @@ impl Elector {
         let (_, order) = self.participant.order();
         let register = self.participant.register_to_report();
         let leads = self.participant.writable_until() > 0;
-        let promises = self
-            .participant
-            .promises()
-            .map(|durability| match durability {
-                Durability::Quorum => DurabilityLevel::Quorum,
-                Durability::Async => DurabilityLevel::Async,
-            });
+        let promises =
+            self.participant
+                .guaranteed_durability()
+                .map(|durability| match durability {
+                    Durability::Quorum => DurabilityLevel::Quorum,
+                    Durability::Async => DurabilityLevel::Async,
+                });
         let blocked = self.blocked();
         let has_changed = {
             let state = self.runtime.state.borrow();
@@ -443,7 +443,7 @@ impl Elector {
     fn desired(&self) -> Option<View> {
         let state = self.runtime.state.borrow();
         let (_, group) = state.own(&self.runtime.member.id);
-        let mut view = election::wanted(&state.view.as_ref()?.view, group?);
+        let mut view = election::desired_view(&state.view.as_ref()?.view, group?);
         if now_ms() < self.starved_until {
             view.lease = view.lease.max(Some(STARVED_LEASE));
         }

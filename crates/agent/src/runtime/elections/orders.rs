@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use backlot_election::{Acks, Engine, Order};
-use backlot_member::election::{Act, Facts, next_act};
+use backlot_member::election::{Action, Facts, next_action};
 use backlot_standard::request::CallReason;
 use backlot_standard::result::{DataState, Exit, RoleOutput};
 use backlot_standard::verb::{Lane, Verb};
@@ -39,7 +39,7 @@ pub async fn run(runtime: Rc<Runtime>) {
         changed.borrow_and_update();
         let order = runtime.state.borrow().election.clone();
         let action = next(&runtime, &image);
-        let (Some(order), Act::Call(_) | Act::Stop) = (order, action) else {
+        let (Some(order), Action::Call(_) | Action::Stop) = (order, action) else {
             let _ = changed.changed().await;
             continue;
         };
@@ -56,16 +56,16 @@ pub async fn run(runtime: Rc<Runtime>) {
     }
 }
 
-fn next(runtime: &Runtime, image: &Image) -> Act {
+fn next(runtime: &Runtime, image: &Image) -> Action {
     let state = runtime.state.borrow();
     let Some(order) = &state.election else {
-        return Act::Wait;
+        return Action::Wait;
     };
-    next_act(&Facts {
+    next_action(&Facts {
         order,
-        under: &state.session.under,
-        lead: state.lead(),
-        led: state.session.lead,
+        current_order: &state.session.under,
+        desired_mode: state.lead(),
+        current_mode: state.session.lead,
         is_done: state.session.is_done,
         alive: is_alive(runtime, &state),
         running: state.is_running(),
@@ -87,7 +87,7 @@ pub fn report(runtime: &Runtime, number: u64, before: &Engine) -> Engine {
     let Ok(image) = &runtime.image else {
         return Engine::default();
     };
-    let is_done = next(runtime, image) == Act::Done;
+    let is_done = next(runtime, image) == Action::Done;
     let state = runtime.state.borrow();
     // The position must include writes made under an earlier acknowledgement rule, so it must have
     // been read after the last role change.
@@ -138,9 +138,9 @@ async fn execute(
     runtime: &Rc<Runtime>,
     image: &Image,
     order: &Order,
-    action: Act,
+    action: Action,
 ) -> Result<(), String> {
-    let Act::Call(verb) = action else {
+    let Action::Call(verb) = action else {
         shorten_stop(runtime, image, order).await;
         return stop(runtime).await;
     };
@@ -319,7 +319,7 @@ async fn shorten_stop(runtime: &Runtime, image: &Image, order: &Order) {
         .state
         .borrow()
         .link_view()
-        .is_some_and(|it| it.link.serves && !it.link.role.takes_writes());
+        .is_some_and(|it| it.link.serves && !it.link.role.accepts_writes());
     if is_planned && matches!(order, Order::Lead { .. }) && image.has(Verb::PreStop) {
         let call = Call::own(Verb::PreStop, "link", 1, CallReason::Restart);
         tokio::select! {

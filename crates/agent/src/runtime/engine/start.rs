@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use backlot_election::Order;
 use backlot_member::config::{self, Values};
-use backlot_member::election::started_under;
+use backlot_member::election::order_at_start;
 use backlot_member::last_good::LastGood;
 use backlot_member::volume::Volume;
 use backlot_standard::request::CallReason;
@@ -187,7 +187,7 @@ impl Runtime {
             && !self.state.borrow().terminating
         {
             self.update_last_good(|last_good, desired| {
-                last_good.note_failure(&settings, desired, error.clone());
+                last_good.record_failure(&settings, desired, error.clone());
             })
             .await;
         }
@@ -241,7 +241,7 @@ impl Runtime {
             // The rendered configuration would follow the previous leader.
             return Ok(());
         }
-        let under = started_under(&election.unwrap_or_default());
+        let under = order_at_start(&election.unwrap_or_default());
         // Save the session first, so that it survives a runtime crash right after the start.
         let starts = self.state.borrow().engine.starts + 1;
         self.update_session(|session| {
@@ -307,7 +307,7 @@ impl Runtime {
                     (session.told.clone(), session.applied_generation)
                 };
                 self.update_last_good(|last_good, desired| {
-                    last_good.note_success(&settings, generation, desired);
+                    last_good.record_success(&settings, generation, desired);
                 })
                 .await;
                 self.update(|state| {
@@ -323,7 +323,7 @@ impl Runtime {
             Exit::Invalid | Exit::Unsupported | Exit::Unsafe | Exit::Failed | Exit::Unknown => {
                 let settings = self.state.borrow().session.told.clone();
                 self.update_last_good(|last_good, desired| {
-                    last_good.note_failure(&settings, desired, error.clone());
+                    last_good.record_failure(&settings, desired, error.clone());
                 })
                 .await;
                 self.repeat_post_start(&error);

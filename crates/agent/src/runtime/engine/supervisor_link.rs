@@ -305,7 +305,7 @@ fn record_exit(runtime: &Rc<Runtime>, ended: Ended) {
         let runtime = runtime.clone();
         tokio::task::spawn_local(async move {
             let note = |last_good: &mut LastGood, desired: &_| {
-                last_good.note_failure(&with, desired, why);
+                last_good.record_failure(&with, desired, why);
             };
             runtime.update_last_good(note).await;
         });

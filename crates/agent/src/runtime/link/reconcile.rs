@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use backlot_member::back_off;
-use backlot_standard::link::{Family, Flow, Link, LinkOutput, LinkRole};
+use backlot_standard::link::{Link, LinkOutput, LinkRole, ReplicationState, Topology};
 use backlot_standard::request::CallReason;
 use backlot_standard::result::Exit;
 use backlot_standard::verb::{EngineState, Verb};
@@ -97,14 +97,19 @@ async fn reconcile(
             .output::<LinkOutput>();
         let is_healthy = output
             .as_ref()
-            .is_ok_and(|it| it.flow.is_none_or(|it| it == Flow::Replicating));
+            .is_ok_and(|it| it.flow.is_none_or(|it| it == ReplicationState::Replicating));
         record_result(runtime, inputs, true, output);
         let usual = if is_healthy {
             settled
         } else {
             (soon() * 5).min(settled)
         };
-        tokio::time::sleep(if link.is_awaited() { soon() } else { usual }).await;
+        tokio::time::sleep(if link.is_switchover_pending() {
+            soon()
+        } else {
+            usual
+        })
+        .await;
     }
 }
 
@@ -128,7 +133,7 @@ fn record_result(
     let mut output = output.unwrap_or_else(|why| LinkOutput {
         message: Some(why),
         // Except in a mirror, each member may replicate a share that no other member reports on.
-        flow: (inputs.link.family != Family::Mirror).then_some(Flow::Stalled),
+        flow: (inputs.link.family != Topology::Mirror).then_some(ReplicationState::Stalled),
         ..LinkOutput::default()
     });
     output.message = output

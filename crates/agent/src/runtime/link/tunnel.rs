@@ -11,7 +11,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::rc::Rc;
 use std::time::Duration;
 
-use backlot_standard::layout::{AGENT_PORT, DOOR_PORT, TUNNEL_PORT};
+use backlot_standard::layout::{AGENT_PORT, LINK_PORT, TUNNEL_PORT};
 use backlot_standard::link::{FROM_PEER, LinkView, TO_LEADER};
 use futures::future::{join_all, select_ok};
 use rustls::pki_types::ServerName;
@@ -88,7 +88,7 @@ pub(super) fn start(
     last_error: watch::Sender<Option<String>>,
 ) -> io::Result<()> {
     let [endpoint_port, tunnel_port] =
-        [DOOR_PORT, TUNNEL_PORT].map(|it| api.port().wrapping_add(it - AGENT_PORT));
+        [LINK_PORT, TUNNEL_PORT].map(|it| api.port().wrapping_add(it - AGENT_PORT));
     let endpoint = server::listen((api.ip(), endpoint_port).into())?.into_std()?;
     // One wildcard socket covers all loopback addresses. `accept_outbound` rejects remote clients.
     let local_listeners = (tunnel_port..=u16::MAX)

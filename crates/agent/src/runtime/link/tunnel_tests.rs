@@ -1,6 +1,6 @@
 //! Tests with two tunnels on the loopback network and a listener that simulates the engine.
 
-use backlot_standard::link::{Family, LinkRole};
+use backlot_standard::link::{LinkRole, Topology};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use ring::signature::{Ed25519KeyPair, KeyPair as _};
@@ -154,7 +154,7 @@ async fn peers_reach_each_other_only_on_declared_ports() {
     let ports = [1, engine.local_addr().unwrap().port(), 1];
     let mut ends = [2, 3].map(|count| {
         end(&ports[..count], |it| {
-            (it.view.link.family, it.view.link.serves, it.leader) = (Family::Peer, true, Some(0));
+            (it.view.link.family, it.view.link.serves, it.leader) = (Topology::Peer, true, Some(0));
         })
     });
     let endpoints = [1, 0].map(|it| format!("127.0.0.1:{}", ends[it].api + 2));

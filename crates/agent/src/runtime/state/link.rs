@@ -1,8 +1,10 @@
 //! Runtime state of the cluster's link.
 
 use backlot_election::Order;
-use backlot_member::election::Lead;
-use backlot_standard::link::{Flow, Link, LinkOutput, LinkReport, LinkRole, LinkView, Seed};
+use backlot_member::election::LeaderMode;
+use backlot_standard::link::{
+    Link, LinkOutput, LinkReport, LinkRole, LinkView, ReplicationState, Seed,
+};
 
 use super::State;
 
@@ -69,8 +71,8 @@ impl State {
     }
 
     /// The mode in which an elected leader must run, given the link role.
-    pub fn lead(&self) -> Lead {
-        Lead::of(self.link_view().map(|it| it.link.role))
+    pub fn lead(&self) -> LeaderMode {
+        LeaderMode::of(self.link_view().map(|it| it.link.role))
     }
 
     /// Whether the engine runs as the elected leader, writable or not.
@@ -102,7 +104,7 @@ impl State {
             .as_ref()
             .filter(|it| Some(&it.inputs) == inputs.as_ref());
         let mut output = answer.map(|it| it.output.clone()).unwrap_or_default();
-        let is_disconnected = answer.is_none() || output.flow == Some(Flow::Connecting);
+        let is_disconnected = answer.is_none() || output.flow == Some(ReplicationState::Connecting);
         let tunnel_error = self
             .link
             .tunnel_error
@@ -112,7 +114,7 @@ impl State {
         output.message = tunnel_error.or(output.message).or(blocked);
         let writes = self.role.as_ref().is_some_and(|it| it.value.writable);
         // With a stale view on the volume, the engine could accept writes after a restart.
-        let is_sure = !self.view_unsaved && (view.link.role.takes_writes() || !writes);
+        let is_sure = !self.view_unsaved && (view.link.role.accepts_writes() || !writes);
         Some(LinkReport {
             link: view.link.clone(),
             serial: view.serial,

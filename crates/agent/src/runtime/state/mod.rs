@@ -11,7 +11,7 @@ use backlot_election::{Input, MemberId, Order as ElectionOrder, Register};
 use backlot_member::back_off;
 use backlot_member::config::Listeners;
 use backlot_member::config::{self, Values};
-use backlot_member::election::{self, Lead};
+use backlot_member::election::{self, LeaderMode};
 use backlot_member::last_good::LastGood;
 use backlot_member::lifecycle::Order;
 use backlot_member::volume::Volume;
@@ -280,7 +280,7 @@ pub struct Session {
     /// Whether the order in `under` has been fully applied.
     pub is_done: bool,
     /// The mode in which the engine may lead under that order.
-    pub lead: Lead,
+    pub lead: LeaderMode,
     /// Whether the engine leads in that mode. The acknowledgement rule may have changed since.
     pub has_led: bool,
     /// Term of a leader that the engine cannot follow with its current data.
@@ -325,7 +325,7 @@ impl Session {
     }
 
     /// Records that an election order may be in effect from now on.
-    pub fn begin(&mut self, order: &ElectionOrder, lead: Lead) {
+    pub fn begin(&mut self, order: &ElectionOrder, lead: LeaderMode) {
         self.has_led &= self.lead == lead && matches!(self.under, ElectionOrder::Lead { .. });
         self.lead = lead;
         (self.under, self.is_done) = (order.clone(), false);
@@ -390,7 +390,7 @@ impl State {
     /// The desired settings of this member according to the view.
     pub fn desired(&self, member: &str, manifest: &Manifest) -> Values {
         self.view.as_ref().map_or_else(Values::new, |held| {
-            config::wanted(&held.view, member, manifest)
+            config::desired_settings(&held.view, member, manifest)
         })
     }
 
@@ -432,7 +432,7 @@ impl State {
     pub fn is_changing_role(&self) -> bool {
         let (session, order) = (&self.session, self.election.as_ref());
         let is_due = !session.is_done
-            || order.is_some_and(|order| election::is_news(order, &session.under, self.lead()));
+            || order.is_some_and(|order| election::must_send(order, &session.under, self.lead()));
         let is_new = self.ordered_at.is_some_and(|at| at.elapsed() < NEXT_ORDER);
         is_new || self.is_electing() && is_due
     }

@@ -11,7 +11,7 @@ use backlot_member::lifecycle::{Facts, Order, Step, decide};
 use backlot_member::operation::Verdict;
 use backlot_member::volume::Volume;
 use backlot_standard::block_reason::BlockReason;
-use backlot_standard::manifest::Founding;
+use backlot_standard::manifest::BootstrapMode;
 use backlot_standard::operation::{OperationReport, OperationState};
 use backlot_standard::result::{DataState, Exit, VerbError};
 use backlot_standard::status::Blocked;
@@ -78,7 +78,7 @@ fn next_step(runtime: &Runtime) -> Step {
         up: state.session.up,
         post_started: state.session.post_started,
         rejected: state.rejected.as_deref(),
-        unwell: state.engine.restart_reason,
+        restart_reason: state.engine.restart_reason,
         order: state.orders.front().map(|order| order.order),
         order_stopped: state
             .orders
@@ -107,8 +107,8 @@ fn next_step(runtime: &Runtime) -> Step {
                 writable,
             )
         }),
-        founds_together: image
-            .is_ok_and(|image| image.manifest.membership.founding == Founding::Together),
+        bootstraps_together: image
+            .is_ok_and(|image| image.manifest.membership.founding == BootstrapMode::Together),
     };
     decide(&facts)
 }
@@ -129,7 +129,7 @@ async fn execute(runtime: &Rc<Runtime>, step: Step) -> Wait {
         return Wait::For(VOLUME_RETRY);
     }
     match (step, &runtime.image) {
-        (Step::Rest(blocked), _) => {
+        (Step::Wait(blocked), _) => {
             report_blocked(runtime, blocked);
             return recheck_volume(runtime);
         }
@@ -185,7 +185,7 @@ fn works_on_volume(step: &Step) -> bool {
         | Step::Start { .. }
         | Step::Found
         | Step::RunStopped(_) => true,
-        Step::Rest(_)
+        Step::Wait(_)
         | Step::Pause(_)
         | Step::Stop(_)
         | Step::PostStart
@@ -263,7 +263,7 @@ async fn finish_order(runtime: &Rc<Runtime>) {
     };
     match order {
         Order::Stop => marks::hold(runtime, true).await,
-        Order::Found | Order::Restart | Order::Stopped(_) => {}
+        Order::Bootstrap | Order::Restart | Order::Stopped(_) => {}
     }
     operations::amend(runtime, &id, |report: &mut OperationReport| {
         report.state = OperationState::Done;
@@ -297,10 +297,10 @@ async fn run_order(runtime: &Rc<Runtime>, verb: Verb) {
         return;
     };
     runtime.update(|state| state.engine.preparing = state.engine.running.is_none());
-    let verdict = operations::attempt(runtime, &id, order == Order::Found).await;
+    let verdict = operations::attempt(runtime, &id, order == Order::Bootstrap).await;
     runtime.update(|state| state.engine.preparing = false);
     match verdict {
-        Verdict::Done if order == Order::Found => {
+        Verdict::Done if order == Order::Bootstrap => {
             runtime.mark(STARTED).await;
             runtime.mark(FOUNDED).await;
             runtime.update(|state| {
@@ -310,7 +310,7 @@ async fn run_order(runtime: &Rc<Runtime>, verb: Verb) {
             });
             // The operation stays running until the engine is up and `Finish` completes it.
         }
-        Verdict::Again(after) => {
+        Verdict::Retry(after) => {
             runtime.update(|state| state.pause_until = Some(Instant::now() + after));
         }
         Verdict::Done | Verdict::Failed => runtime.update(|state| {

@@ -204,7 +204,7 @@ fn ends_with_newline(file: &mut File) -> io::Result<bool> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use backlot_standard::operation::Act;
+    use backlot_standard::operation::OperationAction;
     use backlot_standard::request::CallReason;
 
     fn entry(id: &str, state: OperationState) -> Entry {
@@ -214,7 +214,7 @@ mod tests {
                 id: id.to_owned(),
                 operator_epoch: 4,
                 view_generation: 1,
-                act: Act::Restart,
+                act: OperationAction::Restart,
                 reason: CallReason::Restart,
                 subject: None,
                 via: None,

@@ -10,7 +10,9 @@ use std::time::Duration;
 use backlot_member::lifecycle::Order;
 use backlot_member::operation::{self, Calls, Refusal, Verdict};
 use backlot_member::volume::Volume;
-use backlot_standard::operation::{Act, OperationReport, OperationRequest, OperationState};
+use backlot_standard::operation::{
+    OperationAction, OperationReport, OperationRequest, OperationState,
+};
 use backlot_standard::result::{Exit, VerbError, VerbResult};
 use backlot_standard::verb::{EngineState, Lane, Verb};
 
@@ -41,7 +43,7 @@ pub async fn accept(
         let held = state.view.as_ref().map(|held| held.view.generation);
         operation::check(&request, state.seen_epoch, held)?;
         if state.terminating {
-            return Err(Refusal::Leaving);
+            return Err(Refusal::Terminating);
         }
     }
     let known = runtime.journal.borrow().get(&request.id).cloned();
@@ -90,11 +92,14 @@ pub async fn accept(
         );
         return Ok(report);
     }
-    if matches!(act, Act::Restart | Act::Verb(Verb::Found)) {
+    if matches!(
+        act,
+        OperationAction::Restart | OperationAction::Verb(Verb::Found)
+    ) {
         marks::hold(runtime, false).await;
         // An explicit restart retries settings that the engine has rejected.
         runtime
-            .update_last_good(|last_good, _| last_good.forgive())
+            .update_last_good(|last_good, _| last_good.clear_failure())
             .await;
     }
     begin(runtime, &id);
@@ -120,19 +125,19 @@ fn rejection(
         Volume::None | Volume::Ours { .. } => {}
     }
     match request.act {
-        Act::Verb(verb) if verb != Verb::Found && !image.has(verb) => Some((
+        OperationAction::Verb(verb) if verb != Verb::Found && !image.has(verb) => Some((
             Exit::Unsupported,
             "NoSuchVerb",
             format!("the image has no verb {}", verb.name()),
         )),
-        Act::Verb(_) | Act::Restart | Act::Stop => None,
+        OperationAction::Verb(_) | OperationAction::Restart | OperationAction::Stop => None,
     }
 }
 
 /// Returns the verb if the action runs synchronously, outside the journal and the status. This
 /// applies to read-only verbs and to `object`, where a replayed request could drop an object.
-fn synchronous_verb(runtime: &Runtime, act: Act) -> Option<Verb> {
-    let (Act::Verb(verb), Ok(image)) = (act, &runtime.image) else {
+fn synchronous_verb(runtime: &Runtime, act: OperationAction) -> Option<Verb> {
+    let (OperationAction::Verb(verb), Ok(image)) = (act, &runtime.image) else {
         return None;
     };
     (verb == Verb::Object || image.manifest.rule(verb).lane == Lane::Observe).then_some(verb)
@@ -260,7 +265,7 @@ async fn drive(runtime: Rc<Runtime>, id: String) {
         runtime.poll_now.notify_one();
         match verdict {
             Verdict::Done | Verdict::Failed => return,
-            Verdict::Again(after) => tokio::time::sleep(after).await,
+            Verdict::Retry(after) => tokio::time::sleep(after).await,
         }
     }
 }
@@ -274,7 +279,7 @@ async fn wait_for_engine(runtime: &Runtime, id: &str) -> bool {
         .get(id)
         .map(|entry| entry.request.act);
     let needs_running = match (act, &runtime.image) {
-        (Some(Act::Verb(verb)), Ok(image)) => {
+        (Some(OperationAction::Verb(verb)), Ok(image)) => {
             image.manifest.rule(verb).engine == EngineState::Running
         }
         _ => false,
@@ -300,7 +305,7 @@ pub async fn attempt(runtime: &Rc<Runtime>, id: &str, founding: bool) -> Verdict
     let Some(mut entry) = runtime.journal.borrow().get(id).cloned() else {
         return Verdict::Failed;
     };
-    let Act::Verb(verb) = entry.request.act else {
+    let OperationAction::Verb(verb) = entry.request.act else {
         return Verdict::Failed;
     };
     entry.report.attempts += 1;
@@ -339,7 +344,7 @@ pub async fn attempt(runtime: &Rc<Runtime>, id: &str, founding: bool) -> Verdict
         unknowns: entry.unknowns,
         long: long.then(|| log::unix_seconds() - entry.since),
     };
-    let verdict = operation::judge(outcome.exit, outcome.result.retry.as_ref(), calls);
+    let verdict = operation::classify_exit(outcome.exit, outcome.result.retry.as_ref(), calls);
     let Outcome {
         exit,
         result,
@@ -351,7 +356,7 @@ pub async fn attempt(runtime: &Rc<Runtime>, id: &str, founding: bool) -> Verdict
     entry.report.state = match verdict {
         Verdict::Done if founding => OperationState::Running,
         Verdict::Done => OperationState::Done,
-        Verdict::Again(_) => OperationState::Running,
+        Verdict::Retry(_) => OperationState::Running,
         Verdict::Failed => OperationState::Failed,
     };
     entry.report.exit = Some(exit);

@@ -9,7 +9,7 @@ use std::rc::Rc;
 use backlot_member::back_off;
 use backlot_member::config::{self, Values};
 use backlot_member::last_good::LastGood;
-use backlot_member::leadership::{Act, Facts, Leader, decide};
+use backlot_member::leadership::{Action, Facts, Leader, decide};
 use backlot_standard::block_reason::BlockReason;
 use backlot_standard::manifest::{DurabilityLevel, Elections};
 use backlot_standard::request::CallReason;
@@ -40,7 +40,7 @@ pub async fn lead(runtime: Rc<Runtime>) {
     loop {
         changed.borrow_and_update();
         let (action, leader) = next_action(&runtime, &image);
-        if action == Act::Nothing {
+        if action == Action::Nothing {
             let _ = changed.changed().await;
             continue;
         }
@@ -68,13 +68,13 @@ pub async fn lead(runtime: Rc<Runtime>) {
     }
 }
 
-fn next_action(runtime: &Runtime, image: &Image) -> (Act, String) {
+fn next_action(runtime: &Runtime, image: &Image) -> (Action, String) {
     let state = runtime.state.borrow();
     let (Some(_), Some(group)) = state.own(&runtime.member.id) else {
-        return (Act::Nothing, String::new());
+        return (Action::Nothing, String::new());
     };
     if group.lease_milliseconds.is_some() {
-        return (Act::Nothing, String::new());
+        return (Action::Nothing, String::new());
     }
     let founding = !group.founded && group.founder.as_ref() == Some(&runtime.member.id);
     let view = state.view.as_ref().map(|held| &held.view);
@@ -83,7 +83,8 @@ fn next_action(runtime: &Runtime, image: &Image) -> (Act, String) {
     let facts = Facts {
         member: &runtime.member.id,
         leader,
-        founded: group.founded || (founding && (state.history.founded || !image.has(Verb::Found))),
+        bootstrapped: group.founded
+            || (founding && (state.history.founded || !image.has(Verb::Found))),
         running: state.is_running() && !state.terminating,
         role: fresh(state.role.as_ref(), &image.manifest),
         promoted: state.session.promoted,
@@ -94,18 +95,18 @@ fn next_action(runtime: &Runtime, image: &Image) -> (Act, String) {
     (decide(&facts), key)
 }
 
-async fn execute(runtime: &Rc<Runtime>, action: Act, leader: String) -> Result<(), String> {
+async fn execute(runtime: &Rc<Runtime>, action: Action, leader: String) -> Result<(), String> {
     let verb = match action {
-        Act::Nothing => return Ok(()),
-        Act::RestartFenced => {
+        Action::Nothing => return Ok(()),
+        Action::RestartFenced => {
             runtime.update(|state| {
                 state.engine.restart_reason = Some("the engine is writable but not the leader");
             });
             return wait_for_stop(runtime).await;
         }
-        Act::Promote => Verb::Promote,
-        Act::Follow => Verb::Follow,
-        Act::Demote => Verb::Demote,
+        Action::Promote => Verb::Promote,
+        Action::Follow => Verb::Follow,
+        Action::Demote => Verb::Demote,
     };
     let epoch = {
         let state = runtime.state.borrow();
@@ -122,7 +123,7 @@ async fn execute(runtime: &Rc<Runtime>, action: Act, leader: String) -> Result<(
     );
     call.founding = runtime.state.borrow().session.founding;
     let starts = runtime.state.borrow().session.starts;
-    if action == Act::Promote {
+    if action == Action::Promote {
         // Record this first: even a promotion with unknown outcome must be undone if another member
         // becomes the leader.
         runtime.update_session(|session| session.promoted = true);
@@ -135,9 +136,9 @@ async fn execute(runtime: &Rc<Runtime>, action: Act, leader: String) -> Result<(
     }
     if runtime.state.borrow().session.starts == starts {
         match action {
-            Act::Follow => runtime.update_session(|session| session.followed = Some(leader)),
-            Act::Demote => runtime.update_session(|session| session.promoted = false),
-            Act::Nothing | Act::RestartFenced | Act::Promote => {}
+            Action::Follow => runtime.update_session(|session| session.followed = Some(leader)),
+            Action::Demote => runtime.update_session(|session| session.promoted = false),
+            Action::Nothing | Action::RestartFenced | Action::Promote => {}
         }
     }
     runtime.poll_now.notify_one();
@@ -211,7 +212,8 @@ fn next_change(runtime: &Runtime, image: &Image) -> Option<Change> {
         || durability != state.session.durability
         || state.session.reconfiguring
         || state.raised_memory > state.session.raised_memory
-        || !config::untold(&state.session.told, &desired, &image.manifest.config).is_empty();
+        || !config::unsent_live_keys(&state.session.told, &desired, &image.manifest.config)
+            .is_empty();
     let call = has_changed && image.has(Verb::Reconfigure);
     let settled = generation == state.session.applied_generation && !call;
     (!settled).then_some(Change {
@@ -266,7 +268,7 @@ async fn apply(runtime: &Rc<Runtime>, image: &Image, change: &Change) -> Result<
         return Ok(());
     }
     runtime.update_session(|session| {
-        let settled = config::settle(
+        let settled = config::applied_and_pending(
             &session.applied,
             &change.desired,
             &image.manifest.config,
@@ -288,7 +290,7 @@ async fn apply(runtime: &Rc<Runtime>, image: &Image, change: &Change) -> Result<
     runtime.update(|state| state.config_error = None);
     let applied = runtime.state.borrow().session.applied.clone();
     let note = |last_good: &mut LastGood, desired: &Values| {
-        last_good.note_live(&applied, change.generation, desired);
+        last_good.record_live_change(&applied, change.generation, desired);
     };
     runtime.update_last_good(note).await;
     Ok(())

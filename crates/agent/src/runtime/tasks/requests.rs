@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use backlot_election::{Input, MemberId, Order, Voters};
-use backlot_standard::operation::{Act, OperationRequest};
+use backlot_standard::operation::{OperationAction, OperationRequest};
 use backlot_standard::request::CallReason;
 use backlot_standard::result::{Exit, VerbResult};
 use backlot_standard::verb::Verb;
@@ -26,7 +26,10 @@ const RETRY: Duration = Duration::from_millis(250);
 
 /// Handles a switchover or recovery. Returns `None` for other actions, or without agent elections.
 pub async fn answer(runtime: &Rc<Runtime>, request: &OperationRequest) -> Option<Outcome> {
-    if !matches!(request.act, Act::Verb(Verb::Switchover | Verb::Recover)) {
+    if !matches!(
+        request.act,
+        OperationAction::Verb(Verb::Switchover | Verb::Recover)
+    ) {
         return None;
     }
     {
@@ -40,7 +43,9 @@ pub async fn answer(runtime: &Rc<Runtime>, request: &OperationRequest) -> Option
     let (runtime, request) = (runtime.clone(), request.clone());
     let work = async move {
         let outcome = match request.act {
-            Act::Verb(Verb::Switchover) => switch_over(&runtime, request.subject.as_deref()).await,
+            OperationAction::Verb(Verb::Switchover) => {
+                switch_over(&runtime, request.subject.as_deref()).await
+            }
             _ => recover(&runtime, &request).await,
         };
         runtime.state.borrow_mut().requested = false;

@@ -101,7 +101,7 @@ pub fn build(call: &Call, deadline_seconds: u32, context: &RequestContext<'_>) -
     if call.verb == Verb::Promote {
         params.entry("epoch").or_insert_with(|| intent.epoch.into());
     }
-    let desired = config::wanted(view, context.member, context.manifest);
+    let desired = config::desired_settings(view, context.member, context.manifest);
     let mut resources = component.unwrap_or_default().resources;
     let limits = [resources.memory_bytes, context.memory_limit];
     let limits = limits.into_iter().filter(|limit| *limit > 0);

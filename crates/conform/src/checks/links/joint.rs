@@ -2,7 +2,7 @@
 //! checks, the pair's `writer` is the source.
 
 use anyhow::{Context as _, Result, anyhow, ensure};
-use backlot_api::link::{Family, Flow, LinkRole};
+use backlot_api::link::{LinkRole, ReplicationState, Topology};
 
 use super::any_topology::{UNREPLICATED_RECORDS, release};
 use crate::checks::max_members;
@@ -18,7 +18,7 @@ use crate::pair::Pair;
 pub fn joined(pair: &mut Pair) -> Result<()> {
     pair.propose()?;
     pair.wait_replicating()?;
-    if pair.is_of(Family::Stretch) {
+    if pair.is_of(Topology::Stretch) {
         pair.read_mirror(pair.writer.records)?.map_err(|output| anyhow!("the link is Ready, but the stretch members lack earlier records or do not respond: {output}"))?;
     }
     verify_replication(pair)
@@ -90,7 +90,7 @@ fn write_unreplicated(pair: &mut Pair) -> Result<()> {
         "the disconnected target stops reporting Replicating",
         || {
             let flow = pair.mirror.local_link().and_then(|it| it.replication_state);
-            flow.is_some_and(|it| it != Flow::Replicating) && pair.is("Ready", "False")
+            flow.is_some_and(|it| it != ReplicationState::Replicating) && pair.is("Ready", "False")
         },
     )?;
     pair.writer
@@ -106,7 +106,7 @@ fn write_unreplicated(pair: &mut Pair) -> Result<()> {
 /// Fails if the image does not behave as required or a step times out.
 pub fn cut(pair: &mut Pair) -> Result<()> {
     write_unreplicated(pair)?;
-    let lacks = if pair.is_of(Family::Stretch) {
+    let lacks = if pair.is_of(Topology::Stretch) {
         // Disconnected stretch members are not required to serve reads.
         pair.read_mirror(pair.writer.records)?.is_err()
     } else {
@@ -137,7 +137,7 @@ pub fn unlinked(pair: &mut Pair) -> Result<()> {
     pair.mirror.records = pair.writer.records - UNREPLICATED_RECORDS;
     restart(&mut pair.writer).context("on the source, started without the target")?;
     pair.unlink()?;
-    if pair.is_of(Family::Stretch) {
+    if pair.is_of(Topology::Stretch) {
         pair.mirror.wait_role(LinkRole::Fenced)?;
         pair.mirror_refuses_writes()?;
         release(pair)?;

@@ -6,7 +6,7 @@ use std::thread::sleep;
 use std::time::Instant;
 
 use anyhow::{Context as _, Result, ensure};
-use backlot_api::link::{DatabaseLink, Flow, LinkRole, Phase};
+use backlot_api::link::{DatabaseLink, LinkRole, Phase, ReplicationState};
 use backlot_core::model::names;
 use backlot_core::records::link_record::LinkRecord;
 use backlot_testkit::simulated::Workload as _;
@@ -144,7 +144,7 @@ fn write_unreplicated(pair: &mut Pair) -> Result<()> {
         "the disconnected mirror stops reporting Replicating",
         || {
             let flow = pair.mirror.local_link().and_then(|it| it.replication_state);
-            flow.is_some_and(|it| it != Flow::Replicating) && pair.is("Ready", "False")
+            flow.is_some_and(|it| it != ReplicationState::Replicating) && pair.is("Ready", "False")
         },
     )?;
     pair.writer

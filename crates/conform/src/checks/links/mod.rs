@@ -5,7 +5,7 @@ pub mod joint;
 pub mod mirror;
 
 use anyhow::Result;
-use backlot_api::link::Family;
+use backlot_api::link::Topology;
 
 use crate::claims::Claims;
 use crate::pair::Pair;
@@ -21,20 +21,20 @@ pub fn skip_reason(claims: &Claims) -> Option<&'static str> {
 /// Returns the reason to skip the checks for Mirror links, if any.
 pub fn no_mirror(claims: &Claims) -> Option<&'static str> {
     skip_reason(claims)
-        .or((claims.topology() != Some(Family::Mirror))
+        .or((claims.topology() != Some(Topology::Mirror))
             .then_some("the link topology is not Mirror"))
 }
 
 /// Returns the reason to skip the checks for links with two writable ends, if any.
 pub fn one_writer(claims: &Claims) -> Option<&'static str> {
     skip_reason(claims)
-        .or((claims.topology() == Some(Family::Mirror)).then_some("the link topology is Mirror"))
+        .or((claims.topology() == Some(Topology::Mirror)).then_some("the link topology is Mirror"))
 }
 
 /// Returns the reason to skip the checks for links that replace the target's data, if any.
 pub fn no_seed(claims: &Claims) -> Option<&'static str> {
     skip_reason(claims)
-        .or((claims.topology() == Some(Family::Peer)).then_some("peers keep their data"))
+        .or((claims.topology() == Some(Topology::Peer)).then_some("peers keep their data"))
 }
 
 /// Checks that the link's password does not leak.
@@ -43,7 +43,7 @@ pub fn no_seed(claims: &Claims) -> Option<&'static str> {
 ///
 /// Fails if the image does not behave as required or a step times out.
 pub fn password(pair: &mut Pair) -> Result<()> {
-    if pair.is_of(Family::Mirror) {
+    if pair.is_of(Topology::Mirror) {
         mirror::password(pair)
     } else {
         any_topology::expect_no_password_leak(pair, joint::cut)

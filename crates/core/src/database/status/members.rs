@@ -63,7 +63,7 @@ impl<'a> Members<'a> {
                     })
             }
             MemberState::New | MemberState::Joining => {
-                agent.is_some_and(|status| cluster::is_held_up(snapshot, manifest, status))
+                agent.is_some_and(|status| cluster::is_start_blocked(snapshot, manifest, status))
             }
             MemberState::Leaving | MemberState::Left | MemberState::Dead => false,
         };
@@ -88,11 +88,12 @@ impl<'a> Members<'a> {
 fn is_recovering(snapshot: &Snapshot, manifest: &Manifest, member: &str) -> bool {
     let starts = |status: &MemberStatus| {
         let phases = [EnginePhase::Preparing, EnginePhase::Starting];
-        phases.contains(&status.engine.phase) && !cluster::is_held_up(snapshot, manifest, status)
+        phases.contains(&status.engine.phase)
+            && !cluster::is_start_blocked(snapshot, manifest, status)
     };
     let is_being_recreated = |pod: &Pod| {
         let is_terminating = pod.metadata.deletion_timestamp.is_some();
-        let is_unblocked = pods::lasting_trouble(pod, snapshot.now).is_none();
+        let is_unblocked = pods::persistent_startup_problem(pod, snapshot.now).is_none();
         is_terminating || (!pods::has_started(pod) && is_unblocked)
     };
     match (agent(snapshot, member), snapshot.objects.pod(member)) {

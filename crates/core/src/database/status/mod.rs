@@ -22,12 +22,12 @@ use crate::backup::{PROTECTED, RESTORED};
 use crate::lifecycle::validate::Validation;
 use crate::lifecycle::{adoption, volumes};
 use crate::model::names;
-pub use crate::model::reason::NEEDS_A_PERSON;
+pub use crate::model::reason::NEEDS_INTERVENTION;
 use crate::model::reason::{creating, is_unapplied, stuck, truncate, working};
 use crate::model::snapshot::{Snapshot, belongs_to};
 use crate::network::{exposure, routes};
 use crate::planning::build::has_leader;
-use crate::planning::desired::Wanted;
+use crate::planning::desired::Desired;
 use crate::planning::plan::{Activity, ActivityKind, Plan};
 use crate::records::link_record::LinkRecord;
 use crate::records::origin;
@@ -49,7 +49,7 @@ pub fn status(snapshot: &Snapshot, validation: &Validation, plan: &Plan) -> Data
         return cutover::status(snapshot, restore, status);
     }
     let before = previous.conditions.clone();
-    let (mut status, mut verdicts) = match &validation.followed {
+    let (mut status, mut verdicts) = match &validation.effective {
         Some(desired) if desired.stopped && !desired.paused => {
             stopped_status(snapshot, desired, plan, previous)
         }
@@ -59,9 +59,9 @@ pub fn status(snapshot: &Snapshot, validation: &Validation, plan: &Plan) -> Data
         }
         None => (unobserved(previous), vec![]),
     };
-    if let Some(desired) = &validation.followed {
+    if let Some(desired) = &validation.effective {
         record_exposure(
-            exposure::verdict(snapshot, desired, &plan.groups),
+            exposure::readiness(snapshot, desired, &plan.groups),
             &mut status,
             &mut verdicts,
         );
@@ -71,17 +71,18 @@ pub fn status(snapshot: &Snapshot, validation: &Validation, plan: &Plan) -> Data
     } else if validation.held.as_ref().is_none_or(|held| !held.is_edit) {
         status.accepted_spec = Some(Box::new(snapshot.database.spec.clone()));
     }
-    let followed = validation.followed.as_ref();
+    let followed = validation.effective.as_ref();
     verdicts.extend(followed.and_then(|desired| version::up_to_date(snapshot, desired, plan)));
     verdicts.extend(followed.map(|desired| {
-        let (is_true, reason, message) = tls::verdict(snapshot, desired, status.tls.as_ref());
+        let (is_true, reason, message) =
+            tls::encrypted_condition(snapshot, desired, status.tls.as_ref());
         verdict("Encrypted", is_true, reason, message)
     }));
     status.spec_refused = verdict::is_spec_refused(&validation.refusals);
     status.unapplied_settings = followed
         .map(|it| it.unapplied_settings.clone())
         .unwrap_or_default();
-    status.pending_plan.clone_from(&plan.held);
+    status.pending_plan.clone_from(&plan.pending_plan);
     status.last_approved_plan = validation.approved.clone().or(status.last_approved_plan);
     record_leader(&mut status, now);
     status.warnings = warnings::collect(snapshot);
@@ -94,7 +95,7 @@ pub fn status(snapshot: &Snapshot, validation: &Validation, plan: &Plan) -> Data
 /// Records the external address. Pending exposure is reported only if the Database is otherwise
 /// ready.
 fn record_exposure(
-    exposed: exposure::Verdict,
+    exposed: exposure::ExposureReadiness,
     status: &mut DatabaseStatus,
     verdicts: &mut [Verdict],
 ) {
@@ -131,7 +132,7 @@ fn record_leader(status: &mut DatabaseStatus, now: Timestamp) {
 /// condition.
 fn active_status(
     snapshot: &Snapshot,
-    desired: &Wanted,
+    desired: &Desired,
     plan: &Plan,
     previous: DatabaseStatus,
     is_held: bool,
@@ -219,7 +220,7 @@ fn active_status(
 /// reported as unhealthy.
 fn stopped_status(
     snapshot: &Snapshot,
-    desired: &Wanted,
+    desired: &Desired,
     plan: &Plan,
     previous: DatabaseStatus,
 ) -> (DatabaseStatus, Vec<Verdict>) {
@@ -252,7 +253,7 @@ fn stopped_status(
 /// Fills in the status fields that do not depend on member health.
 fn planned_status(
     snapshot: &Snapshot,
-    desired: &Wanted,
+    desired: &Desired,
     plan: &Plan,
     previous: DatabaseStatus,
 ) -> DatabaseStatus {
@@ -274,7 +275,7 @@ fn planned_status(
         binding: Some(BindingReference {
             name: names::binding_secret(&desired.name),
         }),
-        link: LinkRecord::within(snapshot).and_then(LinkRecord::status),
+        link: LinkRecord::from_snapshot(snapshot).and_then(LinkRecord::status),
         secret_serial: credentials::highest_serial(snapshot),
         processed_requests: adoption::requests(snapshot, desired),
         groups: with_start_times(&plan.groups, snapshot.now),
@@ -292,7 +293,7 @@ fn planned_status(
 /// still count until the members and volumes release them.
 fn footprint(
     snapshot: &Snapshot,
-    desired: &Wanted,
+    desired: &Desired,
     plan: &Plan,
     before: Option<Footprint>,
 ) -> Footprint {
@@ -326,11 +327,11 @@ fn footprint(
 /// Returns the reason why a restore blocks client access, if it does.
 fn client_access_blocker(
     snapshot: &Snapshot,
-    desired: &Wanted,
+    desired: &Desired,
     is_settled: bool,
 ) -> Option<Activity> {
     let database = &snapshot.database;
-    let reported = origin::told(database);
+    let reported = origin::restored_condition(database);
     let detail = reported
         .map(|it| format!(": {}", it.message))
         .unwrap_or_default();

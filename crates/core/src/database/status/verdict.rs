@@ -13,7 +13,7 @@ use crate::model::conditions::Conditions;
 use crate::model::snapshot::{Observed, Snapshot};
 use crate::planning::build::has_leader;
 use crate::planning::cluster;
-use crate::planning::desired::Wanted;
+use crate::planning::desired::Desired;
 use crate::planning::plan::{Activity, Plan};
 use crate::records::link_record::LinkRecord;
 
@@ -53,7 +53,13 @@ pub(super) fn engine(
             ClusterHealth::Degraded => !is_changing,
             ClusterHealth::PartlyLost | ClusterHealth::NoQuorum => true,
         };
-        is_bad.then(|| format!("{} reports: {}", member.name, cluster::verdict(health)))
+        is_bad.then(|| {
+            format!(
+                "{} reports: {}",
+                member.name,
+                cluster::describe_health(health)
+            )
+        })
     })
 }
 
@@ -120,11 +126,12 @@ fn readable(snapshot: &Snapshot, link: &LinkRecord) -> Verdict {
 /// The `Available` condition: whether clients can write, according to current member reports.
 pub(super) fn available(
     snapshot: &Snapshot,
-    desired: &Wanted,
+    desired: &Desired,
     plan: &Plan,
     leader: Option<&str>,
 ) -> Verdict {
-    if let Some(link) = LinkRecord::within(snapshot).filter(|it| !it.role().takes_writes()) {
+    if let Some(link) = LinkRecord::from_snapshot(snapshot).filter(|it| !it.role().accepts_writes())
+    {
         return readable(snapshot, &link);
     }
     let unavailable = |reason, message: String| verdict("Available", false, reason, message);
@@ -150,7 +157,7 @@ pub(super) fn available(
         // A writable leader may still block writes while it waits for missing followers.
         return match health(leader) {
             Some(health) if health.cluster == ClusterHealth::NoQuorum => {
-                let why = cluster::verdict(health);
+                let why = cluster::describe_health(health);
                 unavailable(Reason::NoQuorum, format!("leader {leader} reports: {why}"))
             }
             Some(health) if health.ready => {
@@ -190,7 +197,7 @@ pub(super) fn available(
 /// `Available=False` if the engine rejects writes at a resource limit. A mirror has no writes to
 /// reject.
 pub(super) fn writes_blocked(snapshot: &Snapshot, members: &[&MemberRecord]) -> Option<Verdict> {
-    if LinkRecord::within(snapshot).is_some_and(|it| !it.role().takes_writes()) {
+    if LinkRecord::from_snapshot(snapshot).is_some_and(|it| !it.role().accepts_writes()) {
         return None;
     }
     members.iter().find_map(|member| {

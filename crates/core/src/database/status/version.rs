@@ -3,15 +3,15 @@
 use backlot_api::DatabaseClass;
 use backlot_api::Reason;
 use backlot_api::database_class::ClassVersion;
-use backlot_standard::changes::line;
+use backlot_standard::changes::release_line;
 
 use super::verdict::{Verdict, verdict};
 use crate::model::snapshot::{ImageFacts, Snapshot};
-use crate::planning::desired::Wanted;
+use crate::planning::desired::Desired;
 use crate::planning::plan::Plan;
 
 /// Returns the `UpToDate` condition, or `None` if the class does not exist.
-pub(super) fn up_to_date(snapshot: &Snapshot, desired: &Wanted, plan: &Plan) -> Option<Verdict> {
+pub(super) fn up_to_date(snapshot: &Snapshot, desired: &Desired, plan: &Plan) -> Option<Verdict> {
     let class = snapshot.class.as_ref()?;
     let (current, versions) = (&desired.class_version, &class.spec.versions);
     let index = versions.iter().position(|it| it.version == *current);
@@ -66,7 +66,7 @@ pub(super) fn up_to_date(snapshot: &Snapshot, desired: &Wanted, plan: &Plan) -> 
 /// Returns the last version in `path` that can be reached without skipping a release line.
 fn first_step<'a>(
     class: &DatabaseClass,
-    desired: &Wanted,
+    desired: &Desired,
     path: &'a [ClassVersion],
 ) -> Option<&'a str> {
     let line_of = |version: &ClassVersion| {
@@ -75,12 +75,12 @@ fn first_step<'a>(
             .find(|it| it.version == version.version)?
             .engine_version
             .as_deref()
-            .map(line)
+            .map(release_line)
     };
     let next = path
         .iter()
         .filter_map(line_of)
-        .find(|it| *it != line(&desired.manifest.version));
+        .find(|it| *it != release_line(&desired.manifest.version));
     let step = path
         .iter()
         .rfind(|it| next.is_none() || line_of(it) == next);

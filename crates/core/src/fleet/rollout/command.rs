@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 /// A user command. Each command is applied as a patch to the DatabaseRollout's spec.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(tag = "order", rename_all = "camelCase")]
-pub enum Order {
+pub enum RolloutCommand {
     /// Stops updating further Databases.
     Pause,
     /// Resumes a paused rollout.
@@ -27,10 +27,10 @@ pub enum Order {
     },
 }
 
-impl Order {
+impl RolloutCommand {
     /// Returns an error message if the command would skip something that the rollout does not
     /// contain.
-    pub fn objection(&self, rollout: &DatabaseRollout) -> Option<String> {
+    pub fn validation_error(&self, rollout: &DatabaseRollout) -> Option<String> {
         let Self::Skip { place } = self else {
             return None;
         };

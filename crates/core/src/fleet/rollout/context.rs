@@ -81,7 +81,7 @@ impl<'a> Context<'a> {
         let opens = spec
             .maintenance_window
             .as_ref()
-            .map(|it| gates::opens(it, fleet.now));
+            .map(|it| gates::window_start(it, fleet.now));
         let opens = opens.transpose().map_err(refused(""))?;
         Ok(Self {
             rollout,
@@ -123,7 +123,7 @@ impl<'a> Context<'a> {
     /// Whether the spec of the target's Database contains the desired values.
     pub fn has_desired_values(&self, target: &Target) -> bool {
         self.database(target)
-            .is_some_and(|it| Values::goal(self.spec, target).are_in(it))
+            .is_some_and(|it| Values::desired(self.spec, target).are_in(it))
     }
 
     /// Whether `spec.selector.versionBelow` holds, or the version is not known yet.
@@ -174,7 +174,7 @@ impl<'a> Context<'a> {
     /// generation for which the update was planned.
     pub fn edit(&self, target: &Target) -> Option<Edit> {
         let database = self.database(target)?;
-        let values = Values::goal(self.spec, target);
+        let values = Values::desired(self.spec, target);
         let is_due = target.hold.is_none()
             && database.metadata.generation == target.generation
             && !values.are_in(database);

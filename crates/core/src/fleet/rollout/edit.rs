@@ -20,7 +20,7 @@ pub struct Values {
 
 impl Values {
     /// Returns the desired values of a target. In a rollback, these are its previous values.
-    pub fn goal(spec: &DatabaseRolloutSpec, target: &Target) -> Self {
+    pub fn desired(spec: &DatabaseRolloutSpec, target: &Target) -> Self {
         match target.before.as_ref().filter(|_| spec.rollback) {
             Some(before) => Self::of(spec, before),
             None => Self::changed(spec, target),
@@ -145,7 +145,11 @@ pub fn version_with(class: &DatabaseClass, image: &str) -> Option<String> {
 
 /// In a rollback, copies values that were changed outside the rollout to `target.before`, so that
 /// the rollback preserves them.
-pub fn keep_what_others_set(spec: &DatabaseRolloutSpec, target: &mut Target, current: &Before) {
+pub fn preserve_external_changes(
+    spec: &DatabaseRolloutSpec,
+    target: &mut Target,
+    current: &Before,
+) {
     let changed = Values::changed(spec, target);
     let Some(before) = target.before.as_mut().filter(|_| spec.rollback) else {
         return;

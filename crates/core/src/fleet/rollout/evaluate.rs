@@ -23,7 +23,7 @@ use kube::ResourceExt as _;
 
 use super::context::{Context, has_labels};
 use crate::model::gates;
-use crate::model::reason::NEEDS_A_PERSON;
+use crate::model::reason::NEEDS_INTERVENTION;
 
 /// How long a Database may be unhealthy before the rollout halts. This tolerates unrelated
 /// disruptions such as node drains. No wave starts during this period.
@@ -105,7 +105,7 @@ fn start_blocker(context: &Context<'_>, database: &FleetDatabase) -> Option<Stri
     if health != Health::Ready {
         return Some(format!("the database is {health} and must be Ready first"));
     }
-    let opens = gates::opens(
+    let opens = gates::window_start(
         database.spec.maintenance_window.as_ref()?,
         context.fleet.now,
     )
@@ -188,7 +188,7 @@ fn unapplied_setting(context: &Context<'_>, database: &FleetDatabase) -> Option<
 fn is_stuck(context: &Context<'_>, target: &Target, database: &FleetDatabase) -> bool {
     let obstacle = database
         .condition("Degraded")
-        .filter(|it| it.status == "True" && has_reason(it, &NEEDS_A_PERSON));
+        .filter(|it| it.status == "True" && has_reason(it, &NEEDS_INTERVENTION));
     let since = obstacle
         .zip(target.last_transition_time.as_ref())
         .map(|(it, started)| it.last_transition_time.0.max(started.0));

@@ -19,9 +19,9 @@ use backlot_api::rollout::{DatabaseRolloutStatus, Phase, Target};
 use backlot_api::{DatabaseRollout, labels};
 use kube::ResourceExt as _;
 
-pub use command::Order;
+pub use command::RolloutCommand;
 pub use context::{DryRun, Fleet};
-pub use edit::{Edit, Values, keep_what_others_set, version_with};
+pub use edit::{Edit, Values, preserve_external_changes, version_with};
 
 use crate::model::reason::{Activity, stuck};
 use context::{Context, has_labels};
@@ -36,14 +36,14 @@ pub struct Step {
     /// The new status, which must be stored before `edits` are applied.
     pub status: DatabaseRolloutStatus,
     /// Targets that could start once [`Fleet::dry_runs`] contains a result for them.
-    pub wanted_dry_runs: Vec<Target>,
+    pub required_dry_runs: Vec<Target>,
     /// Updates to apply at the sites.
     pub edits: Vec<Edit>,
 }
 
 /// Whether the rollout is complete or being deleted. Requesting a rollback reactivates a complete
 /// rollout.
-pub fn is_over(rollout: &DatabaseRollout) -> bool {
+pub fn is_finished(rollout: &DatabaseRollout) -> bool {
     // A target that was removed from `spec.skip` can still be rolled back.
     let is_due = |it: &Target| {
         rollout.spec.rollback && it.phase == Phase::Pending && !rollout.spec.skips(&it.address)
@@ -90,7 +90,7 @@ impl Step {
             return Some(message);
         }
         if gates::wave_blocker(context, status).is_none() {
-            self.wanted_dry_runs = wave::begin(context, status);
+            self.required_dry_runs = wave::begin(context, status);
         }
         self.edits = context
             .in_phase(status, Phase::Updating)

@@ -9,8 +9,8 @@ use backlot_api::rollout::{Before, DatabaseRolloutStatus, Hold, Phase, Target};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use super::context::{Context, DryRun, has_labels};
-use super::edit::{Values, keep_what_others_set};
-use crate::fleet::summary::line;
+use super::edit::{Values, preserve_external_changes};
+use crate::fleet::summary::sanitize_line;
 
 /// The scope of a concurrency limit.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -139,9 +139,9 @@ fn limits(context: &Context<'_>, target: &Target) -> Vec<(Scope, usize)> {
 
 fn apply_dry_run(context: &Context<'_>, target: &mut Target, dry_run: &DryRun) {
     match dry_run {
-        DryRun::Unanswered(message) => target.hold_for(Hold::Waiting, &line(message)),
+        DryRun::Unanswered(message) => target.hold_for(Hold::Waiting, &sanitize_line(message)),
         DryRun::Refused(message) => {
-            target.end(Phase::Refused, &line(message));
+            target.end(Phase::Refused, &sanitize_line(message));
             target.generation = context
                 .database(target)
                 .and_then(|it| it.metadata.generation);
@@ -162,7 +162,7 @@ fn accept(context: &Context<'_>, target: &mut Target, current: &Before) {
     let current_values = Values::of(context.spec, current);
     let has_change = current_values.is_equivalent(&Values::changed(context.spec, target));
     if context.spec.rollback {
-        keep_what_others_set(context.spec, target, current);
+        preserve_external_changes(context.spec, target, current);
     } else if !has_change {
         target.before = Some(current.clone());
     } else if target.before.is_none() {

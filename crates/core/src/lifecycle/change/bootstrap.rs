@@ -5,15 +5,15 @@
 
 use backlot_api::Reason;
 use backlot_api::database::{BootstrapMember, GroupStatus, MemberRecord};
-use backlot_standard::manifest::{Elections, Founding, Leadership, StartOrder};
-use backlot_standard::operation::{Act, OperationState};
+use backlot_standard::manifest::{BootstrapMode, Elections, Leadership, StartOrder};
+use backlot_standard::operation::{OperationAction, OperationState};
 use backlot_standard::request::{CallReason, MemberState};
 use backlot_standard::result::DataState;
 use backlot_standard::status::MemberStatus;
 use backlot_standard::verb::Verb;
 
 use super::joining::{admit, admit_with_bootstrap_member, engine_id};
-use super::{Progress, why_not_done, zones};
+use super::{Progress, failure_message, zones};
 
 use crate::lifecycle::adoption::has_older_volume;
 use crate::lifecycle::objects;
@@ -29,7 +29,7 @@ pub(super) fn advance(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan
     if group.record.bootstrapped {
         return Progress::Settled;
     }
-    let activity = if let Some(root) = group.founding_group() {
+    let activity = if let Some(root) = group.bootstrap_group() {
         join_root_component(group, next, plan, root)
     } else if let Some(bootstrap_member) = &group.record.bootstrap_member {
         run_bootstrap(group, next, plan, bootstrap_member)
@@ -39,7 +39,7 @@ pub(super) fn advance(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan
                 let message = format!(
                     "{} was selected to bootstrap {}",
                     bootstrap_member.member,
-                    group.in_words()
+                    group.display_name()
                 );
                 record_bootstrap_member(group, next, bootstrap_member);
                 working(Reason::Bootstrapping, message)
@@ -58,7 +58,7 @@ fn join_root_component(
     plan: &mut Plan,
     root: &GroupStatus,
 ) -> Activity {
-    let (title, root_name) = (group.in_words(), &root.component);
+    let (title, root_name) = (group.display_name(), &root.component);
     if root.bootstrapped {
         next.bootstrapped = true;
         admit(group, next, plan);
@@ -79,15 +79,15 @@ fn record_bootstrap_member(
     next: &mut GroupStatus,
     bootstrap_member: BootstrapMember,
 ) {
-    if group.wanted.manifest.elections == Elections::Agent
+    if group.desired.manifest.elections == Elections::Agent
         && group.component.declared.leader != Leadership::None
     {
         next.leader = Some(bootstrap_member.member.clone());
         next.epoch = 1;
         next.lease_milliseconds = group
-            .wanted
+            .desired
             .members_elect()
-            .then_some(group.wanted.failover.lease_milliseconds());
+            .then_some(group.desired.failover.lease_milliseconds());
     }
     next.bootstrap_member = Some(bootstrap_member);
 }
@@ -98,7 +98,7 @@ fn choose(
     next: &GroupStatus,
     plan: &mut Plan,
 ) -> Result<BootstrapMember, Activity> {
-    let title = group.in_words();
+    let title = group.display_name();
     if let Some(waits_for) = pending_dependency(group) {
         return Err(working(
             Reason::WaitingForComponent,
@@ -126,7 +126,7 @@ fn choose(
     let is_unknown = |member: &&&MemberRecord| {
         member.state == MemberState::New
             && data(member).is_none()
-            && has_older_volume(group.snapshot, &group.wanted.manifest, &member.name)
+            && has_older_volume(group.snapshot, &group.desired.manifest, &member.name)
     };
     if let Some(member) = all.iter().find(is_unknown) {
         let name = &member.name;
@@ -149,7 +149,7 @@ pub(super) fn unexplained_data(
         let status = group.status(&member.name);
         match status.and_then(|status| status.data) {
             Some(data) => data != DataState::Fresh,
-            None => has_older_volume(group.snapshot, &group.wanted.manifest, &member.name),
+            None => has_older_volume(group.snapshot, &group.desired.manifest, &member.name),
         }
     };
     let mut to_remove = to_remove.iter().filter(|_| !group.record.bootstrapped);
@@ -165,7 +165,7 @@ fn first_fresh(group: &Group<'_>, next: &GroupStatus, plan: &mut Plan) -> Option
         .iter()
         .filter(|member| member.state == MemberState::New);
     // With a serial start order, members start in the order of their ordinals.
-    let candidates = match group.wanted.manifest.membership.start {
+    let candidates = match group.desired.manifest.membership.start {
         StartOrder::Serial => 1,
         StartOrder::Parallel => usize::MAX,
     };
@@ -190,7 +190,7 @@ fn run_bootstrap(
     plan: &mut Plan,
     bootstrap_member: &BootstrapMember,
 ) -> Activity {
-    let (name, title) = (&bootstrap_member.member, group.in_words());
+    let (name, title) = (&bootstrap_member.member, group.display_name());
     let Some(status) = group.status(name) else {
         return working(
             Reason::WaitingForMembers,
@@ -212,11 +212,11 @@ fn run_bootstrap(
                 "the volume of {name} was replaced while it was bootstrapping {title}. Data may \
                  exist elsewhere, so the bootstrap is not repeated. If the data is not needed, \
                  delete the Database, its claims and Secret {}, then create the Database again",
-                names::cluster_secret(&group.wanted.name)
+                names::cluster_secret(&group.desired.name)
             ),
         );
     }
-    let id = group.founding_id();
+    let id = group.bootstrap_id();
     let report = status.operations.iter().find(|report| report.id == id);
     if let Some(report) = report.filter(|report| report.state == OperationState::Done) {
         next.bootstrapped = true;
@@ -226,7 +226,7 @@ fn run_bootstrap(
             member.zone.clone_from(&bootstrap_member.zone);
             member.engine_id = engine_id(report);
         }
-        next.changes.extend(group.arrival(name));
+        next.changes.extend(group.pending_join(name));
         admit(group, next, plan);
         plan.events.push(Event {
             reason: Reason::Bootstrapped,
@@ -245,29 +245,29 @@ fn run_bootstrap(
         // The record on the Secret must be written first: like the data, it outlives the Database.
         return bootstrapping;
     }
-    if group.wanted.manifest.membership.founding == Founding::Together {
+    if group.desired.manifest.membership.founding == BootstrapMode::Together {
         admit_with_bootstrap_member(group, next, plan, bootstrap_member);
     }
     plan.operations.push(group.operation(
         name,
         &id,
-        Act::Verb(Verb::Found),
+        OperationAction::Verb(Verb::Found),
         CallReason::Create,
         name,
     ));
     match report.filter(|report| report.state == OperationState::Failed) {
         Some(report) => stuck(
             Reason::BootstrapFailed,
-            format!("{name}: {}", why_not_done(report)),
+            format!("{name}: {}", failure_message(report)),
         ),
         None => bootstrapping,
     }
 }
 
 fn awaited_restore(group: &Group<'_>, bootstrap_member: &MemberStatus) -> Option<Activity> {
-    let holds_data = group.record.component == group.wanted.manifest.bound_component();
-    let comes_first = holds_data && !group.wanted.manifest.restores_running();
-    origin::awaited(&group.snapshot.database, &bootstrap_member.member).filter(|_| {
+    let holds_data = group.record.component == group.desired.manifest.bound_component();
+    let comes_first = holds_data && !group.desired.manifest.restores_running();
+    origin::restore_activity(&group.snapshot.database, &bootstrap_member.member).filter(|_| {
         comes_first && (!bootstrap_member.restored || origin::has_failed(&group.snapshot.database))
     })
 }
@@ -292,7 +292,7 @@ fn pending_dependency(group: &Group<'_>) -> Option<String> {
         own.peek().is_some() && own.all(|group| group.bootstrapped)
     };
     let is_desired = |name: &str| {
-        let mut components = group.wanted.components.iter();
+        let mut components = group.desired.components.iter();
         components.any(|known| known.declared.name == name && known.members > 0)
     };
     let mut dependencies = group.component.declared.depends_on.iter();

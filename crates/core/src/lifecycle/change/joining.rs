@@ -4,13 +4,13 @@
 use backlot_api::Reason;
 use backlot_api::database::{BootstrapMember, Change, ChangeKind, GroupStatus, MemberRecord};
 use backlot_standard::manifest::{MembershipChange, StartOrder};
-use backlot_standard::operation::{Act, OperationReport, OperationState};
+use backlot_standard::operation::{OperationAction, OperationReport, OperationState};
 use backlot_standard::request::{CallReason, MemberState};
 use backlot_standard::result::{DataState, JoinOutput};
 use backlot_standard::status::MemberStatus;
 use backlot_standard::verb::Verb;
 
-use super::{Progress, how_far, why_not_done, zones};
+use super::{Progress, failure_message, progress_suffix, zones};
 use crate::model::pods;
 use crate::model::reason::{stuck, working};
 use crate::model::snapshot::Observed;
@@ -53,7 +53,7 @@ fn is_under_way(next: &GroupStatus, change: &Change) -> bool {
 /// Allows new members to start and join: all at once, or one at a time if the start order is
 /// serial. A member that is not admitted waits with its volume and image ready.
 pub(super) fn admit(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan) {
-    let is_serial = group.wanted.manifest.membership.start == StartOrder::Serial;
+    let is_serial = group.desired.manifest.membership.start == StartOrder::Serial;
     let is_joining = |member: &MemberRecord| member.state == MemberState::Joining;
     let mut may_admit = !(is_serial && next.members.iter().any(is_joining));
     let new = next
@@ -109,7 +109,7 @@ pub(super) fn admit_with_bootstrap_member(
 
 /// Records the joins that may begin. The operations are sent in the next reconcile.
 fn start_joins(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan) {
-    let is_one_at_a_time = group.wanted.manifest.membership.change == MembershipChange::One;
+    let is_one_at_a_time = group.desired.manifest.membership.change == MembershipChange::One;
     let candidates = group.record.members.iter();
     for member in candidates.filter(|member| member.state == MemberState::Joining) {
         let name = &member.name;
@@ -143,7 +143,7 @@ fn start_joins(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan) {
             }
             continue;
         }
-        let Some(place) = group.place(Verb::Join, name) else {
+        let Some(place) = group.executor_for(Verb::Join, name) else {
             let message = format!("{name} is waiting for an existing member to join through");
             plan.activities.push(working(Reason::JoinPending, message));
             if is_one_at_a_time {
@@ -196,7 +196,7 @@ fn continue_join(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan, cha
         if let Some(volume) = volume {
             mark_joined(next, plan, name, volume, engine_id(report));
             remove_change(next, change);
-            next.changes.extend(group.arrival(name));
+            next.changes.extend(group.pending_join(name));
         }
         return;
     }
@@ -210,7 +210,7 @@ fn continue_join(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan, cha
         }
         return;
     }
-    let Some(place) = group.place(Verb::Join, name) else {
+    let Some(place) = group.executor_for(Verb::Join, name) else {
         let message = format!("{name} is waiting for an existing member to join through");
         plan.activities.push(working(Reason::JoinPending, message));
         return;
@@ -227,17 +227,17 @@ fn continue_join(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan, cha
     plan.activities.push(match report {
         Some(report) if report.state == OperationState::Failed => stuck(
             Reason::JoinFailed,
-            format!("{name}: {}", why_not_done(report)),
+            format!("{name}: {}", failure_message(report)),
         ),
         other => working(
             Reason::Joining,
-            format!("{name} is joining{}", how_far(other)),
+            format!("{name} is joining{}", progress_suffix(other)),
         ),
     });
     plan.operations.push(group.operation(
         executor,
         id,
-        Act::Verb(Verb::Join),
+        OperationAction::Verb(Verb::Join),
         CallReason::Create,
         name,
     ));
@@ -247,7 +247,7 @@ fn continue_join(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan, cha
 fn catch_up(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan, change: &Change) {
     let name = &change.member;
     let serves = group.is_ready(name) && !group.is_catching_up(change);
-    if serves || !cluster::is_coming_up(group.snapshot, &group.wanted.manifest, change) {
+    if serves || !cluster::is_coming_up(group.snapshot, &group.desired.manifest, change) {
         remove_change(next, change);
     } else {
         let message = format!("{name} has joined and is catching up");
@@ -274,7 +274,7 @@ pub(super) fn is_in_progress(group: &Group<'_>, change: &Change) -> bool {
 fn may_be_running(group: &Group<'_>, name: &str) -> bool {
     let is_unreachable = matches!(group.snapshot.agents.get(name), Some(Observed::Unknown(_)));
     let pod = group.snapshot.objects.pod(name);
-    is_unreachable && pod.is_some_and(|pod| pods::trouble(pod).is_none())
+    is_unreachable && pod.is_some_and(|pod| pods::startup_problem(pod).is_none())
 }
 
 fn remove_change(next: &mut GroupStatus, change: &Change) {
@@ -310,7 +310,7 @@ pub(super) fn engine_id(report: &OperationReport) -> Option<String> {
 /// Whether a member has not joined and its `found` or `join` operation has failed.
 pub(super) fn has_failed(group: &Group<'_>, member: &MemberRecord) -> bool {
     let name = &member.name;
-    let bootstrap = group.operation_report(name, &group.founding_id());
+    let bootstrap = group.operation_report(name, &group.bootstrap_id());
     let join = group.change(ChangeKind::Join, name);
     let join = join
         .and_then(|join| group.operation_report(join.executor.as_ref()?, join.operation.as_ref()?));

@@ -31,7 +31,7 @@ fn reported_lease(group: &Group<'_>) -> Option<u64> {
 
 /// Assigns a leader if the group has none and holds no elections. Returns `Busy` until then.
 pub(super) fn lead(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan) -> Progress {
-    let is_ours = group.wanted.manifest.elections == Elections::Agent
+    let is_ours = group.desired.manifest.elections == Elections::Agent
         && group.component.declared.leader != Leadership::None;
     let elects = group.record.lease_milliseconds.is_some();
     if elects {
@@ -155,7 +155,7 @@ fn report_reduced_durability(group: &Group<'_>, plan: &mut Plan) {
             format!("{voter_count} of {desired} members vote; the others are catching up");
         plan.activities.push(working(Reason::VotesMissing, message));
     }
-    if let (Some(level), Some(desired)) = (status.config.durability, group.wanted.durability)
+    if let (Some(level), Some(desired)) = (status.config.durability, group.desired.durability)
         && level != desired
     {
         let message =
@@ -183,7 +183,7 @@ fn may_have_data(group: &Group<'_>, member: &MemberRecord) -> bool {
     let is_empty = group.status(&member.name).is_some_and(|status| {
         status.data == Some(DataState::Fresh) && status.engine.phase == EnginePhase::Waiting
     });
-    let is_old = || has_older_volume(group.snapshot, &group.wanted.manifest, &member.name);
+    let is_old = || has_older_volume(group.snapshot, &group.desired.manifest, &member.name);
     let has_joined = member.state == MemberState::Joined || (!is_empty && is_old());
     has_joined && !group.has_lost_volume(member)
 }

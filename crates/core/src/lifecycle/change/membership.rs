@@ -32,7 +32,7 @@ pub(super) fn read(group: &Group<'_>, subject: &str) -> Result<Vec<MembershipOut
     let can_report = |member: &String| group.image(member).has(Verb::Membership);
     let leader = group.acting_leader();
     let witnesses: Vec<String> = match image.rule(Verb::Membership).runs_on {
-        _ if !image.has(Verb::Membership) || group.is_alone_with(Verb::Membership, subject) => {
+        _ if !image.has(Verb::Membership) || group.others_lack_verb(Verb::Membership, subject) => {
             return Ok(vec![]);
         }
         RunsOn::Leader if leader.as_ref().is_some_and(|leader| !can_report(leader)) => {
@@ -135,7 +135,8 @@ pub(super) fn removal_quorum_blocker(group: &Group<'_>, list: &MembershipOutput)
 pub(super) fn counts_votes(group: &Group<'_>, member: &str) -> bool {
     let image = group.image(member);
     let has_others = group.record.members.len() >= 2;
-    let can_report = image.has(Verb::Membership) && !group.is_alone_with(Verb::Membership, member);
+    let can_report =
+        image.has(Verb::Membership) && !group.others_lack_verb(Verb::Membership, member);
     image.manifest.membership.quorum && has_others && can_report
 }
 

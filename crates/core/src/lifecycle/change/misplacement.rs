@@ -6,7 +6,7 @@ use backlot_api::database::MemberRecord;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 
 use crate::lifecycle::volumes;
-use crate::model::quantity::show_bytes;
+use crate::model::quantity::format_bytes;
 use crate::model::snapshot::{Observed, Question};
 use crate::model::{names, pods};
 use crate::planning::cluster::Group;
@@ -28,7 +28,7 @@ pub(crate) enum Misplacement {
 impl fmt::Display for Misplacement {
     fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Size(bytes) => write!(to, "volumes of {}", show_bytes(*bytes)),
+            Self::Size(bytes) => write!(to, "volumes of {}", format_bytes(*bytes)),
             Self::Class(class) => write!(to, "StorageClass {class}"),
             Self::Nodes => write!(to, "other nodes"),
             Self::Unsure(_) => write!(to, "other nodes, unless they can access its volumes"),
@@ -40,7 +40,7 @@ pub(super) fn claims<'a>(
     group: &Group<'a>,
     member: &MemberRecord,
 ) -> Vec<&'a PersistentVolumeClaim> {
-    let names = names::claims(&group.wanted.manifest, &member.name).into_values();
+    let names = names::claims(&group.desired.manifest, &member.name).into_values();
     names
         .filter_map(|name| group.snapshot.objects.claim(&name))
         .collect()
@@ -50,7 +50,7 @@ pub(super) fn claims<'a>(
 pub(crate) fn misplacement(group: &Group<'_>, member: &MemberRecord) -> Option<Misplacement> {
     let (claims, size) = (claims(group, member), group.component.storage_bytes);
     let shrinks = (group.record.shrinks_volumes || group.component.shrinks_volumes)
-        && group.wanted.growth.is_none();
+        && group.desired.growth.is_none();
     // Reverting a requested size that the volume has not reached needs no move.
     let is_larger = |claim: &&PersistentVolumeClaim| {
         volumes::requested(claim).min(volumes::capacity(claim)) > Some(size)
@@ -59,7 +59,7 @@ pub(crate) fn misplacement(group: &Group<'_>, member: &MemberRecord) -> Option<M
         return Some(Misplacement::Size(size));
     }
     let specs = claims.iter().filter_map(|claim| claim.spec.as_ref());
-    if let Some(class) = &group.wanted.storage_class
+    if let Some(class) = &group.desired.storage_class
         && specs
             .clone()
             .any(|spec| spec.storage_class_name.as_ref() != Some(class))
@@ -71,7 +71,7 @@ pub(crate) fn misplacement(group: &Group<'_>, member: &MemberRecord) -> Option<M
 
 /// Like [`misplacement`], but checks only the node selector.
 pub(super) fn node_misplacement(group: &Group<'_>, member: &MemberRecord) -> Option<Misplacement> {
-    let desired = &group.wanted.placement.node_selector;
+    let desired = &group.desired.placement.node_selector;
     let pod = group.snapshot.objects.pod(&member.name).map(pods::revision);
     let mut current_revisions = group
         .revisions

@@ -30,7 +30,7 @@ use crate::planning::cluster::Group;
 use crate::planning::plan::Plan;
 
 pub(crate) use misplacement::{Misplacement, misplacement};
-pub(crate) use moving::{group_move_blocker, why_nobody_moves};
+pub(crate) use moving::{group_move_blocker, move_blocker};
 pub(crate) use removal::in_leaving_order;
 pub(crate) use replacing::prove_loss;
 pub(crate) use sizing::{grow, resize};
@@ -96,7 +96,7 @@ pub(crate) fn advance(groups: &[Group<'_>], next: &mut [GroupStatus], plan: &mut
 }
 
 /// Describes why a reported operation has not completed.
-pub(crate) fn why_not_done(report: &OperationReport) -> String {
+pub(crate) fn failure_message(report: &OperationReport) -> String {
     let result = &report.result;
     let blockers: Vec<_> = result
         .blockers
@@ -116,7 +116,7 @@ pub(crate) fn why_not_done(report: &OperationReport) -> String {
 }
 
 /// Formats an operation's progress as a message suffix. Empty if no progress was reported.
-pub(crate) fn how_far(report: Option<&OperationReport>) -> String {
+pub(crate) fn progress_suffix(report: Option<&OperationReport>) -> String {
     let progress = report.and_then(|report| report.result.progress.as_ref());
     progress.map_or_else(String::new, |progress| {
         let note = if progress.note.is_empty() {

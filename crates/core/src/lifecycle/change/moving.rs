@@ -27,9 +27,9 @@ use crate::planning::plan::{Event, Plan};
 const TOO_FULL_PERCENT: u8 = 90;
 
 /// Why no member of the group can be moved.
-pub(crate) fn why_nobody_moves(group: &Group<'_>) -> Option<String> {
-    let (manifest, declared) = (&group.wanted.manifest, &group.component.declared);
-    let has = |verb| group.wanted.has(verb);
+pub(crate) fn move_blocker(group: &Group<'_>) -> Option<String> {
+    let (manifest, declared) = (&group.desired.manifest, &group.component.declared);
+    let has = |verb| group.desired.has(verb);
     let (engine, max_members) = (&manifest.engine, declared.members.max);
     let has_leader = declared.leader != Leadership::None;
     if upgrade_of(group).is_some() && manifest.upgrade.forbids.contains(&Forbidden::Membership) {
@@ -61,14 +61,14 @@ pub(crate) fn why_nobody_moves(group: &Group<'_>) -> Option<String> {
 /// Returns the reason why the group's members cannot all be moved in sequence automatically.
 pub(crate) fn group_move_blocker(group: &Group<'_>) -> Option<String> {
     let (name, declared) = (&group.record.component, &group.component.declared);
-    let are_voters = declared.members.min == 0 && group.wanted.root(name) == name;
+    let are_voters = declared.members.min == 0 && group.desired.root(name) == name;
     let why = || {
         format!(
             "other members may only be able to find {name} under the host names that they were \
              started with"
         )
     };
-    are_voters.then(why).or_else(|| why_nobody_moves(group))
+    are_voters.then(why).or_else(|| move_blocker(group))
 }
 
 /// Cancels moves that are no longer needed and starts requested rebuilds. Runs even while other
@@ -141,7 +141,7 @@ fn rebuild(
     let why = if !is_turn {
         Some("another member is being replaced or removed first".to_owned())
     } else if is_healthy {
-        why_nobody_moves(group)
+        move_blocker(group)
     } else {
         unhealthy_removal_blocker(group, member)
     };

@@ -2,11 +2,11 @@
 
 use backlot_api::Reason;
 use backlot_api::database::{Change, ChangeKind, GroupStatus};
-use backlot_standard::operation::{Act, OperationState};
+use backlot_standard::operation::{OperationAction, OperationState};
 use backlot_standard::request::CallReason;
 use backlot_standard::verb::Verb;
 
-use super::{Progress, how_far, why_not_done};
+use super::{Progress, failure_message, progress_suffix};
 use crate::model::reason::{stuck, working};
 use crate::planning::cluster::Group;
 use crate::planning::plan::Plan;
@@ -54,21 +54,21 @@ pub(super) fn rebalance(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Pl
     }
     plan.activities.push(match report {
         Some(report) if report.state == OperationState::Failed => {
-            stuck(Reason::RebalanceFailed, why_not_done(report))
+            stuck(Reason::RebalanceFailed, failure_message(report))
         }
         other => working(
             Reason::Rebalancing,
-            format!("rebalancing data{}", how_far(other)),
+            format!("rebalancing data{}", progress_suffix(other)),
         ),
     });
     if let Some(executor) = executor.filter(|executor| group.is_running(executor)) {
-        let action = Act::Verb(Verb::Rebalance);
+        let action = OperationAction::Verb(Verb::Rebalance);
         plan.operations
             .push(group.operation(executor, &id, action, CallReason::Create, executor));
     } else {
         next.changes
             .retain(|change| change.kind != ChangeKind::Rebalance);
-        let place = group.place(Verb::Rebalance, first);
+        let place = group.executor_for(Verb::Rebalance, first);
         next.changes.extend(place.map(|place| Change {
             executor: Some(place.clone()),
             operation: Some(id),

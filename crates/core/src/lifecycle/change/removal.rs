@@ -10,7 +10,7 @@ use std::cmp::Reverse;
 use backlot_api::Reason;
 use backlot_api::database::{Change, ChangeKind, GroupStatus, MemberRecord};
 use backlot_standard::manifest::MembershipChange;
-use backlot_standard::operation::{Act, OperationReport, OperationState};
+use backlot_standard::operation::{OperationAction, OperationReport, OperationState};
 use backlot_standard::request::{CallReason, MemberState};
 use backlot_standard::result::{DataState, Exit, MembershipOutput};
 use backlot_standard::status::EnginePhase;
@@ -21,7 +21,7 @@ use super::joining::is_in_progress;
 use super::leading::may_vote;
 use super::membership::{self, ListError};
 use super::misplacement::{Misplacement, misplacement};
-use super::{Progress, how_far, why_not_done};
+use super::{Progress, failure_message, progress_suffix};
 use crate::lifecycle::adoption::has_older_volume;
 use crate::lifecycle::objects;
 use crate::model::reason::{Activity, stuck, working};
@@ -68,7 +68,7 @@ pub(super) fn choose(
         // The bootstrap may be in progress. Choose the members to remove once its result is known.
         return None;
     }
-    let at_a_time = match group.wanted.manifest.membership.change {
+    let at_a_time = match group.desired.manifest.membership.change {
         MembershipChange::One => 1,
         MembershipChange::Set => usize::MAX,
     };
@@ -118,7 +118,7 @@ pub(super) fn mark(group: &Group<'_>, next: &mut GroupStatus, candidate: &Member
 
 /// Returns the reason why a member cannot be removed for a move, rebuild or replacement.
 pub(super) fn removal_blocker(group: &Group<'_>, member: &MemberRecord) -> Option<String> {
-    let is_counted = group.wanted.manifest.membership.quorum;
+    let is_counted = group.desired.manifest.membership.quorum;
     if is_counted && removing_verb(group, member).is_none() {
         return Some("its image cannot remove a member".to_owned());
     }
@@ -180,7 +180,7 @@ fn may_have_joined(group: &Group<'_>, member: &MemberRecord) -> bool {
             .and_then(|pod| pod.status.as_ref());
         group.status(name).is_some() || pod.is_some_and(|status| status.pod_ip.is_some())
     };
-    let is_old = || has_older_volume(group.snapshot, &group.wanted.manifest, name);
+    let is_old = || has_older_volume(group.snapshot, &group.desired.manifest, name);
     match member.state {
         // After a loss of status, only the engine knows whether a `New` member had been admitted.
         MemberState::New => is_old() || (group.image(name).has(Verb::Membership) && is_up()),
@@ -311,15 +311,15 @@ fn next_step(group: &Group<'_>, member: &MemberRecord) -> Step {
                 .find_map(|list| membership::why_unproven(group, list, member));
             return why.map_or(Step::HasLeft, |why| stays(&why));
         }
-        if group.wanted.manifest.membership.quorum
+        if group.desired.manifest.membership.quorum
             && let Some(why) = membership::removal_quorum_blocker(group, first)
         {
             return stays(&why);
         }
     }
     let Some(verb) = removing_verb(group, member) else {
-        let engine = &group.wanted.manifest.engine;
-        return if group.wanted.manifest.membership.quorum {
+        let engine = &group.desired.manifest.engine;
+        return if group.desired.manifest.membership.quorum {
             Step::Wait(stuck(
                 Reason::ScaleDownUnsupported,
                 format!(
@@ -394,7 +394,7 @@ fn call(
     round: u32,
 ) {
     let (name, verb_name) = (&member.name, verb.name());
-    let Some(place) = group.place(verb, name) else {
+    let Some(place) = group.executor_for(verb, name) else {
         let why = format!("cannot remove {name}: no member is available to run {verb_name}");
         plan.activities.push(stuck(Reason::ScaleDownBlocked, why));
         return;
@@ -417,18 +417,18 @@ fn call(
     plan.activities.push(match report {
         Some(report) if report.state == OperationState::Failed => stuck(
             Reason::LeaveFailed,
-            format!("failed to remove {name}: {}", why_not_done(report)),
+            format!("failed to remove {name}: {}", failure_message(report)),
         ),
         other => working(
             Reason::Leaving,
-            format!("{name} is leaving{}", how_far(other)),
+            format!("{name} is leaving{}", progress_suffix(other)),
         ),
     });
     if is_recorded {
         plan.operations.push(group.operation(
             &place,
             &id,
-            Act::Verb(verb),
+            OperationAction::Verb(verb),
             CallReason::Leave,
             name,
         ));

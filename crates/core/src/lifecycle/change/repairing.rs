@@ -26,7 +26,7 @@ pub(super) fn repair(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan)
         let phase = group.status(&member.name).map(|status| status.engine.phase);
         let is_subject = group.change(ChangeKind::Update, &member.name).is_some();
         let has_no_data = || {
-            let (snapshot, manifest) = (group.snapshot, &group.wanted.manifest);
+            let (snapshot, manifest) = (group.snapshot, &group.desired.manifest);
             member.state == MemberState::New && !has_older_volume(snapshot, manifest, &member.name)
         };
         // The API server may have rejected the pod of a member that has no data yet. A member with
@@ -34,7 +34,8 @@ pub(super) fn repair(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan)
         // revision.
         let is_stuck = |pod: &Pod| {
             !pods::has_started(pod)
-                && (has_no_data() || pods::lasting_trouble(pod, group.snapshot.now).is_some())
+                && (has_no_data()
+                    || pods::persistent_startup_problem(pod, group.snapshot.now).is_some())
         };
         pod.map_or_else(has_no_data, is_stuck)
             || phase == Some(EnginePhase::Crashed)
@@ -88,7 +89,7 @@ pub(super) fn repair(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan)
 /// memory.
 fn awaits_restore(group: &Group<'_>, member: &MemberRecord) -> bool {
     origin::is_loading(&group.snapshot.database)
-        && !group.wanted.manifest.restores_running()
+        && !group.desired.manifest.restores_running()
         && group.status(&member.name).is_some_and(|it| !it.restored)
 }
 
@@ -96,17 +97,17 @@ fn awaits_restore(group: &Group<'_>, member: &MemberRecord) -> bool {
 /// waiting, and changing all their images at once would leave no way to roll back.
 fn awaits_node(group: &Group<'_>, member: &MemberRecord) -> bool {
     let (snapshot, name) = (group.snapshot, &member.name);
-    let revisions = group.revision_of(member).zip(group.wanted_revision());
+    let revisions = group.revision_of(member).zip(group.desired_revision());
     let Some(((current, desired), pod)) = revisions.zip(snapshot.objects.pod(name)) else {
         return false;
     };
     let start = group.change(ChangeKind::Join, name);
     let is_starting =
-        start.is_some_and(|start| is_coming_up(snapshot, &group.wanted.manifest, start));
+        start.is_some_and(|start| is_coming_up(snapshot, &group.desired.manifest, start));
     // While the scheduler is down, only switching to another scheduler helps. The member that an
     // update took down may still be rolled back.
     let is_ignored = !pods::has_node(pod)
-        && pods::trouble(pod).is_none()
+        && pods::startup_problem(pod).is_none()
         && current.placement.scheduler_name == desired.placement.scheduler_name
         && group.change(ChangeKind::Update, name).is_none();
     member.state == MemberState::Joined
@@ -124,7 +125,7 @@ fn fails_on_revision(group: &Group<'_>, member: &MemberRecord) -> bool {
     let is_refused = pod.is_some_and(|pod| {
         pods::revision(pod) == member.revision
             && pods::unschedulable(pod).is_none()
-            && pods::trouble(pod).is_some()
+            && pods::startup_problem(pod).is_some()
     });
     let status = group.status(name);
     let has_exited = status.is_some_and(|status| status.engine.last_exit.is_some());

@@ -50,8 +50,8 @@ pub(super) fn replace(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan
 /// Queries whether the nodes of a member's volumes still exist. Leaving members are included,
 /// because the result determines how they are removed.
 fn query_volume_nodes(group: &Group<'_>, member: &str, plan: &mut Plan) {
-    for volume in group.homeless_volumes(member) {
-        if !group.snapshot.answers.homes.contains_key(&volume) {
+    for volume in group.unschedulable_volumes(member) {
+        if !group.snapshot.answers.volume_nodes.contains_key(&volume) {
             plan.questions.push(Question::Home { volume });
         }
     }
@@ -132,7 +132,7 @@ fn replacement_blocker(
     if group.image(&lost.name).has(Verb::Rebalance) {
         return Some("its data is not replicated to every other member".to_owned());
     }
-    let has_assigned_leader = group.wanted.manifest.elections == Elections::Agent
+    let has_assigned_leader = group.desired.manifest.elections == Elections::Agent
         && group.component.declared.leader != Leadership::None
         && group.record.lease_milliseconds.is_none();
     if has_assigned_leader {

@@ -90,11 +90,11 @@ fn continue_resize(group: &Group<'_>, plan: &mut Plan, change: &Change) -> Optio
     let (pod, status) = (group.snapshot.objects.pod(name)?, group.status(name));
     let (current, desired) = (
         group.revision_of(group.member(name)?)?,
-        group.wanted_revision()?,
+        group.desired_revision()?,
     );
     let pod_revision = pods::revision(pod);
     if ![current.number, BETWEEN_REVISIONS].contains(&pod_revision)
-        || !is_resize(current, desired, &group.wanted.manifest.resize)
+        || !is_resize(current, desired, &group.desired.manifest.resize)
     {
         return None;
     }

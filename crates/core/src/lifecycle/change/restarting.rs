@@ -8,7 +8,7 @@
 use backlot_api::Reason;
 use backlot_api::database::{Change, ChangeKind, GroupStatus, MemberRecord};
 use backlot_standard::link::LinkRole;
-use backlot_standard::operation::Act;
+use backlot_standard::operation::OperationAction;
 use backlot_standard::request::{CallReason, MemberState};
 use backlot_standard::result::ClusterHealth;
 use backlot_standard::status::{EnginePhase, MemberStatus};
@@ -101,8 +101,13 @@ fn continue_restart(
             return None;
         }
         if has_begun || may_still_begin(context, plan)? {
-            plan.operations
-                .push(group.operation(name, id, Act::Restart, CallReason::Config, name));
+            plan.operations.push(group.operation(
+                name,
+                id,
+                OperationAction::Restart,
+                CallReason::Config,
+                name,
+            ));
         }
     } else if group.is_healthy(name) && !group.is_catching_up(change) {
         return None;
@@ -124,7 +129,7 @@ fn continue_update(
     let pod = group.snapshot.objects.pod(name);
     let is_new = pod.is_some_and(|pod| pods::revision(pod) == member.revision);
     let is_old = |pod: &&Pod| {
-        let is_ours = belongs_to(*pod, &group.wanted.cluster_uid);
+        let is_ours = belongs_to(*pod, &group.desired.cluster_uid);
         is_ours && !is_new && pod.metadata.deletion_timestamp.is_none()
     };
     if let Some(pod) = pod.filter(is_old).filter(|_| group.may_be_needed(member)) {
@@ -152,7 +157,7 @@ fn continue_update(
     };
     let why = pod
         .filter(|_| is_new)
-        .and_then(|pod| pods::trouble(pod).or_else(crash));
+        .and_then(|pod| pods::startup_problem(pod).or_else(crash));
     Some(match why {
         Some(why) => stuck(
             Reason::UpdateStopped,
@@ -260,8 +265,8 @@ fn check_restart_allowed(context: &RestartContext<'_>) -> Result<(), Obstacle> {
 /// Whether the member is an unready stretch member of a link. It neither votes nor serves clients,
 /// so restarting it is safe, and all members may be unready until they restart (SPEC.md §5.13).
 fn is_idle_stretch_member(context: &RestartContext<'_>) -> bool {
-    let is_stretch_member =
-        LinkRecord::within(context.group.snapshot).is_some_and(|it| it.role() == LinkRole::Guest);
+    let is_stretch_member = LinkRecord::from_snapshot(context.group.snapshot)
+        .is_some_and(|it| it.role() == LinkRole::Guest);
     let health = context
         .group
         .status(&context.member.name)
@@ -305,7 +310,7 @@ pub(super) fn check_pod_admission(
         }
         None => {
             // If the pod cannot be built yet, that is reported when it is due to be created.
-            let revision = group.wanted_revision();
+            let revision = group.desired_revision();
             let next_pod = revision.and_then(|revision| {
                 let image = group.snapshot.images.get(&revision.image)?;
                 let mut member = member.clone();
@@ -410,7 +415,7 @@ fn credential_is_missing(context: &RestartContext<'_>) -> Option<Activity> {
     let secret = group.snapshot.objects.secret.as_ref();
     let data = secret.and_then(|secret| secret.data.as_ref());
     let has = |name: &str| data.is_some_and(|data| data.contains_key(&build::password_key(name)));
-    let mut secrets = group.wanted.manifest.secrets.iter();
+    let mut secrets = group.desired.manifest.secrets.iter();
     let missing = secrets.find(|secret| !has(&secret.name))?;
     let why = format!("the cluster's Secret lacks {}", missing.name);
     Some(restart_pending(context, &why))
@@ -440,7 +445,7 @@ fn another_member_is_unhealthy(context: &RestartContext<'_>) -> Option<Activity>
         waits.then(|| {
             restart_pending(
                 context,
-                &format!("{name} reports: {}", cluster::verdict(health)),
+                &format!("{name} reports: {}", cluster::describe_health(health)),
             )
         })
     })
@@ -469,7 +474,7 @@ fn may_disrupt(group: &Group<'_>, name: &str) -> Result<(), Obstacle> {
     if !has_disruption_check(group, name) {
         return Ok(());
     }
-    let executor = group.place(Verb::CanDisrupt, name);
+    let executor = group.executor_for(Verb::CanDisrupt, name);
     let executor = executor.unwrap_or_else(|| name.to_owned());
     if !group.image(&executor).has(Verb::CanDisrupt) {
         // The executor, such as the leader, still runs an older image without this verb.

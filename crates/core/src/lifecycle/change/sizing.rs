@@ -52,7 +52,7 @@ pub(crate) fn grow(
     next: &mut GroupStatus,
     mut missing: usize,
 ) -> Option<Activity> {
-    let manifest = &group.wanted.manifest;
+    let manifest = &group.desired.manifest;
     let component = &group.component.declared;
     let ids = manifest.ids(&component.name);
     let last = ids.max.saturating_sub(ids.min);
@@ -71,7 +71,7 @@ pub(crate) fn grow(
         if missing == 0 {
             return None;
         }
-        let database = &group.wanted.cluster_name;
+        let database = &group.desired.cluster_name;
         let name = names::member(database, manifest, &component.name, next.shard, ordinal);
         let has_volume = || {
             let claims = names::claims(manifest, &name);

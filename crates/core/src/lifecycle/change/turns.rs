@@ -12,7 +12,7 @@ use backlot_standard::verb::Verb;
 use crate::model::reason::{Activity, working};
 use crate::model::{gates, pods};
 use crate::planning::cluster::Group;
-use crate::planning::desired::Wanted;
+use crate::planning::desired::Desired;
 use crate::planning::revision::{differences, is_resize};
 
 /// Returns the revision number that a member runs. For a member that others may depend on, the
@@ -28,7 +28,7 @@ fn current_and_desired<'a>(
     number: u32,
 ) -> Option<(&'a Revision, &'a Revision)> {
     let current = group.revisions.iter().find(|it| it.number == number);
-    current.zip(group.wanted_revision())
+    current.zip(group.desired_revision())
 }
 
 /// Describes how the desired revision differs from the running one. Empty if they are equivalent.
@@ -51,7 +51,7 @@ pub(super) fn describe(group: &Group<'_>, member: &MemberRecord) -> String {
 
 /// Whether a setting can change without a restart. A setting that the image does not declare is
 /// never passed to the engine, so it needs no restart.
-pub(crate) fn is_live(desired: &Wanted, key: &str) -> bool {
+pub(crate) fn is_live(desired: &Desired, key: &str) -> bool {
     let setting = desired.manifest.config.get(key);
     setting.is_none_or(|it| it.apply == Apply::Live && desired.has(Verb::Reconfigure))
 }
@@ -65,7 +65,7 @@ pub(crate) fn restarts_for<'a>(
     let config = &group.component.config;
     let keys = applied.keys().chain(config.keys());
     let changed =
-        keys.filter(|key| applied.get(*key) != config.get(*key) && !is_live(group.wanted, key));
+        keys.filter(|key| applied.get(*key) != config.get(*key) && !is_live(group.desired, key));
     changed.map(|key| (key, applied.get(key))).collect()
 }
 
@@ -73,14 +73,14 @@ pub(crate) fn restarts_for<'a>(
 pub(crate) fn is_resizable(group: &Group<'_>, member: &MemberRecord) -> bool {
     let known = current_and_desired(group, running_revision(group, member));
     known.is_some_and(|(current, desired)| {
-        is_resize(current, desired, &group.wanted.manifest.resize)
+        is_resize(current, desired, &group.desired.manifest.resize)
     })
 }
 
 /// Returns an activity if the member must wait for the maintenance window. A manually requested
 /// restart does not wait.
 pub(super) fn window_is_closed(group: &Group<'_>, member: &MemberRecord) -> Option<Activity> {
-    let opens = gates::closed_until(&group.wanted.policy, group.snapshot.now)?;
+    let opens = gates::closed_until(&group.desired.policy, group.snapshot.now)?;
     let known = current_and_desired(group, running_revision(group, member))
         .or_else(|| current_and_desired(group, member.revision));
     let is_requested = known.is_some_and(|(current, desired)| {
@@ -95,7 +95,7 @@ pub(super) fn window_is_closed(group: &Group<'_>, member: &MemberRecord) -> Opti
 
 /// Returns the group's position in the restart order of components.
 pub(crate) fn component_rank(group: &Group<'_>) -> usize {
-    let order = &group.wanted.manifest.upgrade.order;
+    let order = &group.desired.manifest.upgrade.order;
     order
         .iter()
         .position(|name| *name == group.record.component)
@@ -114,7 +114,7 @@ pub(crate) fn sort_for_restart(
         .find_map(|(key, before)| first_role(group, key, *before));
     members.sort_by_key(|member| {
         let leads = group.is_leader(&member.name);
-        let rank = match (first, group.wanted.manifest.roll.order) {
+        let rank = match (first, group.desired.manifest.roll.order) {
             (Some(RoleOrder::Leader), _) | (None, RollOrder::LeaderFirst) => !leads,
             (Some(RoleOrder::Followers), _) | (None, RollOrder::LeaderLast) => leads,
             (None, RollOrder::Any) => false,
@@ -127,7 +127,7 @@ pub(crate) fn sort_for_restart(
 /// with a lower value than its leader. Raising a value uses the declared order, and lowering it the
 /// reverse.
 fn first_role(group: &Group<'_>, key: &str, before: Option<&String>) -> Option<RoleOrder> {
-    let setting = group.wanted.manifest.config.get(key)?;
+    let setting = group.desired.manifest.config.get(key)?;
     let raised = setting.raise_first_on?;
     let after = group.component.config.get(key).map(String::as_str);
     let is_lowered = setting

@@ -6,14 +6,14 @@
 use backlot_api::Reason;
 use backlot_api::database::{GroupStatus, MemberRecord, PendingPlan, UpgradeRecord};
 use backlot_api::labels;
-use backlot_standard::changes::{PointOfNoReturn, UpgradeRange, line};
-use backlot_standard::operation::{Act, OperationState};
+use backlot_standard::changes::{PointOfNoReturn, UpgradeRange, release_line};
+use backlot_standard::operation::{OperationAction, OperationState};
 use backlot_standard::request::{CallReason, MemberState};
 use backlot_standard::status::EnginePhase;
 use backlot_standard::verb::Verb;
 use serde_json::json;
 
-use super::{Progress, how_far, why_not_done};
+use super::{Progress, failure_message, progress_suffix};
 use crate::model::reason::{Activity, paused, stuck, working};
 use crate::model::snapshot::{Snapshot, label};
 use crate::model::{gates, pods};
@@ -48,7 +48,7 @@ pub(crate) fn record_upgrade(groups: &[Group<'_>], next: &mut [GroupStatus], pla
         .zip(next)
         .filter(|(group, _)| group.record.bootstrap_member.is_some())
     {
-        let manifest = &group.wanted.manifest;
+        let manifest = &group.desired.manifest;
         let peers = groups
             .iter()
             .filter(|peer| peer.engine_cluster() == group.engine_cluster());
@@ -57,7 +57,7 @@ pub(crate) fn record_upgrade(groups: &[Group<'_>], next: &mut [GroupStatus], pla
         let mut versions = members.filter_map(|(peer, member)| version(peer, member));
         if let (None, Some(from)) = (
             &next.upgrade,
-            versions.find(|it| line(it) != line(&manifest.version)),
+            versions.find(|it| release_line(it) != release_line(&manifest.version)),
         ) {
             let range = manifest.upgrade.from(from);
             next.upgrade = Some(UpgradeRecord {
@@ -106,7 +106,7 @@ pub(crate) fn has_passed_point_of_no_return(snapshot: &Snapshot, upgrade: &Upgra
             .objects
             .pod(&member.name)
             .and_then(|pod| label(pod, labels::VERSION));
-        version.map(line) == Some(line(&upgrade.to))
+        version.map(release_line) == Some(release_line(&upgrade.to))
     };
     let is_up = |member: &MemberRecord| {
         member_status(snapshot, member).is_some_and(|it| it.engine.phase == EnginePhase::Running)
@@ -142,9 +142,10 @@ pub(super) fn upgrade_of<'a>(group: &'a Group<'_>) -> Option<&'a UpgradeRecord> 
 /// awaits approval, or there is no recent backup.
 pub(super) fn why_halted(group: &Group<'_>) -> Option<Activity> {
     let upgrade = upgrade_of(group).filter(|it| {
-        !it.point_of_no_return_passed && line(&it.to) == line(&group.wanted.manifest.version)
+        !it.point_of_no_return_passed
+            && release_line(&it.to) == release_line(&group.desired.manifest.version)
     })?;
-    if group.wanted.is_superseded {
+    if group.desired.is_superseded {
         return Some(paused(
             Reason::WaitingForApproval,
             "the upgrade is paused while a plan for another version awaits approval",
@@ -155,7 +156,7 @@ pub(super) fn why_halted(group: &Group<'_>) -> Option<Activity> {
         PointOfNoReturn::FirstMember | PointOfNoReturn::LastMember
     );
     let what = format!("the upgrade to {}", upgrade.to);
-    gates::lacks_backup(group.snapshot, &group.wanted.policy, &what).filter(|_| is_near)
+    gates::backup_blocker(group.snapshot, &group.desired.policy, &what).filter(|_| is_near)
 }
 
 fn point_of_no_return_event(upgrade: &UpgradeRecord) -> Event {
@@ -171,7 +172,7 @@ pub(super) fn finish(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan)
     let Some(upgrade) = group.record.upgrade.as_ref() else {
         return Progress::Settled;
     };
-    let to = &group.wanted.manifest.version;
+    let to = &group.desired.manifest.version;
     let is_ready = |member: &&MemberRecord| {
         member.state == MemberState::Joined && group.is_healthy(&member.name)
     };
@@ -183,7 +184,7 @@ pub(super) fn finish(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan)
         ));
         return Progress::Busy;
     }
-    let is_reverted = line(to) == line(&upgrade.from);
+    let is_reverted = release_line(to) == release_line(&upgrade.from);
     if !is_reverted
         && upgrade.point_of_no_return == PointOfNoReturn::UpgradeStep
         && !run_last_step(group, next, plan, upgrade)
@@ -204,7 +205,7 @@ pub(super) fn finish(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan)
 
 /// Builds the plan that a user approves for the last step of an upgrade.
 fn last_step_plan(group: &Group<'_>, from: &str) -> PendingPlan {
-    let (desired, to) = (group.wanted, &group.wanted.manifest.version);
+    let (desired, to) = (group.desired, &group.desired.manifest.version);
     PendingPlan {
         hash: gates::hash(&json!([
             desired.cluster_uid,
@@ -228,7 +229,7 @@ fn run_last_step(
     plan: &mut Plan,
     upgrade: &UpgradeRecord,
 ) -> bool {
-    let (desired, from) = (group.wanted, &upgrade.from);
+    let (desired, from) = (group.desired, &upgrade.from);
     let to = &desired.manifest.version;
     if let Some(why) = why_halted(group) {
         plan.activities.push(why);
@@ -236,9 +237,9 @@ fn run_last_step(
     }
     if !upgrade.point_of_no_return_passed {
         let held = last_step_plan(group, from);
-        if let Some(why) = gates::why_held(group.snapshot, &desired.policy, &held) {
+        if let Some(why) = gates::plan_blocker(group.snapshot, &desired.policy, &held) {
             plan.activities.push(why);
-            plan.held = Some(held);
+            plan.pending_plan = Some(held);
             return false;
         }
         plan.events.push(point_of_no_return_event(upgrade));
@@ -246,8 +247,8 @@ fn run_last_step(
     let id = format!(
         "upgrade-step/{}/{}/{}",
         group.id_part(),
-        line(from),
-        line(to)
+        release_line(from),
+        release_line(to)
     );
     let executor = upgrade
         .executor
@@ -257,13 +258,13 @@ fn run_last_step(
     plan.activities.push(match report {
         Some(report) if report.state == OperationState::Done => return true,
         Some(report) if report.state == OperationState::Failed => {
-            stuck(Reason::UpgradeStepFailed, why_not_done(report))
+            stuck(Reason::UpgradeStepFailed, failure_message(report))
         }
         other => working(
             Reason::Upgrading,
             format!(
                 "upgrading the cluster to the data formats of {to}{}",
-                how_far(other)
+                progress_suffix(other)
             ),
         ),
     });
@@ -271,7 +272,7 @@ fn run_last_step(
         let mut operation = group.operation(
             executor,
             &id,
-            Act::Verb(Verb::UpgradeStep),
+            OperationAction::Verb(Verb::UpgradeStep),
             CallReason::Upgrade,
             executor,
         );
@@ -283,7 +284,7 @@ fn run_last_step(
     } else {
         let first = group.record.members.first().map(|it| &it.name);
         let executor = first
-            .and_then(|first| group.place(Verb::UpgradeStep, first))
+            .and_then(|first| group.executor_for(Verb::UpgradeStep, first))
             .or(first.cloned());
         next.upgrade = Some(UpgradeRecord {
             point_of_no_return_passed: true,

@@ -12,7 +12,7 @@ use crate::planning::plan::Plan;
 /// Whether the group's cluster was bootstrapped with zones.
 pub(super) fn are_known(group: &Group<'_>) -> bool {
     let own = group.record.bootstrap_member.as_ref();
-    let bootstrap_member = own.or_else(|| group.founding_group()?.bootstrap_member.as_ref());
+    let bootstrap_member = own.or_else(|| group.bootstrap_group()?.bootstrap_member.as_ref());
     bootstrap_member.is_some_and(|bootstrap_member| bootstrap_member.zone.is_some())
 }
 
@@ -20,7 +20,7 @@ pub(super) fn are_known(group: &Group<'_>) -> bool {
 /// while the zone is unknown, and adds the query or its error to the plan.
 pub(super) fn of(group: &Group<'_>, member: &str, plan: &mut Plan) -> Option<String> {
     let pod = group.snapshot.objects.pod(member);
-    let pod = pod.filter(|pod| belongs_to(*pod, &group.wanted.cluster_uid))?;
+    let pod = pod.filter(|pod| belongs_to(*pod, &group.desired.cluster_uid))?;
     let node = pod.spec.as_ref()?.node_name.clone()?;
     match group.snapshot.answers.zones.get(&node) {
         Some(Observed::Known(zone)) => return Some(zone.clone()),

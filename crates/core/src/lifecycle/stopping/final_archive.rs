@@ -13,7 +13,7 @@ use kube::ResourceExt as _;
 
 use crate::model::snapshot::Snapshot;
 use crate::planning::plan::{Event, Plan};
-use crate::records::origin::wants_archive;
+use crate::records::origin::archive_settings;
 
 pub(crate) const TIMEOUT: SignedDuration = SignedDuration::from_mins(2);
 pub(crate) const WAITING: &str = "waiting up to 2 minutes for the last log segments to be archived";
@@ -27,7 +27,7 @@ pub(crate) fn applies(database: &Database, manifest: &Manifest) -> bool {
         .backup
         .as_ref()
         .is_some_and(|it| it.spool.is_some())
-        && is_served(database)
+        && needs_archiver(database)
 }
 
 /// The progress of a stop, for status.
@@ -108,9 +108,9 @@ fn is_draining(snapshot: &Snapshot) -> bool {
 }
 
 /// Whether a Database needs a log archiver, provided that its image has a log spool.
-pub fn is_served(database: &Database) -> bool {
+pub fn needs_archiver(database: &Database) -> bool {
     let mut groups = database.status.iter().flat_map(|status| &status.groups);
-    wants_archive(database).is_some()
+    archive_settings(database).is_some()
         && groups.any(|it| it.bootstrapped)
         && !super::is_stopped(database)
 }

@@ -21,8 +21,8 @@ use crate::model::reason::{Activity, counted, paused, stuck, working};
 use crate::model::snapshot::{Snapshot, belongs_to, label};
 use crate::network::routes;
 use crate::planning::build::Kind;
-use crate::planning::cluster::comes_up;
-use crate::planning::desired::Wanted;
+use crate::planning::cluster::join_change;
+use crate::planning::desired::Desired;
 use crate::planning::plan::{Plan, Target, Write};
 
 fn available_reason(database: &Database) -> Option<Reason> {
@@ -38,7 +38,7 @@ pub fn is_stopped(database: &Database) -> bool {
 }
 
 /// Deletes the next pods in shutdown order and returns the progress.
-pub(crate) fn stop(snapshot: &Snapshot, desired: &Wanted, plan: &mut Plan) -> Activity {
+pub(crate) fn stop(snapshot: &Snapshot, desired: &Desired, plan: &mut Plan) -> Activity {
     let objects = &snapshot.objects;
     let own = objects
         .pods
@@ -88,7 +88,9 @@ pub(crate) fn stop(snapshot: &Snapshot, desired: &Wanted, plan: &mut Plan) -> Ac
             why: "the Database is stopped; the volume is kept",
         });
     }
-    let overdue = own.clone().find_map(|pod| pods::overdue(pod, snapshot.now));
+    let overdue = own
+        .clone()
+        .find_map(|pod| pods::stuck_terminating(pod, snapshot.now));
     overdue.unwrap_or_else(|| {
         working(
             Reason::Stopping,
@@ -99,9 +101,10 @@ pub(crate) fn stop(snapshot: &Snapshot, desired: &Wanted, plan: &mut Plan) -> Ac
 
 /// Keeps the followers running until the leader has shut down and sent them its last writes.
 /// Otherwise they could win the election after the next start without those writes.
-fn stop_leader_first(snapshot: &Snapshot, desired: &Wanted, due: &mut Vec<&Pod>) {
+fn stop_leader_first(snapshot: &Snapshot, desired: &Desired, due: &mut Vec<&Pod>) {
     let is_shutting_down = |pod: &&Pod| {
-        pod.metadata.deletion_timestamp.is_some() && pods::overdue(pod, snapshot.now).is_none()
+        pod.metadata.deletion_timestamp.is_some()
+            && pods::stuck_terminating(pod, snapshot.now).is_none()
     };
     let leader =
         routes::leader(snapshot, desired).filter(|_| crate::planning::build::has_leader(desired));
@@ -149,7 +152,7 @@ pub(crate) fn start(snapshot: &Snapshot, next: &mut [GroupStatus]) {
                 .iter()
                 .all(|change| change.member != member.name)
             {
-                group.changes.push(comes_up(&member.name));
+                group.changes.push(join_change(&member.name));
             }
         }
     }

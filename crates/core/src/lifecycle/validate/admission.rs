@@ -7,7 +7,7 @@
 use backlot_api::DatabaseSpec;
 use backlot_api::Reason;
 use backlot_api::database::{Approval, ChangePolicy, DeletionPolicy, PendingPlan};
-use backlot_standard::changes::{Forbidden, line};
+use backlot_standard::changes::{Forbidden, release_line};
 use serde_json::json;
 
 use super::version;
@@ -15,11 +15,11 @@ use crate::lifecycle::preview::{Action, Preview, Step, preview};
 use crate::model::gates;
 use crate::model::reason::{Activity, Refusal, refuse};
 use crate::model::snapshot::Snapshot;
-use crate::planning::desired::Wanted;
+use crate::planning::desired::Desired;
 
 /// A plan that is not allowed to start yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Held {
+pub struct HeldPlan {
     /// The plan as shown in `status.pendingPlan`.
     pub plan: PendingPlan,
     /// What the plan is waiting for. `None` if it waits only for a paused or stopped Database to
@@ -53,7 +53,7 @@ fn is_edited(snapshot: &Snapshot) -> bool {
 }
 
 /// Whether the spec or the image has changed since the spec was last accepted.
-pub(super) fn has_changes(snapshot: &Snapshot, desired: &Wanted) -> bool {
+pub(super) fn has_changes(snapshot: &Snapshot, desired: &Desired) -> bool {
     is_edited(snapshot)
         || version::accepted(snapshot).is_some_and(|image| image.pinned != desired.image)
 }
@@ -64,8 +64,8 @@ pub(super) fn has_changes(snapshot: &Snapshot, desired: &Wanted) -> bool {
 /// Fails if the edit requires an impossible move, or a membership change that an upgrade forbids.
 pub(super) fn judge(
     snapshot: &Snapshot,
-    before: Option<&Wanted>,
-    desired: &Wanted,
+    before: Option<&Desired>,
+    desired: &Desired,
 ) -> Result<Preview, Refusal> {
     let mut preview = preview(snapshot, before, desired);
     let Some(before) = before.filter(|_| !preview.changes.is_empty()) else {
@@ -84,12 +84,12 @@ pub(super) fn judge(
             format!("spec.storage: {what} refused: {why}. Revert the change"),
         ));
     }
-    let begins = line(&before.manifest.version) != line(&desired.manifest.version)
+    let begins = release_line(&before.manifest.version) != release_line(&desired.manifest.version)
         && version::upgrade(snapshot).is_none();
     let forbids = [before, desired]
         .iter()
         .any(|it| it.manifest.upgrade.forbids.contains(&Forbidden::Membership));
-    let member_counts = |it: &Wanted| {
+    let member_counts = |it: &Desired| {
         it.components
             .iter()
             .map(|it| it.members)
@@ -122,7 +122,7 @@ pub(super) fn judge(
     Ok(preview)
 }
 
-fn hash(snapshot: &Snapshot, before: &Wanted, desired: &Wanted) -> String {
+fn hash(snapshot: &Snapshot, before: &Desired, desired: &Desired) -> String {
     // Include the last approved hash, so that an approval is valid only once.
     let last = snapshot
         .database
@@ -143,7 +143,7 @@ fn hash(snapshot: &Snapshot, before: &Wanted, desired: &Wanted) -> String {
 }
 
 /// Returns the plan if it is not allowed to start yet.
-pub(super) fn hold(snapshot: &Snapshot, desired: &Wanted, preview: Preview) -> Option<Held> {
+pub(super) fn hold(snapshot: &Snapshot, desired: &Desired, preview: Preview) -> Option<HeldPlan> {
     let plan = PendingPlan {
         hash: preview.approval?,
         changes: preview.changes,
@@ -151,10 +151,10 @@ pub(super) fn hold(snapshot: &Snapshot, desired: &Wanted, preview: Preview) -> O
             .point_of_no_return
             .filter(|_| preview.always_needs_approval),
     };
-    let why = gates::why_held(snapshot, &desired.policy, &plan);
+    let why = gates::plan_blocker(snapshot, &desired.policy, &plan);
     // A paused or stopped Database records no changes, so the approval would be consumed without
     // effect.
     let is_inactive = desired.paused || desired.stopped;
     let is_edit = is_edited(snapshot);
-    (why.is_some() || is_inactive).then_some(Held { plan, why, is_edit })
+    (why.is_some() || is_inactive).then_some(HeldPlan { plan, why, is_edit })
 }

@@ -11,7 +11,7 @@ use crate::lifecycle::adoption::{self, Identity};
 use crate::model::quantity;
 use crate::model::reason::Refusal;
 use crate::model::snapshot::{Snapshot, UsableImage};
-use crate::records::bootstrap_record::{self, FoundingRecord};
+use crate::records::bootstrap_record::{self, BootstrapRecord};
 
 /// Volume size if the spec sets none.
 const DEFAULT_STORAGE_BYTES: u64 = 1 << 30;
@@ -22,7 +22,7 @@ pub(super) struct Draft<'a> {
     pub(super) spec: &'a DatabaseSpec,
     pub(super) image: &'a UsableImage,
     pub(super) identity: Identity,
-    pub(super) bootstrap: Option<FoundingRecord>,
+    pub(super) bootstrap: Option<BootstrapRecord>,
     pub(super) parts: Vec<ComponentDraft<'a>>,
     /// Errors about the identity of the data. Any such error blocks all changes.
     pub(super) identity_errors: Vec<Refusal>,

@@ -4,7 +4,7 @@
 use backlot_api::Reason;
 use backlot_api::database::{Exposure, ExposureType, TlsMode};
 use backlot_api::labels::EXPOSED;
-use backlot_standard::binding::Told;
+use backlot_standard::binding::AddressKind;
 use ipnet::IpNet;
 use kube::ResourceExt as _;
 
@@ -13,7 +13,7 @@ use super::tls;
 use crate::model::names;
 use crate::model::reason::{Refusal, refuse};
 use crate::model::snapshot::{Snapshot, annotation};
-use crate::planning::desired::WantedExposure;
+use crate::planning::desired::DesiredExposure;
 
 fn why_not_allowed(draft: &Draft<'_>, kind: ExposureType) -> Option<String> {
     let policy = &draft.snapshot.operator.exposure;
@@ -41,7 +41,12 @@ fn accepted(snapshot: &Snapshot) -> Option<&Exposure> {
 /// not be recreated while the new spec is refused or held.
 pub(super) fn was_closed(snapshot: &Snapshot) -> bool {
     let mut services = snapshot.objects.services.iter();
-    let link_service = snapshot.database.metadata.name.as_deref().map(names::door);
+    let link_service = snapshot
+        .database
+        .metadata
+        .name
+        .as_deref()
+        .map(names::link_service);
     accepted(snapshot) != snapshot.database.spec.exposure.as_ref()
         && services.all(|it| annotation(it, EXPOSED).is_none() || it.metadata.name == link_service)
 }
@@ -63,14 +68,14 @@ fn why_unusable(draft: &Draft<'_>, kind: ExposureType) -> Option<String> {
     let manifest = &draft.image.manifest;
     let engine = &manifest.engine;
     match manifest.discovery.as_ref()?.by {
-        Told::Name => Some(format!(
+        AddressKind::Name => Some(format!(
             "{engine} redirects clients to names that resolve only inside Kubernetes. Remove \
              the field"
         )),
-        Told::Address if kind != ExposureType::PodAddress => Some(format!(
+        AddressKind::Address if kind != ExposureType::PodAddress => Some(format!(
             "{engine} redirects clients to pod addresses. Use PodAddress"
         )),
-        Told::Address | Told::Advertised => None,
+        AddressKind::Address | AddressKind::Advertised => None,
     }
 }
 
@@ -117,7 +122,7 @@ pub(super) fn is_possible(draft: &Draft<'_>) -> Vec<Refusal> {
     // The TLS mode is unknown if `spec.tls` is itself invalid.
     let is_unknown = mode.is_none() && draft.image.manifest.tls.is_some();
     let is_tls_pending = tls.is_some_and(|it| {
-        it.mode == TlsMode::Required && !crate::security::tls::is_in_force(draft.snapshot, &it)
+        it.mode == TlsMode::Required && !crate::security::tls::is_mode_applied(draft.snapshot, &it)
     });
     if is_tls_pending && is_widened(draft, exposure) {
         all.push(
@@ -155,7 +160,7 @@ pub(super) fn is_possible(draft: &Draft<'_>) -> Vec<Refusal> {
 
 /// Returns the desired exposure, or `None` if the spec has none or the installation no longer
 /// allows it.
-pub(super) fn desired(draft: &Draft<'_>) -> Option<WantedExposure> {
+pub(super) fn desired(draft: &Draft<'_>) -> Option<DesiredExposure> {
     let exposure = draft
         .spec
         .exposure
@@ -165,7 +170,7 @@ pub(super) fn desired(draft: &Draft<'_>) -> Option<WantedExposure> {
         &draft.snapshot.database,
         &draft.snapshot.operator.exposure.domain,
     );
-    Some(WantedExposure {
+    Some(DesiredExposure {
         kind: exposure.kind,
         host: names::external(&database.name_any(), &database.namespace()?, domain),
         per_member: exposure.per_member || draft.image.manifest.advertised_port().is_some(),

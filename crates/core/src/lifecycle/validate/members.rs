@@ -12,7 +12,7 @@ use crate::model::reason::{Refusal, refuse};
 
 pub(super) fn name_fits(draft: &Draft<'_>) -> Vec<Refusal> {
     let length = draft.snapshot.database.name_any().len();
-    let is_too_long = length > names::LONGEST_DATABASE_NAME;
+    let is_too_long = length > names::MAX_DATABASE_NAME_LENGTH;
     let refusal = || {
         refuse(
             Reason::NameTooLong,

@@ -25,9 +25,9 @@ use crate::lifecycle::preview::Preview;
 pub use crate::model::reason::Refusal;
 use crate::model::snapshot::{Snapshot, UsableImage};
 use crate::model::{gates, names};
-use crate::planning::desired::{Schedule, Wanted};
+use crate::planning::desired::{Desired, Schedule};
 use crate::records::staging;
-pub use admission::Held;
+pub use admission::HeldPlan;
 use draft::Draft;
 
 /// Maximum number of refusals reported at once. Further errors appear once these are fixed.
@@ -65,11 +65,11 @@ const RULES: &[fn(&Draft<'_>) -> Vec<Refusal>] = &[
 pub struct Validation {
     /// The desired state in effect: the current spec or, while that is refused or held, the last
     /// accepted spec. `None` if neither is usable, in which case members are left unchanged.
-    pub followed: Option<Wanted>,
+    pub effective: Option<Desired>,
     /// Why the spec is refused; empty when it is accepted.
     pub refusals: Vec<Refusal>,
     /// Set if the spec is valid but must wait. The last accepted spec stays in effect.
-    pub held: Option<Held>,
+    pub held: Option<HeldPlan>,
     /// Hash of the approved plan that this reconcile accepts.
     pub approved: Option<String>,
 }
@@ -79,7 +79,7 @@ pub struct Validation {
 pub fn validate(snapshot: &Snapshot) -> Validation {
     let refused = |refusals| Validation {
         // Removing external access takes effect even if another field is invalid.
-        followed: accepted(snapshot).map(|mut it| {
+        effective: accepted(snapshot).map(|mut it| {
             it.exposure.take_if(|_| {
                 snapshot.database.spec.exposure.is_none() || exposure::was_closed(snapshot)
             });
@@ -106,7 +106,7 @@ pub fn validate(snapshot: &Snapshot) -> Validation {
         held = admission::hold(snapshot, &followed, preview);
         if held.is_some() {
             approved = None;
-            followed = Wanted {
+            followed = Desired {
                 is_superseded: before.image != followed.image,
                 policy: followed.policy,
                 exposure: before.exposure.filter(|_| !exposure::was_closed(snapshot)),
@@ -115,7 +115,7 @@ pub fn validate(snapshot: &Snapshot) -> Validation {
         }
     }
     Validation {
-        followed: Some(followed),
+        effective: Some(followed),
         refusals: vec![],
         held,
         approved,
@@ -154,7 +154,7 @@ pub fn preview(snapshot: &Snapshot) -> Result<Preview, Vec<Refusal>> {
             settings::keep_as_applied(&desired.manifest, &applied, &mut desired.components)
         {
             desired.unapplied_settings.push(key);
-            desired.kept.push(activity);
+            desired.unapplied_changes.push(activity);
         }
     }
     admission::judge(snapshot, before.as_ref(), &desired).map_err(|refusal| vec![refusal])
@@ -164,7 +164,7 @@ pub fn preview(snapshot: &Snapshot) -> Result<Preview, Vec<Refusal>> {
 ///
 /// # Errors
 /// Returns 1 to 20 distinct refusals if the spec, the image or the identity of the data is invalid.
-pub fn check(snapshot: &Snapshot) -> Result<Wanted, Vec<Refusal>> {
+pub fn check(snapshot: &Snapshot) -> Result<Desired, Vec<Refusal>> {
     let (image, kept) = version::choose(snapshot).map_err(|refusal| vec![refusal])?;
     let draft = Draft::parse(snapshot, &snapshot.database.spec, image);
     let violations = RULES.iter().flat_map(|rule| rule(&draft));
@@ -179,13 +179,13 @@ pub fn check(snapshot: &Snapshot) -> Result<Wanted, Vec<Refusal>> {
         return Err(refusals);
     }
     let mut desired = draft.accept();
-    desired.kept.extend(kept);
+    desired.unapplied_changes.extend(kept);
     Ok(desired)
 }
 
 /// Returns the last accepted state for client routing, even if the current spec is invalid. `None`
 /// if no spec was accepted, or if the cluster identity or the running image is unknown.
-pub fn routed(snapshot: &Snapshot) -> Option<Wanted> {
+pub fn routed(snapshot: &Snapshot) -> Option<Desired> {
     adoption::identity(snapshot).ok()?;
     accepted(snapshot)
 }
@@ -199,7 +199,7 @@ pub(crate) fn accepted_durability(snapshot: &Snapshot) -> Option<DurabilityLevel
 
 /// Returns the desired state for the last accepted spec and its image. `paused`, `stopped` and
 /// `deletionPolicy` come from the current spec.
-fn accepted(snapshot: &Snapshot) -> Option<Wanted> {
+fn accepted(snapshot: &Snapshot) -> Option<Desired> {
     let image = version::accepted(snapshot)?;
     let accepted = snapshot.database.status.as_ref()?.accepted_spec.clone()?;
     let now = &snapshot.database.spec;
@@ -214,7 +214,7 @@ fn accepted(snapshot: &Snapshot) -> Option<Wanted> {
 }
 
 impl Draft<'_> {
-    fn accept(self) -> Wanted {
+    fn accept(self) -> Desired {
         let database = &self.snapshot.database;
         let cluster_name = staging::cluster_name(database);
         let durability = members::durability(&self);
@@ -247,7 +247,7 @@ impl Draft<'_> {
             verbs,
             pull_secrets,
         } = self.image.clone();
-        Wanted {
+        Desired {
             footprint: quota::footprint(&self),
             engine_name: names::engine_name(&cluster_name, &self.identity.cluster_uid),
             name: database.name_any(),
@@ -280,12 +280,12 @@ impl Draft<'_> {
             // Defer a stop while data is loading: a restore from a snapshot cannot be restarted.
             stopped: self.spec.stopped && !crate::records::origin::is_loading(database)
                 || staging::is_verified(database),
-            restart_ordered: database
+            restart_request_time: database
                 .status
                 .as_ref()
                 .and_then(|it| it.restart_request_time.clone()),
             adopted: self.identity.adopted,
-            kept,
+            unapplied_changes: kept,
             unapplied_settings,
         }
     }

@@ -10,7 +10,7 @@ use kube::ResourceExt as _;
 
 use super::draft::{ComponentDraft, Draft};
 use super::sizes;
-use crate::model::quantity::{self, show_bytes};
+use crate::model::quantity::{self, format_bytes};
 use crate::model::reason::{Refusal, refuse};
 
 pub(super) fn footprint(draft: &Draft<'_>) -> Footprint {
@@ -71,7 +71,7 @@ fn disallowed_class(draft: &Draft<'_>, quota: &DatabaseQuota) -> Option<String> 
 }
 
 fn excesses(draft: &Draft<'_>, quota: &DatabaseQuota, reserved: Footprint) -> Vec<String> {
-    let (requested, others) = (footprint(draft), draft.snapshot.objects.taken_by_others);
+    let (requested, others) = (footprint(draft), draft.snapshot.objects.used_by_others);
     let excess =
         |field: &str, limit: Option<u64>, amount: fn(Footprint) -> u64, show: fn(u64) -> String| {
             let limit = limit.filter(|limit| {
@@ -100,13 +100,13 @@ fn excesses(draft: &Draft<'_>, quota: &DatabaseQuota, reserved: Footprint) -> Ve
             "spec.resources.limits.memory",
             bytes(&limits.memory),
             |it| it.memory_bytes,
-            show_bytes,
+            format_bytes,
         ),
         excess(
             "spec.storage",
             bytes(&limits.storage),
             |it| it.storage_bytes,
-            show_bytes,
+            format_bytes,
         ),
     ];
     all.into_iter().flatten().collect()

@@ -13,7 +13,7 @@ use super::sizes;
 use crate::class;
 use crate::model::reason::{Activity, Refusal, paused, refuse};
 use crate::model::snapshot::Observed;
-use crate::planning::desired::WantedComponent;
+use crate::planning::desired::DesiredComponent;
 
 fn values(part: &ComponentDraft<'_>) -> BTreeMap<String, String> {
     let config = part.config.iter();
@@ -114,7 +114,7 @@ fn show(setting: &Setting, value: Option<&String>) -> String {
 /// lower value than its leader had could therefore never restart, even on the leader.
 pub(super) fn keep_what_cannot_be_lowered(
     draft: &Draft<'_>,
-    components: &mut [WantedComponent],
+    components: &mut [DesiredComponent],
 ) -> Vec<(String, Activity)> {
     let statuses = draft.snapshot.agents.values().filter_map(Observed::known);
     let running = statuses.filter(|status| status.engine.phase == EnginePhase::Running);
@@ -135,7 +135,7 @@ pub(super) fn keep_what_cannot_be_lowered(
 pub(super) fn keep_as_applied(
     manifest: &Manifest,
     applied: &[&BTreeMap<String, String>],
-    components: &mut [WantedComponent],
+    components: &mut [DesiredComponent],
 ) -> Vec<(String, Activity)> {
     let mut kept = vec![];
     if manifest.elections != Elections::Agent {
@@ -198,8 +198,8 @@ fn config(draft: &Draft<'_>, part: &ComponentDraft<'_>) -> BTreeMap<String, Stri
 }
 
 /// Builds the desired state of a component.
-pub(super) fn component(draft: &Draft<'_>, part: &ComponentDraft<'_>) -> WantedComponent {
-    WantedComponent {
+pub(super) fn component(draft: &Draft<'_>, part: &ComponentDraft<'_>) -> DesiredComponent {
+    DesiredComponent {
         declared: part.component.clone(),
         members: part.members.value,
         memory_bytes: part

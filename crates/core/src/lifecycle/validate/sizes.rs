@@ -4,7 +4,7 @@ use backlot_api::DatabaseSpec;
 use backlot_api::Reason;
 
 use super::draft::{self, Draft, FieldValue, Quantity};
-use crate::model::quantity::{self, show_bytes};
+use crate::model::quantity::{self, format_bytes};
 use crate::model::reason::{Refusal, refuse};
 use crate::planning::desired::Growth;
 
@@ -105,7 +105,7 @@ pub(super) fn memory_is_enough(draft: &Draft<'_>) -> Vec<Refusal> {
     let refusal = |part: &draft::ComponentDraft<'_>| {
         let (field, text) = (&part.memory.field, part.memory.value.text());
         let (engine, name) = (&draft.image.manifest.engine, &part.component.name);
-        let minimum = show_bytes(part.component.minimum_memory_bytes);
+        let minimum = format_bytes(part.component.minimum_memory_bytes);
         refuse(
             Reason::MemoryTooSmall,
             format!(
@@ -148,7 +148,7 @@ pub(super) fn growth_is_possible(draft: &Draft<'_>) -> Vec<Refusal> {
         Some(growth) if growth.max >= largest => return vec![],
         Some(_) => format!(
             ".maxSize is less than the volume size of {}. Raise it",
-            show_bytes(largest)
+            format_bytes(largest)
         ),
         None => ": increment and maxSize must be sizes of at least 1Mi, e.g. 10Gi".to_owned(),
     };

@@ -8,7 +8,7 @@ use jiff::SignedDuration;
 use super::draft::Draft;
 use crate::model::calendar;
 use crate::model::reason::{Refusal, refuse};
-use crate::planning::desired::{Schedule, WantedTls};
+use crate::planning::desired::{DesiredTls, Schedule};
 use crate::records::keyring::Keyring;
 use crate::security::tls::goal;
 
@@ -74,7 +74,7 @@ pub(super) fn rotation_is_possible(draft: &Draft<'_>) -> Vec<Refusal> {
 
 /// Returns the desired TLS configuration if the image supports TLS. A cluster that has run without
 /// TLS never requires it by default, because that would lock out its clients.
-pub(super) fn desired(draft: &Draft<'_>) -> Option<WantedTls> {
+pub(super) fn desired(draft: &Draft<'_>) -> Option<DesiredTls> {
     draft.image.manifest.tls.as_ref()?;
     let (duration, rotation) = parse_durations(&draft.spec.tls).ok()?;
     let status = draft.snapshot.database.status.as_ref();
@@ -102,7 +102,7 @@ pub(super) fn desired(draft: &Draft<'_>) -> Option<WantedTls> {
         .or(status.map(|it| it.mode))
         .unwrap_or(default);
     let stage = current_stage.unwrap_or(goal(mode));
-    Some(WantedTls {
+    Some(DesiredTls {
         mode,
         stage,
         duration,

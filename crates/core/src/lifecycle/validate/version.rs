@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use backlot_api::Reason;
 use backlot_api::database::UpgradeRecord;
-use backlot_standard::changes::{PointOfNoReturn, line, numbers};
+use backlot_standard::changes::{PointOfNoReturn, release_line, version_numbers};
 use backlot_standard::manifest::{Component, Manifest};
 
 use crate::lifecycle::change::has_passed_point_of_no_return;
@@ -110,18 +110,21 @@ fn version_change_blocker(
     if shape(snapshot, from) != shape(snapshot, to) {
         return Some("its volumes or components differ".to_owned());
     }
-    let (from_line, to_line) = (line(&from.version), line(&to.version));
+    let (from_line, to_line) = (release_line(&from.version), release_line(&to.version));
     match upgrade(snapshot) {
-        Some(it) if to_line == line(&it.from) && has_passed_point_of_no_return(snapshot, &it) => {
+        Some(it)
+            if to_line == release_line(&it.from)
+                && has_passed_point_of_no_return(snapshot, &it) =>
+        {
             Some(format!(
                 "the upgrade to {} has passed its point of no return",
                 it.to
             ))
         }
-        Some(it) if to_line == line(&it.from) && from_line != to_line => {
+        Some(it) if to_line == release_line(&it.from) && from_line != to_line => {
             patch_change_blocker(snapshot, &it.from, target)
         }
-        Some(it) if to_line == line(&it.to) && from_line != to_line => {
+        Some(it) if to_line == release_line(&it.to) && from_line != to_line => {
             patch_change_blocker(snapshot, &it.to, target)
         }
         _ if from_line == to_line => patch_change_blocker(snapshot, &from.version, target),
@@ -165,7 +168,10 @@ fn patch_change_blocker(snapshot: &Snapshot, from: &str, target: &UsableImage) -
 /// Returns the reason why a change to another release line is impossible, including any
 /// intermediate versions that the class offers.
 fn line_change_blocker(snapshot: &Snapshot, from: &Manifest, to: &Manifest) -> Option<String> {
-    let (current, desired) = (numbers(line(&from.version)), numbers(line(&to.version)));
+    let (current, desired) = (
+        version_numbers(release_line(&from.version)),
+        version_numbers(release_line(&to.version)),
+    );
     if desired < current {
         let upgrade_range = from.upgrade.from(&to.version);
         let is_reversible =
@@ -186,8 +192,12 @@ fn line_change_blocker(snapshot: &Snapshot, from: &Manifest, to: &Manifest) -> O
         .iter()
         .flat_map(|class| &class.status)
         .flat_map(|status| &status.versions);
-    let offered =
-        offered.filter_map(|it| Some((numbers(line(it.engine_version.as_ref()?)), &*it.version)));
+    let offered = offered.filter_map(|it| {
+        Some((
+            version_numbers(release_line(it.engine_version.as_ref()?)),
+            &*it.version,
+        ))
+    });
     // The map keeps the last, and therefore newest, version of each release line.
     let between: BTreeMap<_, _> = offered
         .filter(|(line, _)| current < *line && *line < desired)

@@ -2,8 +2,8 @@
 
 use backlot_api::Reason;
 use backlot_api::link::{
-    DataLossConfirmation, DatabaseLink, DatabaseLinkStatus, Decision, Family, Flow, Lag,
-    LocalDatabaseLink, LocalDatabaseLinkStatus, Phase, Side,
+    DataLossConfirmation, DatabaseLink, DatabaseLinkStatus, Decision, Lag, LocalDatabaseLink,
+    LocalDatabaseLinkStatus, Phase, ReplicationState, Side, Topology,
 };
 use jiff::{SignedDuration, Timestamp};
 use serde_json::json;
@@ -197,7 +197,7 @@ impl<'a> Context<'a> {
         if let Some(status) = self
             .current(side)
             .ok()
-            .filter(|it| it.replication_state == Some(Flow::Diverged))
+            .filter(|it| it.replication_state == Some(ReplicationState::Diverged))
         {
             let (detail, confirmation) = (
                 self.reported_blocker(side, status).1,
@@ -210,8 +210,11 @@ impl<'a> Context<'a> {
         }
         self.applied(side.other())?;
         let status = self.applied(side)?;
-        match status.replication_state.unwrap_or(Flow::Connecting) {
-            Flow::Replicating => Ok(status),
+        match status
+            .replication_state
+            .unwrap_or(ReplicationState::Connecting)
+        {
+            ReplicationState::Replicating => Ok(status),
             flow => Err((flow.into(), self.reported_blocker(side, status).1)),
         }
     }
@@ -222,16 +225,21 @@ impl<'a> Context<'a> {
         // Stretch members may be unready because they are disconnected. Report that cause first.
         if let Ok(status) = self.current(Side::Target)
             && self.applied(Side::Source).is_ok()
-            && let Some(flow @ (Flow::Connecting | Flow::Diverged)) = status.replication_state
+            && let Some(flow @ (ReplicationState::Connecting | ReplicationState::Diverged)) =
+                status.replication_state
         {
             return Err((flow.into(), self.reported_blocker(Side::Target, status).1));
         }
         let [source, target] = [self.applied(Side::Source)?, self.applied(Side::Target)?];
         let source_omits_state =
-            self.link.spec.topology == Family::Stretch && source.replication_state.is_none();
+            self.link.spec.topology == Topology::Stretch && source.replication_state.is_none();
         for (side, status) in [(Side::Target, target), (Side::Source, source)] {
-            let flow = status.replication_state.unwrap_or(Flow::Connecting);
-            if flow != Flow::Replicating && !(source_omits_state && side == Side::Source) {
+            let flow = status
+                .replication_state
+                .unwrap_or(ReplicationState::Connecting);
+            if flow != ReplicationState::Replicating
+                && !(source_omits_state && side == Side::Source)
+            {
                 return Err((flow.into(), self.reported_blocker(side, status).1));
             }
         }

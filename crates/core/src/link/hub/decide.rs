@@ -11,7 +11,7 @@
 //! and each site performs the remaining steps.
 
 use backlot_api::Reason;
-use backlot_api::link::{Decision, Family, LinkRole, Phase, Side};
+use backlot_api::link::{Decision, LinkRole, Phase, Side, Topology};
 use jiff::SignedDuration;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
@@ -65,7 +65,7 @@ fn advance(context: &mut Context<'_>) {
         return transition(context, spec.writer, Phase::Forced);
     }
     let (is_mirror, is_deleted) = (
-        spec.topology == Family::Mirror,
+        spec.topology == Topology::Mirror,
         context.link.metadata.deletion_timestamp.is_some(),
     );
     // The writer of a Stretch or Peer link never changes, so the link can end regardless of the
@@ -169,7 +169,7 @@ pub(super) fn check_forced_failover(context: &Context<'_>) -> Result<(), Blocker
     let is_seeded = (status.epoch, status.role) == (Some(newest.epoch), Some(LinkRole::Mirror));
     let is_consistent = status.consistent && (is_seeded || newest.phase != Phase::Seeding);
     match newest.phase {
-        _ if context.link.spec.topology != Family::Mirror => {
+        _ if context.link.spec.topology != Topology::Mirror => {
             refuse("the Database already accepts writes")
         }
         _ if newest.writer != side && !status.reversible => {

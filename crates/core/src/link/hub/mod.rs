@@ -22,7 +22,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
 
 use crate::model::snapshot::Observed;
-use crate::network::link_endpoint::ADDRESSES;
+use crate::network::link_endpoint::MAX_ADDRESSES;
 use context::Context;
 
 /// The writes that result from one reconcile of a link.
@@ -33,11 +33,11 @@ pub struct Step {
     pub status: DatabaseLinkStatus,
     /// The LocalDatabaseLinks to write next, each at the site of its side. An object without a
     /// resource version is created, and any other is replaced.
-    pub halves: Vec<LocalDatabaseLink>,
+    pub local_links: Vec<LocalDatabaseLink>,
     /// Whether the link has ended and both sites have been notified.
-    pub is_over: bool,
+    pub is_finished: bool,
     /// Delay until the next reconcile.
-    pub pause: Duration,
+    pub requeue_after: Duration,
 }
 
 /// Plans the next step of a link. `local_links` holds the LocalDatabaseLinks of the source and the
@@ -92,12 +92,12 @@ pub fn step(
     };
     Step {
         status: verdict::status(&context),
-        is_over: phase == Phase::Ended
+        is_finished: phase == Phase::Ended
             && are_reachable
             && written.is_empty()
             && context.ahead().is_none(),
-        halves: written,
-        pause: Duration::from_millis(milliseconds),
+        local_links: written,
+        requeue_after: Duration::from_millis(milliseconds),
     }
 }
 
@@ -138,7 +138,7 @@ fn local_link(context: &Context<'_>, side: Side) -> Option<LocalDatabaseLink> {
     let decision = decision_for(context, side, existing.map(|it| &it.spec.decision))?;
     // Invalid addresses from one site must not prevent the other site from receiving a decision.
     let is_valid = |all: &&Vec<String>| {
-        (1..=ADDRESSES).contains(&all.len()) && all.iter().all(|it| it.len() <= 260)
+        (1..=MAX_ADDRESSES).contains(&all.len()) && all.iter().all(|it| it.len() <= 260)
     };
     let addresses = context
         .reported(side.other())
@@ -167,12 +167,16 @@ fn local_link(context: &Context<'_>, side: Side) -> Option<LocalDatabaseLink> {
             spec,
             ..existing.clone()
         }),
-        None => Some(new_half(&address.namespace, &address.name, spec)),
+        None => Some(new_local_link(&address.namespace, &address.name, spec)),
     }
 }
 
 /// Creates a LocalDatabaseLink with a finalizer, so that the site's operator observes its deletion.
-pub fn new_half(namespace: &str, name: &str, spec: LocalDatabaseLinkSpec) -> LocalDatabaseLink {
+pub fn new_local_link(
+    namespace: &str,
+    name: &str,
+    spec: LocalDatabaseLinkSpec,
+) -> LocalDatabaseLink {
     let mut local_link = LocalDatabaseLink::new(name, spec);
     local_link.metadata.namespace = Some(namespace.to_owned());
     local_link.finalizers_mut().push(UNLINK.to_owned());

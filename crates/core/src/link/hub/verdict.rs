@@ -1,13 +1,15 @@
 //! Builds the status of a DatabaseLink.
 
 use backlot_api::Reason;
-use backlot_api::link::{DatabaseLinkStatus, Family, Flow, Lag, LinkRole, Phase, Side};
+use backlot_api::link::{
+    DatabaseLinkStatus, Lag, LinkRole, Phase, ReplicationState, Side, Topology,
+};
 use jiff::SignedDuration;
 
 use super::context::{Blocker, Context};
 use super::decide::{check_forced_failover, check_reseed};
 use crate::database::status::{conditions, verdict};
-use crate::fleet::summary::line;
+use crate::fleet::summary::sanitize_line;
 
 /// Time that the sites are given to apply a decision.
 const APPLY_GRACE_PERIOD: SignedDuration = SignedDuration::from_secs(30);
@@ -22,11 +24,11 @@ pub(super) fn status(context: &Context<'_>) -> DatabaseLinkStatus {
     let message = message.replace(char::is_control, " ");
     let (topology, generation) = (context.link.spec.topology, context.link.metadata.generation);
     let (safe, explanation) = match topology {
-        Family::Mirror => (
+        Topology::Mirror => (
             Reason::SingleWriter,
             "at most one side accepts writes to the replicated data",
         ),
-        Family::Stretch | Family::Peer => (
+        Topology::Stretch | Topology::Peer => (
             Reason::MultipleWriters,
             "both sides accept writes in this topology",
         ),
@@ -52,8 +54,8 @@ pub(super) fn status(context: &Context<'_>) -> DatabaseLinkStatus {
         confirmation_token: context.confirmation_token(),
         lag: context.lag().map(sanitize_lag),
         writer: match topology {
-            Family::Mirror => format!("{:?}", context.decision.writer),
-            Family::Stretch | Family::Peer => "Both".to_owned(),
+            Topology::Mirror => format!("{:?}", context.decision.writer),
+            Topology::Stretch | Topology::Peer => "Both".to_owned(),
         },
         conditions,
         ..context.status.clone()
@@ -68,7 +70,7 @@ fn sanitize_lag(lag: &Lag) -> Lag {
     Lag {
         seconds,
         amount,
-        unit: line(&lag.unit),
+        unit: sanitize_line(&lag.unit),
     }
 }
 
@@ -102,10 +104,10 @@ fn with_promotion_hint(context: &Context<'_>, (reason, message): Blocker) -> Blo
         it.consistent
             && !matches!(
                 it.replication_state,
-                Some(Flow::Replicating | Flow::CatchingUp)
+                Some(ReplicationState::Replicating | ReplicationState::CatchingUp)
             )
     });
-    if spec.topology != Family::Stretch || reason != Reason::SiteUnreachable || !is_isolated {
+    if spec.topology != Topology::Stretch || reason != Reason::SiteUnreachable || !is_isolated {
         return (reason, message);
     }
     let explanation = format!(
@@ -240,7 +242,7 @@ fn progress(context: &Context<'_>) -> String {
 /// Returns a warning if the side that is not the writer may also accept writes.
 fn split_brain(context: &Context<'_>) -> Option<String> {
     let (phase, other) = (context.decision.phase, context.decision.writer.other());
-    let writes = |role: Option<LinkRole>| role.is_none_or(LinkRole::takes_writes);
+    let writes = |role: Option<LinkRole>| role.is_none_or(LinkRole::accepts_writes);
     let has_left = |side| {
         context
             .reported(side)
@@ -250,11 +252,11 @@ fn split_brain(context: &Context<'_>) -> Option<String> {
     let is_just_forced =
         phase == Phase::Forced && context.status.decision.as_ref() != Some(&context.decision);
     let is_at_risk = match context.reported(other) {
-        _ if phase == Phase::Proposed || context.link.spec.topology == Family::Peer => false,
+        _ if phase == Phase::Proposed || context.link.spec.topology == Topology::Peer => false,
         _ if has_left(other) => true,
         // Stretch members keep acknowledging writes that a source which left the link never
         // receives.
-        reported if context.link.spec.topology == Family::Stretch => {
+        reported if context.link.spec.topology == Topology::Stretch => {
             let is_fenced = reported.is_ok_and(|it| !writes(it.role) && it.confirmed);
             let lacks_status = Side::BOTH
                 .into_iter()

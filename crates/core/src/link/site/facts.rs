@@ -3,10 +3,10 @@
 use backlot_api::Reason;
 use backlot_api::labels::PROMOTE;
 use backlot_api::link::{
-    Family, LinkGrant, LinkGrantSpec, LocalDatabaseLink, LocalDatabaseLinkSpec,
+    LinkGrant, LinkGrantSpec, LocalDatabaseLink, LocalDatabaseLinkSpec, Topology,
 };
 use backlot_standard::backup::LogState;
-use backlot_standard::changes::line;
+use backlot_standard::changes::release_line;
 use backlot_standard::link::{Link, LinkOutput, LinkReport, Links, Mechanism, Seed};
 use backlot_standard::manifest::Elections;
 use backlot_standard::request::MemberState;
@@ -17,7 +17,7 @@ use kube::ResourceExt as _;
 use crate::model::snapshot::{ExposurePolicy, Snapshot};
 use crate::network::link_endpoint;
 use crate::planning::cluster;
-use crate::planning::desired::Wanted;
+use crate::planning::desired::Desired;
 use crate::records::link_record::LinkRecord;
 use crate::records::origin;
 
@@ -30,11 +30,11 @@ pub struct Facts<'a> {
     /// The current time.
     pub now: Timestamp,
     /// The LocalDatabaseLink being reconciled.
-    pub half: &'a LocalDatabaseLink,
+    pub local_link: &'a LocalDatabaseLink,
     /// The grant that [`select_grant`] returned.
     pub grant: Option<&'a LinkGrantSpec>,
     /// The Database with the same name, if it exists.
-    pub end: Option<&'a End>,
+    pub end: Option<&'a LinkedDatabase>,
     /// Random bytes from which the key of a new link is generated.
     pub random: [u8; 32],
 }
@@ -44,10 +44,10 @@ pub struct Facts<'a> {
 pub fn select_grant<'a>(
     grants: impl IntoIterator<Item = &'a LinkGrant>,
     local_link: &LocalDatabaseLink,
-    end: Option<&End>,
+    end: Option<&LinkedDatabase>,
 ) -> Option<&'a LinkGrantSpec> {
     // The active link keeps its grant even if the LocalDatabaseLink belongs to a different link.
-    let active = end.and_then(|it| it.record.as_ref().filter(|it| !it.is_over()));
+    let active = end.and_then(|it| it.record.as_ref().filter(|it| !it.has_ended()));
     let peer = active.map_or(&local_link.spec.peer, |it| &it.half.peer);
     let database_name = local_link.name_any();
     grants
@@ -60,7 +60,7 @@ pub fn select_grant<'a>(
 /// The state of a Database that is relevant to its link.
 #[derive(Clone, Debug, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
-pub struct End {
+pub struct LinkedDatabase {
     /// UID of the database cluster.
     pub cluster_uid: String,
     /// Name of the engine.
@@ -72,7 +72,7 @@ pub struct End {
     /// Whether the agents elect the leader, in which case any member can become leader.
     pub elects: bool,
     /// The reason why a link cannot start now, if any.
-    pub unfit: Option<&'static str>,
+    pub not_ready_reason: Option<&'static str>,
     /// The link record in the cluster Secret.
     pub record: Option<LinkRecord>,
     /// Whether the cluster Secret contains a link record that cannot be parsed.
@@ -101,17 +101,17 @@ pub struct Member {
     /// Whether the member belongs to the component to which clients connect.
     pub has_data: bool,
     /// Whether the member reports the leader role.
-    pub leads: bool,
+    pub is_leader: bool,
     /// Whether the member has joined and is ready.
     pub is_ready: bool,
     /// The link state that the member reports. `None` while the member is unreachable.
     pub report: Option<LinkReport>,
 }
 
-impl End {
+impl LinkedDatabase {
     /// Collects the state of a Database that has an accepted spec.
-    pub fn of(snapshot: &Snapshot, desired: &Wanted) -> Self {
-        let (manifest, record) = (&desired.manifest, LinkRecord::within(snapshot));
+    pub fn of(snapshot: &Snapshot, desired: &Desired) -> Self {
+        let (manifest, record) = (&desired.manifest, LinkRecord::from_snapshot(snapshot));
         let groups = snapshot
             .database
             .status
@@ -128,7 +128,7 @@ impl End {
                     name: member.name.clone(),
                     component: group.component.clone(),
                     has_data: group.component == manifest.bound_component(),
-                    leads: status
+                    is_leader: status
                         .and_then(|it| it.role.as_ref())
                         .is_some_and(|it| it.role == Role::Leader),
                     is_ready: member.state == MemberState::Joined
@@ -156,7 +156,7 @@ impl End {
             version: manifest.version.clone(),
             links: manifest.links.clone().unwrap_or_default(),
             elects,
-            unfit,
+            not_ready_reason: unfit,
             promoted_link_uid: snapshot.database.annotations().get(PROMOTE).cloned(),
             is_record_unreadable: LinkRecord::is_unreadable(snapshot),
             is_available: snapshot
@@ -217,7 +217,9 @@ impl End {
 
     /// Returns the identifier of the engine and mechanism, which must be equal on both sides.
     pub(super) fn mechanism(&self, offer: &Mechanism) -> String {
-        let line = offer.same_line.then(|| format!(" {}", line(&self.version)));
+        let line = offer
+            .same_line
+            .then(|| format!(" {}", release_line(&self.version)));
         format!(
             "{}{} by {}",
             self.engine,
@@ -262,7 +264,7 @@ impl End {
         self.members
             .iter()
             .filter_map(|it| it.report.as_ref())
-            .any(|it| !it.link.role.stands_alone())
+            .any(|it| !it.link.role.is_independent())
     }
 
     /// Returns the serial for a link that starts or ends at `at`. It is derived from the clock, so
@@ -289,12 +291,12 @@ impl<'a> Facts<'a> {
 
     /// Sets the record's local endpoint if `is_open`, and the peer's addresses if this side
     /// connects to the peer.
-    pub(super) fn connect(&self, end: &End, record: &mut LinkRecord, is_open: bool) {
+    pub(super) fn connect(&self, end: &LinkedDatabase, record: &mut LinkRecord, is_open: bool) {
         let granted = self
             .grant_for(&record.half)
             .and_then(|it| it.endpoint.clone());
-        record.door =
-            granted.filter(|it| is_open && link_endpoint::why_not(it, &end.policy).is_none());
+        record.door = granted
+            .filter(|it| is_open && link_endpoint::validation_error(it, &end.policy).is_none());
         record.view.addresses = if record.view.link.dials() {
             record.half.peer_addresses.clone()
         } else {
@@ -308,15 +310,15 @@ impl<'a> Facts<'a> {
             .grant_for(spec)
             .map_or((false, false), |it| (it.send, it.receive));
         let (is_granted, permission) = match spec.topology {
-            Family::Mirror if spec.is_seeded() => (receives, "receive"),
-            Family::Mirror => (sends, "send"),
-            Family::Stretch | Family::Peer => (sends && receives, "both send and receive"),
+            Topology::Mirror if spec.is_seeded() => (receives, "receive"),
+            Topology::Mirror => (sends, "send"),
+            Topology::Stretch | Topology::Peer => (sends && receives, "both send and receive"),
         };
         if is_granted {
             return Ok(());
         }
         let (name, peer) = (
-            self.half.metadata.name.as_deref().unwrap_or_default(),
+            self.local_link.metadata.name.as_deref().unwrap_or_default(),
             &spec.peer,
         );
         Err((

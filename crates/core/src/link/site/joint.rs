@@ -4,15 +4,15 @@
 //! the hub names as the writer. The target is seeded once, after all members were fenced and it was
 //! then found empty. The serial increases with every irreversible step.
 
-use backlot_api::link::{Flow, LinkRole, Phase};
+use backlot_api::link::{LinkRole, Phase, ReplicationState};
 use backlot_standard::link::{LinkReport, Seed};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
-use super::facts::{End, Facts};
-use crate::records::link_record::{JOINED, LinkRecord};
+use super::facts::{Facts, LinkedDatabase};
+use crate::records::link_record::{JOIN_SERIAL_INCREMENT, LinkRecord};
 
 /// Returns the record advanced by one step.
-pub(super) fn advance(facts: &Facts<'_>, end: &End, mut next: LinkRecord) -> LinkRecord {
+pub(super) fn advance(facts: &Facts<'_>, end: &LinkedDatabase, mut next: LinkRecord) -> LinkRecord {
     let (phase, is_stretch_target) = (next.half.decision.phase, next.half.is_seeded());
     if is_stretch_target && phase != Phase::Proposed {
         recover_from_reports(end, &mut next);
@@ -42,7 +42,8 @@ pub(super) fn advance(facts: &Facts<'_>, end: &End, mut next: LinkRecord) -> Lin
             member: None,
         });
     }
-    let is_replicating = end.combined_flag(link, |it| Some(it.flow? == Flow::Replicating));
+    let is_replicating =
+        end.combined_flag(link, |it| Some(it.flow? == ReplicationState::Replicating));
     if role == LinkRole::Guest && !next.is_whole && is_replicating == Some(true) {
         (next.is_whole, next.seeded_at) = (true, Some(Time(facts.now)));
     }
@@ -52,12 +53,13 @@ pub(super) fn advance(facts: &Facts<'_>, end: &End, mut next: LinkRecord) -> Lin
 
 /// Catches up a record that was restored from a backup with members that report a later state. The
 /// reports are trusted only if no other member accepts writes or has data.
-fn recover_from_reports(end: &End, record: &mut LinkRecord) {
+fn recover_from_reports(end: &LinkedDatabase, record: &mut LinkRecord) {
     let view = &mut record.view;
     let is_later = |it: &&LinkReport| {
         it.link.id == view.link.id
-            && [JOINED, 2 * JOINED].contains(&it.serial.saturating_sub(view.serial))
-            && !it.link.role.stands_alone()
+            && [JOIN_SERIAL_INCREMENT, 2 * JOIN_SERIAL_INCREMENT]
+                .contains(&it.serial.saturating_sub(view.serial))
+            && !it.link.role.is_independent()
     };
     let reports = end.members.iter().filter_map(|it| it.report.as_ref());
     let (later, others): (Vec<_>, Vec<_>) = reports.partition(is_later);
@@ -81,7 +83,7 @@ fn recover_from_reports(end: &End, record: &mut LinkRecord) {
 
 /// Returns the next role of a Stretch target. All members are fenced, then move their data away,
 /// and then start as members of the peer's cluster.
-fn next_target_role(end: &End, record: &mut LinkRecord) -> LinkRole {
+fn next_target_role(end: &LinkedDatabase, record: &mut LinkRecord) -> LinkRole {
     let view = &mut record.view;
     let is_seeded = |seed: &Seed| end.unseeded(seed).is_none();
     let next_role = match (view.link.role, end.combined_flag(&view.link, |it| it.empty)) {
@@ -91,7 +93,7 @@ fn next_target_role(end: &End, record: &mut LinkRecord) -> LinkRole {
         (_, Some(true)) => return LinkRole::Fenced,
         _ => return LinkRole::Writer,
     };
-    view.serial += JOINED;
+    view.serial += JOIN_SERIAL_INCREMENT;
     record.has_joined = true;
     next_role
 }

@@ -3,16 +3,16 @@
 //! Invariants: a Database that has not joined the link is seeded only after all members were fenced
 //! and it was then found empty. Revoking a grant stops replication and never makes a copy writable.
 
-use backlot_api::link::{Flow, LinkRole, Phase};
+use backlot_api::link::{LinkRole, Phase, ReplicationState};
 use backlot_standard::link::{Seed, is_token};
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
-use super::facts::{End, Facts};
-use crate::records::link_record::{JOINED, LinkRecord};
+use super::facts::{Facts, LinkedDatabase};
+use crate::records::link_record::{JOIN_SERIAL_INCREMENT, LinkRecord};
 
 /// Returns the record advanced by one step.
-pub(super) fn advance(facts: &Facts<'_>, end: &End, mut next: LinkRecord) -> LinkRecord {
+pub(super) fn advance(facts: &Facts<'_>, end: &LinkedDatabase, mut next: LinkRecord) -> LinkRecord {
     recover_from_reports(end, &mut next);
     let (grant, decision) = (facts.grant_for(&next.half), next.half.decision.clone());
     let (sends, receives) = grant.map_or((false, false), |it| (it.send, it.receive));
@@ -27,7 +27,7 @@ pub(super) fn advance(facts: &Facts<'_>, end: &End, mut next: LinkRecord) -> Lin
     let previous_role = next.role();
     let role = match phase {
         Phase::Proposed => previous_role,
-        _ if may_write || !receives && previous_role.takes_writes() => LinkRole::Writer,
+        _ if may_write || !receives && previous_role.accepts_writes() => LinkRole::Writer,
         _ if !receives || is_writer => LinkRole::Fenced,
         Phase::Seeding => seed(end, &mut next),
         // Until it is seeded, the Database holds independent data and keeps its role.
@@ -41,7 +41,7 @@ pub(super) fn advance(facts: &Facts<'_>, end: &End, mut next: LinkRecord) -> Lin
     link.role = role;
     // A writable role that the decision does not allow keeps the old epoch, so that members which
     // have seen a later epoch reject it.
-    if may_write || !role.takes_writes() || !next.has_joined {
+    if may_write || !role.accepts_writes() || !next.has_joined {
         link.epoch = decision.epoch;
     }
     link.serves = is_open && is_writer && !matches!(phase, Phase::Proposed | Phase::Forced);
@@ -53,13 +53,16 @@ pub(super) fn advance(facts: &Facts<'_>, end: &End, mut next: LinkRecord) -> Lin
 
 /// Marks the record as joined if a member reports having joined. Such a record was restored from a
 /// backup and its role cannot be trusted, so the Database is fenced.
-fn recover_from_reports(end: &End, record: &mut LinkRecord) {
+fn recover_from_reports(end: &LinkedDatabase, record: &mut LinkRecord) {
     let (mut reports, view) = (
         end.members.iter().filter_map(|it| it.report.as_ref()),
         &record.view,
     );
     let may_have = !record.has_joined && record.half.decision.phase != Phase::Proposed;
-    if may_have && reports.any(|it| it.link.id == view.link.id && it.serial == view.serial + JOINED)
+    if may_have
+        && reports.any(|it| {
+            it.link.id == view.link.id && it.serial == view.serial + JOIN_SERIAL_INCREMENT
+        })
     {
         join(record);
         record.view.link.role = LinkRole::Fenced;
@@ -67,7 +70,7 @@ fn recover_from_reports(end: &End, record: &mut LinkRecord) {
 }
 
 /// Records whether the Database holds a copy of the peer's data, and whether its data is complete.
-fn record_data_state(end: &End, record: &mut LinkRecord, now: Timestamp) {
+fn record_data_state(end: &LinkedDatabase, record: &mut LinkRecord, now: Timestamp) {
     let (role, half) = (record.role(), &record.half);
     let mut outputs = end
         .members
@@ -75,7 +78,8 @@ fn record_data_state(end: &End, record: &mut LinkRecord, now: Timestamp) {
         .filter_map(|it| it.output_for(&record.view.link));
     let is_in_sync = half.decision.writer == half.side
         || matches!(half.decision.phase, Phase::Mirroring | Phase::Switching)
-        || role == LinkRole::Mirror && outputs.any(|it| it.flow == Some(Flow::Replicating));
+        || role == LinkRole::Mirror
+            && outputs.any(|it| it.flow == Some(ReplicationState::Replicating));
     let is_whole =
         record.has_joined && role != LinkRole::Seeding && (record.is_whole || is_in_sync);
     if is_whole && !record.is_whole && record.view.seed.is_some() {
@@ -87,13 +91,13 @@ fn record_data_state(end: &End, record: &mut LinkRecord, now: Timestamp) {
 
 fn join(record: &mut LinkRecord) {
     if !std::mem::replace(&mut record.has_joined, true) {
-        record.view.serial += JOINED;
+        record.view.serial += JOIN_SERIAL_INCREMENT;
     }
 }
 
 /// Returns the next role of a mirror that is being seeded. All members are fenced, then one member
 /// copies the data, and then all members replicate.
-fn seed(end: &End, record: &mut LinkRecord) -> LinkRole {
+fn seed(end: &LinkedDatabase, record: &mut LinkRecord) -> LinkRole {
     let (view, epoch) = (&mut record.view, record.half.decision.epoch);
     let (link, started) = (
         &view.link,
@@ -123,7 +127,7 @@ fn seed(end: &End, record: &mut LinkRecord) -> LinkRole {
         .members
         .iter()
         .filter(|it| it.has_data)
-        .min_by_key(|it| (!it.is_ready, it.leads));
+        .min_by_key(|it| (!it.is_ready, it.is_leader));
     let Some(seeder) = seeder.filter(|_| is_fenced) else {
         return LinkRole::Fenced;
     };

@@ -16,27 +16,27 @@ use backlot_api::link::{LocalDatabaseLinkStatus, Phase};
 
 use crate::records::link_record::{Keys, LinkRecord};
 use facts::Refusal;
-pub use facts::{End, Facts, Member, select_grant};
+pub use facts::{Facts, LinkedDatabase, Member, select_grant};
 
 /// The next write to perform.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Step {
     /// Stores this record in the cluster Secret.
-    Store(Box<LinkRecord>),
+    StoreRecord(Box<LinkRecord>),
     /// Updates the status of the LocalDatabaseLink.
-    Tell(Box<LocalDatabaseLinkStatus>),
+    UpdateStatus(Box<LocalDatabaseLinkStatus>),
     /// Removes the LocalDatabaseLink, which no longer has any effect.
     Remove,
     /// No write is needed.
-    Rest,
+    Idle,
 }
 
 /// Plans the next write for a LocalDatabaseLink.
 pub fn step(facts: &Facts<'_>) -> Step {
-    let local_link = facts.half;
+    let local_link = facts.local_link;
     let stored = facts.end.and_then(|it| it.record.as_ref());
     let is_own = |it: &&LinkRecord| it.half.link_uid == local_link.spec.link_uid;
-    let live = stored.filter(|it| !it.is_over());
+    let live = stored.filter(|it| !it.has_ended());
     let deleted = local_link.metadata.deletion_timestamp.as_ref();
     let deleted = deleted.filter(|_| !promotion::blocks_deletion(facts));
     let next = match (facts.end, live, deleted) {
@@ -56,11 +56,11 @@ pub fn step(facts: &Facts<'_>) -> Step {
         it
     });
     if let Some(record) = next.as_ref().ok().filter(|it| Some(*it) != stored) {
-        return Step::Store(Box::new(record.clone()));
+        return Step::StoreRecord(Box::new(record.clone()));
     }
     // Keep the LocalDatabaseLink while members are fenced, because users need it for a promotion.
     let is_obsolete = local_link.spec.decision.phase == Phase::Ended
-        && (live.is_some() || !facts.end.is_some_and(End::is_held));
+        && (live.is_some() || !facts.end.is_some_and(LinkedDatabase::is_held));
     if (deleted.is_some() || is_obsolete) && !live.is_some_and(|it| is_own(&it)) {
         return Step::Remove;
     }
@@ -79,16 +79,16 @@ pub fn step(facts: &Facts<'_>) -> Step {
 
 fn status_step(facts: &Facts<'_>, own: Result<LinkRecord, Refusal>) -> Step {
     let status = report::status(facts, own);
-    if facts.half.status.as_ref() == Some(&status) {
-        Step::Rest
+    if facts.local_link.status.as_ref() == Some(&status) {
+        Step::Idle
     } else {
-        Step::Tell(Box::new(status))
+        Step::UpdateStatus(Box::new(status))
     }
 }
 
 /// Validates a new link and creates its record.
 fn new_record(facts: &Facts<'_>) -> Result<LinkRecord, Refusal> {
-    let (spec, refuse) = (&facts.half.spec, |reason, message: &str| {
+    let (spec, refuse) = (&facts.local_link.spec, |reason, message: &str| {
         Err((reason, message.to_owned()))
     });
     let record = facts.end.and_then(|it| it.record.as_ref());
@@ -118,7 +118,7 @@ fn new_record(facts: &Facts<'_>) -> Result<LinkRecord, Refusal> {
             "members still have their role from an earlier link. To release them, delete this LocalDatabaseLink and confirm the promotion",
         );
     }
-    match end.unfit {
+    match end.not_ready_reason {
         Some(message) => refuse(Reason::DatabaseNotReady, message),
         None => Ok(LinkRecord::new(
             spec,

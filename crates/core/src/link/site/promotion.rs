@@ -9,23 +9,23 @@ use backlot_api::labels::PROMOTE;
 use backlot_api::link::{LocalDatabaseLinkSpec, Phase};
 use kube::ResourceExt as _;
 
-use super::facts::{End, Facts};
+use super::facts::{Facts, LinkedDatabase};
 
 /// Whether the LocalDatabaseLink is being deleted and must wait for the annotation. A Database
 /// that is missing or being deleted never blocks the deletion.
 pub(super) fn blocks_deletion(facts: &Facts<'_>) -> bool {
-    let spec = &facts.half.spec;
-    facts.half.metadata.deletion_timestamp.is_some()
+    let spec = &facts.local_link.spec;
+    facts.local_link.metadata.deletion_timestamp.is_some()
         && facts.end.is_some_and(|end| {
             end.promoted_link_uid.as_ref() != Some(&spec.link_uid) && would_promote(end, spec)
         })
 }
 
 /// Whether leaving the link could create a new independent writer.
-fn would_promote(end: &End, spec: &LocalDatabaseLinkSpec) -> bool {
+fn would_promote(end: &LinkedDatabase, spec: &LocalDatabaseLinkSpec) -> bool {
     let record = end.record.as_ref();
     // Deleting the LocalDatabaseLink of a different link does not affect the active one.
-    if record.is_some_and(|it| !it.is_over() && it.half.link_uid != spec.link_uid) {
+    if record.is_some_and(|it| !it.has_ended() && it.half.link_uid != spec.link_uid) {
         return false;
     }
     // The record can be lost or outdated while the members are unreachable.
@@ -37,7 +37,7 @@ fn would_promote(end: &End, spec: &LocalDatabaseLinkSpec) -> bool {
     };
     end.is_held()
         || end.is_record_unreadable
-        || record.is_some_and(|it| !it.role().stands_alone())
+        || record.is_some_and(|it| !it.role().is_independent())
         || is_held_by_decision && !is_confirmed
 }
 
@@ -47,8 +47,8 @@ pub(super) fn instructions(facts: &Facts<'_>) -> String {
         "deleting the LocalDatabaseLink requires a promotion, which loses unreplicated writes and \
          does not fence the peer. To confirm, run: \
          kubectl -n {} annotate --overwrite databases.backlot.dev {} {PROMOTE}={}",
-        facts.half.namespace().unwrap_or_default(),
-        facts.half.name_any(),
-        facts.half.spec.link_uid
+        facts.local_link.namespace().unwrap_or_default(),
+        facts.local_link.name_any(),
+        facts.local_link.spec.link_uid
     )
 }

@@ -2,12 +2,14 @@
 //! replication position is reported only when all members have confirmed it.
 
 use backlot_api::Reason;
-use backlot_api::link::{Family, Flow, Identity, Lag, LinkRole, LocalDatabaseLinkStatus, Phase};
+use backlot_api::link::{
+    Identity, Lag, LinkRole, LocalDatabaseLinkStatus, Phase, ReplicationState, Topology,
+};
 use backlot_standard::link::{Link, LinkOutput, is_token};
 use jiff::SignedDuration;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
-use super::facts::{End, Facts, Member, Refusal};
+use super::facts::{Facts, LinkedDatabase, Member, Refusal};
 use super::promotion;
 use crate::database::status::{conditions, verdict};
 use crate::network::link_endpoint;
@@ -21,7 +23,7 @@ pub(super) fn status(
     facts: &Facts<'_>,
     own: Result<LinkRecord, Refusal>,
 ) -> LocalDatabaseLinkStatus {
-    let before = facts.half.status.clone().unwrap_or_default();
+    let before = facts.local_link.status.clone().unwrap_or_default();
     let mut status = LocalDatabaseLinkStatus::default();
     let outcome = own.and_then(|record| {
         let end = facts.end.ok_or((Reason::DatabaseNotFound, String::new()))?;
@@ -40,7 +42,7 @@ pub(super) fn status(
     status.conditions = conditions(
         &before.conditions,
         vec![applied],
-        facts.half.metadata.generation,
+        facts.local_link.metadata.generation,
         facts.now,
     );
     status.observed_generation = before.observed_generation;
@@ -54,7 +56,11 @@ pub(super) fn status(
     status
 }
 
-fn observed(facts: &Facts<'_>, end: &End, record: &LinkRecord) -> LocalDatabaseLinkStatus {
+fn observed(
+    facts: &Facts<'_>,
+    end: &LinkedDatabase,
+    record: &LinkRecord,
+) -> LocalDatabaseLinkStatus {
     let (link, offer) = (
         &record.view.link,
         end.supported_mechanism(&record.half).ok(),
@@ -92,21 +98,21 @@ fn observed(facts: &Facts<'_>, end: &End, record: &LinkRecord) -> LocalDatabaseL
 }
 
 /// Returns the output of the member with the worst replication state or the highest lag.
-fn worst_output<'a>(end: &'a End, link: &Link) -> Option<&'a LinkOutput> {
-    let receives = link.role == LinkRole::Mirror || link.family != Family::Mirror && link.serves;
+fn worst_output<'a>(end: &'a LinkedDatabase, link: &Link) -> Option<&'a LinkOutput> {
+    let receives = link.role == LinkRole::Mirror || link.family != Topology::Mirror && link.serves;
     let outputs = end.members.iter().filter_map(|it| it.output_for(link));
     outputs
         .filter(|it| receives && it.flow.is_some())
         .max_by_key(|it| {
             (
-                it.flow == Some(Flow::Diverged),
-                it.flow != Some(Flow::Replicating),
+                it.flow == Some(ReplicationState::Diverged),
+                it.flow != Some(ReplicationState::Replicating),
                 it.lag,
             )
         })
 }
 
-fn token(end: &End, link: &Link) -> Option<String> {
+fn token(end: &LinkedDatabase, link: &Link) -> Option<String> {
     let mut tokens = end
         .members
         .iter()
@@ -117,7 +123,7 @@ fn token(end: &End, link: &Link) -> Option<String> {
     (is_fenced && tokens.all(|it| it == Some(first))).then(|| first.clone())
 }
 
-fn check_spec(facts: &Facts<'_>, end: &End, record: &LinkRecord) -> Result<(), Refusal> {
+fn check_spec(facts: &Facts<'_>, end: &LinkedDatabase, record: &LinkRecord) -> Result<(), Refusal> {
     let (spec, grant) = (&record.half, facts.grant_for(&record.half));
     if spec.decision.phase == Phase::Ended && record.role() != LinkRole::Seeding {
         return Err((
@@ -127,8 +133,8 @@ fn check_spec(facts: &Facts<'_>, end: &End, record: &LinkRecord) -> Result<(), R
         ));
     }
     facts.check_grant(spec)?;
-    if spec.decision != facts.half.spec.decision {
-        let (received, recorded) = (facts.half.spec.decision.epoch, spec.decision.epoch);
+    if spec.decision != facts.local_link.spec.decision {
+        let (received, recorded) = (facts.local_link.spec.decision.epoch, spec.decision.epoch);
         return Err((
             Reason::EpochMismatch,
             format!(
@@ -137,7 +143,7 @@ fn check_spec(facts: &Facts<'_>, end: &End, record: &LinkRecord) -> Result<(), R
         ));
     }
     if let Some(message) =
-        grant.and_then(|it| link_endpoint::why_not(it.endpoint.as_ref()?, &end.policy))
+        grant.and_then(|it| link_endpoint::validation_error(it.endpoint.as_ref()?, &end.policy))
     {
         return Err((
             Reason::InvalidEndpoint,
@@ -159,7 +165,7 @@ fn check_spec(facts: &Facts<'_>, end: &End, record: &LinkRecord) -> Result<(), R
             ),
         ));
     }
-    if let Some(message) = end.unfit {
+    if let Some(message) = end.not_ready_reason {
         return Err((Reason::DatabaseNotReady, message.to_owned()));
     }
     if record.door.is_some() && end.addresses.is_empty() {
@@ -173,7 +179,7 @@ fn check_spec(facts: &Facts<'_>, end: &End, record: &LinkRecord) -> Result<(), R
 }
 
 /// Checks that all members are ready in their role, and returns the `Applied` message.
-fn check_members(end: &End, record: &LinkRecord) -> Result<String, Refusal> {
+fn check_members(end: &LinkedDatabase, record: &LinkRecord) -> Result<String, Refusal> {
     let (link, role) = (&record.view.link, record.role());
     let detail_of = |it: &Member| {
         Some(format!(

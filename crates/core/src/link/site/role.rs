@@ -1,24 +1,24 @@
 //! Link record transitions that are common to all topologies.
 
-use backlot_api::link::{Family, LinkRole, Phase};
+use backlot_api::link::{LinkRole, Phase, Topology};
 use jiff::Timestamp;
 
-use super::facts::{End, Facts};
+use super::facts::{Facts, LinkedDatabase};
 use super::{joint, mirror};
 use crate::records::link_record::LinkRecord;
 
 /// Returns the record advanced by one step.
-pub(super) fn advance(facts: &Facts<'_>, end: &End, stored: &LinkRecord) -> LinkRecord {
+pub(super) fn advance(facts: &Facts<'_>, end: &LinkedDatabase, stored: &LinkRecord) -> LinkRecord {
     let mut next = stored.clone();
     accept(facts, &mut next);
     match next.half.topology {
-        Family::Mirror => mirror::advance(facts, end, next),
-        Family::Stretch | Family::Peer => joint::advance(facts, end, next),
+        Topology::Mirror => mirror::advance(facts, end, next),
+        Topology::Stretch | Topology::Peer => joint::advance(facts, end, next),
     }
 }
 
 /// Returns the next record after the LocalDatabaseLink was deleted at time `at`.
-pub(super) fn release(facts: &Facts<'_>, end: &End, at: Timestamp) -> LinkRecord {
+pub(super) fn release(facts: &Facts<'_>, end: &LinkedDatabase, at: Timestamp) -> LinkRecord {
     let may_seed = |record: &LinkRecord| {
         let seed = record
             .view
@@ -34,12 +34,14 @@ pub(super) fn release(facts: &Facts<'_>, end: &End, at: Timestamp) -> LinkRecord
         })
     };
     match end.record.clone() {
-        Some(done) if done.is_over() && done.view.serial >= at.as_millisecond().unsigned_abs() => {
+        Some(done)
+            if done.has_ended() && done.view.serial >= at.as_millisecond().unsigned_abs() =>
+        {
             done
         }
         // Seeding a Stretch target does not need the peer, so it runs to completion.
         Some(record)
-            if record.half.topology == Family::Stretch && record.role() == LinkRole::Seeding =>
+            if record.half.topology == Topology::Stretch && record.role() == LinkRole::Seeding =>
         {
             joint::advance(facts, end, record)
         }
@@ -49,14 +51,14 @@ pub(super) fn release(facts: &Facts<'_>, end: &End, at: Timestamp) -> LinkRecord
             record.view.link.role = LinkRole::Fenced;
             record
         }
-        _ => LinkRecord::new(&facts.half.spec, end.serial(at.max(facts.now)), None),
+        _ => LinkRecord::new(&facts.local_link.spec, end.serial(at.max(facts.now)), None),
     }
 }
 
 /// Copies the mutable fields of the LocalDatabaseLink to the record, unless the decision is stale.
 /// Pins the first identity of the peer.
 fn accept(facts: &Facts<'_>, record: &mut LinkRecord) {
-    let (received, recorded) = (&facts.half.spec, &mut record.half);
+    let (received, recorded) = (&facts.local_link.spec, &mut record.half);
     let Some(keys) = &mut record.keys else { return };
     let is_current =
         received.decision == recorded.decision || received.decision.epoch > recorded.decision.epoch;

@@ -57,7 +57,7 @@ pub(super) fn reconcile(snapshot: &Snapshot, route: Object) -> Option<Write> {
         return Some(Write::Create(route));
     };
     let live = serde_json::to_value(live).ok()?;
-    (!build::covers(&live, &route.body)).then(|| Write::Apply(route.at(&live)))
+    (!build::covers(&live, &route.body)).then(|| Write::Apply(route.into_patch(&live)))
 }
 
 /// Deletes the route of a Service first, and returns the write `then` only once the route is gone.

@@ -19,14 +19,14 @@ use crate::model::names;
 use crate::model::snapshot::{Snapshot, annotation, named};
 use crate::planning::build::Addresses;
 use crate::planning::cluster;
-use crate::planning::desired::{Wanted, WantedExposure};
+use crate::planning::desired::{Desired, DesiredExposure};
 use crate::records::keyring::Keyring;
 use crate::security::tls;
-pub(crate) use services::{close_what_is_forbidden, services};
+pub(crate) use services::{services, withdraw_forbidden};
 
 type Member<'a> = (&'a GroupStatus, &'a MemberRecord);
 
-fn client_members<'a>(desired: &Wanted, groups: &'a [GroupStatus]) -> Vec<Member<'a>> {
+fn client_members<'a>(desired: &Desired, groups: &'a [GroupStatus]) -> Vec<Member<'a>> {
     let groups = groups
         .iter()
         .filter(|it| it.component == desired.manifest.bound_component());
@@ -36,14 +36,14 @@ fn client_members<'a>(desired: &Wanted, groups: &'a [GroupStatus]) -> Vec<Member
         .collect()
 }
 
-fn service_name(desired: &Wanted, member: Option<&str>) -> String {
+fn service_name(desired: &Desired, member: Option<&str>) -> String {
     member.map_or_else(|| names::service(&desired.name), names::member_service)
 }
 
 /// The Service of a member, or of the Database, if it is exposed.
 fn exposed<'a>(
     snapshot: &'a Snapshot,
-    desired: &Wanted,
+    desired: &Desired,
     member: Option<&str>,
 ) -> Option<&'a Service> {
     named(&snapshot.objects.services, &service_name(desired, member))
@@ -62,11 +62,11 @@ fn kind_of(service: &Service) -> ExposureType {
 
 /// The exposure to apply now. An exposed Database stays exposed while its TLS mode changes;
 /// validation prevents widening the exposure during that time.
-fn active_exposure<'a>(snapshot: &Snapshot, desired: &'a Wanted) -> Option<&'a WantedExposure> {
+fn active_exposure<'a>(snapshot: &Snapshot, desired: &'a Desired) -> Option<&'a DesiredExposure> {
     let is_in_force = desired
         .tls
         .as_ref()
-        .is_none_or(|it| tls::is_in_force(snapshot, it));
+        .is_none_or(|it| tls::is_mode_applied(snapshot, it));
     desired
         .exposure
         .as_ref()
@@ -74,14 +74,14 @@ fn active_exposure<'a>(snapshot: &Snapshot, desired: &'a Wanted) -> Option<&'a W
 }
 
 /// The engine's port for external clients.
-fn external_port(desired: &Wanted) -> Option<&Port> {
+fn external_port(desired: &Desired) -> Option<&Port> {
     let advertised = desired.manifest.advertised_port();
     advertised.or_else(|| desired.bound_port())
 }
 
 /// The external host and port of a member or of the Database. A node port is unknown until
 /// Kubernetes has allocated it.
-fn address(snapshot: &Snapshot, desired: &Wanted, member: Option<&str>) -> Option<(String, u16)> {
+fn address(snapshot: &Snapshot, desired: &Desired, member: Option<&str>) -> Option<(String, u16)> {
     let exposure = desired.exposure.as_ref()?;
     let own = external_port(desired)?;
     let port = match exposure.kind {
@@ -107,7 +107,7 @@ fn address(snapshot: &Snapshot, desired: &Wanted, member: Option<&str>) -> Optio
 /// The address that a member advertises to external clients, if its engine advertises addresses.
 pub(crate) fn advertised(
     snapshot: &Snapshot,
-    desired: &Wanted,
+    desired: &Desired,
     group: &GroupStatus,
     member: &str,
 ) -> Option<String> {
@@ -121,7 +121,7 @@ pub(crate) fn advertised(
 /// The addresses for binding Secrets: internal and, while the Database is exposed, external.
 pub(crate) fn addresses(
     snapshot: &Snapshot,
-    desired: &Wanted,
+    desired: &Desired,
     groups: &[GroupStatus],
 ) -> Option<(Addresses, Option<Addresses>)> {
     let members: Vec<_> = client_members(desired, groups)
@@ -147,7 +147,7 @@ pub(crate) fn addresses(
 
 /// The readiness of external access.
 #[derive(Default)]
-pub(crate) struct Verdict {
+pub(crate) struct ExposureReadiness {
     /// `host:port`, once members have confirmed that they serve it. The address stays set while an
     /// added member waits for its load balancer.
     pub(crate) address: Option<String>,
@@ -156,9 +156,13 @@ pub(crate) struct Verdict {
 }
 
 /// Evaluates external access. The result is empty if the Database has no desired exposure.
-pub(crate) fn verdict(snapshot: &Snapshot, desired: &Wanted, groups: &[GroupStatus]) -> Verdict {
+pub(crate) fn readiness(
+    snapshot: &Snapshot,
+    desired: &Desired,
+    groups: &[GroupStatus],
+) -> ExposureReadiness {
     let Some(exposure) = &desired.exposure else {
-        return Verdict::default();
+        return ExposureReadiness::default();
     };
     let unreachable = |member| unreachable(snapshot, desired, exposure, member);
     let main_address = address(snapshot, desired, None).filter(|_| unreachable(None).is_none());
@@ -190,7 +194,7 @@ pub(crate) fn verdict(snapshot: &Snapshot, desired: &Wanted, groups: &[GroupStat
                 )
             })
         });
-    Verdict {
+    ExposureReadiness {
         address: main_address.filter(|_| was_served || awaited.is_none()),
         awaited,
     }
@@ -198,8 +202,8 @@ pub(crate) fn verdict(snapshot: &Snapshot, desired: &Wanted, groups: &[GroupStat
 
 fn unreachable(
     snapshot: &Snapshot,
-    desired: &Wanted,
-    exposure: &WantedExposure,
+    desired: &Desired,
+    exposure: &DesiredExposure,
     member: Option<&str>,
 ) -> Option<String> {
     let name = service_name(desired, member);
@@ -230,7 +234,7 @@ fn unreachable(
 /// serves a certificate for the `new` host name.
 fn unconfirmed(
     snapshot: &Snapshot,
-    desired: &Wanted,
+    desired: &Desired,
     (group, member): Member<'_>,
     new: Option<&String>,
 ) -> Option<String> {

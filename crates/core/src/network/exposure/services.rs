@@ -13,7 +13,7 @@ use crate::model::snapshot::{Snapshot, annotation, label, named};
 use crate::model::{names, pods};
 use crate::network::link_endpoint;
 use crate::planning::build::{self, Kind, Object};
-use crate::planning::desired::{Wanted, WantedExposure};
+use crate::planning::desired::{Desired, DesiredExposure};
 use crate::planning::plan::{Plan, Target, Write};
 use crate::records::link_record::LinkRecord;
 use crate::records::{origin, staging};
@@ -25,7 +25,7 @@ const POD_TTL: &str = "5";
 /// their load balancers and ports.
 pub(crate) fn services(
     snapshot: &Snapshot,
-    desired: &Wanted,
+    desired: &Desired,
     groups: &[GroupStatus],
     plan: &mut Plan,
 ) {
@@ -94,8 +94,11 @@ pub(crate) fn services(
 }
 
 /// The Service for the peer of a link, while the link is granted.
-fn link_service(snapshot: &Snapshot, desired: &Wanted) -> Option<Object> {
-    let (endpoint, mut service) = (LinkRecord::within(snapshot)?.door?, build::door(desired));
+fn link_service(snapshot: &Snapshot, desired: &Desired) -> Option<Object> {
+    let (endpoint, mut service) = (
+        LinkRecord::from_snapshot(snapshot)?.door?,
+        build::link_service(desired),
+    );
     if let Some(exposure) = link_endpoint::exposure(&endpoint, desired, &snapshot.operator.exposure)
     {
         expose(snapshot, &mut service, (&exposure, None), &[]);
@@ -105,7 +108,7 @@ fn link_service(snapshot: &Snapshot, desired: &Wanted) -> Option<Object> {
 
 /// Withdraws exposure that the installation no longer allows, for a Database that is otherwise not
 /// reconciled. This prevents a tenant from keeping a forbidden endpoint open.
-pub(crate) fn close_what_is_forbidden(snapshot: &Snapshot) -> Vec<Write> {
+pub(crate) fn withdraw_forbidden(snapshot: &Snapshot) -> Vec<Write> {
     let (services, policy) = (
         snapshot.objects.services.iter(),
         &snapshot.operator.exposure,
@@ -138,10 +141,10 @@ fn close(snapshot: &Snapshot, live: &Service) -> Option<Write> {
 }
 
 fn is_ungranted_link_service(snapshot: &Snapshot, live: &Service) -> bool {
-    live.name_any() == names::door(&snapshot.database.name_any())
+    live.name_any() == names::link_service(&snapshot.database.name_any())
         && live.metadata.deletion_timestamp.is_none()
         && !LinkRecord::is_unreadable(snapshot)
-        && LinkRecord::within(snapshot).is_none_or(|it| it.door.is_none())
+        && LinkRecord::from_snapshot(snapshot).is_none_or(|it| it.door.is_none())
 }
 
 fn withdraw(live: &Service) -> Option<Write> {
@@ -165,7 +168,7 @@ fn withdraw(live: &Service) -> Option<Write> {
 }
 
 /// The members that the Database's main Service routes to.
-fn serving<'a>(snapshot: &'a Snapshot, desired: &Wanted, members: &[Member<'a>]) -> Vec<&'a str> {
+fn serving<'a>(snapshot: &'a Snapshot, desired: &Desired, members: &[Member<'a>]) -> Vec<&'a str> {
     if build::has_leader(desired) {
         let slice = named(&snapshot.objects.slices, &names::service(&desired.name));
         let endpoints = slice.into_iter().flat_map(|it| &it.endpoints);
@@ -183,7 +186,7 @@ fn serving<'a>(snapshot: &'a Snapshot, desired: &Wanted, members: &[Member<'a>])
 fn expose(
     snapshot: &Snapshot,
     service: &mut Object,
-    (exposure, member): (&WantedExposure, Option<&str>),
+    (exposure, member): (&DesiredExposure, Option<&str>),
     pods: &[&str],
 ) {
     let (policy, spec) = (&snapshot.operator.exposure, &mut service.body["spec"]);
@@ -242,5 +245,5 @@ fn reconcile(live: Option<&Service>, mut service: Object) -> Option<Write> {
     if !live["spec"]["loadBalancerSourceRanges"].is_null() {
         remove(&mut service.body["spec"]["loadBalancerSourceRanges"]);
     }
-    (!build::covers(&live, &service.body)).then(|| Write::Apply(service.at(&live)))
+    (!build::covers(&live, &service.body)).then(|| Write::Apply(service.into_patch(&live)))
 }

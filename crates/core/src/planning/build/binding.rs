@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use backlot_standard::binding::Binding;
-use backlot_standard::tls::AUTHORITIES;
+use backlot_standard::tls::CA_BUNDLE;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use serde_json::{Value, json};
@@ -13,7 +13,7 @@ use super::{Kind, Object, meta};
 use crate::model::names;
 use crate::model::snapshot::entry;
 use crate::planning::build::secret::password_key;
-use crate::planning::desired::{Wanted, WantedTls};
+use crate::planning::desired::{Desired, DesiredTls};
 use crate::records::keyring::Keyring;
 use crate::records::link_record::LinkRecord;
 
@@ -26,7 +26,7 @@ pub(crate) struct Login {
 
 impl Login {
     /// The default user that the image creates; `None` until the cluster Secret has its password.
-    pub(crate) fn of_type(desired: &Wanted, secret: &Secret) -> Option<Self> {
+    pub(crate) fn of_type(desired: &Desired, secret: &Secret) -> Option<Self> {
         let binding = &desired.manifest.binding;
         let password = match &binding.password_secret {
             None => None,
@@ -56,7 +56,7 @@ pub struct Addresses {
 
 impl Addresses {
     /// Returns the addresses inside the Kubernetes cluster.
-    pub fn inside(desired: &Wanted, members: &[&str], cluster_domain: &str) -> Option<Self> {
+    pub fn inside(desired: &Desired, members: &[&str], cluster_domain: &str) -> Option<Self> {
         let (name, namespace, port) = (
             &desired.name,
             &desired.namespace,
@@ -80,7 +80,7 @@ impl Addresses {
 
 /// Builds the Database's binding Secret; `None` until the cluster Secret has all required entries.
 pub fn binding(
-    desired: &Wanted,
+    desired: &Desired,
     inside: &Addresses,
     outside: Option<&Addresses>,
     secret: &Secret,
@@ -95,7 +95,7 @@ pub fn binding(
 /// Builds the binding Secret `name` for a user. Values that differ for external clients get
 /// separate keys with the prefix `external-`.
 pub(crate) fn binding_of(
-    desired: &Wanted,
+    desired: &Desired,
     (name, login): (String, Login),
     (inside, outside): (&Addresses, Option<&Addresses>),
     secret: &Secret,
@@ -119,9 +119,9 @@ pub(crate) fn binding_of(
 
 /// Turns a binding into a merge patch of `live` that also removes obsolete TLS and external
 /// entries.
-pub(crate) fn without_leftovers(mut binding: Object, desired: &Wanted, live: &Value) -> Object {
+pub(crate) fn without_leftovers(mut binding: Object, desired: &Desired, live: &Value) -> Object {
     let tls = desired.manifest.tls.iter();
-    let of_tls = tls.flat_map(|it| it.extra.keys().map(String::as_str).chain([AUTHORITIES]));
+    let of_tls = tls.flat_map(|it| it.extra.keys().map(String::as_str).chain([CA_BUNDLE]));
     let present = live["data"]
         .as_object()
         .into_iter()
@@ -136,12 +136,12 @@ pub(crate) fn without_leftovers(mut binding: Object, desired: &Wanted, live: &Va
 
 /// The entries of a binding.
 pub(crate) fn binding_entries(
-    desired: &Wanted,
+    desired: &Desired,
     login: &Login,
     addresses: &Addresses,
     secret: &Secret,
 ) -> Option<BTreeMap<String, ByteString>> {
-    let is_encrypted = desired.tls.as_ref().is_some_and(WantedTls::is_bound);
+    let is_encrypted = desired.tls.as_ref().is_some_and(DesiredTls::is_bound);
     let mut binding = desired.manifest.binding_with(is_encrypted);
     let guest_of = LinkRecord::of(Some(secret)).and_then(|it| it.guest_of);
     if let Some((id, (_, link))) = guest_of.zip(desired.manifest.link()) {
@@ -181,7 +181,7 @@ pub(crate) fn binding_entries(
     let mut entries = entries(&binding, &values);
     if is_encrypted {
         let roots = Keyring::of(Some(secret))?.roots();
-        entries.insert(AUTHORITIES.to_owned(), ByteString(roots.into_bytes()));
+        entries.insert(CA_BUNDLE.to_owned(), ByteString(roots.into_bytes()));
     }
     Some(entries)
 }

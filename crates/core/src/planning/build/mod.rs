@@ -17,17 +17,17 @@ use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::core::ApiResource;
 use serde_json::{Value, json};
 
-use crate::planning::desired::Wanted;
+use crate::planning::desired::Desired;
 
 pub use binding::{Addresses, binding};
 pub(crate) use binding::{Login, binding_entries, binding_of, without_leftovers};
 pub use network_policy::network_policy;
 pub(crate) use pod::resources;
 pub use pod::{MemberPod, inspection_pod, pod, shell_pod};
-pub(crate) use secret::empty_order;
-pub use secret::{SecretOrder, cluster_secret, password_key, restored_secret, secret_order};
+pub(crate) use secret::empty_secret_request;
+pub use secret::{SecretRequest, cluster_secret, password_key, restored_secret, secret_request};
 pub use service::{Endpoint, budget, services, slice};
-pub(crate) use service::{door, has_leader, member_service, tls_route};
+pub(crate) use service::{has_leader, link_service, member_service, tls_route};
 pub use volume::{claim, claim_for_volume};
 
 /// Kinds of objects that the operator writes.
@@ -102,7 +102,7 @@ impl Object {
     /// Converts the object to a merge patch that is guarded by the UID and resourceVersion of
     /// `live`. The patch replaces lists and selectors entirely.
     #[must_use]
-    pub fn at(mut self, live: &Value) -> Self {
+    pub fn into_patch(mut self, live: &Value) -> Self {
         for key in ["uid", "resourceVersion"] {
             self.body["metadata"][key] = live["metadata"][key].clone();
         }
@@ -166,7 +166,7 @@ const NEVER_PRUNED: (&str, &str) = (
     "Prune=false,Delete=false",
 );
 
-fn labels(desired: &Wanted) -> Value {
+fn labels(desired: &Desired) -> Value {
     use backlot_api::labels::{CLASS, CLUSTER_UID, DATABASE, MANAGED_BY, MANAGED_BY_VALUE, NAME};
     json!({
         MANAGED_BY: MANAGED_BY_VALUE,
@@ -177,7 +177,7 @@ fn labels(desired: &Wanted) -> Value {
     })
 }
 
-fn member_labels(desired: &Wanted, component: &str, shard: u32, ordinal: u32) -> Value {
+fn member_labels(desired: &Desired, component: &str, shard: u32, ordinal: u32) -> Value {
     use backlot_api::labels::{COMPONENT, ORDINAL, SHARD};
     let mut labels = labels(desired);
     labels[COMPONENT] = json!(component);
@@ -186,7 +186,7 @@ fn member_labels(desired: &Wanted, component: &str, shard: u32, ordinal: u32) ->
     labels
 }
 
-pub(crate) fn owner(desired: &Wanted) -> Value {
+pub(crate) fn owner(desired: &Desired) -> Value {
     json!([{
         "apiVersion": "backlot.dev/v1beta1",
         "kind": "Database",
@@ -198,7 +198,7 @@ pub(crate) fn owner(desired: &Wanted) -> Value {
 }
 
 /// Metadata for objects that are garbage-collected with the Database.
-fn meta(desired: &Wanted) -> Value {
+fn meta(desired: &Desired) -> Value {
     let mut labels = labels(desired);
     labels[INSTANCE] = json!(desired.name);
     json!({

@@ -3,19 +3,19 @@
 //! modify data.
 
 use backlot_api::labels::{CLUSTER_UID, MOVER, NAME};
-use backlot_standard::layout::{AGENT_PORT, DOOR_PORT, METRICS_PORT};
+use backlot_standard::layout::{AGENT_PORT, LINK_PORT, METRICS_PORT};
 use backlot_standard::manifest::{Port, PortPurpose};
 use serde_json::{Value, json};
 
 use super::{Kind, Object, meta};
 use crate::model::snapshot::OperatorFacts;
-use crate::planning::desired::Wanted;
+use crate::planning::desired::Desired;
 
 /// Value of the label `app.kubernetes.io/name` of the operator's own pods.
 const OPERATOR: &str = "backlot-operator";
 
 /// Builds the network policy of a Database. Network plugins without policy support ignore it.
-pub fn network_policy(desired: &Wanted, operator: &OperatorFacts) -> Object {
+pub fn network_policy(desired: &Desired, operator: &OperatorFacts) -> Object {
     let members = json!({"matchLabels": {CLUSTER_UID: desired.cluster_uid}});
     // With a monitor, metrics are served by the agent, which requires the monitor's certificate.
     let is_open = |port: &&Port| {
@@ -36,7 +36,7 @@ pub fn network_policy(desired: &Wanted, operator: &OperatorFacts) -> Object {
             desired
                 .manifest
                 .link()
-                .map(|_| json!({"port": DOOR_PORT, "protocol": "TCP"})),
+                .map(|_| json!({"port": LINK_PORT, "protocol": "TCP"})),
         )
         .collect();
     // To Kubernetes an empty list of ports means every port.

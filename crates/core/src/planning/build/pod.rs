@@ -20,7 +20,7 @@ use super::{Kind, Object, member_labels, owner};
 use crate::model::names;
 use crate::model::platform::{Platform, PodDraft, Workload};
 use crate::model::snapshot::{OperatorFacts, UsableImage};
-use crate::planning::desired::{Wanted, WantedComponent};
+use crate::planning::desired::{Desired, DesiredComponent};
 
 /// User ID of members when neither the image nor the platform specifies one.
 const DEFAULT_UID: u32 = 999;
@@ -30,9 +30,9 @@ const STOP_MARGIN_SECONDS: u32 = 30;
 /// The inputs for building a member's pod.
 pub struct MemberPod<'a> {
     /// The desired state of the Database.
-    pub wanted: &'a Wanted,
+    pub desired: &'a Desired,
     /// The member's component.
-    pub component: &'a WantedComponent,
+    pub component: &'a DesiredComponent,
     /// The member.
     pub member: &'a MemberRecord,
     /// The member's shard.
@@ -46,7 +46,7 @@ pub struct MemberPod<'a> {
     /// Whether the member's volume was created from a snapshot.
     pub is_from_snapshot: bool,
     /// Ordinal of the member that this member replaces.
-    pub succeeds: Option<u32>,
+    pub replaces: Option<u32>,
     /// Whether the installation's default node selector applies to the pod.
     pub use_default_nodes: bool,
 }
@@ -68,15 +68,15 @@ pub fn pod(input: &MemberPod<'_>) -> Object {
         volume_bytes: _,
         restart_request_time: _,
     } = input.revision;
-    let desired = &Wanted {
+    let desired = &Desired {
         image: image.clone(),
         pull_secrets: input.image.pull_secrets.clone(),
         manifest: input.image.manifest.clone(),
         verbs: input.image.verbs.clone(),
-        ..input.wanted.clone()
+        ..input.desired.clone()
     };
     let declared = desired.manifest.component(&input.component.declared.name);
-    let component = &WantedComponent {
+    let component = &DesiredComponent {
         declared: declared.unwrap_or(&input.component.declared).clone(),
         memory_bytes: *memory_bytes,
         cpu_millis: *cpu_millis,
@@ -126,7 +126,7 @@ pub fn pod(input: &MemberPod<'_>) -> Object {
 }
 
 /// The termination grace period, which covers `pre-stop`, engine shutdown and agent shutdown.
-fn grace_seconds(desired: &Wanted) -> u32 {
+fn grace_seconds(desired: &Desired) -> u32 {
     let pre_stop = if desired.has(Verb::PreStop) {
         desired.manifest.rule(Verb::PreStop).timeout_seconds
     } else {
@@ -150,7 +150,7 @@ pub(crate) fn resources(revision: &Revision) -> Value {
 
 /// Adds the rules that spread members over nodes and zones.
 fn spread(pod: &mut Value, input: &MemberPod<'_>) {
-    let (placement, cluster) = (&input.revision.placement, &input.wanted.cluster_uid);
+    let (placement, cluster) = (&input.revision.placement, &input.desired.cluster_uid);
     let same_component =
         json!({"matchLabels": {CLUSTER_UID: cluster, COMPONENT: input.component.declared.name}});
     let per_node_term = |selector: &Value| json!({"topologyKey": "kubernetes.io/hostname", "labelSelector": selector});
@@ -161,7 +161,7 @@ fn spread(pod: &mut Value, input: &MemberPod<'_>) {
             json!([per_node_term(&same_component)]);
     }
     let mut spread_selector = same_component;
-    if let Some(ordinal) = input.succeeds {
+    if let Some(ordinal) = input.replaces {
         // Exclude the replaced member, so that zones are balanced after its removal.
         spread_selector["matchExpressions"] =
             json!([{"key": ORDINAL, "operator": "NotIn", "values": [ordinal.to_string()]}]);
@@ -188,8 +188,8 @@ fn install(agent_image: &str, resources: &Value) -> Value {
 }
 
 fn engine(
-    desired: &Wanted,
-    component: &WantedComponent,
+    desired: &Desired,
+    component: &DesiredComponent,
     input: &MemberPod<'_>,
     resources: &Value,
 ) -> Value {
@@ -243,7 +243,7 @@ fn engine(
     })
 }
 
-fn mounts(desired: &Wanted, component: &WantedComponent) -> Vec<Value> {
+fn mounts(desired: &Desired, component: &DesiredComponent) -> Vec<Value> {
     let mut mounts = vec![
         json!({"name": "agent", "mountPath": layout::AGENT_DIR}),
         json!({"name": "identity", "mountPath": layout::IDENTITY_DIR, "readOnly": true}),
@@ -265,7 +265,7 @@ fn mounts(desired: &Wanted, component: &WantedComponent) -> Vec<Value> {
     mounts
 }
 
-fn volumes(desired: &Wanted, component: &WantedComponent, member: &str) -> Vec<Value> {
+fn volumes(desired: &Desired, component: &DesiredComponent, member: &str) -> Vec<Value> {
     let secret = names::cluster_secret(&desired.name);
     let item = |key: String, path: String| json!({"key": key, "path": path});
     let secrets = &desired.manifest.secrets;

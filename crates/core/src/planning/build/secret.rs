@@ -13,11 +13,11 @@ use serde_json::{Value, json};
 
 use super::{Kind, Object, labels, retained_meta};
 use crate::model::names;
-use crate::planning::desired::Wanted;
+use crate::planning::desired::Desired;
 
 /// A request to generate the entries that the cluster Secret lacks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct SecretOrder {
+pub struct SecretRequest {
     /// Name of the Secret.
     pub name: String,
     /// Cluster UID to embed in certificates.
@@ -42,11 +42,11 @@ pub fn password_key(name: &str) -> String {
 }
 
 /// Returns the request for missing Secret entries; `None` if the Secret is complete.
-pub fn secret_order(
+pub fn secret_request(
     live: Option<&Secret>,
-    desired: &Wanted,
+    desired: &Desired,
     members: Vec<String>,
-) -> Option<SecretOrder> {
+) -> Option<SecretRequest> {
     let existing_keys: BTreeSet<String> = live
         .and_then(|secret| secret.data.as_ref())
         .map(|data| data.keys().cloned().collect())
@@ -63,20 +63,20 @@ pub fn secret_order(
         .map(|secret| (secret.name.clone(), secret.generate))
         .collect();
     let is_new = live.is_none();
-    (is_new || !members.is_empty() || !passwords.is_empty()).then(|| SecretOrder {
+    (is_new || !members.is_empty() || !passwords.is_empty()).then(|| SecretRequest {
         is_new,
         members,
         passwords,
-        ..empty_order(desired)
+        ..empty_secret_request(desired)
     })
 }
 
-pub(crate) fn empty_order(desired: &Wanted) -> SecretOrder {
-    SecretOrder {
+pub(crate) fn empty_secret_request(desired: &Desired) -> SecretRequest {
+    SecretRequest {
         name: names::cluster_secret(&desired.name),
         cluster_uid: desired.cluster_uid.clone(),
         labels: labels(desired),
-        ..SecretOrder::default()
+        ..SecretRequest::default()
     }
 }
 

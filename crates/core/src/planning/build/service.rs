@@ -4,14 +4,14 @@ use backlot_api::database::{GroupStatus, MemberRecord};
 use backlot_api::labels::{
     CLUSTER_UID, COMPONENT, INSTANCE, MANAGED_BY, MANAGED_BY_VALUE, ORDINAL, ROUTE_EPOCH, SHARD,
 };
-use backlot_standard::layout::DOOR_PORT;
+use backlot_standard::layout::LINK_PORT;
 use backlot_standard::manifest::{Leadership, PortPurpose};
 use serde_json::{Value, json};
 
 use super::{Kind, Object, meta};
 use crate::model::names;
 use crate::model::snapshot::Gateway;
-use crate::planning::desired::{Wanted, WantedComponent};
+use crate::planning::desired::{Desired, DesiredComponent};
 
 /// Label that stops Kubernetes from mirroring a Service's legacy Endpoints to EndpointSlices.
 const SKIP_MIRROR: &str = "endpointslice.kubernetes.io/skip-mirror";
@@ -20,7 +20,7 @@ const SKIP_MIRROR: &str = "endpointslice.kubernetes.io/skip-mirror";
 ///
 /// A client Service with a selector matches pods only if `is_open`. With `has_staging`, the
 /// headless Service also selects the members of the staging Database.
-pub fn services(desired: &Wanted, is_open: bool, has_staging: bool) -> Vec<Object> {
+pub fn services(desired: &Desired, is_open: bool, has_staging: bool) -> Vec<Object> {
     let members = if has_staging {
         json!({MANAGED_BY: MANAGED_BY_VALUE, INSTANCE: desired.name})
     } else {
@@ -65,7 +65,7 @@ pub fn services(desired: &Wanted, is_open: bool, has_staging: bool) -> Vec<Objec
 }
 
 /// The cluster UID for a Service's selector. Unless `is_open`, the value matches no pod.
-fn selected_cluster_uid(desired: &Wanted, is_open: bool) -> &str {
+fn selected_cluster_uid(desired: &Desired, is_open: bool) -> &str {
     if is_open {
         &desired.cluster_uid
     } else {
@@ -76,7 +76,7 @@ fn selected_cluster_uid(desired: &Wanted, is_open: bool) -> &str {
 /// Builds the external Service of one member. Like the headless Service, it also publishes a member
 /// that is not ready.
 pub(crate) fn member_service(
-    desired: &Wanted,
+    desired: &Desired,
     group: &GroupStatus,
     member: &MemberRecord,
     is_open: bool,
@@ -91,22 +91,22 @@ pub(crate) fn member_service(
 
 /// Builds the Service for the peer of a link. Any member forwards a connection to the member that
 /// the peer requests.
-pub(crate) fn door(desired: &Wanted) -> Object {
+pub(crate) fn link_service(desired: &Desired) -> Object {
     let selector =
         json!({CLUSTER_UID: desired.cluster_uid, COMPONENT: desired.manifest.bound_component()});
-    let ports = json!([{"name": "link", "port": DOOR_PORT, "protocol": "TCP"}]);
+    let ports = json!([{"name": "link", "port": LINK_PORT, "protocol": "TCP"}]);
     // Agents must stay reachable during a switchover, when briefly no engine may be ready.
     let spec = json!({"type": "ClusterIP", "ports": ports, "selector": selector, "publishNotReadyAddresses": true});
     Object::new(
         Kind::Service,
-        names::door(&desired.name),
+        names::link_service(&desired.name),
         json!({"metadata": meta(desired), "spec": spec}),
     )
 }
 
 /// Builds the `TLSRoute` that forwards connections for `host` to a port of the Service `name`.
 pub(crate) fn tls_route(
-    desired: &Wanted,
+    desired: &Desired,
     gateway: &Gateway,
     (name, port): (&str, u16),
     host: &str,
@@ -123,7 +123,7 @@ pub(crate) fn tls_route(
 }
 
 /// Whether clients must be routed to a single leader.
-pub(crate) fn has_leader(desired: &Wanted) -> bool {
+pub(crate) fn has_leader(desired: &Desired) -> bool {
     desired
         .components
         .iter()
@@ -134,7 +134,7 @@ fn port(port: &backlot_standard::manifest::Port) -> Value {
     json!({"name": port.name, "port": port.port, "protocol": port.protocol})
 }
 
-fn ports(desired: &Wanted) -> Value {
+fn ports(desired: &Desired) -> Value {
     desired
         .manifest
         .ports
@@ -144,7 +144,7 @@ fn ports(desired: &Wanted) -> Value {
         .collect()
 }
 
-fn all_ports(desired: &Wanted) -> Value {
+fn all_ports(desired: &Desired) -> Value {
     desired.manifest.ports.iter().map(port).collect()
 }
 
@@ -159,7 +159,7 @@ pub struct Endpoint {
 
 /// An endpoint slice of a selectorless Service. `family` is its immutable `addressType`.
 pub fn slice(
-    desired: &Wanted,
+    desired: &Desired,
     service: &str,
     epoch: &str,
     family: &str,
@@ -194,7 +194,7 @@ pub fn slice(
 }
 
 /// Builds the disruption budget of a component. Evictions must leave `min_available` members.
-pub fn budget(desired: &Wanted, component: &WantedComponent, min_available: usize) -> Object {
+pub fn budget(desired: &Desired, component: &DesiredComponent, min_available: usize) -> Object {
     let name = &component.declared.name;
     Object::new(
         Kind::Budget,

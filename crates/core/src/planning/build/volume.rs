@@ -7,12 +7,12 @@ use k8s_openapi::api::core::v1::PersistentVolume;
 use serde_json::{Value, json};
 
 use super::{Kind, Object, member_labels, retained_meta};
-use crate::planning::desired::{Wanted, WantedComponent};
+use crate::planning::desired::{Desired, DesiredComponent};
 
 /// The claim for one volume of a member.
 pub fn claim(
-    desired: &Wanted,
-    component: &WantedComponent,
+    desired: &Desired,
+    component: &DesiredComponent,
     member: &MemberRecord,
     shard: u32,
     volume: &str,

@@ -19,7 +19,7 @@ pub(crate) use keys::Keys;
 
 /// Increment of the serial when a cluster joins a link. Members then reject both an earlier record
 /// and the record that ends it, whose serial is higher by one.
-pub(crate) const JOINED: u64 = 2;
+pub(crate) const JOIN_SERIAL_INCREMENT: u64 = 2;
 
 /// The most recent link of a cluster. The record remains after the link ends, so that members that
 /// were unreachable still receive the change.
@@ -60,7 +60,7 @@ impl LinkRecord {
         Some(if is_copied { record.ended() } else { record })
     }
 
-    pub(crate) fn within(snapshot: &Snapshot) -> Option<Self> {
+    pub(crate) fn from_snapshot(snapshot: &Snapshot) -> Option<Self> {
         Self::of(snapshot.objects.secret.as_deref())
     }
 
@@ -113,13 +113,13 @@ impl LinkRecord {
     }
 
     /// Whether the link has ended.
-    pub fn is_over(&self) -> bool {
+    pub fn has_ended(&self) -> bool {
         self.role() == LinkRole::Unlinked
     }
 
     /// The value of the Database's `status.link`.
     pub(crate) fn status(self) -> Option<Linked> {
-        (!self.is_over()).then_some(Linked {
+        (!self.has_ended()).then_some(Linked {
             role: self.role(),
             name: self.half.link_name,
             peer: self.half.peer,

@@ -14,7 +14,7 @@ use backlot_api::database::{GroupStatus, MemberRecord, RotationStatus};
 use backlot_api::labels;
 use backlot_standard::request::MemberState;
 use backlot_standard::rotation::{Method, RotationView};
-use backlot_standard::sealed::OTHER;
+use backlot_standard::sealed::ALTERNATE_KEY_PREFIX;
 use jiff::Timestamp;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
@@ -24,9 +24,9 @@ use serde_json::json;
 use crate::model::pods;
 use crate::model::rotation::after;
 use crate::model::snapshot::{Snapshot, annotation, entry};
-use crate::planning::build::{self, Kind, SecretOrder, password_key};
+use crate::planning::build::{self, Kind, SecretRequest, password_key};
 use crate::planning::cluster;
-use crate::planning::desired::Wanted;
+use crate::planning::desired::Desired;
 use crate::planning::plan::{Event, Plan, Target, Write, stuck, working};
 use crate::records::{origin, staging};
 use record::{CA_BUNDLE, Changes, Phase, bytes, ca_bundle, others, signing_ca, version_key};
@@ -35,14 +35,14 @@ pub(crate) use record::{highest_serial, outdated, unfinished, view};
 
 struct Rotation<'a> {
     snapshot: &'a Snapshot,
-    desired: &'a Wanted,
+    desired: &'a Desired,
     groups: &'a [GroupStatus],
     secret: &'a Secret,
     record: Record,
 }
 
 /// Plans the next step, if one is due.
-pub(crate) fn advance(snapshot: &Snapshot, desired: &Wanted, groups: &[GroupStatus]) -> Plan {
+pub(crate) fn advance(snapshot: &Snapshot, desired: &Desired, groups: &[GroupStatus]) -> Plan {
     let mut plan = Plan::default();
     let Some(secret) = snapshot.objects.secret.as_deref() else {
         return plan;
@@ -90,7 +90,8 @@ impl Rotation<'_> {
 
     fn report_progress(&self, message: String, plan: &mut Plan) -> String {
         let schedule = &self.desired.rotation;
-        let is_asked = self.record.is_asked || schedule.is_asked(self.record.request_id.as_ref());
+        let is_asked =
+            self.record.is_asked || schedule.is_requested(self.record.request_id.as_ref());
         let reason = if is_asked {
             Reason::RotationRequested
         } else {
@@ -131,10 +132,10 @@ impl Rotation<'_> {
 
     fn begin(&self, plan: &mut Plan) -> Option<String> {
         let (schedule, record) = (&self.desired.rotation, &self.record);
-        let is_asked = schedule.is_asked(record.request_id.as_ref());
+        let is_asked = schedule.is_requested(record.request_id.as_ref());
         let created = self.secret.metadata.creation_timestamp.as_ref();
         let since = record.since.or(created.map(|it| it.0));
-        let due = since.zip(schedule.every).map(|it| after(it.0, it.1));
+        let due = since.zip(schedule.interval).map(|it| after(it.0, it.1));
         if !is_asked && due.is_none_or(|it| it > self.snapshot.now) {
             plan.due = due;
             return record.since.map(|_| self.outcome());
@@ -176,7 +177,7 @@ impl Rotation<'_> {
 
     fn without_others(&self) -> Changes {
         others(self.secret)
-            .map(|(key, _)| (format!("{OTHER}{key}"), None))
+            .map(|(key, _)| (format!("{ALTERNATE_KEY_PREFIX}{key}"), None))
             .collect()
     }
 
@@ -236,7 +237,7 @@ impl Rotation<'_> {
                 if self
                     .desired
                     .rotation
-                    .is_asked(self.record.request_id.as_ref())
+                    .is_requested(self.record.request_id.as_ref())
                 {
                     self.report_progress(
                         format!("the requested rotation is pending: {message}. To start sooner, shorten spec.rotation.overlap"),
@@ -270,10 +271,10 @@ impl Rotation<'_> {
                 known.map(|it| it.generate).unwrap_or_default(),
             )
         };
-        plan.writes.push(Write::ClusterSecret(SecretOrder {
+        plan.writes.push(Write::ClusterSecret(SecretRequest {
             other_keys: phase == Phase::Trust,
             passwords: self.record.names.iter().map(next).collect(),
-            ..build::empty_order(self.desired)
+            ..build::empty_secret_request(self.desired)
         }));
     }
 
@@ -332,7 +333,7 @@ impl Rotation<'_> {
         next.phase = match phase {
             Phase::Trust => {
                 for (key, other) in others(secret) {
-                    changes.insert(format!("{OTHER}{key}"), bytes(secret, key));
+                    changes.insert(format!("{ALTERNATE_KEY_PREFIX}{key}"), bytes(secret, key));
                     changes.insert(key.to_owned(), Some(other.to_vec()));
                 }
                 let new = changes.remove(CA_BUNDLE).flatten().unwrap_or_default();
@@ -340,7 +341,10 @@ impl Rotation<'_> {
                     CA_BUNDLE.to_owned(),
                     Some([new, signing_ca(secret)].concat()),
                 );
-                changes.insert(format!("{OTHER}{CA_BUNDLE}"), Some(signing_ca(secret)));
+                changes.insert(
+                    format!("{ALTERNATE_KEY_PREFIX}{CA_BUNDLE}"),
+                    Some(signing_ca(secret)),
+                );
                 Some(Phase::Switch)
             }
             Phase::Switch => {

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use backlot_standard::manifest::Manifest;
 use backlot_standard::rotation::{self, RotationView};
-use backlot_standard::sealed::OTHER;
+use backlot_standard::sealed::ALTERNATE_KEY_PREFIX;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt as _;
@@ -79,7 +79,7 @@ pub(super) fn bytes(secret: &Secret, key: &str) -> Option<Vec<u8>> {
 /// The entries whose keys have the prefix [`OTHER`], with the prefix removed.
 pub(super) fn others(secret: &Secret) -> impl Iterator<Item = (&str, &[u8])> {
     let entries = secret.data.iter().flatten();
-    entries.filter_map(|(key, value)| Some((key.strip_prefix(OTHER)?, &*value.0)))
+    entries.filter_map(|(key, value)| Some((key.strip_prefix(ALTERNATE_KEY_PREFIX)?, &*value.0)))
 }
 
 /// The certificate of the signing CA.
@@ -91,7 +91,7 @@ pub(super) fn signing_ca(secret: &Secret) -> Vec<u8> {
 
 /// The certificates of the signing CA and of the other CA in a rotation.
 pub(super) fn ca_bundle(secret: &Secret) -> Option<Vec<u8>> {
-    let other = bytes(secret, &format!("{OTHER}{CA_BUNDLE}"))?;
+    let other = bytes(secret, &format!("{ALTERNATE_KEY_PREFIX}{CA_BUNDLE}"))?;
     Some([signing_ca(secret), other].concat())
 }
 

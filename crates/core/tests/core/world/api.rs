@@ -6,7 +6,7 @@ use backlot_api::database::{DeletionPolicy, MemberRecord};
 use backlot_api::labels;
 use backlot_core::model::names;
 use backlot_core::model::snapshot::{Observed, annotation, belongs_to};
-use backlot_core::planning::build::{self, Kind, Object, SecretOrder};
+use backlot_core::planning::build::{self, Kind, Object, SecretRequest};
 use backlot_core::planning::plan::{Target, Write};
 use backlot_standard::request::MemberState;
 use k8s_openapi::ByteString;
@@ -166,7 +166,7 @@ impl World {
         }
     }
 
-    fn fill_secret(&mut self, order: &SecretOrder) {
+    fn fill_secret(&mut self, order: &SecretRequest) {
         self.written.push(format!("fill Secret {}", order.name));
         let version = self.next();
         if order.is_new {

@@ -60,7 +60,7 @@ impl World {
                 Question::Home { volume } => {
                     let answer = self.stranded.get(volume).cloned();
                     let answer = answer.unwrap_or(Observed::Known(()));
-                    snapshot.answers.homes.insert(volume.clone(), answer);
+                    snapshot.answers.volume_nodes.insert(volume.clone(), answer);
                 }
                 Question::Reach { volume, .. } => {
                     let answer = if self.unreachable.contains(volume) {
@@ -241,7 +241,10 @@ impl World {
                 } else {
                     Role::Follower
                 },
-                writable: is_leader && self.link(name).is_none_or(|it| it.link.role.takes_writes()),
+                writable: is_leader
+                    && self
+                        .link(name)
+                        .is_none_or(|it| it.link.role.accepts_writes()),
                 term: Some(term),
                 position: None,
             },

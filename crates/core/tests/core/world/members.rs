@@ -7,8 +7,10 @@ use backlot_member::lifecycle::{Facts, Order, Step, decide};
 use backlot_member::operation::{self, Refusal};
 use backlot_member::volume::{self, Stamp};
 use backlot_member::{config, view};
-use backlot_standard::manifest::{Elections, Founding};
-use backlot_standard::operation::{Act, OperationReport, OperationRequest, OperationState};
+use backlot_standard::manifest::{BootstrapMode, Elections};
+use backlot_standard::operation::{
+    OperationAction, OperationReport, OperationRequest, OperationState,
+};
 use backlot_standard::result::{DataState, Exit, VerbResult};
 use backlot_standard::status::{
     AgentBuild, Blocked, ConfigStatus, EnginePhase, EngineStatus, MemberStatus, Warning,
@@ -91,7 +93,7 @@ impl World {
         }
         let held = &mut self.volume(member).view;
         let seen_epoch = held.as_ref().map_or(0, |held| held.operator_epoch);
-        if view::compare(new, held.as_ref(), seen_epoch).is_ok() {
+        if view::check_replacement(new, held.as_ref(), seen_epoch).is_ok() {
             *held = Some(new.clone());
         }
     }
@@ -164,7 +166,7 @@ impl World {
                 name,
                 self.role(name).writable,
             ),
-            founds_together: self.bootstraps_together(),
+            bootstraps_together: self.bootstraps_together(),
             ..facts
         })
     }
@@ -176,7 +178,7 @@ impl World {
         let is_quick = matches!(step, Step::Finish | Step::Refuse(_));
         let agent = self.agents.get_mut(name).unwrap();
         match step {
-            Step::Rest(blocked) => agent.blocked = blocked,
+            Step::Wait(blocked) => agent.blocked = blocked,
             Step::Pause(_) => {}
             Step::Stop(_) => {
                 agent.phase = EnginePhase::Stopping;
@@ -186,7 +188,7 @@ impl World {
                 agent.phase = EnginePhase::Starting;
                 agent.blocked = None;
                 agent.starts += 1;
-                agent.config.applied = config::wanted(view, name, &self.image.manifest);
+                agent.config.applied = config::desired_settings(view, name, &self.image.manifest);
             }
             Step::Clone => {
                 let leader = Leader::of(view, name).map(|leader| leader.id);
@@ -223,7 +225,7 @@ impl World {
         let act = leadership::decide(&leadership::Facts {
             member: name,
             leader: Leader::of(view, name),
-            founded: true,
+            bootstrapped: true,
             running: true,
             role: Some(&self.role(name)),
             promoted,
@@ -232,16 +234,16 @@ impl World {
             can_demote: true,
         });
         self.agents.get_mut(name).unwrap().promoted =
-            act == leadership::Act::Promote || (promoted && act == leadership::Act::Nothing);
+            act == leadership::Action::Promote || (promoted && act == leadership::Action::Nothing);
     }
 
     /// Applies the view's settings to the engine.
     fn configure(&mut self, name: &str, view: &ClusterView) {
         let manifest = &self.image.manifest;
-        let desired = config::wanted(view, name, manifest);
+        let desired = config::desired_settings(view, name, manifest);
         let config = &mut self.agents.get_mut(name).unwrap().config;
         (config.applied, config.pending_restart) =
-            config::settle(&config.applied, &desired, &manifest.config, Some(&[]));
+            config::applied_and_pending(&config.applied, &desired, &manifest.config, Some(&[]));
         config.applied_generation = Some(view.generation);
     }
 
@@ -276,7 +278,7 @@ impl World {
             result: VerbResult::default(),
         };
         self.volume(member).journal.push((request.clone(), report));
-        if request.act == Act::Restart {
+        if request.act == OperationAction::Restart {
             self.disrupted.insert(member.to_owned());
             self.stopped.push(member.to_owned());
             self.agents.get_mut(member).unwrap().stopped = false;
@@ -287,11 +289,11 @@ impl World {
     fn check_operation(&self, member: &str, request: &OperationRequest) {
         let subject = request.subject.as_deref().unwrap_or(member);
         match request.act {
-            Act::Verb(Verb::Found) => self.check_found(member),
-            Act::Verb(Verb::Join | Verb::Leave | Verb::Forget) => {
+            OperationAction::Verb(Verb::Found) => self.check_found(member),
+            OperationAction::Verb(Verb::Join | Verb::Leave | Verb::Forget) => {
                 self.check_change(subject, request);
             }
-            Act::Restart => {
+            OperationAction::Restart => {
                 assert_eq!(
                     self.disrupted.len(),
                     0,
@@ -299,7 +301,7 @@ impl World {
                     self.disrupted
                 );
             }
-            Act::Verb(_) | Act::Stop => {}
+            OperationAction::Verb(_) | OperationAction::Stop => {}
         }
     }
 
@@ -340,7 +342,12 @@ impl World {
         {
             return;
         }
-        let is_change = |act| matches!(act, Act::Verb(Verb::Join | Verb::Leave | Verb::Forget));
+        let is_change = |act| {
+            matches!(
+                act,
+                OperationAction::Verb(Verb::Join | Verb::Leave | Verb::Forget)
+            )
+        };
         for (name, agent) in &self.agents {
             let journal = &self.volumes[&self.volume_name(name).unwrap()].journal;
             for (other, report) in journal {
@@ -374,7 +381,7 @@ impl World {
         if exit == Exit::Done {
             report.state = OperationState::Done;
             let subject = request.subject.as_deref().unwrap_or(name);
-            if matches!(request.act, Act::Verb(Verb::Found | Verb::Join)) {
+            if matches!(request.act, OperationAction::Verb(Verb::Found | Verb::Join)) {
                 report.result.output = Some(json!({"engineId": format!("e-{subject}")}));
             }
         }
@@ -384,14 +391,16 @@ impl World {
     fn try_operation(&mut self, name: &str, request: &OperationRequest) -> bool {
         let subject = request.subject.as_deref().unwrap_or(name).to_owned();
         match request.act {
-            Act::Verb(Verb::Found) | Act::Restart | Act::Stop => false,
-            Act::Verb(Verb::Join) => {
+            OperationAction::Verb(Verb::Found)
+            | OperationAction::Restart
+            | OperationAction::Stop => false,
+            OperationAction::Verb(Verb::Join) => {
                 self.is_up(name) && self.is_up(&subject) && self.change(&subject, true)
             }
-            Act::Verb(Verb::Leave | Verb::Forget) => {
+            OperationAction::Verb(Verb::Leave | Verb::Forget) => {
                 self.is_up(name) && self.change(&subject, false)
             }
-            Act::Verb(_) => self.is_up(name),
+            OperationAction::Verb(_) => self.is_up(name),
         }
     }
 
@@ -421,7 +430,7 @@ impl World {
     }
 
     fn bootstraps_together(&self) -> bool {
-        self.image.manifest.membership.founding == Founding::Together
+        self.image.manifest.membership.founding == BootstrapMode::Together
     }
 
     /// The status that a member's agent reports.

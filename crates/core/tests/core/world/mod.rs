@@ -467,10 +467,10 @@ impl World {
         let mut snapshot = self.snapshot();
         let desired = validate::check(&snapshot).unwrap();
         for _ in 0..6 {
-            let questions = reconcile::follow(&snapshot, &desired).questions;
+            let questions = reconcile::plan_towards(&snapshot, &desired).questions;
             self.ask(&mut snapshot, &questions);
         }
-        reconcile::follow(&snapshot, &desired)
+        reconcile::plan_towards(&snapshot, &desired)
     }
 
     /// Why the spec is refused, as `reason: message`.

@@ -3,7 +3,9 @@
 use std::convert::Infallible;
 
 use backlot_core::model::snapshot::UsableImage;
-use backlot_core::records::keyring::{Keymaker, Keyring, Order, Pair, Signed, Terms};
+use backlot_core::records::keyring::{
+    CertificateTerms, KeyGenerator, Keyring, KeyringUpdate, Pair, Signed,
+};
 use backlot_standard::accounts::AppliedAccounts;
 use backlot_standard::link::LinkReport;
 use backlot_standard::rotation::AppliedRotation;
@@ -26,10 +28,10 @@ fn pair(certificate: String) -> Pair {
     }
 }
 
-impl Keymaker for Names {
+impl KeyGenerator for Names {
     type Error = Infallible;
 
-    fn authority(&self, terms: &Terms) -> Result<(Pair, Pair), Infallible> {
+    fn authority(&self, terms: &CertificateTerms) -> Result<(Pair, Pair), Infallible> {
         let since = terms.since;
         Ok((
             pair(format!("root {since};")),
@@ -37,7 +39,7 @@ impl Keymaker for Names {
         ))
     }
 
-    fn certificate(&self, root: &Pair, terms: &Terms) -> Result<Pair, Infallible> {
+    fn certificate(&self, root: &Pair, terms: &CertificateTerms) -> Result<Pair, Infallible> {
         Ok(pair(format!(
             "server {} by {}",
             terms.since, root.certificate
@@ -47,7 +49,7 @@ impl Keymaker for Names {
 
 /// The Secret patch that executes a keyring order. Issuers sign for 30 days and use a new CA each
 /// year. The issuer `broken` never signs.
-pub fn keyring(order: &Order) -> Value {
+pub fn keyring(order: &KeyringUpdate) -> Value {
     if order.signer().is_some_and(|it| it.name == "broken") {
         return json!({});
     }
@@ -60,7 +62,7 @@ pub fn keyring(order: &Order) -> Value {
             root,
         }
     });
-    let text = serde_json::to_vec(&order.carry_out(&Names, signed.as_ref()).unwrap()).unwrap();
+    let text = serde_json::to_vec(&order.apply(&Names, signed.as_ref()).unwrap()).unwrap();
     json!({"data": {Keyring::ENTRY: ByteString(text)}})
 }
 

@@ -65,14 +65,14 @@ impl World {
             Facts {
                 database,
                 others,
-                trouble: None,
+                last_error: None,
                 now: snapshot.now,
             },
             operation,
         );
         operation.status = Some(step.status.clone());
-        if step.order.is_some() {
-            self.database.status.clone_from(&step.order);
+        if step.database_status.is_some() {
+            self.database.status.clone_from(&step.database_status);
             self.touch_database();
         }
         let last = step.status.conditions.last().unwrap();

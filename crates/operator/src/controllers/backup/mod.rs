@@ -14,8 +14,8 @@ use anyhow::{Context as _, Result};
 use backlot_api::job::{self, Job};
 use backlot_api::{BackupStore, Database, Shared, labels};
 use backlot_core::backup::mover::{Mover, Work};
-use backlot_core::backup::stores::Offers;
-use backlot_core::backup::{self, Act, Facts, archiver, probes};
+use backlot_core::backup::stores::StoreAccess;
+use backlot_core::backup::{self, BackupAction, Facts, archiver, probes};
 use backlot_core::health::Source;
 use backlot_core::lifecycle::validate;
 use backlot_core::model::{names, pods};
@@ -94,10 +94,14 @@ impl Caches {
 
     /// Calls `decide` with the stores offered to a namespace. Returns `None` if the namespace is
     /// not in the cache.
-    fn with_offers<T>(&self, namespace: &str, decide: impl FnOnce(Offers<'_>) -> T) -> Option<T> {
+    fn with_offers<T>(
+        &self,
+        namespace: &str,
+        decide: impl FnOnce(StoreAccess<'_>) -> T,
+    ) -> Option<T> {
         let stores: Vec<Shared<BackupStore>> = shared(self.stores.all());
         let known = self.namespaces.get(&Key::global(namespace))?;
-        Some(decide(Offers {
+        Some(decide(StoreAccess {
             stores: &stores,
             namespace,
             uid: known.metadata.uid.as_deref().unwrap_or_default(),
@@ -107,7 +111,7 @@ impl Caches {
 }
 
 impl<A: Agents> BackupController<A> {
-    fn decide(&self, key: &Key, epoch: u64, offers: Offers<'_>) -> backup::Step {
+    fn decide(&self, key: &Key, epoch: u64, offers: StoreAccess<'_>) -> backup::Step {
         let (operator, caches) = (&self.operator, &self.operator.caches);
         let mut backups = shared(caches.backups.group(key));
         backups.retain(|it| !receipt::awaits_status(&**it));
@@ -144,7 +148,7 @@ impl<A: Agents> BackupController<A> {
             .filter(|_| is_known)
             .and_then(validate::routed);
         let trial = snapshot.as_ref().and_then(|snapshot| {
-            let name = backup::trial_name(&snapshot.database);
+            let name = backup::verification_name(&snapshot.database);
             caches.databases.get(&Key {
                 name,
                 ..key.clone()
@@ -158,14 +162,14 @@ impl<A: Agents> BackupController<A> {
             volume_snapshots: volume_snapshots.as_deref(),
             now: Timestamp::now(),
             snapshot: snapshot.as_ref(),
-            wanted: desired.as_ref(),
-            offers,
+            desired: desired.as_ref(),
+            store_access: offers,
             backups: &backups,
             operations: &operations,
             mover: mover.as_deref(),
             movers: &shared(caches.movers.all()),
-            trial: trial.as_deref(),
-            trouble: self.start_errors().get(key).map(String::as_str),
+            verification_database: trial.as_deref(),
+            mover_start_error: self.start_errors().get(key).map(String::as_str),
         })
     }
 }
@@ -183,12 +187,12 @@ impl<A: Agents> Controller for BackupController<A> {
         if Box::pin(receipts::sync_database(operator, key)).await? {
             return Ok(Some(POLL_INTERVAL));
         }
-        let decide = |offers: Offers<'_>| self.decide(key, epoch, offers);
+        let decide = |offers: StoreAccess<'_>| self.decide(key, epoch, offers);
         let step = match caches.with_offers(&key.namespace, decide) {
             Some(step) => step,
             None if caches.databases.get(key).is_some() => return Ok(Some(POLL_INTERVAL)),
             // A deleted namespace may have left a mover pod behind.
-            None => decide(Offers {
+            None => decide(StoreAccess {
                 stores: &[],
                 namespace: &key.namespace,
                 uid: "",
@@ -199,7 +203,7 @@ impl<A: Agents> Controller for BackupController<A> {
             caches.snapshots_needed.notify_one();
         }
         let (mut trouble, mut failed) = (None, FailedActions::default());
-        for act in &step.acts {
+        for act in &step.actions {
             let Err(error) = apply_action(operator, act).await else {
                 continue;
             };
@@ -210,7 +214,7 @@ impl<A: Agents> Controller for BackupController<A> {
             }
             let error = describe(&*error);
             tracing::warn!(database = %key, error, "write for backups failed");
-            if matches!(act, Act::Start(_)) {
+            if matches!(act, BackupAction::StartMover(_)) {
                 trouble = Some(error);
             }
         }
@@ -219,19 +223,27 @@ impl<A: Agents> Controller for BackupController<A> {
             None => self.start_errors().remove(key),
         };
         failed.report(operator, key, true).await?;
-        Ok(step.again)
+        Ok(step.requeue_after)
     }
 }
 
 /// Whether a failed action skips the remaining ones. A result must be recorded before its mover is
 /// deleted, but a rejected cleanup or verification must not block backups.
-fn ends_step(act: &Act, error: &anyhow::Error) -> bool {
+fn ends_step(act: &BackupAction, error: &anyhow::Error) -> bool {
     match act {
-        Act::Tell(_) | Act::Record(_) | Act::Answer(_) | Act::Judge(_) => true,
-        Act::Start(_) | Act::Snapshot(_) | Act::Approve(..) | Act::Release(_) => false,
-        Act::Order(_) | Act::Drop(_) | Act::Try(_) | Act::Discard(_) | Act::Stop(_) => {
-            !WriteOutcome::of_error(&**error).is_rejected()
-        }
+        BackupAction::UpdateDatabaseStatus(_)
+        | BackupAction::UpdateBackupStatus(_)
+        | BackupAction::UpdateOperationStatus(_)
+        | BackupAction::UpdateStoreStatus(_) => true,
+        BackupAction::StartMover(_)
+        | BackupAction::CreateVolumeSnapshot(_)
+        | BackupAction::MarkVolumeSnapshotCut(..)
+        | BackupAction::DeleteVolumeSnapshot(_) => false,
+        BackupAction::CreateBackup(_)
+        | BackupAction::DeleteBackupResource(_)
+        | BackupAction::CreateTemporaryDatabase(_)
+        | BackupAction::DeleteTemporaryDatabase(_)
+        | BackupAction::StopMover(_) => !WriteOutcome::of_error(&**error).is_rejected(),
     }
 }
 
@@ -261,12 +273,12 @@ impl<A> StoreController<A> {
             let pod = pods.extract_if(.., |pod| pod.name_any() == name).next();
             let trouble = before.get(&name).map(String::as_str);
             let mut outcome = WriteOutcome::default();
-            for act in probes::acts(&store, pod.as_deref(), trouble, Timestamp::now()) {
+            for act in probes::plan_actions(&store, pod.as_deref(), trouble, Timestamp::now()) {
                 let Err(error) = apply_action(&self.operator, &act).await else {
                     continue;
                 };
                 outcome.merge(WriteOutcome::of_error(&*error));
-                if matches!(act, Act::Start(_)) {
+                if matches!(act, BackupAction::StartMover(_)) {
                     start_errors.insert(name.clone(), describe(&*error));
                 } else {
                     tracing::warn!(error = describe(&*error), "failed to probe the BackupStore");
@@ -291,7 +303,7 @@ impl<A: Agents> Controller for StoreController<A> {
     async fn reconcile(&self, _: &Key, epoch: u64) -> Result<Option<Duration>, Self::Error> {
         let (caches, facts) = (&self.operator.caches, self.operator.facts(epoch));
         let mut pods = shared(caches.movers.all());
-        pods.retain(|pod| names::moved(&pod.name_any()).is_none());
+        pods.retain(|pod| names::parse_mover(&pod.name_any()).is_none());
         if pods.is_empty() && caches.stores.keys().is_empty() {
             FailedActions::default()
                 .report_archivers(&self.operator)
@@ -312,7 +324,7 @@ impl<A: Agents> Controller for StoreController<A> {
                     .as_ref()
                     .map(drop)
             };
-            archiver::is_served(database) && has_spool().is_some()
+            archiver::needs_archiver(database) && has_spool().is_some()
         });
         let namespaces: BTreeSet<_> = databases
             .iter()
@@ -327,8 +339,9 @@ impl<A: Agents> Controller for StoreController<A> {
                 .iter()
                 .filter(|it| it.metadata.namespace.as_ref() == Some(&namespace));
             let own: Vec<_> = own.cloned().collect();
-            let archivers =
-                caches.with_offers(&namespace, |offers| archiver::wanted(&own, offers, &facts));
+            let archivers = caches.with_offers(&namespace, |offers| {
+                archiver::desired_archivers(&own, offers, &facts)
+            });
             desired.extend(archivers.into_iter().flatten());
         }
         let members = shared(caches.pods.all());
@@ -336,7 +349,7 @@ impl<A: Agents> Controller for StoreController<A> {
         archiver::defer_replacement(&mut desired, &pods, &members, now);
         archiver::keep_during_cascade(&mut desired, &pods, &databases, &namespaces, now);
         let mut failed = FailedActions::default();
-        for act in archiver::acts(desired, &pods) {
+        for act in archiver::plan_actions(desired, &pods) {
             // A failed archiver does not block the others. Its Databases report a lagging log
             // archive.
             if let Err(error) = apply_action(&self.operator, &act).await {
@@ -371,14 +384,22 @@ impl<K> Object for K where
 {
 }
 
-async fn apply_action<A>(operator: &Operator<A>, act: &Act) -> Result<()> {
+async fn apply_action<A>(operator: &Operator<A>, act: &BackupAction) -> Result<()> {
     let client = &operator.client;
     match act {
-        Act::Tell(database) => Ok(status::write(client, &**database).await.map(drop)?),
-        Act::Record(backup) => Ok(status::write(client, &**backup).await.map(drop)?),
-        Act::Answer(operation) => Ok(status::write(client, &**operation).await.map(drop)?),
-        Act::Judge(store) => Ok(status::write(client, &**store).await.map(drop)?),
-        Act::Snapshot(snapshot) => {
+        BackupAction::UpdateDatabaseStatus(database) => {
+            Ok(status::write(client, &**database).await.map(drop)?)
+        }
+        BackupAction::UpdateBackupStatus(backup) => {
+            Ok(status::write(client, &**backup).await.map(drop)?)
+        }
+        BackupAction::UpdateOperationStatus(operation) => {
+            Ok(status::write(client, &**operation).await.map(drop)?)
+        }
+        BackupAction::UpdateStoreStatus(store) => {
+            Ok(status::write(client, &**store).await.map(drop)?)
+        }
+        BackupAction::CreateVolumeSnapshot(snapshot) => {
             create_for(
                 operator,
                 &**snapshot,
@@ -386,7 +407,7 @@ async fn apply_action<A>(operator: &Operator<A>, act: &Act) -> Result<()> {
             )
             .await
         }
-        Act::Approve(snapshot, time) => {
+        BackupAction::MarkVolumeSnapshotCut(snapshot, time) => {
             let patch = serde_json::json!({"metadata": {"uid": snapshot.uid(), "annotations": {labels::CUT_BY: time}}});
             let (api, name) = (api(operator, &**snapshot), snapshot.name_any());
             Ok(api
@@ -394,17 +415,17 @@ async fn apply_action<A>(operator: &Operator<A>, act: &Act) -> Result<()> {
                 .await
                 .map(drop)?)
         }
-        Act::Release(snapshot) => delete(operator, &**snapshot).await,
-        Act::Order(backup) => {
+        BackupAction::DeleteVolumeSnapshot(snapshot) => delete(operator, &**snapshot).await,
+        BackupAction::CreateBackup(backup) => {
             create_for(operator, &**backup, Some(&backup.spec.database_name)).await
         }
-        Act::Try(trial) => {
+        BackupAction::CreateTemporaryDatabase(trial) => {
             create_for(operator, &**trial, trial.labels().get(labels::VERIFIES)).await
         }
-        Act::Drop(backup) => delete(operator, &**backup).await,
-        Act::Discard(trial) => delete(operator, &**trial).await,
-        Act::Stop(pod) => delete(operator, &**pod).await,
-        Act::Start(mover) => start(operator, mover).await,
+        BackupAction::DeleteBackupResource(backup) => delete(operator, &**backup).await,
+        BackupAction::DeleteTemporaryDatabase(trial) => delete(operator, &**trial).await,
+        BackupAction::StopMover(pod) => delete(operator, &**pod).await,
+        BackupAction::StartMover(mover) => start(operator, mover).await,
     }
 }
 

@@ -3,7 +3,7 @@
 use backlot_api::job::Task;
 use backlot_api::{Database, DatabaseOperation};
 use backlot_core::backup::mover::Work;
-use backlot_core::backup::{Act, wants_archive};
+use backlot_core::backup::{BackupAction, archive_settings};
 use backlot_core::health::Source;
 use backlot_core::model::names;
 use backlot_core::records::staging;
@@ -24,24 +24,24 @@ pub(crate) fn restored(operation: &DatabaseOperation) -> Option<Key> {
 
 /// The actions that failed in one reconcile.
 #[derive(Default)]
-pub(crate) struct FailedActions(Vec<(Act, WriteOutcome)>);
+pub(crate) struct FailedActions(Vec<(BackupAction, WriteOutcome)>);
 
 impl FailedActions {
     /// Adds a failed action.
-    pub(crate) fn add(&mut self, action: &Act, error: &anyhow::Error) {
+    pub(crate) fn add(&mut self, action: &BackupAction, error: &anyhow::Error) {
         self.0
             .push((action.clone(), WriteOutcome::of_error(&**error)));
     }
 
     /// Removes the matching actions and returns their combined outcome.
-    fn take(&mut self, matches: impl Fn(&Act) -> bool) -> WriteOutcome {
+    fn take(&mut self, matches: impl Fn(&BackupAction) -> bool) -> WriteOutcome {
         let outcome = self.outcome(&matches);
         self.0.retain(|(action, _)| !matches(action));
         outcome
     }
 
     /// The combined outcome of the matching actions.
-    pub(crate) fn outcome(&self, matches: impl Fn(&Act) -> bool) -> WriteOutcome {
+    pub(crate) fn outcome(&self, matches: impl Fn(&BackupAction) -> bool) -> WriteOutcome {
         let mut combined = WriteOutcome::default();
         for (_, outcome) in self.0.iter().filter(|(action, _)| matches(action)) {
             combined.merge(outcome.clone());
@@ -59,15 +59,19 @@ impl FailedActions {
         is_complete: bool,
     ) -> kube::Result<()> {
         let (client, caches) = (&operator.client, &operator.caches);
-        let mut take = |matches: &dyn Fn(&Act) -> bool| match self.take(matches) {
+        let mut take = |matches: &dyn Fn(&BackupAction) -> bool| match self.take(matches) {
             WriteOutcome::Accepted if !is_complete => WriteOutcome::Inconclusive,
             outcome => outcome,
         };
         let mut result = Ok(());
         for backup in caches.backups.group(key) {
             let outcome = take(&|action| match action {
-                Act::Snapshot(snapshot) => snapshot.name_any() == backup.name_any(),
-                Act::Approve(snapshot, _) => snapshot.name_any() == backup.name_any(),
+                BackupAction::CreateVolumeSnapshot(snapshot) => {
+                    snapshot.name_any() == backup.name_any()
+                }
+                BackupAction::MarkVolumeSnapshotCut(snapshot, _) => {
+                    snapshot.name_any() == backup.name_any()
+                }
                 _ => is_for(action, backup.uid()),
             });
             result = result.and(status::report(client, &*backup, Source::Main, &outcome).await);
@@ -99,23 +103,25 @@ impl FailedActions {
 }
 
 /// Whether an action writes the status, or starts the mover, of the object with this UID.
-fn is_for(action: &Act, uid: Option<String>) -> bool {
+fn is_for(action: &BackupAction, uid: Option<String>) -> bool {
     match action {
-        Act::Record(backup) => backup.uid() == uid,
-        Act::Answer(operation) => operation.uid() == uid,
-        Act::Try(database) => uid.is_some() && staging::operation(database) == uid.as_deref(),
-        Act::Start(mover) => uid.is_some_and(|uid| mover.job.ends_with(&uid)),
+        BackupAction::UpdateBackupStatus(backup) => backup.uid() == uid,
+        BackupAction::UpdateOperationStatus(operation) => operation.uid() == uid,
+        BackupAction::CreateTemporaryDatabase(database) => {
+            uid.is_some() && staging::operation(database) == uid.as_deref()
+        }
+        BackupAction::StartMover(mover) => uid.is_some_and(|uid| mover.job.ends_with(&uid)),
         _ => false,
     }
 }
 
-fn is_for_archiver_of(action: &Act, database: &Database) -> bool {
+fn is_for_archiver_of(action: &BackupAction, database: &Database) -> bool {
     let Key { namespace, name } = Key::of(database);
     match action {
-        Act::Start(mover) if mover.namespace == namespace => {
+        BackupAction::StartMover(mover) if mover.namespace == namespace => {
             matches!(&mover.work, Work::Task(Task::Archive(all)) if all.iter().any(|it| it.name == name))
         }
-        Act::Stop(pod) => wants_archive(database)
+        BackupAction::StopMover(pod) => archive_settings(database)
             .is_some_and(|it| pod.name_any() == names::archiver(&namespace, &it.store_name)),
         _ => false,
     }

@@ -9,9 +9,9 @@ use backlot_api::{Database, FIELD_MANAGER, Shared, labels};
 use backlot_core::model::names;
 use backlot_core::model::platform::Platform;
 use backlot_core::model::snapshot::{annotation, belongs_to};
-use backlot_core::planning::build::{self, Kind, Object, SecretOrder};
+use backlot_core::planning::build::{self, Kind, Object, SecretRequest};
 use backlot_core::planning::plan::{Activity, Succession, Target, Write, stuck};
-use backlot_core::records::keyring::{Keyring, Order};
+use backlot_core::records::keyring::{Keyring, KeyringUpdate};
 use backlot_core::records::staging;
 use backlot_core::security::credentials;
 use backlot_kubeio::cache::Key;
@@ -160,7 +160,7 @@ impl Writer {
         &self,
         database: &Database,
         target: &Target,
-        order: &Order,
+        order: &KeyringUpdate,
     ) -> Result<(), ApplyError> {
         let key = Key::of(database);
         let (request, signed) = match (order.signer(), &order.requested_key) {
@@ -182,7 +182,7 @@ impl Writer {
                 (Some(request), Some(signed))
             }
         };
-        let keyring = order.carry_out(&BuiltInIssuer(key.to_string()), signed.as_ref())?;
+        let keyring = order.apply(&BuiltInIssuer(key.to_string()), signed.as_ref())?;
         tracing::info!(database = %key, step = ?order.step, "updating the TLS keyring");
         let keyring = BASE64.encode(serde_json::to_vec(&keyring)?);
         let patch = json!({"data": {Keyring::ENTRY: keyring, Keyring::REQUESTED_KEY: null}});
@@ -373,7 +373,7 @@ impl Writer {
     async fn cluster_secret(
         &self,
         database: &Database,
-        order: &SecretOrder,
+        order: &SecretRequest,
     ) -> Result<(), ApplyError> {
         let namespace = database.namespace().unwrap_or_default();
         if order.is_new {

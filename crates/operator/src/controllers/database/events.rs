@@ -6,7 +6,7 @@ use backlot_api::Reason;
 use backlot_api::database::Disruption;
 use backlot_core::model::names;
 use backlot_kubeio::cache::Key;
-use backlot_kubeio::events::News;
+use backlot_kubeio::events::EventContent;
 use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::{Resource, ResourceExt};
@@ -29,13 +29,13 @@ fn nearly_full(database: &Database) -> Option<&str> {
 }
 
 /// A warning for each usage threshold that a volume crosses, even if no condition status changes.
-fn volume_usage_warning(before: &Database, database: &Database) -> Option<News> {
+fn volume_usage_warning(before: &Database, database: &Database) -> Option<EventContent> {
     let full = nearly_full(database)?;
     (nearly_full(before) != Some(full)).then(|| event_content(true, Reason::VolumeNearlyFull, full))
 }
 
 /// Events for new warnings from the image, and for the risks of a leader that has lost its role.
-fn image_warnings(before: &Database, database: &Database) -> Vec<News> {
+fn image_warnings(before: &Database, database: &Database) -> Vec<EventContent> {
     let (Some(old), Some(new)) = (&before.status, &database.status) else {
         return vec![];
     };
@@ -53,8 +53,8 @@ fn image_warnings(before: &Database, database: &Database) -> Vec<News> {
         .collect()
 }
 
-fn event_content(is_warning: bool, reason: Reason, note: &str) -> News {
-    News {
+fn event_content(is_warning: bool, reason: Reason, note: &str) -> EventContent {
+    EventContent {
         is_warning,
         reason: reason.to_string(),
         note: note.to_owned(),

@@ -286,13 +286,13 @@ mod tests {
         let metadata = json!({"name": "it", "namespace": "shop"});
         let host = json!({"key": "kubernetes.io/hostname", "operator": "In", "values": ["a"]});
         let affinity = json!({"required": {"nodeSelectorTerms": [{"matchExpressions": [host]}]}});
-        server.plant::<PersistentVolume>(
+        server.insert_unchecked::<PersistentVolume>(
             json!({"metadata": {"name": "disk"}, "spec": {"nodeAffinity": affinity}}),
         );
-        server.plant::<PersistentVolumeClaim>(
+        server.insert_unchecked::<PersistentVolumeClaim>(
             json!({"metadata": metadata, "spec": {"volumeName": "disk"}}),
         );
-        server.plant::<Node>(json!({
+        server.insert_unchecked::<Node>(json!({
             "metadata": {"name": "a", "labels": {"kubernetes.io/hostname": "a"}},
             "spec": {"taints": [{"key": "pool", "value": "data", "effect": "NoSchedule"}]},
             "status": {"allocatable": {"cpu": "4", "memory": "4Gi"}},
@@ -309,7 +309,7 @@ mod tests {
     async fn a_missing_pull_secret_blocks_a_new_image() {
         let (server, mut pod) = node_and_pod();
         pod["spec"]["imagePullSecrets"] = json!([{"name": "it"}]);
-        server.plant::<Pod>(pod.clone());
+        server.insert_unchecked::<Pod>(pod.clone());
         assert_eq!(reason(&server, &pod, Replace).await, "");
         pod["spec"]["containers"][0]["image"] = json!("new");
         assert!(
@@ -317,14 +317,14 @@ mod tests {
                 .await
                 .contains("no pull Secret it")
         );
-        server.plant::<Secret>(json!({"metadata": pod["metadata"]}));
+        server.insert_unchecked::<Secret>(json!({"metadata": pod["metadata"]}));
         assert_eq!(reason(&server, &pod, Replace).await, "");
     }
 
     #[tokio::test]
     async fn another_scheduler_must_have_scheduled_a_pod() {
         let (server, mut pod) = node_and_pod();
-        server.plant::<Pod>(pod.clone());
+        server.insert_unchecked::<Pod>(pod.clone());
         pod["spec"]["schedulerName"] = json!("custom");
         for (name, node) in [("pending", None), ("scheduled", Some("a"))] {
             let found = reason(&server, &pod, Replace).await;
@@ -332,7 +332,7 @@ mod tests {
             let mut other = pod.clone();
             other["metadata"]["name"] = json!(name);
             other["spec"]["nodeName"] = json!(node);
-            server.plant::<Pod>(other);
+            server.insert_unchecked::<Pod>(other);
         }
         assert_eq!(reason(&server, &pod, Replace).await, "");
     }
@@ -342,7 +342,7 @@ mod tests {
         let (server, original) = node_and_pod();
         for is_running in [false, true] {
             if is_running {
-                server.plant::<Pod>(original.clone());
+                server.insert_unchecked::<Pod>(original.clone());
             }
             for (field, value, expected) in [
                 ("tolerations", json!([]), "taint pool"),
@@ -372,7 +372,7 @@ mod tests {
             let mut present = pod.clone();
             present["metadata"]["name"] = json!(name);
             present["spec"]["priority"] = json!(priority);
-            server.plant::<Pod>(present);
+            server.insert_unchecked::<Pod>(present);
         }
         for (requests, fits) in [
             (json!({"memory": "3Gi", "cpu": "4"}), true),

@@ -15,7 +15,9 @@ use backlot_core::planning::plan::{Plan, working};
 use backlot_core::planning::volume_locality;
 use backlot_kubeio::cache::Key;
 use backlot_kubeio::errors::describe;
-use backlot_standard::operation::{Act, OperationReport, OperationRequest, OperationState};
+use backlot_standard::operation::{
+    OperationAction, OperationReport, OperationRequest, OperationState,
+};
 use backlot_standard::request::CallReason;
 use backlot_standard::verb::Verb;
 use jiff::Timestamp;
@@ -52,7 +54,7 @@ pub(crate) async fn plan<A: Agents>(
         }
         plan = reconcile::plan(snapshot, validation);
     }
-    let homes = &snapshot.answers.homes;
+    let homes = &snapshot.answers.volume_nodes;
     operator.memory(key, |memory| {
         memory
             .stranded
@@ -140,7 +142,7 @@ pub(crate) async fn run_query<A: Agents>(
                 Ok(false) => Observed::Known(()),
                 Err(error) => Observed::Unknown(describe(&error)),
             };
-            snapshot.answers.homes.insert(volume.clone(), answer);
+            snapshot.answers.volume_nodes.insert(volume.clone(), answer);
         }
         Question::Reach { volume, selector } => {
             let answer = match is_mountable(&operator.client, volume, selector).await {
@@ -344,7 +346,7 @@ pub(crate) async fn request<A: Agents>(
         id: (query.id.clone()).unwrap_or_else(|| format!("{}/{member}/{now}", verb.name())),
         operator_epoch: snapshot.operator.epoch,
         view_generation: stored_generation.unwrap_or(0),
-        act: Act::Verb(*verb),
+        act: OperationAction::Verb(*verb),
         reason: query.reason,
         subject: query.subject.clone(),
         via: None,
@@ -414,7 +416,7 @@ mod tests {
             }
         };
         assert_eq!(query(&good).await, Observed::Known(()));
-        server.plant::<Pod>(good.clone());
+        server.insert_unchecked::<Pod>(good.clone());
         assert_eq!(query(&good).await, Observed::Known(()));
         let Observed::Unknown(why) = query(&pod(json!({}), "no name")).await else {
             panic!("a pod with an invalid name was admitted");
@@ -432,13 +434,13 @@ mod tests {
         let metadata = json!({"name": "store", "namespace": "system"});
         let zone = json!({"key": "zone", "operator": "In", "values": ["a"]});
         let affinity = json!({"required": {"nodeSelectorTerms": [{"matchExpressions": [zone]}]}});
-        server.plant::<PersistentVolume>(
+        server.insert_unchecked::<PersistentVolume>(
             json!({"metadata": {"name": "disk"}, "spec": {"nodeAffinity": affinity}}),
         );
-        server.plant::<PersistentVolumeClaim>(
+        server.insert_unchecked::<PersistentVolumeClaim>(
             json!({"metadata": metadata, "spec": {"volumeName": "disk"}}),
         );
-        server.plant::<Node>(
+        server.insert_unchecked::<Node>(
             json!({"metadata": {"name": "a", "labels": {"zone": "a", "pool": "old"}}}),
         );
         for (pool, is_kept) in [("old", true), ("new", false)] {
@@ -456,7 +458,7 @@ mod tests {
         let server = ApiServer::new();
         let host = json!({"key": "kubernetes.io/hostname", "operator": "In", "values": ["a", "b"]});
         let terms = json!([{"matchExpressions": [host]}]);
-        server.plant::<PersistentVolume>(json!({"metadata": {"name": "disk"}, "spec": {
+        server.insert_unchecked::<PersistentVolume>(json!({"metadata": {"name": "disk"}, "spec": {
             "capacity": {"storage": "1Gi"},
             "accessModes": ["ReadWriteOnce"],
             "local": {"path": "/disk"},
@@ -467,7 +469,7 @@ mod tests {
             let labels = json!({"kubernetes.io/hostname": name});
             let object =
                 json!({"metadata": {"name": name, "labels": labels}, "spec": {"taints": taints}});
-            server.plant::<Node>(object);
+            server.insert_unchecked::<Node>(object);
         };
         node("c", json!([]));
         assert!(!has_usable_node(&client, "disk").await.unwrap());

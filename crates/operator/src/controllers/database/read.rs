@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use backlot_api::{Database, Shared, labels};
-use backlot_core::class::{self, Recorded};
+use backlot_core::class::{self, RecordedImages};
 use backlot_core::model::names;
 use backlot_core::model::snapshot::{Answers, Counterpart, Objects, Snapshot, belongs_to, label};
 use backlot_core::records::staging;
@@ -74,10 +74,11 @@ impl Caches {
         // If TLSRoutes cannot be listed, assume that none exist. The failing write reports the
         // cause.
         let lists = ["", &key.namespace].map(|scope| self.tls_routes.first_list(scope));
-        let has_routes = lists.contains(&FirstList::Arrived) || lists.contains(&FirstList::Refused);
+        let has_routes =
+            lists.contains(&FirstList::Complete) || lists.contains(&FirstList::Refused);
         let account_bindings = secrets
             .iter()
-            .filter(|secret| secret.name_any().ends_with(names::ACCOUNT_ENDING));
+            .filter(|secret| secret.name_any().ends_with(names::ACCOUNT_SUFFIX));
         Objects {
             account_bindings: account_bindings.cloned().collect(),
             tls_routes: has_routes.then(|| of(&self.tls_routes, key)),
@@ -114,7 +115,7 @@ impl<A: Agents> Operator<A> {
             .pods
             .iter()
             .map(|pod| (pod.name_any(), self.agents.observe(key, &pod.name_any())));
-        let recorded = Recorded::of(&database, objects.secret.as_deref());
+        let recorded = RecordedImages::of(&database, objects.secret.as_deref());
         let class = self.caches.class_of(&database);
         let find = |pinned: &str| self.caches.image(pinned);
         let (image, images) = class::images_of(&database, &recorded, class.as_deref(), find);
@@ -140,7 +141,7 @@ impl<A: Agents> Operator<A> {
     /// any image into the cluster's record, so an image must be in the status or in one of the
     /// class's repositories.
     fn record_lost_images(&self, database: &Database, images: impl Iterator<Item = String>) {
-        let own = Recorded::of(database, None).images;
+        let own = RecordedImages::of(database, None).images;
         let class = self.caches.class_of(database);
         let is_trusted = |image: &String| {
             let mut class = class.iter();

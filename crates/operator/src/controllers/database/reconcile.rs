@@ -123,7 +123,7 @@ pub async fn reconcile<A: Agents>(
         });
         if is_final {
             let written = recorded.database().clone();
-            operator.caches.databases.advance(&stored, written);
+            operator.caches.databases.record_write(&stored, written);
         }
     }
     events::publish_changes(operator, key, &stored, &recorded).await;

@@ -62,7 +62,7 @@ fn is_superseded(database: &Database) -> bool {
 
 fn is_verified_staging(database: &Database) -> bool {
     staging::target(database).is_some()
-        && origin::told(database).is_some_and(|it| it.status == "True")
+        && origin::restored_condition(database).is_some_and(|it| it.status == "True")
 }
 
 fn groups(database: &Database) -> &[GroupStatus] {
@@ -117,7 +117,8 @@ pub fn check_writes(before: &Listing, after: &Listing, writes: &[Recorded], memb
                     );
                 }
                 "databases" if name.starts_with("restore-") => {}
-                "services" if name.ends_with("-external") || name == names::door(super::NAME) => {}
+                "services"
+                    if name.ends_with("-external") || name == names::link_service(super::NAME) => {}
                 other => panic!("{other} {name} is not the operator's to delete"),
             }
         }
@@ -361,7 +362,7 @@ pub fn check_members(now: &Listing, members: &FakeMembers, max_down: usize) {
             .filter_map(|group| Some(group.bootstrap_member.as_ref()?.member.clone()))
             .collect();
         for deed in members
-            .deeds()
+            .actions()
             .iter()
             .filter(|deed| deed.act == "found" && deed.operation.ends_with(&uid))
         {

@@ -45,11 +45,11 @@ fn ours<K: Resource<DynamicType = ()> + DeserializeOwned>(server: &ApiServer) ->
 
 /// Replaces the content of a cache, as a relist does.
 pub fn fill<K: Resource + Clone + PartialEq + Debug>(cache: &Cache<K>, objects: &[K]) {
-    cache.take("", Event::Init);
+    cache.apply_event("", Event::Init);
     for object in objects {
-        cache.take("", Event::InitApply(object.clone()));
+        cache.apply_event("", Event::InitApply(object.clone()));
     }
-    cache.take("", Event::InitDone);
+    cache.apply_event("", Event::InitDone);
 }
 
 impl Listing {

@@ -314,8 +314,8 @@ impl World {
         fill(&caches.namespaces, &self.server.list(""));
         fill(&caches.operations, &self.server.list(""));
         fill(&caches.stores, &self.server.list(""));
-        caches.movers.take(namespace, Event::Init);
-        caches.movers.take(namespace, Event::InitDone);
+        caches.movers.apply_event(namespace, Event::Init);
+        caches.movers.apply_event(namespace, Event::InitDone);
         let controller = BackupController::new(Arc::clone(&self.operator));
         let outcome = Box::pin(controller.reconcile(key, self.epoch)).await;
         outcome.map(drop).map_err(|error| error.to_string())
@@ -323,13 +323,13 @@ impl World {
 
     /// Runs one step. Returns whether anything changed.
     pub async fn step(&mut self) -> bool {
-        let (revision, deeds) = (self.server.revision(), self.members.deeds().len());
+        let (revision, deeds) = (self.server.revision(), self.members.actions().len());
         Box::pin(self.pass()).await;
         let moved = self.cluster.step().unwrap();
         invariants::check_members(&self.listing(), &self.members, self.max_down);
         self.server.advance(SignedDuration::try_from(STEP).unwrap());
         tokio::time::advance(STEP).await;
-        moved || self.server.revision() != revision || self.members.deeds().len() != deeds
+        moved || self.server.revision() != revision || self.members.actions().len() != deeds
     }
 
     /// Takes this many steps.

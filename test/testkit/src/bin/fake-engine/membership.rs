@@ -2,7 +2,7 @@
 
 use std::io;
 
-use backlot_standard::manifest::Founding;
+use backlot_standard::manifest::BootstrapMode;
 use backlot_standard::request::Member;
 use backlot_standard::result::{
     CanDisruptOutput, EngineMember, JoinOutput, MembershipOutput, Progress, VerbResult,
@@ -21,7 +21,7 @@ impl Call {
             let address = format!("{}:{}", Self::host(member), self.port());
             member.id != self.request.self_id && Self::send_command(&address, "ROLE").is_ok()
         };
-        if self.manifest.membership.founding == Founding::Together
+        if self.manifest.membership.founding == BootstrapMode::Together
             && !self.request.members.iter().any(runs)
         {
             let progress = Some(Progress {
