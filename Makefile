@@ -5,7 +5,7 @@
 #   BACKLOT_CACHE    where all that is built or run is kept (default: ~/.cache/backlot)
 
 .DEFAULT_GOAL := help
-.PHONY: preflight push sign help demo demo-fleet clean-fleet check test qualify lint unit install generate cluster clean-cluster dist images
+.PHONY: preflight push sign help demo demo-fleet clean-fleet check test qualify lint unit install generate docs docs-serve cluster clean-cluster dist images
 
 # A prebuilt xtask can replace Cargo in demo, push and sign.
 XTASK ?= cargo xtask
@@ -30,7 +30,7 @@ clean-fleet: ## Remove the clusters of demo-fleet
 check: ## The fast loop: lints and the unit tests that your changes can affect
 	cargo xtask check
 
-test: ## What CI runs: lints, all unit tests and short tests with real engines on local clusters (needs root)
+test: docs ## What CI runs: the documentation build, lints, all unit tests and short tests with real engines on local clusters (needs root)
 	@CLUSTER=local dev/preflight rust cluster images tests
 	cargo xtask test
 
@@ -47,9 +47,17 @@ unit: ## Run the unit and simulation tests
 install: ## Build the images and install the operator and the classes whose tests are quick on the cluster for development
 	cargo xtask install
 
-generate: ## Write generated files: CRDs, JSON Schemas, tables
+generate: ## Write generated files: CRDs, JSON Schemas, reference pages, tables
 	UPDATE_GENERATED=1 cargo test --test generated
-	UPDATE_GENERATED=1 cargo test --bin xtask generated
+	UPDATE_GENERATED=1 cargo test --bin xtask --bin backlot generated
+	UPDATE_GENERATED=1 dev/docs/run dev/docs/generate.py
+
+docs: ## Build the documentation site in target/site; fails on broken links and stale references
+	dev/docs/run dev/docs/generate.py
+	dev/docs/run -m mkdocs build --strict
+
+docs-serve: ## Serve the documentation site, with search, at http://127.0.0.1:8000
+	dev/docs/run -m mkdocs serve
 
 cluster: ## Build and start the cluster for development, or start what of it does not run
 	@dev/preflight rust cluster

@@ -1,4 +1,4 @@
-# For the API server's --audit-policy-file, or as rules in the one that you have (docs/monitoring.md).
+# For the API server's --audit-policy-file, or as rules in the one that you have (docs/operations/monitoring.md).
 apiVersion: audit.k8s.io/v1
 kind: Policy
 omitStages: [RequestReceived]

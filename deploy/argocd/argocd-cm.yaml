@@ -1,4 +1,4 @@
-# Health checks for Argo CD: a merge patch for its ConfigMap argocd-cm. See docs/gitops.md.
+# Health checks for Argo CD: a merge patch for its ConfigMap argocd-cm. See docs/how-to/databases/gitops.md.
 apiVersion: v1
 kind: ConfigMap
 metadata:

@@ -1,172 +1,266 @@
-# Image with the operator and the agent.
+# Container image of the operator and the agent.
 image:
+  # Image repository. `make push` sets it in the published chart.
   repository: localhost/backlot/operator
-  tag: ""            # the chart's appVersion when empty
-  digest: ""         # sha256:…; wins over the tag
+  # Image tag. Defaults to the chart's appVersion.
+  tag: ""
+  # Image digest, as `sha256:...`. Takes precedence over the tag.
+  digest: ""
+  # Image pull policy.
   pullPolicy: IfNotPresent
-# Pull Secrets for every pod, as [{name: regcred}]. Create them in the operator's namespace, the hub's
-# namespace and every namespace with a Database; Backlot does not copy them.
+
+# Pull Secrets for a private registry, as `[{name: regcred}]`. They apply to every pod. Create them
+# in the operator's namespace, the hub's namespace and every namespace with a Database. Backlot does
+# not copy them.
 imagePullSecrets: []
-# Defaults for every pod of Backlot (docs/platform.md). Changing them restarts no running database.
+
+# Defaults for every pod that Backlot runs. Changing them does not restart running databases.
 podDefaults:
+  # Additional pod labels.
   labels: {}
+  # Additional pod annotations.
   annotations: {}
-  # Used by pods that have no node selector of their own.
+  # Node selector for pods that do not have their own.
   nodeSelector: {}
-  # Added to each pod's own tolerations.
+  # Tolerations that are added to those of each pod.
   tolerations: []
+  # Name of the default PriorityClass.
   priorityClassName: ""
-  # Replaces the ServiceAccount `default`. Create it first, in the operator's namespace and in every
-  # namespace with a Database.
+  # ServiceAccount to use instead of `default`. Create it first, in the operator's namespace and in
+  # every namespace with a Database.
   serviceAccountName: ""
-  # Requests and limits of inspection, backup, masking and shell pods. Other pods use them only where they
-  # have no value of their own, and database members never take the CPU limit.
+  # Requests and limits of inspection, backup, masking and shell pods. Other pods use them only
+  # where they have no value of their own. Database members never inherit the CPU limit.
   resources: {}
-  # Leaves runAsUser, runAsGroup and fsGroup unset for the platform to assign, as OpenShift requires.
+  # Leaves runAsUser, runAsGroup and fsGroup for the platform to assign, as OpenShift requires.
   omitUserIds: false
-# Labels and annotations for the objects that the operator creates, and for the chart's Deployments, pods and
-# Services. A Database overrides them in spec.inheritedMetadata.
+
+# Labels and annotations for the objects that the operator creates, and for the chart's Deployments,
+# pods and Services. A Database can override them in `spec.inheritedMetadata`.
 inheritedMetadata:
+  # Labels for all of these objects.
   labels: {}
+  # Annotations for all of these objects.
   annotations: {}
+  # Additional annotations for PersistentVolumeClaims.
   volumeClaimAnnotations: {}
+  # Additional annotations for Services.
   serviceAnnotations: {}
-# Exceptions to Backlot's built-in restrictions.
+
+# Exceptions to Backlot's built-in restrictions. Use the admission policy exceptions if a mutating
+# webhook, such as a sidecar injector, modifies the pods that the operator creates.
 allow:
-  # Restricted label and annotation keys that Databases may set. A trailing * matches any suffix.
+  # Restricted label and annotation keys that Databases may set. A trailing `*` matches any suffix.
   metadataKeys: []
-  # system-* PriorityClasses that Databases may use.
+  # The `system-*` PriorityClasses that Databases may use.
   priorityClasses: []
-  # Changing podDefaults.omitUserIds while Databases exist. Some engines do not start with another user ID.
+  # Allows changing `podDefaults.omitUserIds` while Databases exist. Some engines fail to start with
+  # a different user ID.
   userIdChange: false
-  # The remaining values relax the admission policy for webhooks that modify the operator's pods.
-  # Volume types and projected volume sources, such as configMap, downwardAPI or csi.
+  # Additional volume types and projected volume sources that the admission policy accepts, such as
+  # `configMap`, `downwardAPI` or `csi`.
   volumeTypes: []
-  # Audiences of projected ServiceAccount tokens, such as istio-ca.
+  # Audiences of projected ServiceAccount tokens that the admission policy accepts, such as
+  # `istio-ca`.
   tokenAudiences: []
-  # Linux capabilities, such as NET_ADMIN.
+  # Linux capabilities that the admission policy accepts, such as `NET_ADMIN`.
   capabilities: []
-  # Containers that do not set allowPrivilegeEscalation: false.
+  # Makes the admission policy accept containers without `allowPrivilegeEscalation: false`.
   privilegeEscalation: false
-# Two replicas: one decides, both keep the Services of databases pointing at their leaders.
+
+# Number of operator replicas. The elected replica reconciles resources. For high availability, all
+# replicas keep the Services of databases pointed at their leaders.
 replicas: 2
-# Namespaces whose Databases are looked after; all when empty. They must exist: the operator's rights
-# to pods and Secrets are given in each of them, and nowhere else.
+
+# Namespaces in which the operator manages Databases. Empty means all namespaces. Listed namespaces
+# must exist, because the chart grants access to pods and Secrets in each of them instead of
+# cluster-wide.
 watchNamespaces: []
-# ClusterRoles for people: backlot-view and backlot-edit, which become part of Kubernetes' own roles
-# view, edit and admin; and everybody who can log in may read the database classes. One installation
-# in a cluster creates them: set this to false in any further one.
+
+# Creates the ClusterRoles `backlot-view` and `backlot-edit`, which aggregate into the built-in
+# roles `view`, `edit` and `admin`. Also lets all authenticated users read DatabaseClasses. Enable
+# it in only one installation per cluster.
 userRoles: true
-# A ValidatingAdmissionPolicy holds the operator's own account to what it needs: it changes only
-# objects that Backlot made, and makes no pod that could take over a node or use another account.
-# If it rejects something that a webhook injects, add an exception under `allow`.
+
+# Installs a ValidatingAdmissionPolicy that restricts the operator's ServiceAccount. The operator
+# can then modify only objects that Backlot created, and cannot create pods that could take over a
+# node or use another ServiceAccount. If the policy rejects something that a webhook injects, add an
+# exception under `allow`.
 admissionPolicy: true
-# Whether databases may run on the nodes of Kubernetes itself: otherwise a Database that tolerates their
-# taint is refused, since who may create one need not be trusted with them.
+
+# Allows databases on control plane nodes. If false, a Database that tolerates the control plane
+# taint is rejected.
 controlPlaneNodes: false
-# A node that was deleted, or tainted node.kubernetes.io/out-of-service, is gone for good; one that is
-# silent is not. So many seconds later a member whose volume lies on that node's own disk is replaced by
-# one elsewhere, if all others are well and each has all data, not only a part of it.
+
+# Seconds to wait before replacing a member whose local volume was on a lost node. A node is lost
+# when it is deleted or has the taint `node.kubernetes.io/out-of-service`, not when it is only
+# unreachable. All other members must be healthy, and each must hold a full copy of the data.
 replaceAfterSeconds: 300
-# A DaemonSet that aborts client connections to a former leader (docs/failover.md#connection-reaper).
-# Recommended: without it, clients that set no timeouts hang after a node loss. It runs as root with NET_ADMIN
-# and SYS_ADMIN. It serves all namespaces, so enable it in only one installation per cluster.
+
+# A DaemonSet that aborts client connections to a former leader. It is recommended, because clients
+# without timeouts otherwise hang after a node failure. It runs as root with `NET_ADMIN` and
+# `SYS_ADMIN`.
 connectionReaper:
+  # Installs the DaemonSet. It serves all namespaces, so enable it only once per cluster.
   enabled: false
-  # An existing namespace with the Pod Security level `privileged` and the imagePullSecrets.
+  # Namespace of the DaemonSet. It must exist, have the Pod Security level `privileged`, and contain
+  # the `imagePullSecrets`.
   namespace: kube-system
-  # Where the container runtime mounts the pods' network namespaces. The default fits containerd and CRI-O.
+  # Host directory in which the container runtime mounts the network namespaces of pods. The default
+  # is correct for containerd and CRI-O.
   netnsDirectory: /var/run/netns
-  # Must match every node that runs clients.
+  # Node selector. It must match every node that runs database clients.
   nodeSelector: {kubernetes.io/os: linux}
-  # Additional environment variables, such as KUBERNETES_SERVICE_HOST.
+  # Additional environment variables, such as `KUBERNETES_SERVICE_HOST`.
   env: []
+  # Compute resources of each reaper pod.
   resources:
+    # Resource requests.
     requests: {cpu: 10m, memory: 16Mi}
+    # Resource limits.
     limits: {memory: 128Mi}
+
+# Network access to the operator.
 networkPolicy:
-  # Only the other replica and `metricsFrom` reach the operator's port 8080. What the operator itself
-  # connects to is not limited: the API server, and the agents of members on port 7443.
+  # Creates a NetworkPolicy that opens the operator's port 8080 only to its other replicas and to
+  # `metricsFrom`. Egress is not restricted. The operator connects to the API server and to port
+  # 7443 of members.
   enabled: true
-  # Who reads /metrics, as `from` of a NetworkPolicy, for example:
-  #   - namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: monitoring}}
+  # NetworkPolicy peers that may scrape the metrics of the operator and the hub, for example
+  # `[{namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: monitoring}}}]`.
   metricsFrom: []
-# Whether Databases may name an issuer of cert-manager (docs/tls.md). The operator can then ask every issuer for any
-# certificate, and so for those of a Database's own names can whoever may write one.
+
+# Allows Databases to use cert-manager issuers. The operator can then request any certificate from
+# any issuer. Users who can edit a Database can obtain certificates for that Database's DNS names.
 certManager: false
-# How Databases may be reached from outside (docs/exposure.md). What is taken away here is closed.
+
+# Access to Databases from outside the Kubernetes cluster. Removing the domain or a type closes the
+# endpoints that use it.
 exposure:
-  # Their names are NAME.NAMESPACE.DOMAIN; external-dns makes the records. Without a domain nothing is exposed.
+  # DNS domain of exposed Databases, which are named `NAME.NAMESPACE.DOMAIN`. external-dns creates
+  # the records. If empty, no Database is exposed.
   domain: ""
-  # Of LoadBalancer, NodePort, PodAddress and TLSRoute.
+  # Allowed exposure types: any of `LoadBalancer`, `NodePort`, `PodAddress` and `TLSRoute`.
   types: [LoadBalancer]
-  # external-dns before 0.22 reads external-dns.alpha.kubernetes.io/.
+  # Prefix of external-dns annotations. Use `external-dns.alpha.kubernetes.io/` for external-dns
+  # versions before 0.22.
   annotationPrefix: external-dns.kubernetes.io/
-  # For each Service of type LoadBalancer, such as what makes it an internal one in your cloud.
+  # Annotations for each LoadBalancer Service, for example to request an internal load balancer.
   annotations: {}
-  # For TLSRoute: a Gateway, and the port of its listener that passes TLS through.
-  gateway: {namespace: "", name: "", port: 443}
-# Members serve their own metrics and their engine's with TLS, to who has the Secret backlot-monitor (docs/monitoring.md).
-# Their network policies then close the engines' own ports for metrics.
-metrics:
-  enabled: false
-  # PodMonitors for members and the operator; they need the CRDs of the Prometheus operator.
-  podMonitors: true
-  # What your Prometheus selects them by.
-  labels: {}
-# A PrometheusRule with alerts on writes, members, certificates and backups; it needs the CRDs of the Prometheus operator.
-alerts:
-  enabled: false
-  # What your Prometheus selects rules by.
-  labels: {}
-# The view of all sites, rollouts and the page, in one cluster of the fleet (docs/hub.md).
-hub:
-  enabled: false
-  # Who may write Secrets or pods there has all that the hub may do. It needs the imagePullSecrets, too.
-  namespace: backlot-hub
-  createNamespace: true
-  # Name under which this cluster is a site itself; that needs site.access.
-  localSite: ""
-  # The Services backlot-page and backlot-dial-in, both HTTPS; each also takes a nodePort.
-  page: {enabled: true, type: ClusterIP, annotations: {}}
-  dialIn: {enabled: false, type: LoadBalancer, annotations: {}}
-  clusterProfiles:
-    # Namespace whose ClusterProfiles are sites.
+  # The Gateway that TLSRoutes attach to.
+  gateway:
+    # Namespace of the Gateway.
     namespace: ""
-    # As in KEP-4322: {name, execConfig: {apiVersion, command, args, env, provideClusterInfo}}.
+    # Name of the Gateway.
+    name: ""
+    # Port of the Gateway's TLS passthrough listener.
+    port: 443
+
+# Prometheus monitoring.
+metrics:
+  # Makes members serve agent and engine metrics over TLS, to clients with the certificate in the
+  # Secret `backlot-monitor`. Each Database's NetworkPolicy then closes the engine's metrics port.
+  enabled: false
+  # Creates PodMonitors for members, the operator and the hub if `metrics.enabled` is true. Requires
+  # the Prometheus Operator CRDs.
+  podMonitors: true
+  # Labels of the PodMonitors. They must match the `podMonitorSelector` of your Prometheus.
+  labels: {}
+
+# Prometheus alerts for availability, members, certificates, backups and the hub.
+alerts:
+  # Creates a PrometheusRule. Requires the Prometheus Operator CRDs.
+  enabled: false
+  # Labels of the PrometheusRule. They must match the `ruleSelector` of your Prometheus.
+  labels: {}
+
+# The hub manages Databases across Kubernetes clusters, which are called sites. It provides the
+# fleet view, rollouts, cross-cluster links and the web UI.
+hub:
+  # Installs the hub. Enable it in one cluster of the fleet.
+  enabled: false
+  # Namespace of the hub. Users who can write Secrets or pods there gain all of the hub's
+  # permissions. It must contain the `imagePullSecrets`.
+  namespace: backlot-hub
+  # Creates the hub's namespace.
+  createNamespace: true
+  # Registers the hub's own cluster as a site with this name. `site.access` must be `View` or
+  # `Edit`.
+  localSite: ""
+  # The HTTPS Service `backlot-page` for the web UI. Also accepts a `nodePort`.
+  page:
+    # Serves the web UI.
+    enabled: true
+    # Type of the Service.
+    type: ClusterIP
+    # Annotations of the Service.
+    annotations: {}
+  # The HTTPS Service `backlot-dial-in` for sites that connect to the hub. Also accepts a
+  # `nodePort`.
+  dialIn:
+    # Accepts connections from sites.
+    enabled: false
+    # Type of the Service.
+    type: LoadBalancer
+    # Annotations of the Service.
+    annotations: {}
+  # Discovery of sites from ClusterProfile resources.
+  clusterProfiles:
+    # Namespace whose ClusterProfiles are registered as sites.
+    namespace: ""
+    # Credential providers as in KEP-4322. Each has the form `{name, execConfig: {apiVersion,
+    # command, args, env, provideClusterInfo}}`.
     providers: []
-  # Static programs for exec credentials: {image, command} of containers that copy them to /plugins.
+  # Containers, as `{image, command}`, that copy static exec credential plugins to `/plugins`.
   plugins: []
-  # For the plugins' workload identity.
+  # Annotations of the hub's ServiceAccount, for example for the workload identity of plugins.
   serviceAccountAnnotations: {}
+  # Compute resources of the hub.
   resources:
+    # Resource requests.
     requests: {cpu: 20m, memory: 64Mi}
+    # Resource limits.
     limits: {memory: 512Mi}
-# What a hub may do with the Databases of all namespaces of this cluster.
+
+# Access that this cluster grants to a hub. It applies to Databases in all namespaces.
 site:
-  # None, View, or Edit for rollouts and the page's forms.
+  # Access level: `None`, `View` or `Edit`. Rollouts and changes in the web UI require `Edit`.
   access: None
-  # Names under which the hub logs in here, beside the ServiceAccount backlot-site.
+  # User names with which the hub authenticates, in addition to the ServiceAccount `backlot-site`.
   users: []
-  # A Secret with url, site, token, ca.crt and serverName: this cluster dials in to the hub.
+  # Name of a Secret with the keys `url`, `site`, `token`, `ca.crt` and `serverName`. If set, this
+  # cluster opens an outbound connection to the hub. `site.access` must be `View` or `Edit`.
   dialSecret: ""
-  # Of the pod that connects to the hub.
+  # Compute resources of the pod that connects to the hub.
   resources:
+    # Resource requests.
     requests: {cpu: 10m, memory: 16Mi}
+    # Resource limits.
     limits: {memory: 128Mi}
+
 # DNS domain of the Kubernetes cluster.
 clusterDomain: cluster.local
-# Log filter, e.g. info or backlot_operator=debug.
+
+# Log level filter, such as `info` or `backlot_operator=debug`.
 log: info,kube_client=warn,tower=warn
-# Each replica keeps all Databases in memory: 13 MiB, and 0.3 MiB for each Database of three members
-# (measured with 1,000), so that the limit fits about 1,500. A CPU limit would only delay routes.
+
+# Compute resources of each operator replica. Every replica caches all Databases, and needs up to
+# about 0.3 MiB for each Database with three members.
 resources:
+  # Resource requests.
   requests: {cpu: 50m, memory: 64Mi}
+  # Resource limits. The default is enough for about 1,500 Databases. Avoid a CPU limit, because
+  # throttling delays Service updates after a failover.
   limits: {memory: 512Mi}
-# For the operator, hub and site pods only; see also podDefaults.
+
+# Node selector for the operator, hub and site pods. For all pods, use `podDefaults`.
 nodeSelector: {}
+
+# Tolerations for the operator, hub and site pods. For all pods, use `podDefaults`.
 tolerations: []
-# Database classes to create, by name. Each value is a DatabaseClass spec: `versions` (a list of
-# {version, image, deprecated}) and optionally `defaultVersion` and `imagePullSecrets`. New Databases get
-# `defaultVersion`, or else the last version that is not deprecated. `make push` fills this in.
+
+# DatabaseClasses to create, by name. Each value is a DatabaseClass spec with `versions` (a list of
+# `{version, image, deprecated}`), and optionally `defaultVersion` and `imagePullSecrets`. New
+# Databases use `defaultVersion`, or else the last version that is not deprecated. `make push` sets
+# this value in the published chart.
 classes: {}

@@ -1,4 +1,4 @@
-# Fields for a Flux Kustomization (Flux 2.5 or later) that applies stopped Databases. See docs/gitops.md.
+# Fields for a Flux Kustomization (Flux 2.5 or later) that applies stopped Databases. See docs/how-to/databases/gitops.md.
 spec:
   wait: true
   healthCheckExprs:

@@ -1,6 +1,6 @@
 // Tests OIDC sign-in. A mock provider authenticates every request as Ada in the group dba. The real
 // API server trusts the provider, and oauth2-proxy runs in front of the web UI with the options
-// from docs/hub.md.
+// from docs/concepts/fleet.md.
 const assert = require('node:assert/strict');
 const {execFileSync, spawn} = require('node:child_process');
 const fs = require('node:fs');

@@ -1,4 +1,4 @@
-"""Runs an image's test/stress.py in the client pod. docs/soak.md describes that module.
+"""Runs an image's test/stress.py in the client pod. docs/project/soak.md describes that module.
 
 Commands: `run FIRST_RECORD [WORKLOAD...]`, `load MEBIBYTES` and `digest`.
 """

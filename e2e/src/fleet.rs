@@ -1,4 +1,4 @@
-//! Local clusters as sites of a fleet, set up by the steps of docs/hub.md.
+//! Local clusters as sites of a fleet, set up by the steps of docs/concepts/fleet.md.
 
 use std::process::Command;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The scenarios of docs/acceptance.md. All selected types run each scenario together, under write
+//! The scenarios of docs/project/test-coverage.md. All selected types run each scenario together, under write
 //! load.
 
 use std::thread::{scope, sleep};

@@ -215,8 +215,10 @@ fn recover_fifty_records(fixture: &Fixture, source: &Database, toolbox: &Toolbox
     }
     toolbox.install(restic, "restic")?;
     toolbox.install(&program("backlot")?, "backlot")?;
-    let guide =
-        fs::read_to_string(checkout().join(format!("docs/recover-{}.md", source.profile.class)))?;
+    let guide = fs::read_to_string(checkout().join(format!(
+        "docs/how-to/backup/recover-{}.md",
+        source.profile.class
+    )))?;
     let steps: Vec<_> = markdown::blocks(&guide)
         .filter(|it| it.0 == "sh")
         .map(|it| it.1)

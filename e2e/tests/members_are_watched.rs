@@ -75,7 +75,7 @@ fn watch(fixture: &Fixture, profile: &Profile) -> Result<()> {
     for _ in 0..4 {
         restart_by(&database, &member, "kill -KILL $engine")?;
     }
-    prometheus.has(&format!("ALERTS{{alertname='BacklotMemberRestartsOften', alertstate='firing', member='{member}'}}"), 1)?;
+    prometheus.has(&format!("ALERTS{{alertname='BacklotMemberCrashLooping', alertstate='firing', member='{member}'}}"), 1)?;
     for line in database
         .kubectl
         .run(&["logs", &member, "-c", "engine"])?

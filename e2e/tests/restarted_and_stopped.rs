@@ -70,7 +70,7 @@ fn a_restart_and_a_stop_lose_nothing() -> Result<()> {
     Ok(())
 }
 
-/// Follows "Replace the peer key" in docs/rotation.md.
+/// Follows "Replace the peer key" in docs/how-to/security/rotate-credentials.md.
 fn replace_peer_key(database: &Database) -> Result<()> {
     let kubectl = &database.kubectl;
     let secret = kubectl.get("secret", "db-cluster")?.context("no Secret")?;

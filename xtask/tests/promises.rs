@@ -1,12 +1,12 @@
-//! Checks that every test named in the self-healing table of `docs/failover.md` exists.
+//! Checks that every test named in `docs/project/failure-scenarios.md` exists.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
-const DOCUMENT: &str = "docs/failover.md";
-const HEADING: &str = "## What heals by itself";
+const DOCUMENT: &str = "docs/project/failure-scenarios.md";
+const HEADING: &str = "## Automatic recovery";
 
 #[test]
 fn every_documented_test_exists() {
@@ -27,7 +27,7 @@ fn every_documented_test_exists() {
         let names: Vec<&str> = tests.split('`').skip(1).step_by(2).collect();
         assert!(!names.is_empty(), "no test shows: {row}");
         for name in names {
-            let is_sentence = name.matches('_').count() > 4;
+            let is_sentence = name.matches('_').count() > 3;
             let places = if is_sentence {
                 std::slice::from_ref(&sources)
             } else {

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use backlot_api::database::{Disruption, Warning};
 use regex::Regex;
@@ -150,13 +150,28 @@ fn find_unknown(path: &str, value: &Value, schema: &Value, unknown: &mut Vec<Str
     }
 }
 
+/// Lists the files in `folder` and its subfolders.
+fn files_under(folder: &Path) -> Vec<PathBuf> {
+    let mut files = vec![];
+    for entry in fs::read_dir(folder).unwrap() {
+        let path = entry.unwrap().path();
+        if path.is_dir() {
+            files.extend(files_under(&path));
+        } else {
+            files.push(path);
+        }
+    }
+    files
+}
+
 #[test]
 fn examples_use_only_known_fields() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let files = ["examples", "docs"]
         .into_iter()
-        .flat_map(|folder| fs::read_dir(root.join(folder)).unwrap())
-        .map(|entry| entry.unwrap().path())
+        .flat_map(|folder| files_under(&root.join(folder)))
+        // Decision records may show earlier versions of the API.
+        .filter(|file| !file.starts_with(root.join("docs/adr")))
         .chain([root.join("README.md")])
         .filter(|file| {
             file.extension()

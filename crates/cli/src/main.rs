@@ -13,6 +13,8 @@ mod link;
 mod operations;
 mod plan;
 mod platform;
+#[cfg(test)]
+mod reference_tests;
 mod report;
 mod restore_log;
 mod status;

@@ -1,5 +1,5 @@
 //! Reconciles DatabaseObjects: builds the call of the `object` verb and interprets its result
-//! (docs/objects.md, ADR 23).
+//! (docs/how-to/databases/manage-objects.md, ADR 23).
 //!
 //! Invariants:
 //! - A spec is applied until the engine confirms it. After that it is only checked for drift.

@@ -386,7 +386,7 @@ fn step_for_data(data: DataState, facts: &Facts<'_>, member: &Member, group: &Gr
 }
 
 /// The remedy for a volume that cannot be reused. The runbook lists the commands.
-const REPLACE: &str = "replace the member (runbook, Members)";
+const REPLACE: &str = "replace the member (docs/how-to/databases/replace-a-lost-volume.md)";
 
 /// Returns why the view or the volume prevents this member from running, if either does.
 fn ownership_error(facts: &Facts<'_>) -> Option<Blocked> {

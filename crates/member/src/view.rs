@@ -44,7 +44,7 @@ pub enum Refusal {
     },
     /// The view's link state is older than the stored link state, which has this epoch.
     #[error(
-        "the view is behind epoch {0} of the link; the Secret was lost or restored (docs/links.md)"
+        "the view is behind epoch {0} of the link; the Secret was lost or restored (docs/concepts/cross-cluster-replication.md)"
     )]
     OldLink(u64),
     /// The view has the same generation as the stored view, but different content.

@@ -43,7 +43,7 @@ subjects: {{ $subjects }}
 {{- end }}
 {{- end }}
 ---
-# Roles for people (docs/hub.md). They are no part of view, edit and admin: a namespace here need not be the same team's
+# Roles for people (docs/concepts/fleet.md). They are no part of view, edit and admin: a namespace here need not be the same team's
 # as the one of that name at a site.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole

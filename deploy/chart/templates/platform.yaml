@@ -3,7 +3,7 @@
 {{- if and (ne $omitted (default false $.Values.podDefaults.omitUserIds)) (not $.Values.allow.userIdChange) }}
 {{- range (lookup "backlot.dev/v1beta1" "Database" "" "").items }}
 {{- if or (empty $.Values.watchNamespaces) (has .metadata.namespace $.Values.watchNamespaces) }}
-{{- fail (printf "podDefaults.omitUserIds: Database %s/%s may not start again if its user ID changes. Keep the value %t, or set allow.userIdChange=true if the IDs stay the same or no Database has data yet (docs/platform.md)" .metadata.namespace .metadata.name $omitted) }}
+{{- fail (printf "podDefaults.omitUserIds: Database %s/%s may not start again if its user ID changes. Keep the value %t, or set allow.userIdChange=true if the IDs stay the same or no Database has data yet (docs/operations/platform.md)" .metadata.namespace .metadata.name $omitted) }}
 {{- end }}
 {{- end }}
 {{- end }}

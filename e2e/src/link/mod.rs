@@ -1,4 +1,4 @@
-//! Two Databases and their DatabaseLink, set up as described in docs/links.md.
+//! Two Databases and their DatabaseLink, set up as described in docs/concepts/cross-cluster-replication.md.
 //!
 //! The hub never runs at the source site, so that a failover can be forced while the source is
 //! unreachable.

@@ -1,5 +1,5 @@
 //! Sweeps repeat one test for many injected faults. `make test` runs a sample of the cases, and
-//! `make qualify` runs all of them (docs/testing.md).
+//! `make qualify` runs all of them (docs/project/testing.md).
 
 /// Distance between sampled cases. It is prime, so that a sample does not align with a cycle of faults.
 const STRIDE: usize = 13;

@@ -179,7 +179,7 @@ fn change(
         // share.
         DemoStep::Restore if arguments.provider == Provider::Current => {
             println!(
-                "• {name}: skipping backup and restore, which need your own BackupStore (docs/backup.md)"
+                "• {name}: skipping backup and restore, which need your own BackupStore (docs/how-to/backup/create-backup-store.md)"
             );
             Ok(())
         }

@@ -1,6 +1,6 @@
 //! `cargo xtask soak`: crosses an engine's stress workloads with every operation and fault.
 //!
-//! See `docs/soak.md`.
+//! See `docs/project/soak.md`.
 
 mod restore;
 mod status;

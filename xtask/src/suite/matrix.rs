@@ -15,7 +15,7 @@ const INTRODUCTION: &str = "\
 # Support matrix
 
 `make qualify` generates this page from [qualification.jsonl](../qualification.jsonl). Do not edit it.
-[Testing](testing.md) explains the jobs, and [conformance](conformance.md) explains the levels.
+[Testing](project/testing.md) explains the jobs, and [conformance](extend/conformance.md) explains the levels.
 
 - **passed**, **failed**: the result of the last run. **flaky**: the job passed only on retry.
 - **stale**: the code or the image had changed since that run when this page was generated.

@@ -1,4 +1,4 @@
-//! The test tiers: `make check`, `make test` and `make qualify` (docs/testing.md).
+//! The test tiers: `make check`, `make test` and `make qualify` (docs/project/testing.md).
 //!
 //! Everything that needs a container or a cluster is a job in the [`catalog`]. `make test` runs a
 //! few jobs every time. `make qualify` runs those without a current result in the committed

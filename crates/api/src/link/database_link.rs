@@ -42,7 +42,7 @@ use crate::address::Address;
     validation = Rule::new("self.topology == oldSelf.topology && self.source == oldSelf.source && self.target == oldSelf.target && self.include == oldSelf.include")
         .message("spec.topology, source, target and include are immutable. To switch over, set spec.writer"),
     validation = Rule::new("self.topology == 'Mirror' || self.writer == 'Source' && !has(self.forceFailover) && !has(self.reseed)")
-        .message("spec.writer, forceFailover and reseed require the Mirror topology. If a Stretch has lost its source, promote the target (see docs/links.md)"),
+        .message("spec.writer, forceFailover and reseed require the Mirror topology. If a Stretch has lost its source, promote the target (see docs/how-to/replication/recover-stretch.md)"),
     validation = Rule::new("!has(self.forceFailover) || self.forceFailover.acceptDataLoss")
         .message("spec.forceFailover.acceptDataLoss must be true: unreplicated writes are lost"),
     validation = Rule::new("!has(self.reseed) || self.reseed.acceptDataLoss")

@@ -1,4 +1,4 @@
-//! Links between Databases (docs/links.md). A user creates a [`DatabaseLink`] in the hub cluster,
+//! Links between Databases (docs/concepts/cross-cluster-replication.md). A user creates a [`DatabaseLink`] in the hub cluster,
 //! each Database owner creates a [`LinkGrant`], and the hub creates a [`LocalDatabaseLink`] at each
 //! site.
 

@@ -1,5 +1,5 @@
 //! Reconciles the DatabaseAccounts of a Database with its [`Ledger`] of users, and computes their
-//! bindings and status (docs/accounts.md, ADR 21).
+//! bindings and status (docs/concepts/accounts.md, ADR 21).
 //!
 //! Invariants:
 //! - Bindings and conditions are derived only from a ledger that has been persisted.

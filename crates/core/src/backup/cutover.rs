@@ -114,7 +114,7 @@ pub(crate) fn plan(snapshot: &Snapshot, restore: &InPlace) -> Plan {
         ),
         Phase::Interrupted => stuck(
             Reason::RestoreInterrupted,
-            "the staging Database was removed during the switch. Go back to the old data (docs/backup.md)",
+            "the staging Database was removed during the switch. Go back to the old data (docs/how-to/backup/restore-in-place.md)",
         ),
     };
     plan.activities.push(activity);

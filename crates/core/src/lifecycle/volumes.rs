@@ -337,7 +337,7 @@ pub(crate) fn set_reclaim_policies(
             None => is_retained(volume),
         };
         // Copy the claim's labels so that users can find and rebind a released volume
-        // (docs/runbook.md).
+        // (docs/troubleshooting/index.md).
         let is_labelled = belongs_to(volume, cluster_uid)
             && label(volume, labels::DATABASE) == label(claim, labels::DATABASE);
         if is_retained && !is_labelled {

@@ -1,5 +1,5 @@
 //! Plans engine TLS: the stage to send to members, and the next step for their [`Keyring`]
-//! (docs/tls.md, ADR 21).
+//! (docs/concepts/tls.md, ADR 21).
 //!
 //! Invariant: the stages of any two members are always compatible.
 

@@ -415,7 +415,7 @@ fn retained_volume_is_recovered_by_recreating_its_claim() {
     world.remove_claim("orders-1");
     world.settle_with_obstacles();
     assert!(world.objects.claim("orders-1").is_none());
-    // As described in docs/runbook.md, the volume has all the labels that the claim needs.
+    // As described in docs/troubleshooting/index.md, the volume has all the labels that the claim needs.
     let kept = &world.objects.volumes[&volume];
     let claim = json!({
         "metadata": {"name": "orders-1", "namespace": "default", "uid": "again", "labels": kept.labels()},

@@ -1,5 +1,5 @@
 //! Invalid input. Every refusal names the field, the value and a remedy, and matches
-//! `docs/bad-input.md`.
+//! `docs/troubleshooting/validation-errors.md`.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -370,12 +370,12 @@ fn matches(template: &str, text: &str) -> bool {
     rest.is_empty() || last.is_empty()
 }
 
-/// Reasons in `docs/bad-input.md` that are reported by other crates.
+/// Reasons in `docs/troubleshooting/validation-errors.md` that are reported by other crates.
 const REPORTED_ELSEWHERE: &[&str] = &["Inspecting"];
 
 #[test]
 fn bad_input_documentation_matches_the_messages() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/bad-input.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/troubleshooting/validation-errors.md");
     let text = std::fs::read_to_string(path).unwrap();
     let rows: Vec<Vec<&str>> = text
         .lines()
@@ -421,10 +421,7 @@ fn bad_input_documentation_matches_the_messages() {
         let reason = text.split(':').next().unwrap();
         if reason.ends_with("Refused") || reason.ends_with("Missing") || reason.contains("Another")
         {
-            assert!(
-                documented.contains(reason),
-                "docs/bad-input.md lacks {text}"
-            );
+            assert!(documented.contains(reason), "docs/troubleshooting/validation-errors.md lacks {text}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Services and external access to them (docs/exposure.md, ADR 22). The Database's main Service is
+//! Services and external access to them (docs/how-to/networking/expose.md, ADR 22). The Database's main Service is
 //! exposed, so that one write redirects both internal and external clients after a failover.
 //! external-dns manages the DNS records.
 //!

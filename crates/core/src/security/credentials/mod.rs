@@ -1,4 +1,4 @@
-//! Rotation of the generated credentials in the cluster Secret (docs/rotation.md, SPEC §5.11). The
+//! Rotation of the generated credentials in the cluster Secret (docs/how-to/security/rotate-credentials.md, SPEC §5.11). The
 //! operator and agent keys are rotated before the built-in users' passwords, so that new passwords
 //! are never sent under a leaked key.
 //!

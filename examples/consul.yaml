@@ -1,0 +1,11 @@
+# A Consul server cluster. The image does not support TLS.
+# Applications connect with the Secret discovery-binding. See docs/engines/consul.md.
+apiVersion: backlot.dev/v1beta1
+kind: Database
+metadata:
+  name: discovery
+spec:
+  className: consul
+  members: 3 # 1, 3, 5 or 7
+  resources: {limits: {memory: 256Mi}} # The minimum is 160Mi.
+  storage: {size: 1Gi}
