@@ -165,8 +165,8 @@ fn lose_volume(database: &Database) -> Result<()> {
     if profile.lost_needs_a_person {
         wait_for("the reason VolumeLost", LIMIT, || {
             let degraded = database.condition("Degraded")?;
-            let loss = degraded.filter(|(_, reason, _)| reason == "VolumeLost");
-            Ok(loss.map(drop))
+            let condition = degraded.filter(|(_, reason, _)| reason == "VolumeLost");
+            Ok(condition.map(drop))
         })?;
         for claim in &claims {
             let is_empty_one = database.kubectl.get("pvc", claim)?.is_some();

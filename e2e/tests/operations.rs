@@ -100,7 +100,7 @@ fn recover_quorum(_: &Fixture, database: &Database) -> Result<()> {
         &json!({"recoverQuorum": {"acceptDataLoss": true}}),
     )?;
     database.wait_complete("recover")?;
-    database.write(1, 10)?;
+    database.write(51, 60)?;
     database.wait_ready(database.profile.members)?;
     database.verify(1, 50)
 }
@@ -126,6 +126,6 @@ fn force_leader(_: &Fixture, database: &Database) -> Result<()> {
     database.wait_complete("force")?;
     let leader = wait_for("a leader in status", LIMIT, || database.leader())?;
     ensure!(leader == members[0]);
-    database.write(1, 10)?;
+    database.write(51, 60)?;
     database.verify(1, 50)
 }

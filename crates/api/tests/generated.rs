@@ -152,7 +152,10 @@ fn the_runbook_covers_every_reason() {
         .chain(BlockReason::VARIANTS.iter().map(ToString::to_string))
         .filter(|reason| !runbook.contains(&format!("`{reason}`")))
         .collect();
-    assert!(missing.is_empty(), "add to docs/troubleshooting/: {missing:?}");
+    assert!(
+        missing.is_empty(),
+        "add to docs/troubleshooting/: {missing:?}"
+    );
 }
 
 #[test]

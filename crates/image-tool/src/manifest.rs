@@ -111,7 +111,7 @@ binding: {type: acme, port: client, uri: "acme://{host}:{port}"}
         assert!(
             closed
                 .text
-                .contains("binding.port: `client` is not for applications"),
+                .contains("binding.port: `client` is not a client port"),
             "{}",
             closed.text
         );

@@ -32,7 +32,9 @@ pub fn configure(mut config: Config, proxy_url: Option<&str>) -> Config {
 ///
 /// `NO_PROXY=$NO_PROXY,host` produces them, and safe Rust cannot change its own environment.
 ///
-/// # Errors The program could not be executed again.
+/// # Errors
+///
+/// Fails if the program cannot be executed again.
 pub fn normalize_environment() -> io::Result<()> {
     let original = variable("NO_PROXY");
     let entries: Vec<_> = original

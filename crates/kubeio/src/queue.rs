@@ -363,7 +363,7 @@ mod tests {
         queue.enqueue(&key("edited"));
         tokio::time::advance(Duration::from_secs(1)).await;
         assert_eq!(queue.next().await, key("b"), "it waited for longer");
-        assert_eq!(queue.next().await, key("b"), "it waited for longer");
+        assert_eq!(queue.next().await, key("new"), "it waited for longer");
         assert_eq!(queue.next().await, key("edited"));
     }
 

@@ -363,7 +363,7 @@ mod tests {
 
     #[test]
     fn a_leader_takes_writes_only_while_its_link_lets_it() {
-        use Lead::{Fenced, Mirroring, Writing};
+        use LeaderMode::{Fenced, Mirroring, Writing};
         let orders = orders();
         let (leading, fence) = (&orders[4], &Order::Fence);
         let [follow, promote, cut] =

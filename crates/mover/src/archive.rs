@@ -136,7 +136,7 @@ fn omit_unreachable_members(site: &mut Site) {
             .collect();
         let results = probes.into_iter().filter_map(|probe| probe.join().ok());
         let log = |error: &anyhow::Error| {
-            tracing::warn!(error = format_error(error), "skipping a member")
+            tracing::warn!(error = format_error(error), "skipping a member");
         };
         results.filter_map(|it| it.inspect_err(log).ok()).collect()
     });

@@ -182,7 +182,7 @@ impl Setting {
             },
             SettingType::Duration => match parse_milliseconds(value) {
                 Some(number) => Some(number),
-                None => return type_error("a time such as 500ms, 30s, 5min or 1h"),
+                None => return type_error("a duration such as 500ms, 30s, 5min or 1h"),
             },
         };
         match (number, self.minimum, self.maximum) {

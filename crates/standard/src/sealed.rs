@@ -32,7 +32,7 @@ pub struct Sealed {
 impl Sealed {
     /// Encrypts `files` for `members`, which are pairs of member ID and private key.
     ///
-    /// During a rotation, list each member's second key as well, with [`OTHER`] before the ID.
+    /// During a rotation, list each member's second key as well, with [`ALTERNATE_KEY_PREFIX`] before the ID.
     /// `secret` must be unknown to all members. Returns `None` if serialization or encryption
     /// fails.
     pub fn new<'a>(

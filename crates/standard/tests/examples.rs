@@ -242,3 +242,18 @@ fn example_join_and_forget_are_idempotent() {
             .contains("localhost:4500/raft/members/a-1?address=a-1.a.svc:4501")
     );
 }
+
+#[test]
+fn components_that_join_each_other_are_rejected() {
+    let mut manifest = read_manifest(&repository().join("dev/images/fake/db/manifest.yaml"));
+    let first = manifest.components[0].clone();
+    manifest.components = [("a", "b"), ("b", "a")]
+        .map(|(name, joins)| {
+            let mut component = first.clone();
+            component.name = name.to_owned();
+            component.joins = Some(joins.to_owned());
+            component
+        })
+        .to_vec();
+    assert!(format!("{:?}", manifest.check()).contains("listed before this one"));
+}

@@ -22,56 +22,49 @@ spec:
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
-    name: v1alpha1
+    name: v1beta1
     schema:
       openAPIV3Schema:
-        description: A place for backups, offered to namespaces.
+        description: A storage location for the backups and archived logs of selected namespaces.
         properties:
           spec:
-            description: Where backups lie, and who may put theirs there.
+            description: Location, credentials and access rules of the store. Exactly one of `s3`, `gcs`, `azure` and `claimName` must be set.
             properties:
-              maxConcurrentBackups:
-                default: 4
-                description: Number of concurrent backups. Half of the slots are reserved for namespaces with no running backup.
-                format: uint32
-                maximum: 100.0
-                minimum: 1.0
-                type: integer
               azure:
-                description: A container of Azure Blob Storage.
+                description: Stores backups in an Azure Blob Storage container.
                 nullable: true
                 properties:
                   account:
-                    description: Name of the storage account.
+                    description: Name of the storage account. Immutable.
                     maxLength: 24
                     pattern: ^[a-z0-9]{3,24}$
                     type: string
                   container:
-                    description: Name of the container.
+                    description: Name of the container. Immutable.
                     maxLength: 63
                     minLength: 3
                     type: string
                   endpoint:
-                    description: URL of the account; that in Azure's public cloud when absent.
+                    description: URL of the storage account. Defaults to its endpoint in the Azure public cloud.
                     nullable: true
                     pattern: ^https?://
                     type: string
                   identity:
-                    description: Workload identity in the place of a key.
+                    description: Authenticates with workload identity instead of an account key.
                     nullable: true
                     properties:
                       clientId:
-                        description: Its client id.
+                        description: Client ID of the identity.
                         maxLength: 63
                         minLength: 1
                         type: string
                       endpoint:
-                        description: URL of the authority; that of Azure's public cloud when absent.
+                        description: URL of the Microsoft Entra authority host. Defaults to the Azure public cloud.
                         nullable: true
                         pattern: ^https://
                         type: string
                       tenantId:
-                        description: Id of its tenant.
+                        description: Microsoft Entra tenant ID.
                         maxLength: 253
                         pattern: ^[-.a-zA-Z0-9]+$
                         type: string
@@ -81,7 +74,7 @@ spec:
                     type: object
                   prefix:
                     default: ''
-                    description: Where in it backups lie, e.g. `backlot/production`.
+                    description: Path prefix for all objects, for example `backlot/production`. Empty by default. Immutable.
                     maxLength: 253
                     pattern: ^([-_a-zA-Z0-9][-._a-zA-Z0-9]*/?)*$
                     type: string
@@ -89,142 +82,124 @@ spec:
                 - account
                 - container
                 type: object
-              claim:
-                description: Name of a PersistentVolumeClaim in the operator's namespace.
+              claimName:
+                description: Stores backups on this PersistentVolumeClaim in the operator's namespace. Several pods mount it concurrently. Immutable.
                 maxLength: 253
                 minLength: 1
                 nullable: true
                 type: string
-              copies:
-                description: |-
-                  Namespaces that may restore backups of others. A namespace that was re-created, or is in another
-                  Kubernetes cluster, needs an entry from its name to its name.
-                items:
-                  description: Leave to restore backups of one namespace in another. Who has it can read all of that data.
-                  properties:
-                    from:
-                      description: Namespace whose backups are read.
-                      type: string
-                    to:
-                      description: Namespace in which they may be restored.
-                      type: string
-                    toUid:
-                      description: UID of that namespace. When absent, any later namespace with the same name has the permission too.
-                      nullable: true
-                      type: string
-                  required:
-                  - from
-                  - to
-                  type: object
-                type: array
-              default:
-                description: How Databases of these namespaces are backed up that have no `spec.backup`.
+              defaultPolicy:
+                description: Backup policy for Databases in the selected namespaces that do not set `spec.backup`. If unset, this store schedules no backups for them.
                 nullable: true
                 properties:
-                  keep:
-                    description: Which of them stay; 7 daily and 5 weekly when absent.
+                  logArchive:
+                    default: false
+                    description: Archives the engine's log every minute for point-in-time recovery. Enabling it causes a rolling restart. Defaults to false.
+                    type: boolean
+                  retention:
+                    description: Retention policy. Backups that it no longer covers are permanently deleted after each new backup. Defaults to 7 daily and 5 weekly backups.
                     nullable: true
                     properties:
                       daily:
                         default: 0
-                        description: The newest of each of so many days.
-                        format: uint32
+                        description: Number of daily backups to retain. The latest backup of each UTC day is kept. Defaults to 0.
+                        format: int32
                         maximum: 62.0
                         minimum: 0.0
                         type: integer
                       last:
                         default: 0
-                        description: So many of the newest.
-                        format: uint32
+                        description: Number of most recent backups to retain. Defaults to 0.
+                        format: int32
                         maximum: 72.0
                         minimum: 0.0
                         type: integer
                       monthly:
                         default: 0
-                        description: The newest of each of so many months.
-                        format: uint32
+                        description: Number of monthly backups to retain. The latest backup of each month is kept. Defaults to 0.
+                        format: int32
                         maximum: 36.0
                         minimum: 0.0
                         type: integer
                       weekly:
                         default: 0
-                        description: The newest of each of so many weeks.
-                        format: uint32
+                        description: Number of weekly backups to retain. The latest backup of each week is kept. Defaults to 0.
+                        format: int32
                         maximum: 53.0
                         minimum: 0.0
                         type: integer
                     type: object
-                  logArchive:
-                    default: false
-                    description: |-
-                      Whether the engine's log is stored every minute, so that any moment can be restored. Switching it
-                      on restarts members, one at a time.
-                    type: boolean
                   schedule:
                     default: 0 2 * * *
-                    description: 'When backups are made: five fields of cron, in UTC. The first is made at once.'
-                    maxLength: 100
+                    description: Backup schedule in five-field cron format, evaluated in `timeZone`. The first backup starts immediately. Defaults to "0 2 * * *".
+                    maxLength: 128
+                    pattern: ^(@(yearly|annually|monthly|weekly|daily|midnight|hourly)|[0-9*,/-]+ +[0-9*,/-]+( +[0-9A-Za-z*?,/#+-]+){3})$
+                    type: string
+                  timeZone:
+                    description: IANA time zone of `schedule` and `volumeSnapshots.schedule`, such as `Europe/Berlin`. Defaults to UTC.
+                    maxLength: 64
                     minLength: 1
+                    nullable: true
                     type: string
                   verify:
-                    description: How often.
+                    description: 'Interval of restore verification: Daily or Weekly. The latest backup is restored into a temporary Database, which is checked and then deleted. Disabled by default.'
                     enum:
-                    - daily
-                    - weekly
+                    - Daily
+                    - Weekly
                     nullable: true
                     type: string
                   volumeSnapshots:
-                    description: 'Snapshots of the leader''s volume, beside the backups in the store: quick to make and to restore.'
+                    description: Schedules snapshots of the leader's volume in addition to the backups in the store. Disabled by default.
                     nullable: true
                     properties:
-                      className:
-                        description: Name of a VolumeSnapshotClass that a BackupStore offers.
-                        maxLength: 253
-                        minLength: 1
-                        type: string
-                      keep:
+                      retentionCount:
                         default: 3
-                        description: So many of the newest stay.
-                        format: uint32
+                        description: Number of scheduled snapshots to retain. Older ones are deleted. Defaults to 3.
+                        format: int32
                         maximum: 72.0
                         minimum: 1.0
                         type: integer
                       schedule:
                         default: 0 2 * * *
-                        description: 'When they are made: five fields of cron, in UTC. The first is made at once.'
-                        maxLength: 100
+                        description: Snapshot schedule in five-field cron format, evaluated in the backup policy's `timeZone`. The first snapshot starts immediately. Defaults to "0 2 * * *".
+                        maxLength: 128
+                        pattern: ^(@(yearly|annually|monthly|weekly|daily|midnight|hourly)|[0-9*,/-]+ +[0-9*,/-]+( +[0-9A-Za-z*?,/#+-]+){3})$
+                        type: string
+                      volumeSnapshotClassName:
+                        description: Name of a VolumeSnapshotClass that a BackupStore allows for this namespace.
+                        maxLength: 253
                         minLength: 1
                         type: string
                     required:
-                    - className
+                    - volumeSnapshotClassName
                     type: object
                 type: object
               gcs:
-                description: A bucket of Google Cloud Storage.
+                description: Stores backups in a Google Cloud Storage bucket.
                 nullable: true
                 properties:
                   bucket:
-                    description: Its name.
+                    description: Name of the bucket. Immutable.
                     maxLength: 222
                     minLength: 3
                     pattern: ^[-._a-z0-9]+$
                     type: string
                   endpoint:
-                    description: URL of the service; Google's when absent.
+                    description: URL of the storage API. Defaults to the Google Cloud endpoint.
                     nullable: true
                     pattern: ^https://
                     type: string
                   identity:
-                    description: Workload identity federation in the place of a key.
+                    description: Authenticates with workload identity federation instead of a service account key.
                     nullable: true
                     properties:
                       endpoint:
-                        description: URL of the service that gives a token for a token; Google's when absent.
+                        description: URL of the Security Token Service (STS). Defaults to the Google Cloud endpoint.
                         nullable: true
                         pattern: ^https://
                         type: string
                       provider:
-                        description: 'Its name: `projects/NUMBER/locations/global/workloadIdentityPools/POOL/providers/PROVIDER`.'
+                        description: 'Resource name of the provider: `projects/NUMBER/locations/global/workloadIdentityPools/POOL/providers/PROVIDER`.'
                         maxLength: 253
                         pattern: ^projects/[0-9]+/.*/providers/.
                         type: string
@@ -233,7 +208,7 @@ spec:
                     type: object
                   prefix:
                     default: ''
-                    description: Where in it backups lie, e.g. `backlot/production`.
+                    description: Path prefix for all objects, for example `backlot/production`. Empty by default. Immutable.
                     maxLength: 253
                     pattern: ^([-_a-zA-Z0-9][-._a-zA-Z0-9]*/?)*$
                     type: string
@@ -242,34 +217,39 @@ spec:
                 type: object
               masks:
                 additionalProperties:
-                  description: |-
-                    A program that runs in the operator's namespace with the binding of a copy in `/bindings/db`. It ends with 0 when
-                    the copy is masked, and may be run again after any failure.
+                  description: A container that masks personal data in a restored Database. It runs in the operator's namespace with the connection details mounted at `/bindings/db`, and must exit with code 0 on success. It must be idempotent, because it is retried after a failure.
                   properties:
                     command:
-                      description: Its command; that of the image when absent.
+                      description: Command to run. Defaults to the image's entrypoint.
                       items:
                         type: string
                       type: array
                     image:
-                      description: Its image.
+                      description: Container image reference.
                       maxLength: 512
                       minLength: 1
                       type: string
                   required:
                   - image
                   type: object
-                description: Images that remove personal data from a copy, by the name that `restoreFrom.maskImage` gives.
+                description: Data masking images, by name. A Database selects one with `spec.restoreFrom.maskName`.
                 type: object
+              maxConcurrentBackups:
+                default: 4
+                description: Maximum number of concurrent backups. Half of the slots are reserved for namespaces with no running backup. Defaults to 4.
+                format: int32
+                maximum: 100.0
+                minimum: 1.0
+                type: integer
               minimumRetentionDays:
-                description: Number of days that remain restorable, regardless of a Database's `keep`.
-                format: uint32
+                description: Number of days that remain restorable, regardless of a Database's `spec.backup.retention`. There is no minimum by default.
+                format: int32
                 maximum: 3660.0
                 minimum: 0.0
                 nullable: true
                 type: integer
-              namespaces:
-                description: Namespaces that may use the store; `{}` is all.
+              namespaceSelector:
+                description: Selects the namespaces that may use the store. An empty selector matches all namespaces.
                 properties:
                   matchExpressions:
                     description: matchExpressions is a list of label selector requirements. The requirements are ANDed.
@@ -299,18 +279,16 @@ spec:
                     type: object
                 type: object
               perNamespaceCredentials:
-                description: |-
-                  Gives the movers of each namespace their own credentials, which can be limited to `PREFIX/NAMESPACE/`: the Secret
-                  `SECRET.NAMESPACE`, or with `identity` the ServiceAccount `backlot-mover.STORE.NAMESPACE`. For `s3` and `gcs`.
+                description: Uses separate credentials for each namespace, so that access can be limited to `PREFIX/NAMESPACE/`. They come from the Secret `SECRET.NAMESPACE` or, with `identity`, the ServiceAccount `backlot-mover.STORE.NAMESPACE`. Applies to `s3` and `gcs`. Defaults to false.
                 type: boolean
               quota:
-                description: Limits the size of each namespace's backups and logs. Unlimited when absent.
+                description: Limits the size of each namespace's backups and logs. At the limit, backups fail and logs are not archived. Unlimited by default.
                 nullable: true
                 properties:
                   overrides:
                     description: Limits for individual namespaces.
                     items:
-                      description: The limit for one namespace.
+                      description: Storage limit for one namespace.
                       properties:
                         namespace:
                           description: Name of the namespace.
@@ -319,7 +297,7 @@ spec:
                           anyOf:
                           - {}
                           - {}
-                          description: Its limit, e.g. "2Ti".
+                          description: Limit for the namespace, for example "2Ti".
                           maxLength: 64
                           pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
                           x-kubernetes-int-or-string: true
@@ -332,44 +310,64 @@ spec:
                     anyOf:
                     - {}
                     - {}
-                    description: The limit for namespaces without an override, e.g. "100Gi".
+                    description: Limit for namespaces without an override, for example "100Gi".
                     maxLength: 64
                     pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
                     x-kubernetes-int-or-string: true
                 required:
                 - perNamespace
                 type: object
+              restoreGrants:
+                description: Permissions to restore the backups of another namespace. A grant exposes all data in those backups. A namespace that was re-created, or is in another Kubernetes cluster, needs a grant with its own name as both source and destination.
+                items:
+                  description: Permission to restore the backups of one namespace in another. The destination namespace can read all of the data, without masking.
+                  properties:
+                    fromNamespace:
+                      description: Namespace that owns the backups.
+                      type: string
+                    toNamespace:
+                      description: Namespace in which the backups may be restored.
+                      type: string
+                    toNamespaceUid:
+                      description: UID of the destination namespace. If unset, the grant also applies to any future namespace with the same name.
+                      nullable: true
+                      type: string
+                  required:
+                  - fromNamespace
+                  - toNamespace
+                  type: object
+                type: array
               s3:
-                description: A bucket of S3, or of a store that speaks its protocol.
+                description: Stores backups in an Amazon S3 or S3-compatible bucket.
                 nullable: true
                 properties:
                   bucket:
-                    description: Its name.
+                    description: Name of the bucket. Immutable.
                     maxLength: 63
                     minLength: 3
                     pattern: ^[-._a-zA-Z0-9]+$
                     type: string
-                  certificateAuthority:
-                    description: Certificates (PEM) of who signed the store's; public authorities are trusted when absent.
+                  caBundle:
+                    description: PEM-encoded CA certificates used to verify the endpoint. Defaults to the public CAs.
                     nullable: true
                     pattern: '-----BEGIN CERTIFICATE-----'
                     type: string
                   endpoint:
-                    description: URL of the store, e.g. `https://store.example:9000`; Amazon's for the region when absent.
+                    description: URL of the S3 API, for example `https://store.example:9000`. Defaults to the regional AWS endpoint.
                     nullable: true
                     pattern: ^https?://
                     type: string
                   identity:
-                    description: Workload identity in the place of keys.
+                    description: Authenticates with workload identity instead of access keys.
                     nullable: true
                     properties:
                       endpoint:
-                        description: URL of the service that gives keys for a token; Amazon's for the region when absent.
+                        description: URL of the Security Token Service (STS). Defaults to the regional AWS endpoint.
                         nullable: true
                         pattern: ^https://
                         type: string
                       role:
-                        description: ARN of the role.
+                        description: ARN of the IAM role to assume.
                         maxLength: 2048
                         minLength: 1
                         type: string
@@ -378,51 +376,55 @@ spec:
                     type: object
                   prefix:
                     default: ''
-                    description: Where in it backups lie, e.g. `backlot/production`.
+                    description: Path prefix for all objects, for example `backlot/production`. Empty by default. Immutable.
                     maxLength: 253
                     pattern: ^([-_a-zA-Z0-9][-._a-zA-Z0-9]*/?)*$
                     type: string
                   region:
                     default: us-east-1
-                    description: Its region.
+                    description: Region of the bucket. Defaults to `us-east-1`.
                     type: string
                 required:
                 - bucket
                 type: object
-              secret:
-                description: |-
-                  Name of a Secret in the operator's namespace, with `password`, and `accessKeyId` and `secretAccessKey`
-                  for S3, `serviceAccountKey` for GCS or `accountKey` for Azure, unless the place has an `identity`. Without the password no backup can be read: keep a copy elsewhere.
-                maxLength: 253
-                minLength: 1
-                type: string
+              secretRef:
+                description: Secret in the operator's namespace with the encryption password in the key `password`. If the password is lost, no backup can be restored, so keep a copy outside the cluster. Unless `identity` is used, the Secret also needs `accessKeyId` and `secretAccessKey` for S3, `serviceAccountKey` for GCS, or `accountKey` for Azure.
+                properties:
+                  name:
+                    description: Name of the Secret.
+                    maxLength: 253
+                    minLength: 1
+                    type: string
+                required:
+                - name
+                type: object
               volumeSnapshotClassNames:
-                description: VolumeSnapshotClasses with which these namespaces may make volume snapshots.
+                description: Names of the VolumeSnapshotClasses that the selected namespaces may use for backups.
                 items:
                   type: string
                 type: array
             required:
-            - namespaces
-            - secret
+            - namespaceSelector
+            - secretRef
             type: object
             x-kubernetes-validations:
-            - message: 'spec: name one place, s3, gcs, azure or claim'
-              rule: '[has(self.s3), has(self.gcs), has(self.azure), has(self.claim)].exists_one(is, is)'
-            - message: 'spec.azure.endpoint: an identity needs https, because whoever sees its token can use it'
+            - message: 'spec: exactly one of s3, gcs, azure and claimName must be set'
+              rule: '[has(self.s3), has(self.gcs), has(self.azure), has(self.claimName)].exists_one(is, is)'
+            - message: spec.azure.endpoint must use https if identity is set, to protect the access token
               rule: '!has(self.azure) || !has(self.azure.identity) || !has(self.azure.endpoint) || self.azure.endpoint.startsWith(''https://'')'
-            - message: 'spec.perNamespaceCredentials: an Azure key or client id is the same for all namespaces. Create a BackupStore for each tenant'
+            - message: spec.perNamespaceCredentials is not supported for Azure. Create a BackupStore for each tenant
               rule: '!has(self.azure) || !has(self.perNamespaceCredentials) || !self.perNamespaceCredentials'
-            - message: 'spec: the place is immutable, because backups may lie there. Create another BackupStore'
-              rule: 'has(self.s3) ? has(oldSelf.s3) && self.s3.bucket == oldSelf.s3.bucket && self.s3.prefix == oldSelf.s3.prefix : has(self.gcs) ? has(oldSelf.gcs) && self.gcs.bucket == oldSelf.gcs.bucket && self.gcs.prefix == oldSelf.gcs.prefix : has(self.azure) ? has(oldSelf.azure) && self.azure.account == oldSelf.azure.account && self.azure.container == oldSelf.azure.container && self.azure.prefix == oldSelf.azure.prefix : has(self.claim) && has(oldSelf.claim) && self.claim == oldSelf.claim'
+            - message: 'spec: the storage location is immutable, because it may contain backups. Create a new BackupStore'
+              rule: 'has(self.s3) ? has(oldSelf.s3) && self.s3.bucket == oldSelf.s3.bucket && self.s3.prefix == oldSelf.s3.prefix : has(self.gcs) ? has(oldSelf.gcs) && self.gcs.bucket == oldSelf.gcs.bucket && self.gcs.prefix == oldSelf.gcs.prefix : has(self.azure) ? has(oldSelf.azure) && self.azure.account == oldSelf.azure.account && self.azure.container == oldSelf.azure.container && self.azure.prefix == oldSelf.azure.prefix : has(self.claimName) && has(oldSelf.claimName) && self.claimName == oldSelf.claimName'
           status:
             default:
               observedGeneration: -1
-            description: Whether a store works.
+            description: Observed availability of the store.
             nullable: true
             properties:
               conditions:
                 default: []
-                description: 'Ready: the latest probe could write, read and list an object.'
+                description: Conditions of the store. Ready is true if the latest probe could write, read and list an object.
                 items:
                   description: Condition contains details for one aspect of the current state of this API Resource.
                   properties:
@@ -458,7 +460,7 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               lastProbeTime:
-                description: When the last successful probe ended.
+                description: Time at which the last successful probe completed.
                 format: date-time
                 nullable: true
                 type: string
@@ -474,7 +476,7 @@ spec:
         title: BackupStore
         type: object
         x-kubernetes-validations:
-        - message: 'metadata.name: at most 63 characters and no dot, because names of pods are made from it'
+        - message: metadata.name must have at most 63 characters and no dots, because it is used in pod names
           rule: self.metadata.name.size() <= 63 && !self.metadata.name.contains('.')
     served: true
     storage: true

@@ -30,41 +30,49 @@ spec:
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
-    name: v1alpha1
+    name: v1beta1
     schema:
       openAPIV3Schema:
-        description: 'A database type: a list of images that follow the Database Image Standard. Databases name it in spec.className.'
+        description: DatabaseClass defines a database type as a list of images that follow the Database Image Standard. A Database selects its class with spec.className.
         properties:
           spec:
-            description: 'A database type: images that follow the Database Image Standard.'
+            description: The versions of a database type and their images.
             properties:
+              defaultVersion:
+                description: Version for new Databases that do not set `spec.version`. Must be listed in `versions`. Defaults to the last version that is not deprecated, or the last version if all are. Changing it does not upgrade existing Databases; those on an earlier version report `UpToDate=False`.
+                maxLength: 63
+                minLength: 1
+                nullable: true
+                type: string
               imagePullSecrets:
-                description: |-
-                  Names of image pull Secrets: in the operator's namespace for the inspection, in a Database's
-                  namespace for its pods.
+                description: Secrets for pulling the images. They must exist in the operator's namespace, where images are inspected, and in the namespace of each Database of this class.
                 items:
-                  type: string
+                  description: Reference to an image pull Secret.
+                  properties:
+                    name:
+                      description: Name of the Secret.
+                      maxLength: 253
+                      minLength: 1
+                      type: string
+                  required:
+                  - name
+                  type: object
                 type: array
               versions:
-                description: Images of this type, newest last. A Database without spec.version takes the default.
+                description: Available versions, ordered from oldest to newest.
                 items:
-                  description: One image of a type.
+                  description: A version of a database type.
                   properties:
-                    default:
-                      description: |-
-                        Whether new Databases take it; those on an earlier one are not UpToDate. Without any, the last that is not
-                        deprecated is the default.
-                      type: boolean
                     deprecated:
-                      description: Whether Databases should leave it. They go on running.
+                      description: Marks the version as deprecated. Databases that use it keep running and report `UpToDate=False`. Defaults to false.
                       type: boolean
                     image:
-                      description: The image. A tag is resolved once and pinned by digest.
+                      description: Container image reference. A tag is resolved once and pinned by digest. Changing the reference updates all Databases on this version.
                       maxLength: 512
                       minLength: 1
                       type: string
                     version:
-                      description: The version as Databases name it, e.g. "15" or "15.18".
+                      description: Name that a Database uses in `spec.version`, for example "15" or "15.18".
                       maxLength: 63
                       minLength: 1
                       type: string
@@ -81,15 +89,18 @@ spec:
             required:
             - versions
             type: object
+            x-kubernetes-validations:
+            - message: spec.defaultVersion must be listed in spec.versions
+              rule: '!has(self.defaultVersion) || self.versions.exists(v, v.version == self.defaultVersion)'
           status:
             default:
               observedGeneration: -1
-            description: What the operator knows about the images of a class.
+            description: Observed state of a DatabaseClass.
             nullable: true
             properties:
               conditions:
                 default: []
-                description: 'Ready: at least one version is usable, and every version was inspected.'
+                description: '`Ready` is true when every version has been inspected and at least one is usable.'
                 items:
                   description: Condition contains details for one aspect of the current state of this API Resource.
                   properties:
@@ -125,41 +136,45 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               engine:
-                description: The engine that the images name.
+                description: Name of the engine, from the image manifests.
                 nullable: true
                 type: string
               observedGeneration:
                 default: -1
-                description: Generation of the spec that this status describes.
+                description: The `metadata.generation` that this status was computed from.
                 format: int64
                 nullable: true
                 type: integer
               versions:
-                description: What inspection found, by version.
+                description: Inspection result for each version.
                 items:
-                  description: What inspection found in one image; its manifest is in the DatabaseImage of `pinnedImage`.
+                  description: Result of inspecting an image. The manifest is stored in the DatabaseImage of `pinnedImage`.
                   properties:
                     engine:
-                      description: The engine's name in that image.
+                      description: Name of the engine in the image.
                       nullable: true
                       type: string
                     engineVersion:
-                      description: The engine's version in that image.
+                      description: Version of the engine in the image.
                       nullable: true
                       type: string
                     error:
-                      description: Why the image cannot be used.
+                      description: Reason why the image cannot be used. Unset for a usable image.
                       nullable: true
                       type: string
                     image:
-                      description: The image reference that was inspected, as in spec.
+                      description: Image reference from `spec.versions` that was inspected.
                       type: string
                     pinnedImage:
-                      description: 'The reference that members run: name and digest.'
+                      description: Image reference, pinned by digest, that members run.
+                      nullable: true
+                      type: string
+                    requiredStandard:
+                      description: Version of the image standard that the image requires. Set only if the operator does not support that version.
                       nullable: true
                       type: string
                     version:
-                      description: The version, as in spec.
+                      description: Name of the version in `spec.versions`.
                       type: string
                   required:
                   - image
@@ -167,7 +182,7 @@ spec:
                   type: object
                 type: array
               versionsSummary:
-                description: Usable versions, for people.
+                description: Human-readable list of the usable versions.
                 nullable: true
                 type: string
             type: object

@@ -28,31 +28,38 @@ spec:
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
-    name: v1alpha1
+    name: v1beta1
     schema:
       openAPIV3Schema:
-        description: 'An inspected image of a database type: its manifest with all settings. Written by the operator.'
+        description: DatabaseImage stores the manifest of an inspected database image, including its supported settings. The operator creates it. Do not edit it.
         properties:
           spec:
-            description: |-
-              An image that was inspected. Written by the operator, never changed; made again when it is deleted
-              while members run the image.
+            description: Result of inspecting an image. The operator recreates a deleted DatabaseImage while members still run the image.
             properties:
               image:
-                description: The image, pinned by digest.
+                description: Image reference, pinned by digest.
                 type: string
               imagePullSecrets:
-                description: Names of the image pull Secrets with which it was read.
+                description: Image pull Secrets of the DatabaseClass at the time of the inspection.
                 items:
-                  type: string
+                  description: Reference to an image pull Secret.
+                  properties:
+                    name:
+                      description: Name of the Secret.
+                      maxLength: 253
+                      minLength: 1
+                      type: string
+                  required:
+                  - name
+                  type: object
                 type: array
               manifest:
-                description: The image's manifest.
+                description: Manifest of the image, as defined by the Database Image Standard.
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
               verbs:
                 default: []
-                description: Verbs that the image has.
+                description: Verbs (lifecycle hooks) that the image implements.
                 items:
                   type: string
                 type: array

@@ -31,30 +31,33 @@ spec:
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
-    name: v1alpha1
+    name: v1beta1
     schema:
       openAPIV3Schema:
-        description: Replicates a Database to another, mostly at another site; carried out by the hub.
+        description: Replicates one Database to another, usually at a different site. Create it in the hub cluster. Each Database also needs a LinkGrant.
         properties:
           spec:
-            description: Two Databases, and which of them takes writes.
+            description: The two linked Databases and the direction of replication.
             properties:
-              family:
-                default: Mirror
-                description: What the link makes of them. Each type has one at most. Immutable.
-                enum:
-                - Mirror
-                - Stretch
-                - Peer
-                type: string
-              force:
-                description: The value of status.consent lets spec.writer take writes at once. It lacks what has not arrived.
-                maxLength: 32
+              forceFailover:
+                description: Loses unreplicated writes by forcing an immediate failover to `spec.writer`. An unreachable previous writer may keep accepting writes (split brain). Mirror only.
                 nullable: true
-                type: string
+                properties:
+                  acceptDataLoss:
+                    description: Acknowledges that data can be lost. Must be true.
+                    type: boolean
+                  confirmationToken:
+                    description: The current value of `status.confirmationToken`. A request with any other value is ignored.
+                    maxLength: 32
+                    minLength: 1
+                    type: string
+                required:
+                - acceptDataLoss
+                - confirmationToken
+                type: object
               include:
                 default: []
-                description: 'What is mirrored, where the type can choose: names, or beginnings with *. All when empty. Immutable.'
+                description: Names of the objects to replicate, if the engine supports filtering. A trailing `*` matches a prefix. An empty list replicates everything. Immutable.
                 items:
                   maxLength: 249
                   pattern: ^[a-zA-Z0-9._-]+[*]?$
@@ -63,31 +66,42 @@ spec:
                 type: array
               maxLagSeconds:
                 default: 5
-                description: A switchover waits while the mirror is further behind.
-                format: uint32
+                description: Maximum replication lag, in seconds, at which a planned switchover may start. Defaults to 5.
+                format: int32
                 maximum: 3600.0
                 minimum: 0.0
                 type: integer
               reseed:
-                description: The value of status.consent replaces the other's data by a copy of the writer's.
-                maxLength: 32
+                description: Discards all data of the Database that is not the writer and replaces it with a copy of the writer's data. Mirror only.
                 nullable: true
-                type: string
+                properties:
+                  acceptDataLoss:
+                    description: Acknowledges that data can be lost. Must be true.
+                    type: boolean
+                  confirmationToken:
+                    description: The current value of `status.confirmationToken`. A request with any other value is ignored.
+                    maxLength: 32
+                    minLength: 1
+                    type: string
+                required:
+                - acceptDataLoss
+                - confirmationToken
+                type: object
               source:
-                description: The Database that has the data. Immutable.
+                description: The Database that initially holds the data. Immutable.
                 properties:
                   name:
-                    description: Its name there.
+                    description: Name of the Database.
                     maxLength: 63
                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                     type: string
                   namespace:
-                    description: Its namespace.
+                    description: Namespace of the Database.
                     maxLength: 63
                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                     type: string
                   site:
-                    description: Its site.
+                    description: Name of the site, as listed by `kubectl get fleetsites`.
                     maxLength: 63
                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                     type: string
@@ -96,39 +110,47 @@ spec:
                 - namespace
                 - site
                 type: object
-              target:
-                description: One of the same type; empty, but for a Peer. Immutable.
-                properties:
-                  name:
-                    description: Its name there.
-                    maxLength: 63
-                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
-                    type: string
-                  namespace:
-                    description: Its namespace.
-                    maxLength: 63
-                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
-                    type: string
-                  site:
-                    description: Its site.
-                    maxLength: 63
-                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
-                    type: string
-                required:
-                - name
-                - namespace
-                - site
-                type: object
-              timeoutSeconds:
+              switchoverTimeoutSeconds:
                 default: 60
-                description: A switchover is given up when writes have stood still for so long.
-                format: uint32
+                description: Number of seconds after which an unfinished switchover is abandoned and the previous writer accepts writes again. Neither side accepts writes during a switchover. Defaults to 60.
+                format: int32
                 maximum: 3600.0
                 minimum: 5.0
                 type: integer
+              target:
+                description: The Database that receives the data. It must run the same engine as the source, and must be empty unless the topology is Peer. Immutable.
+                properties:
+                  name:
+                    description: Name of the Database.
+                    maxLength: 63
+                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                    type: string
+                  namespace:
+                    description: Namespace of the Database.
+                    maxLength: 63
+                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                    type: string
+                  site:
+                    description: Name of the site, as listed by `kubectl get fleetsites`.
+                    maxLength: 63
+                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                    type: string
+                required:
+                - name
+                - namespace
+                - site
+                type: object
+              topology:
+                default: Mirror
+                description: 'Replication topology: Mirror (one writer), Stretch (one database cluster across both sites) or Peer (two writable clusters). An image supports at most one. Defaults to Mirror. Immutable.'
+                enum:
+                - Mirror
+                - Stretch
+                - Peer
+                type: string
               writer:
                 default: Source
-                description: Which of a Mirror takes writes. A change is a planned switchover, which loses nothing.
+                description: The side of a Mirror that accepts writes. Changing it requests a planned switchover, which loses no data. Defaults to Source.
                 enum:
                 - Source
                 - Target
@@ -138,26 +160,30 @@ spec:
             - target
             type: object
             x-kubernetes-validations:
-            - message: 'spec.target: name another Database than spec.source'
+            - message: spec.target must differ from spec.source
               rule: self.source.site != self.target.site || self.source.__namespace__ != self.target.__namespace__ || self.source.name != self.target.name
-            - message: spec.family, source, target and include are immutable. To switch over, set spec.writer
-              rule: self.family == oldSelf.family && self.source == oldSelf.source && self.target == oldSelf.target && self.include == oldSelf.include
-            - message: 'spec.writer, force and reseed are for a Mirror: in a Stretch or Peer both take writes. If a Stretch has lost its source, delete the LocalDatabaseLink of the target'
-              rule: self.family == 'Mirror' || self.writer == 'Source' && !has(self.force) && !has(self.reseed)
+            - message: spec.topology, source, target and include are immutable. To switch over, set spec.writer
+              rule: self.topology == oldSelf.topology && self.source == oldSelf.source && self.target == oldSelf.target && self.include == oldSelf.include
+            - message: spec.writer, forceFailover and reseed require the Mirror topology. If a Stretch has lost its source, promote the target (see docs/how-to/replication/recover-stretch.md)
+              rule: self.topology == 'Mirror' || self.writer == 'Source' && !has(self.forceFailover) && !has(self.reseed)
+            - message: 'spec.forceFailover.acceptDataLoss must be true: unreplicated writes are lost'
+              rule: '!has(self.forceFailover) || self.forceFailover.acceptDataLoss'
+            - message: 'spec.reseed.acceptDataLoss must be true: all data of the mirror is replaced'
+              rule: '!has(self.reseed) || self.reseed.acceptDataLoss'
           status:
             default:
               observedGeneration: -1
-            description: What was decided, and what the sites say.
+            description: Observed state of the link.
             nullable: true
             properties:
               abandonedGeneration:
-                description: Generation of the spec whose switchover was given up.
+                description: Generation of the spec whose switchover was abandoned.
                 format: int64
                 nullable: true
                 type: integer
               conditions:
                 default: []
-                description: 'Ready: spec.writer takes writes, and they arrive at the other. `SplitBrainRisk`: both may take writes.'
+                description: '`Ready` is true when the requested writer accepts writes and replication works. `SplitBrainRisk` is true when both Databases may accept writes independently.'
                 items:
                   description: Condition contains details for one aspect of the current state of this API Resource.
                   properties:
@@ -192,26 +218,26 @@ spec:
                 x-kubernetes-list-map-keys:
                 - type
                 x-kubernetes-list-type: map
-              consent:
-                default: ''
-                description: For spec.force or spec.reseed. It holds for this link and epoch only.
-                type: string
               confirmationPendingTime:
-                description: Since when the spec has it, and it cannot act. After a minute it is void.
+                description: Time since which the spec has contained the current token for a request that cannot be carried out. The token expires after one minute in this state.
                 format: date-time
                 nullable: true
                 type: string
+              confirmationToken:
+                default: ''
+                description: Token required by `spec.forceFailover` and `spec.reseed`. It is valid only for this link and the current epoch.
+                type: string
               decision:
-                description: The newest decision.
+                description: The hub's latest decision.
                 nullable: true
                 properties:
                   epoch:
-                    description: Its number; only rises.
-                    format: uint64
+                    description: Sequence number of the decision. It never decreases.
+                    format: int64
                     minimum: 0.0
                     type: integer
                   phase:
-                    description: What goes on.
+                    description: Phase of the link.
                     enum:
                     - Proposed
                     - Seeding
@@ -221,13 +247,13 @@ spec:
                     - Joined
                     - Ended
                     type: string
-                  since:
-                    description: When it was made.
+                  startTime:
+                    description: Time at which the hub made the decision.
                     format: date-time
                     maxLength: 40
                     type: string
                   writer:
-                    description: Whose data counts.
+                    description: The side whose data is authoritative.
                     enum:
                     - Source
                     - Target
@@ -235,21 +261,28 @@ spec:
                 required:
                 - epoch
                 - phase
-                - since
+                - startTime
                 - writer
                 type: object
+              expiredTokenCount:
+                default: 0
+                description: Number of confirmation tokens that have expired.
+                format: int32
+                maximum: 2147483647.0
+                minimum: 0.0
+                type: integer
               identities:
                 default: []
-                description: Who source and target are; no other Databases of those names take their places.
+                description: Pinned identities of the source and the target, in that order. A different Database with the same name cannot join the link.
                 items:
-                  description: Who an end is. It never changes.
+                  description: Immutable identity of a linked Database.
                   properties:
                     clusterUid:
-                      description: UID of its cluster.
+                      description: UID of the database cluster.
                       maxLength: 64
                       type: string
                     publicKey:
-                      description: Its X25519 key for this link, in base64.
+                      description: Base64-encoded X25519 public key of the Database for this link.
                       maxLength: 44
                       type: string
                   required:
@@ -258,23 +291,23 @@ spec:
                   type: object
                 type: array
               lag:
-                description: How far the mirror is behind; absent while that is not known.
+                description: Replication lag. Absent if unknown.
                 nullable: true
                 properties:
                   amount:
-                    description: In `unit`.
-                    format: uint64
+                    description: Lag measured in `unit`, if the engine reports it.
+                    format: int64
                     minimum: 0.0
                     nullable: true
                     type: integer
                   seconds:
-                    description: In time.
-                    format: uint64
+                    description: Lag in seconds, if the engine reports it.
+                    format: int64
                     minimum: 0.0
                     nullable: true
                     type: integer
                   unit:
-                    description: What the type counts, e.g. bytes.
+                    description: Engine-specific unit of `amount`, for example bytes.
                     type: string
                 required:
                 - unit
@@ -287,17 +320,11 @@ spec:
                 type: integer
               summary:
                 default: ''
-                description: In one line.
+                description: One-line summary of the Ready condition.
                 type: string
-              expiredTokenCount:
-                default: 0
-                description: How many became void so.
-                format: uint32
-                minimum: 0.0
-                type: integer
               writer:
                 default: ''
-                description: 'Who is to take writes: Source, Target or Both.'
+                description: 'The side that the hub has designated to accept writes: Source, Target or Both.'
                 type: string
             type: object
         required:

@@ -15,8 +15,11 @@ spec:
   scope: Namespaced
   versions:
   - additionalPrinterColumns:
-    - jsonPath: .spec.database
+    - jsonPath: .spec.databaseName
       name: Database
+      type: string
+    - jsonPath: .spec.type
+      name: Type
       type: string
     - jsonPath: .status.conditions[?(@.type=="Ready")].status
       name: Ready
@@ -27,78 +30,78 @@ spec:
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
-    name: v1alpha1
+    name: v1beta1
     schema:
       openAPIV3Schema:
-        description: Something within a Database, such as a topic. It is applied when its spec changes; what is changed by hand is shown.
+        description: DatabaseObject is an object inside a Database, such as a topic. The operator applies it when its spec changes. Manual changes in the engine are reported as drift and are not reverted.
         properties:
           spec:
-            description: An object in the type's own terms.
+            description: Desired state of an object in the engine.
             properties:
               config:
                 additionalProperties:
                   maxLength: 1024
                   x-kubernetes-int-or-string: true
-                description: Its settings. Those that are not named stay as they are.
+                description: Settings of the object. Some changes, such as a shorter retention, delete data. Settings that are not listed keep their current values.
                 maxProperties: 64
                 type: object
                 x-kubernetes-validations:
-                - message: names of settings have at most 64 characters
+                - message: setting names must have at most 64 characters
                   rule: self.all(key, key.size() <= 64)
-              database:
-                description: Name of the Database, in the same namespace. Immutable.
+              databaseName:
+                description: Name of the Database in the same namespace. Immutable.
                 maxLength: 32
                 minLength: 1
                 type: string
               deletionPolicy:
                 default: Retain
-                description: Retain leaves the object in the engine when this resource is deleted; Delete drops it, with its data.
+                description: With `Delete`, deleting this resource drops the object and its data. With `Retain`, the object stays in the engine. Defaults to `Retain`.
                 enum:
                 - Retain
                 - Delete
                 type: string
-              kind:
-                description: 'What it is: kubectl backlot explain TYPE. Immutable.'
-                maxLength: 32
-                minLength: 1
-                type: string
               name:
-                description: Name in the engine; when absent the resource's own. Immutable.
+                description: Name of the object in the engine. Defaults to `metadata.name`. Immutable.
                 maxLength: 253
                 minLength: 1
                 nullable: true
                 type: string
               requestId:
-                description: A new value applies the spec again, over what was changed by hand.
+                description: Set a new value to apply the spec again. This overwrites manual changes to the settings in `config`.
                 maxLength: 63
                 minLength: 1
                 nullable: true
                 type: string
+              type:
+                description: Type of the object, for example `topic`. `kubectl backlot explain CLASS` lists the supported types. Immutable.
+                maxLength: 32
+                minLength: 1
+                type: string
             required:
-            - database
-            - kind
+            - databaseName
+            - type
             type: object
             x-kubernetes-validations:
-            - message: spec.database, spec.kind and spec.name are immutable. Create another DatabaseObject
-              rule: 'self.database == oldSelf.database && self.kind == oldSelf.kind && (has(self.name) ? has(oldSelf.name) && self.name == oldSelf.name : !has(oldSelf.name))'
+            - message: spec.databaseName, spec.type and spec.name are immutable. Create another DatabaseObject
+              rule: 'self.databaseName == oldSelf.databaseName && self.type == oldSelf.type && (has(self.name) ? has(oldSelf.name) && self.name == oldSelf.name : !has(oldSelf.name))'
           status:
             default:
               observedGeneration: -1
-            description: What the engine has said.
+            description: Observed state of a DatabaseObject.
             nullable: true
             properties:
               applied:
-                description: What was applied last.
+                description: Record of the spec that was last applied. For internal use by the operator.
                 nullable: true
                 properties:
                   clusterUid:
-                    description: In which cluster.
+                    description: The Database's `status.clusterUid` when the spec was applied.
                     type: string
                   digest:
-                    description: Hash of `config` and `requestId`.
+                    description: Hash of `spec.config` and `spec.requestId`.
                     type: string
                   id:
-                    description: To which object, by the engine's id; no other is dropped.
+                    description: The engine's identifier of the object. An object with a different identifier is never dropped.
                     type: string
                 required:
                 - clusterUid
@@ -107,7 +110,7 @@ spec:
                 type: object
               conditions:
                 default: []
-                description: 'Ready: the engine had it as declared when it was asked last.'
+                description: '`Ready` is true if the object in the engine matched the spec at the last check.'
                 items:
                   description: Condition contains details for one aspect of the current state of this API Resource.
                   properties:
@@ -144,7 +147,7 @@ spec:
                 x-kubernetes-list-type: map
               observedGeneration:
                 default: -1
-                description: Generation of the spec that this status describes.
+                description: The `metadata.generation` that this status was computed from.
                 format: int64
                 nullable: true
                 type: integer
@@ -153,6 +156,8 @@ spec:
         - spec
         title: DatabaseObject
         type: object
+    selectableFields:
+    - jsonPath: .spec.databaseName
     served: true
     storage: true
     subresources:

@@ -21,9 +21,12 @@ spec:
     - jsonPath: .status.version
       name: Version
       type: string
-    - jsonPath: .status.readyMembers
+    - jsonPath: .status.desiredMembers
       name: Members
-      type: string
+      type: integer
+    - jsonPath: .status.readyMembers
+      name: Ready-Members
+      type: integer
     - jsonPath: .status.conditions[?(@.type=="Ready")].status
       name: Ready
       type: string
@@ -36,140 +39,151 @@ spec:
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
-    name: v1alpha1
+    name: v1beta1
     schema:
       openAPIV3Schema:
-        description: 'A database cluster. spec is the truth: scale, configure and pause by editing it.'
+        description: A database cluster. Edit the spec to scale, configure, upgrade or stop it.
         properties:
           spec:
-            description: What a user wants of a database cluster.
+            description: Desired state of a database cluster.
             properties:
               backup:
-                description: Where and when it is backed up.
+                description: Backup store, schedule and retention. If unset, the `defaultPolicy` of a BackupStore available to the namespace applies. Without either, no backups are scheduled.
                 nullable: true
                 properties:
-                  keep:
-                    description: Which of them stay; 7 daily and 5 weekly when absent.
+                  logArchive:
+                    default: false
+                    description: Archives the engine's log every minute for point-in-time recovery. Enabling it causes a rolling restart. Defaults to false.
+                    type: boolean
+                  retention:
+                    description: Retention policy. Backups that it no longer covers are permanently deleted after each new backup. Defaults to 7 daily and 5 weekly backups.
                     nullable: true
                     properties:
                       daily:
                         default: 0
-                        description: The newest of each of so many days.
-                        format: uint32
+                        description: Number of daily backups to retain. The latest backup of each UTC day is kept. Defaults to 0.
+                        format: int32
                         maximum: 62.0
                         minimum: 0.0
                         type: integer
                       last:
                         default: 0
-                        description: So many of the newest.
-                        format: uint32
+                        description: Number of most recent backups to retain. Defaults to 0.
+                        format: int32
                         maximum: 72.0
                         minimum: 0.0
                         type: integer
                       monthly:
                         default: 0
-                        description: The newest of each of so many months.
-                        format: uint32
+                        description: Number of monthly backups to retain. The latest backup of each month is kept. Defaults to 0.
+                        format: int32
                         maximum: 36.0
                         minimum: 0.0
                         type: integer
                       weekly:
                         default: 0
-                        description: The newest of each of so many weeks.
-                        format: uint32
+                        description: Number of weekly backups to retain. The latest backup of each week is kept. Defaults to 0.
+                        format: int32
                         maximum: 53.0
                         minimum: 0.0
                         type: integer
                     type: object
-                  logArchive:
-                    default: false
-                    description: |-
-                      Whether the engine's log is stored every minute, so that any moment can be restored. Switching it
-                      on restarts members, one at a time.
-                    type: boolean
                   schedule:
                     default: 0 2 * * *
-                    description: 'When backups are made: five fields of cron, in UTC. The first is made at once.'
-                    maxLength: 100
-                    minLength: 1
+                    description: Backup schedule in five-field cron format, evaluated in `timeZone`. The first backup starts immediately. Defaults to "0 2 * * *".
+                    maxLength: 128
+                    pattern: ^(@(yearly|annually|monthly|weekly|daily|midnight|hourly)|[0-9*,/-]+ +[0-9*,/-]+( +[0-9A-Za-z*?,/#+-]+){3})$
                     type: string
-                  store:
-                    description: Name of the BackupStore. List them with kubectl get backupstores.
+                  storeName:
+                    description: Name of the BackupStore. List the stores with `kubectl get backupstores`.
                     maxLength: 63
                     minLength: 1
                     type: string
+                  timeZone:
+                    description: IANA time zone of `schedule` and `volumeSnapshots.schedule`, such as `Europe/Berlin`. Defaults to UTC.
+                    maxLength: 64
+                    minLength: 1
+                    nullable: true
+                    type: string
                   verify:
-                    description: How often.
+                    description: 'Interval of restore verification: Daily or Weekly. The latest backup is restored into a temporary Database, which is checked and then deleted. Disabled by default.'
                     enum:
-                    - daily
-                    - weekly
+                    - Daily
+                    - Weekly
                     nullable: true
                     type: string
                   volumeSnapshots:
-                    description: 'Snapshots of the leader''s volume, beside the backups in the store: quick to make and to restore.'
+                    description: Schedules snapshots of the leader's volume in addition to the backups in the store. Disabled by default.
                     nullable: true
                     properties:
-                      className:
-                        description: Name of a VolumeSnapshotClass that a BackupStore offers.
-                        maxLength: 253
-                        minLength: 1
-                        type: string
-                      keep:
+                      retentionCount:
                         default: 3
-                        description: So many of the newest stay.
-                        format: uint32
+                        description: Number of scheduled snapshots to retain. Older ones are deleted. Defaults to 3.
+                        format: int32
                         maximum: 72.0
                         minimum: 1.0
                         type: integer
                       schedule:
                         default: 0 2 * * *
-                        description: 'When they are made: five fields of cron, in UTC. The first is made at once.'
-                        maxLength: 100
+                        description: Snapshot schedule in five-field cron format, evaluated in the backup policy's `timeZone`. The first snapshot starts immediately. Defaults to "0 2 * * *".
+                        maxLength: 128
+                        pattern: ^(@(yearly|annually|monthly|weekly|daily|midnight|hourly)|[0-9*,/-]+ +[0-9*,/-]+( +[0-9A-Za-z*?,/#+-]+){3})$
+                        type: string
+                      volumeSnapshotClassName:
+                        description: Name of a VolumeSnapshotClass that a BackupStore allows for this namespace.
+                        maxLength: 253
                         minLength: 1
                         type: string
                     required:
-                    - className
+                    - volumeSnapshotClassName
                     type: object
                 required:
-                - store
+                - storeName
                 type: object
               changes:
-                description: 'When edits are carried out: approval, and a maintenance window.'
+                description: Approval policy and maintenance window for changes to the spec.
                 properties:
                   approval:
-                    description: Whether plans wait for a person.
+                    description: Which plans require approval. With Automatic, the default, only plans that are irreversible or shrink volumes do. With Manual, every plan does. To approve a plan, set the annotation `backlot.dev/approved` to `status.pendingPlan.hash`.
                     enum:
                     - Automatic
                     - Manual
                     nullable: true
                     type: string
                   backupMaxAge:
-                    description: A point of no return waits for a backup that is not older than this, e.g. "1h".
+                    description: Blocks an irreversible change until there is a backup no older than this duration, for example "1h". By default no backup is required.
                     maxLength: 32
-                    minLength: 1
-                    nullable: true
+                    minLength: 2
+                    pattern: ^([0-9]+w)?([0-9]+d)?([0-9]+h)?([0-9]+m)?([0-9]+s)?$
                     type: string
-                  window:
-                    description: When members may be restarted or moved for an edit; always when absent. Healing does not wait for it.
+                  maintenanceWindow:
+                    description: Period in which a change may restart or move members. By default there is no restriction. Recovery from failures does not wait for the window.
                     nullable: true
                     properties:
                       duration:
-                        description: How long it stays open, e.g. "4h".
+                        description: Length of the window, for example "4h". From 1m to 366d.
                         maxLength: 32
-                        minLength: 1
+                        minLength: 2
+                        pattern: ^([0-9]+w)?([0-9]+d)?([0-9]+h)?([0-9]+m)?([0-9]+s)?$
                         type: string
                       schedule:
-                        description: 'When it opens, as for cron, in UTC: "0 2 * * SUN".'
+                        description: Start of the window as a cron expression, for example "0 2 * * SUN". It is evaluated in `timeZone`.
                         maxLength: 128
+                        pattern: ^(@(yearly|annually|monthly|weekly|daily|midnight|hourly)|[0-9*,/-]+ +[0-9*,/-]+( +[0-9A-Za-z*?,/#+-]+){3})$
+                        type: string
+                      timeZone:
+                        description: IANA time zone of `schedule`, such as `Europe/Berlin`. Defaults to UTC.
+                        maxLength: 64
                         minLength: 1
+                        nullable: true
                         type: string
                     required:
                     - duration
                     - schedule
                     type: object
                 type: object
-              class:
-                description: Name of the DatabaseClass. Immutable. List them with kubectl get databaseclasses.
+              className:
+                description: Name of the DatabaseClass, which selects the engine. Immutable. List the classes with `kubectl get databaseclasses`.
                 maxLength: 63
                 minLength: 1
                 type: string
@@ -177,117 +191,142 @@ spec:
                 - message: spec.className is immutable; create another Database and move the data
                   rule: self == oldSelf
               components:
-                additionalProperties:
-                  description: Deviations of one component from the fields of the same name above.
+                description: Overrides for individual components of the engine, keyed by name. A JSON merge patch replaces the whole list, and omitted components lose their overrides.
+                items:
+                  description: Overrides of the top-level spec fields for one component.
                   properties:
                     config:
                       additionalProperties:
                         maxLength: 1024
                         x-kubernetes-int-or-string: true
-                      description: Settings, merged over those above.
+                      description: Engine settings, merged over `spec.config`.
                       maxProperties: 64
                       type: object
                       x-kubernetes-validations:
-                      - message: names of settings have at most 64 characters
+                      - message: setting names must have at most 64 characters
                         rule: self.all(key, key.size() <= 64)
                     members:
-                      description: Members of each group of the component; 0 where the type can do without it.
-                      format: uint32
+                      description: Number of members in each group of the component. Only optional components accept 0.
+                      format: int32
                       maximum: 99.0
                       minimum: 0.0
                       nullable: true
                       type: integer
+                    name:
+                      description: Name of a component that the database image defines.
+                      maxLength: 63
+                      minLength: 1
+                      type: string
                     resources:
-                      description: CPU and memory of each member.
+                      description: CPU and memory of each member. Replaces `spec.resources` entirely for this component.
                       nullable: true
                       properties:
-                        cpu:
+                        limits:
+                          description: Maximum resources of each member. CPU is unlimited by default. Memory defaults to `requests.memory`, or else to the minimum that the image requires.
+                          properties:
+                            cpu:
+                              anyOf:
+                              - {}
+                              - {}
+                              description: CPU in cores, for example "500m" or "2".
+                              maxLength: 64
+                              nullable: true
+                              pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
+                              x-kubernetes-int-or-string: true
+                            memory:
+                              anyOf:
+                              - {}
+                              - {}
+                              description: Memory in bytes, for example "2Gi".
+                              maxLength: 64
+                              nullable: true
+                              pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
+                              x-kubernetes-int-or-string: true
+                          type: object
+                        requests:
+                          description: Resources reserved for each member. Each request defaults to its limit. If neither CPU value is set, the installation's default CPU request applies. If both memory values are set, they must be equal.
+                          properties:
+                            cpu:
+                              anyOf:
+                              - {}
+                              - {}
+                              description: CPU in cores, for example "500m" or "2".
+                              maxLength: 64
+                              nullable: true
+                              pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
+                              x-kubernetes-int-or-string: true
+                            memory:
+                              anyOf:
+                              - {}
+                              - {}
+                              description: Memory in bytes, for example "2Gi".
+                              maxLength: 64
+                              nullable: true
+                              pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
+                              x-kubernetes-int-or-string: true
+                          type: object
+                      type: object
+                    storage:
+                      description: Persistent storage of each member of the component.
+                      properties:
+                        size:
                           anyOf:
                           - {}
                           - {}
-                          description: CPU limit in cores, e.g. "500m" or "2".
-                          maxLength: 64
-                          nullable: true
-                          pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
-                          x-kubernetes-int-or-string: true
-                        cpuRequest:
-                          anyOf:
-                          - {}
-                          - {}
-                          description: CPU request in cores; defaults to cpu. Set it without cpu for a request with no limit.
-                          maxLength: 64
-                          nullable: true
-                          pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
-                          x-kubernetes-int-or-string: true
-                        memory:
-                          anyOf:
-                          - {}
-                          - {}
-                          description: Bytes, e.g. "2Gi".
+                          description: Size of each volume, for example "20Gi". Defaults to `spec.storage.size`.
                           maxLength: 64
                           nullable: true
                           pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
                           x-kubernetes-int-or-string: true
                       type: object
-                    storageSize:
-                      anyOf:
-                      - {}
-                      - {}
-                      description: Size of each volume.
-                      maxLength: 64
-                      nullable: true
-                      pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
-                      x-kubernetes-int-or-string: true
+                  required:
+                  - name
                   type: object
-                description: Deviations of single components.
-                maxProperties: 8
-                type: object
+                maxItems: 8
+                type: array
+                x-kubernetes-list-map-keys:
+                - name
+                x-kubernetes-list-type: map
               config:
                 additionalProperties:
                   maxLength: 1024
                   x-kubernetes-int-or-string: true
-                description: |-
-                  Settings of the engine, by key. What there is, with limits and defaults: kubectl get
-                  databaseimages -o yaml.
+                description: Engine settings by name. Some changes cause a rolling restart. List the settings with `kubectl backlot explain CLASS`.
                 maxProperties: 64
                 type: object
                 x-kubernetes-validations:
-                - message: names of settings have at most 64 characters
+                - message: setting names must have at most 64 characters
                   rule: self.all(key, key.size() <= 64)
               deletionPolicy:
                 default: Retain
-                description: |-
-                  What becomes of the volumes and credentials when the Database is deleted. It counts as soon as
-                  the operator has seen it.
+                description: With Delete, deleting the Database also deletes its data volumes and credentials. With Retain, the default, they are kept. A change takes effect once the operator has observed it.
                 enum:
                 - Retain
                 - Delete
                 type: string
               durability:
-                description: |-
-                  What an acknowledged write survives. When absent the type's first level; with two members
-                  Async, where the type has it, so that the loss of one does not stop writes.
+                description: Durability of acknowledged writes. With Async, a failover can lose them. With Quorum, they are replicated before they are acknowledged. Defaults to the first level that the image lists. With two members it defaults to Async, if supported, so that losing one member does not block writes.
                 enum:
                 - Quorum
                 - Async
                 nullable: true
                 type: string
               exposure:
-                description: How clients outside Kubernetes get in; they do not when absent.
+                description: Access for clients outside the Kubernetes cluster. Disabled by default.
                 nullable: true
                 properties:
                   perMember:
-                    description: Whether each member gets a name, too. Types whose clients need that always do.
+                    description: Gives each member its own external DNS name. Defaults to false, but always applies to engines whose clients connect to individual members.
                     type: boolean
                   sourceRanges:
-                    description: Who gets through a load balancer, e.g. 10.0.0.0/8; 0.0.0.0/0 is everybody.
+                    description: Client CIDR ranges that the load balancer admits, for example 10.0.0.0/8. The range 0.0.0.0/0 admits every IPv4 address.
                     items:
                       maxLength: 43
                       type: string
                     maxItems: 64
                     type: array
                   type:
-                    description: What the names lead to.
+                    description: 'How the database is exposed: LoadBalancer, NodePort, PodAddress (requires routable pod IP addresses) or TLSRoute (through the installation''s Gateway).'
                     enum:
                     - LoadBalancer
                     - NodePort
@@ -298,37 +337,31 @@ spec:
                 - type
                 type: object
               failover:
-                description: Timeouts of failure detection.
+                description: Failure detection timeouts. Changes apply without a restart.
                 properties:
                   hangTimeoutSeconds:
-                    description: |-
-                      How long a volume may hang, or an engine may report that it cannot serve, before other members take over;
-                      30 when absent.
-                    format: uint32
+                    description: Seconds for which a volume may hang, or an engine may report that it cannot serve, before other members take over. Defaults to 30.
+                    format: int32
                     maximum: 86400.0
                     minimum: 10.0
                     nullable: true
                     type: integer
                   leaseSeconds:
-                    description: |-
-                      How long a leader accepts writes without reaching a majority; 2 when absent. A longer lease tolerates longer
-                      network and node pauses, and delays failover after a node loss. Only for engines whose leader Backlot elects.
-                    format: uint32
+                    description: Seconds for which a leader accepts writes without reaching a majority. Defaults to 2. A longer lease tolerates longer network and node pauses, but delays failover after a node loss. Only valid for engines whose leader Backlot elects.
+                    format: int32
                     maximum: 60.0
                     minimum: 1.0
                     nullable: true
                     type: integer
                 type: object
               inheritedMetadata:
-                description: |-
-                  Labels and annotations for the pods, volume claims, Services and other objects of this Database. Existing
-                  objects are updated without a restart.
+                description: Labels and annotations for the pods, volume claims, Services and other objects of this Database. Existing objects are updated without a restart. Annotation keys must be listed in the chart value `allow.metadataKeys`.
                 properties:
                   annotations:
                     additionalProperties:
                       maxLength: 1024
                       type: string
-                    description: Annotations to add. The administrator must list each key in the chart value allow.metadataKeys.
+                    description: Annotations to add. Keys must be listed in the chart value `allow.metadataKeys`. In `podMetadata`, this applies only to reserved keys, such as those of network plugins.
                     maxProperties: 16
                     type: object
                   labels:
@@ -354,66 +387,48 @@ spec:
                     type: object
                 type: object
               members:
-                description: |-
-                  Members of each group, of every component that a cluster always has; the type's default when
-                  absent.
-                format: uint32
+                description: Number of members (replicas) in each group of every required component. The database image defines the default and the allowed values.
+                format: int32
                 maximum: 99.0
                 minimum: 1.0
                 nullable: true
                 type: integer
               paused:
                 default: false
-                description: |-
-                  Whether the operator leaves the database alone: it observes and keeps routes, and changes
-                  nothing else.
+                description: Suspends reconciliation. Members keep running, and the operator only updates the status and Service endpoints. Defaults to false.
                 type: boolean
               placement:
                 default: {}
-                description: Where members may run.
+                description: Scheduling constraints for member pods.
                 properties:
                   nodeSelector:
                     additionalProperties:
                       maxLength: 63
                       type: string
-                    description: Labels that a node must have. A member whose volume no such node reaches is moved.
-                    maxProperties: 32
-                    type: object
-                  podAnnotations:
-                    additionalProperties:
-                      maxLength: 1024
-                      type: string
-                    description: More annotations of the pods.
-                    maxProperties: 16
-                    type: object
-                  podLabels:
-                    additionalProperties:
-                      maxLength: 63
-                      type: string
-                    description: More labels of the pods.
+                    description: Labels that a node must have to run a member. A member is moved to a new volume if no matching node can access its current one.
                     maxProperties: 32
                     type: object
                   priorityClassName:
-                    description: Name of the pods' PriorityClass.
+                    description: Name of the PriorityClass of the member pods. Defaults to the installation's setting.
                     maxLength: 253
                     minLength: 1
                     nullable: true
                     type: string
                   schedulerName:
-                    description: Scheduler of the pods, such as that of a storage system.
+                    description: Name of a custom scheduler for the member pods, such as a storage-aware scheduler.
                     maxLength: 253
                     minLength: 1
                     nullable: true
                     type: string
                   spread:
-                    description: Spreading that is required.
+                    description: Makes anti-affinity within a component mandatory. Nodes allows one member per node. Zones also limits the skew between zones to 1. Pods that cannot comply stay Pending. By default spreading is only preferred.
                     enum:
                     - Nodes
                     - Zones
                     nullable: true
                     type: string
                   tolerations:
-                    description: Taints that members tolerate.
+                    description: Tolerations of the member pods.
                     items:
                       description: The pod this Toleration is attached to tolerates any taint that matches the triple <key,value,effect> using the matching operator <operator>.
                       properties:
@@ -441,229 +456,254 @@ spec:
                     maxItems: 32
                     type: array
                   zoneLabel:
-                    description: |-
-                      Label of nodes that tells their zone or rack, for spreading and for the engine; topology.kubernetes.io/zone when
-                      absent. Immutable.
+                    description: Node label that identifies the zone or rack. It is used for spreading, and its value is passed to the engine. Defaults to `topology.kubernetes.io/zone`. Immutable.
                     maxLength: 317
                     minLength: 1
                     nullable: true
                     type: string
                 type: object
                 x-kubernetes-validations:
-                - message: 'spec.placement.zoneLabel is immutable: engines keep their zones'
+                - message: spec.placement.zoneLabel is immutable, because engines persist the zone of each member
                   rule: has(self.zoneLabel) == has(oldSelf.zoneLabel) && (!has(self.zoneLabel) || self.zoneLabel == oldSelf.zoneLabel)
+              podMetadata:
+                description: Labels and annotations for member pods. They override `inheritedMetadata`. A change causes a rolling restart.
+                properties:
+                  annotations:
+                    additionalProperties:
+                      maxLength: 1024
+                      type: string
+                    description: Annotations to add. Keys must be listed in the chart value `allow.metadataKeys`. In `podMetadata`, this applies only to reserved keys, such as those of network plugins.
+                    maxProperties: 16
+                    type: object
+                  labels:
+                    additionalProperties:
+                      maxLength: 63
+                      type: string
+                    description: Labels to add.
+                    maxProperties: 32
+                    type: object
+                type: object
               resources:
                 default: {}
-                description: CPU and memory of each member.
+                description: CPU and memory of each member. A change causes a rolling restart, unless it is an increase that the engine can apply in place.
                 properties:
-                  cpu:
-                    anyOf:
-                    - {}
-                    - {}
-                    description: CPU limit in cores, e.g. "500m" or "2".
-                    maxLength: 64
-                    nullable: true
-                    pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
-                    x-kubernetes-int-or-string: true
-                  cpuRequest:
-                    anyOf:
-                    - {}
-                    - {}
-                    description: CPU request in cores; defaults to cpu. Set it without cpu for a request with no limit.
-                    maxLength: 64
-                    nullable: true
-                    pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
-                    x-kubernetes-int-or-string: true
-                  memory:
-                    anyOf:
-                    - {}
-                    - {}
-                    description: Bytes, e.g. "2Gi".
-                    maxLength: 64
-                    nullable: true
-                    pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
-                    x-kubernetes-int-or-string: true
+                  limits:
+                    description: Maximum resources of each member. CPU is unlimited by default. Memory defaults to `requests.memory`, or else to the minimum that the image requires.
+                    properties:
+                      cpu:
+                        anyOf:
+                        - {}
+                        - {}
+                        description: CPU in cores, for example "500m" or "2".
+                        maxLength: 64
+                        nullable: true
+                        pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
+                        x-kubernetes-int-or-string: true
+                      memory:
+                        anyOf:
+                        - {}
+                        - {}
+                        description: Memory in bytes, for example "2Gi".
+                        maxLength: 64
+                        nullable: true
+                        pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
+                        x-kubernetes-int-or-string: true
+                    type: object
+                  requests:
+                    description: Resources reserved for each member. Each request defaults to its limit. If neither CPU value is set, the installation's default CPU request applies. If both memory values are set, they must be equal.
+                    properties:
+                      cpu:
+                        anyOf:
+                        - {}
+                        - {}
+                        description: CPU in cores, for example "500m" or "2".
+                        maxLength: 64
+                        nullable: true
+                        pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
+                        x-kubernetes-int-or-string: true
+                      memory:
+                        anyOf:
+                        - {}
+                        - {}
+                        description: Memory in bytes, for example "2Gi".
+                        maxLength: 64
+                        nullable: true
+                        pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
+                        x-kubernetes-int-or-string: true
+                    type: object
                 type: object
               restoreFrom:
-                description: A backup that it begins with, instead of nothing.
+                description: Backup or volume snapshot to bootstrap the database from. It can only be set at creation. By default the database starts empty. Removing this field before the restore completes leaves an empty or partial database. It cannot be removed if `maskName` is set.
                 nullable: true
                 properties:
-                  backup:
-                    description: 'Name of a Backup, or the id of its snapshot: its data, and with `time` the log after it.'
+                  backupName:
+                    description: Name or snapshot ID of the backup to restore. The log is replayed only if `targetTime` or `targetPosition` is set. Mutually exclusive with `volumeSnapshotName`.
                     maxLength: 253
                     minLength: 1
                     nullable: true
                     type: string
-                  database:
-                    description: 'Whose backup: `name` in this namespace, or `namespace/name`. It need not exist any more.'
+                  databaseName:
+                    description: Source Database, as `name` in this namespace or as `namespace/name`. It does not need to exist. Another namespace requires an entry in the store's `spec.restoreGrants`.
                     maxLength: 96
                     minLength: 1
                     pattern: ^([a-z0-9][-a-z0-9]*/)?[a-z][-a-z0-9]*$
                     type: string
-                  mask:
-                    description: Statements that remove personal data, e.g. in SQL; they run before anybody can connect.
-                    maxLength: 16384
-                    minLength: 1
-                    nullable: true
-                    type: string
-                  maskImage:
-                    description: |-
-                      Name of one of the store's `masks`: an image that removes personal data as a client of the copy, before any
-                      other gets a route or a password.
+                  maskName:
+                    description: Name of a masking image in the store's `spec.masks`. Clients receive no endpoints or credentials until it has completed. Not allowed for in-place restores.
                     maxLength: 63
                     minLength: 1
                     nullable: true
                     type: string
-                  position:
-                    description: A position in the engine's log, such as an LSN. The log after `backup` is replayed up to it, exclusively.
+                  maskStatements:
+                    description: Statements that mask personal data, for example in SQL. They run before clients can connect. Requires support by the database image. Not allowed for in-place restores.
+                    maxLength: 16384
+                    minLength: 1
+                    nullable: true
+                    type: string
+                  storeName:
+                    description: Name of the BackupStore that contains the backup.
+                    maxLength: 63
+                    minLength: 1
+                    type: string
+                  targetPosition:
+                    description: Position in the engine's log, such as an LSN. The log is replayed up to, but excluding, this position. Requires `backupName`. Mutually exclusive with `targetTime`.
                     maxLength: 64
                     minLength: 1
                     nullable: true
                     pattern: ^[-0-9A-Za-z./:_]+$
                     type: string
-                  store:
-                    description: Name of the BackupStore.
-                    maxLength: 63
-                    minLength: 1
-                    type: string
-                  time:
-                    description: 'A moment, e.g. "2026-12-17T03:10:00Z". Where no log was stored: the newest backup before it.'
+                  targetTime:
+                    description: Target of point-in-time recovery in RFC 3339 format, for example "2026-12-17T03:10:00Z". Without an archived log, the latest backup before this time is restored.
                     format: date-time
                     maxLength: 40
                     nullable: true
                     type: string
-                  volumeSnapshot:
-                    description: 'Name of a Backup that is a VolumeSnapshot in this namespace: its data, and with `time` the log after it.'
+                  volumeSnapshotName:
+                    description: Name of a VolumeSnapshot in this namespace that a DatabaseBackup created. The archived log is replayed only if `targetTime` is set. Mutually exclusive with `backupName`.
                     maxLength: 253
                     minLength: 1
                     nullable: true
                     type: string
                 required:
-                - database
-                - store
+                - databaseName
+                - storeName
                 type: object
                 x-kubernetes-validations:
-                - message: 'spec.restoreFrom: set backup or volumeSnapshot, not both'
-                  rule: '!has(self.backup) || !has(self.volumeSnapshot)'
+                - message: 'spec.restoreFrom: set backupName or volumeSnapshotName, not both'
+                  rule: '!has(self.backupName) || !has(self.volumeSnapshotName)'
               rotation:
-                description: When Backlot's own keys and the passwords of the type's own users are replaced; never when absent.
+                description: Rotation of Backlot's internal keys and of the passwords of built-in users. By default they are not rotated.
                 properties:
-                  every:
-                    description: After this time, e.g. "30d".
+                  interval:
+                    description: Time between automatic rotations, for example "30d". Must be longer than `overlap`.
                     maxLength: 32
-                    minLength: 1
-                    nullable: true
+                    minLength: 2
+                    pattern: ^([0-9]+w)?([0-9]+d)?([0-9]+h)?([0-9]+m)?([0-9]+s)?$
                     type: string
                   overlap:
-                    description: Time that clients have to read their binding again, while the old one still works; 24h when absent.
+                    description: Period in which the previous credential remains valid. Clients must reload the binding Secret within it. Defaults to 24h.
                     maxLength: 32
-                    minLength: 1
-                    nullable: true
+                    minLength: 2
+                    pattern: ^([0-9]+w)?([0-9]+d)?([0-9]+h)?([0-9]+m)?([0-9]+s)?$
                     type: string
                   requestId:
-                    description: At once, whenever this has a new value.
+                    description: Set this to a new value to request an immediate rotation.
                     maxLength: 63
                     minLength: 1
                     nullable: true
                     type: string
                 type: object
               stopped:
-                description: Whether no member runs. Volumes and credentials stay, and it starts again as the same cluster.
+                description: Stops all members, which makes the database unavailable. Volumes and credentials are kept for the next start. Defaults to false.
                 type: boolean
               storage:
                 default:
                   accessMode: ReadWriteOnce
-                description: Volume of each member.
+                description: Persistent storage of each member.
                 properties:
                   accessMode:
                     default: ReadWriteOnce
-                    description: |-
-                      Who may mount a volume: every pod of one node, or one pod of the whole cluster, which not every
-                      storage driver offers. Immutable.
+                    description: 'Access mode of the volumes: ReadWriteOnce (the default) or ReadWriteOncePod, which requires support from the storage driver. Immutable.'
                     enum:
                     - ReadWriteOnce
                     - ReadWriteOncePod
                     type: string
                   autoGrow:
-                    description: Volumes grow by themselves; size is the least that they have.
+                    description: Expands volumes automatically as they fill up; `size` is then the minimum. Disabled by default.
                     nullable: true
                     properties:
-                      max:
+                      increment:
                         anyOf:
                         - {}
                         - {}
-                        description: Up to which size.
+                        description: Capacity added by each expansion, for example "10Gi". At least 1Mi.
                         maxLength: 64
                         pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
                         x-kubernetes-int-or-string: true
-                      step:
+                      maxSize:
                         anyOf:
                         - {}
                         - {}
-                        description: By how much, e.g. "10Gi".
+                        description: Size at which automatic expansion stops. Must not be less than the configured volume size.
                         maxLength: 64
                         pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
                         x-kubernetes-int-or-string: true
-                      threshold:
-                        description: 'Percent of a volume in use at which it grows: 80, 90 or 95; 80 when absent.'
-                        enum:
-                        - 80
-                        - 90
-                        - 95
-                        format: uint8
-                        maximum: 255.0
-                        minimum: 0.0
+                      thresholdPercent:
+                        description: Volume usage that triggers an expansion, in percent, from 50 to 95. Defaults to 80.
+                        format: int32
+                        maximum: 95.0
+                        minimum: 50.0
                         nullable: true
                         type: integer
                     required:
-                    - max
-                    - step
+                    - increment
+                    - maxSize
                     type: object
-                  className:
-                    description: Name of the StorageClass; the cluster's default when absent. For another one members are moved.
-                    maxLength: 253
-                    nullable: true
-                    type: string
                   size:
                     anyOf:
                     - {}
                     - {}
-                    description: Size, e.g. "20Gi"; 1Gi when absent. Existing volumes grow; for smaller ones members are moved, after an approval.
+                    description: Size of each volume, for example "20Gi". Defaults to 1Gi. An increase expands existing volumes. A decrease requires approval and moves members to new volumes.
                     maxLength: 64
                     nullable: true
                     pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
                     x-kubernetes-int-or-string: true
+                  storageClassName:
+                    description: Name of the StorageClass. Defaults to the Kubernetes cluster's default class. Changing it moves members to new volumes.
+                    maxLength: 253
+                    nullable: true
+                    type: string
                 type: object
                 x-kubernetes-validations:
                 - message: spec.storage.accessMode is immutable
                   rule: self.accessMode == oldSelf.accessMode
               tls:
-                description: TLS of clients and members.
+                description: TLS for client connections and for traffic between members.
                 properties:
                   duration:
-                    description: How long a certificate holds; 90d when absent. It is renewed after two thirds of that.
+                    description: Validity period of certificates. Defaults to 90d. Certificates are renewed after two thirds of this period.
                     maxLength: 32
-                    minLength: 1
-                    nullable: true
+                    minLength: 2
+                    pattern: ^([0-9]+w)?([0-9]+d)?([0-9]+h)?([0-9]+m)?([0-9]+s)?$
                     type: string
                   issuerRef:
-                    description: Who signs, by cert-manager; an authority of the Database's own when absent.
+                    description: The cert-manager issuer that signs the certificates. By default the Database has its own CA.
                     nullable: true
                     properties:
                       group:
                         default: cert-manager.io
-                        description: API group of an external issuer.
+                        description: API group of the issuer. Defaults to `cert-manager.io`.
                         maxLength: 253
                         minLength: 1
                         type: string
                       kind:
                         default: Issuer
-                        description: '`ClusterIssuer`, or the kind of an external issuer; `Issuer` when absent.'
+                        description: 'Kind of the issuer: `Issuer` (the default), `ClusterIssuer` or an external issuer kind.'
                         maxLength: 63
                         minLength: 1
                         type: string
                       name:
-                        description: Its name.
+                        description: Name of the issuer.
                         maxLength: 253
                         minLength: 1
                         type: string
@@ -671,7 +711,7 @@ spec:
                     - name
                     type: object
                   mode:
-                    description: What clients must do.
+                    description: Required rejects plaintext clients. Optional accepts both TLS and plaintext clients. Disabled turns TLS off. If not set, an existing Database keeps its mode, and a new one uses Required if the image supports TLS.
                     enum:
                     - Required
                     - Optional
@@ -679,22 +719,22 @@ spec:
                     nullable: true
                     type: string
                   rotation:
-                    description: When the authority is replaced, with all keys; every 5 years when absent.
+                    description: Rotation of the CA and all private keys. The interval defaults to 5 years.
                     properties:
-                      every:
-                        description: After this time, e.g. "30d".
+                      interval:
+                        description: Time between automatic rotations, for example "30d". Must be longer than `overlap`.
                         maxLength: 32
-                        minLength: 1
-                        nullable: true
+                        minLength: 2
+                        pattern: ^([0-9]+w)?([0-9]+d)?([0-9]+h)?([0-9]+m)?([0-9]+s)?$
                         type: string
                       overlap:
-                        description: Time that clients have to read their binding again, while the old one still works; 24h when absent.
+                        description: Period in which the previous credential remains valid. Clients must reload the binding Secret within it. Defaults to 24h.
                         maxLength: 32
-                        minLength: 1
-                        nullable: true
+                        minLength: 2
+                        pattern: ^([0-9]+w)?([0-9]+d)?([0-9]+h)?([0-9]+m)?([0-9]+s)?$
                         type: string
                       requestId:
-                        description: At once, whenever this has a new value.
+                        description: Set this to a new value to request an immediate rotation.
                         maxLength: 63
                         minLength: 1
                         nullable: true
@@ -702,51 +742,56 @@ spec:
                     type: object
                 type: object
               version:
-                description: Version of the class; its default when absent. Another one is an upgrade.
+                description: One of the versions in the DatabaseClass. A new Database defaults to the default version of the class. Changing it starts an upgrade, which may be irreversible.
                 maxLength: 63
                 minLength: 1
                 nullable: true
                 type: string
             required:
-            - class
+            - className
             type: object
             x-kubernetes-validations:
-            - message: spec.restoreFrom says what a Database begins with, and can only be removed. Create another Database
+            - message: spec.restoreFrom cannot be added or changed after creation; it can only be removed. Create a new Database
               rule: '!has(self.restoreFrom) || has(oldSelf.restoreFrom) && self.restoreFrom == oldSelf.restoreFrom'
-            - message: 'spec.restoreFrom stays where it has a maskImage: without it data might be reached that is not masked'
-              rule: '!has(oldSelf.restoreFrom) || !has(oldSelf.restoreFrom.maskImage) || has(self.restoreFrom)'
+            - message: spec.restoreFrom cannot be removed if it has a maskName, because that could expose unmasked data
+              rule: '!has(oldSelf.restoreFrom) || !has(oldSelf.restoreFrom.maskName) || has(self.restoreFrom)'
           status:
             default:
               observedGeneration: -1
-            description: What is. Written only when it changes.
+            description: Observed state of the Database. Fields marked as internal are controller bookkeeping and can change in any release. Do not edit them or depend on them.
             nullable: true
             properties:
               acceptedSpec:
-                description: 'The last spec that was accepted: what members follow while a later one is refused.'
+                description: Internal, not covered by API compatibility. The last accepted spec, which stays in effect while a newer spec is refused.
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
               backup:
-                description: What can be restored.
+                description: Backup and restore status, including the recovery window.
                 nullable: true
                 properties:
+                  earliestRestoreTime:
+                    description: Start of the continuous point-in-time recovery window. Without log archiving, the completion time of the oldest backup.
+                    format: date-time
+                    nullable: true
+                    type: string
                   inPlace:
-                    description: The last in-place restore, from the start of its switch.
+                    description: The last in-place restore. Set when the switch to the restored members starts.
                     nullable: true
                     properties:
                       clusterUid:
                         default: ''
-                        description: Identity of the new cluster.
+                        description: UID of the restored database cluster.
                         type: string
                       operation:
                         default: ''
-                        description: UID of the Operation.
+                        description: UID of the DatabaseOperation.
                         type: string
                       replaces:
                         default: ''
-                        description: Identity of the cluster that is set aside.
+                        description: UID of the superseded database cluster.
                         type: string
-                      since:
-                        description: When the switch was ordered.
+                      startTime:
+                        description: Time at which the switch to the restored members started.
                         format: date-time
                         nullable: true
                         type: string
@@ -756,101 +801,105 @@ spec:
                         type: string
                     type: object
                   inherited:
-                    description: 'What holds without `spec.backup`: the default of a BackupStore.'
+                    description: Settings inherited from a BackupStore's `spec.defaultPolicy` if `spec.backup` is unset.
                     nullable: true
                     properties:
-                      keep:
-                        description: Which of them stay; 7 daily and 5 weekly when absent.
+                      logArchive:
+                        default: false
+                        description: Archives the engine's log every minute for point-in-time recovery. Enabling it causes a rolling restart. Defaults to false.
+                        type: boolean
+                      retention:
+                        description: Retention policy. Backups that it no longer covers are permanently deleted after each new backup. Defaults to 7 daily and 5 weekly backups.
                         nullable: true
                         properties:
                           daily:
                             default: 0
-                            description: The newest of each of so many days.
-                            format: uint32
+                            description: Number of daily backups to retain. The latest backup of each UTC day is kept. Defaults to 0.
+                            format: int32
                             maximum: 62.0
                             minimum: 0.0
                             type: integer
                           last:
                             default: 0
-                            description: So many of the newest.
-                            format: uint32
+                            description: Number of most recent backups to retain. Defaults to 0.
+                            format: int32
                             maximum: 72.0
                             minimum: 0.0
                             type: integer
                           monthly:
                             default: 0
-                            description: The newest of each of so many months.
-                            format: uint32
+                            description: Number of monthly backups to retain. The latest backup of each month is kept. Defaults to 0.
+                            format: int32
                             maximum: 36.0
                             minimum: 0.0
                             type: integer
                           weekly:
                             default: 0
-                            description: The newest of each of so many weeks.
-                            format: uint32
+                            description: Number of weekly backups to retain. The latest backup of each week is kept. Defaults to 0.
+                            format: int32
                             maximum: 53.0
                             minimum: 0.0
                             type: integer
                         type: object
-                      logArchive:
-                        default: false
-                        description: |-
-                          Whether the engine's log is stored every minute, so that any moment can be restored. Switching it
-                          on restarts members, one at a time.
-                        type: boolean
                       schedule:
                         default: 0 2 * * *
-                        description: 'When backups are made: five fields of cron, in UTC. The first is made at once.'
-                        maxLength: 100
-                        minLength: 1
+                        description: Backup schedule in five-field cron format, evaluated in `timeZone`. The first backup starts immediately. Defaults to "0 2 * * *".
+                        maxLength: 128
+                        pattern: ^(@(yearly|annually|monthly|weekly|daily|midnight|hourly)|[0-9*,/-]+ +[0-9*,/-]+( +[0-9A-Za-z*?,/#+-]+){3})$
                         type: string
-                      store:
-                        description: Name of the BackupStore. List them with kubectl get backupstores.
+                      storeName:
+                        description: Name of the BackupStore. List the stores with `kubectl get backupstores`.
                         maxLength: 63
                         minLength: 1
                         type: string
+                      timeZone:
+                        description: IANA time zone of `schedule` and `volumeSnapshots.schedule`, such as `Europe/Berlin`. Defaults to UTC.
+                        maxLength: 64
+                        minLength: 1
+                        nullable: true
+                        type: string
                       verify:
-                        description: How often.
+                        description: 'Interval of restore verification: Daily or Weekly. The latest backup is restored into a temporary Database, which is checked and then deleted. Disabled by default.'
                         enum:
-                        - daily
-                        - weekly
+                        - Daily
+                        - Weekly
                         nullable: true
                         type: string
                       volumeSnapshots:
-                        description: 'Snapshots of the leader''s volume, beside the backups in the store: quick to make and to restore.'
+                        description: Schedules snapshots of the leader's volume in addition to the backups in the store. Disabled by default.
                         nullable: true
                         properties:
-                          className:
-                            description: Name of a VolumeSnapshotClass that a BackupStore offers.
-                            maxLength: 253
-                            minLength: 1
-                            type: string
-                          keep:
+                          retentionCount:
                             default: 3
-                            description: So many of the newest stay.
-                            format: uint32
+                            description: Number of scheduled snapshots to retain. Older ones are deleted. Defaults to 3.
+                            format: int32
                             maximum: 72.0
                             minimum: 1.0
                             type: integer
                           schedule:
                             default: 0 2 * * *
-                            description: 'When they are made: five fields of cron, in UTC. The first is made at once.'
-                            maxLength: 100
+                            description: Snapshot schedule in five-field cron format, evaluated in the backup policy's `timeZone`. The first snapshot starts immediately. Defaults to "0 2 * * *".
+                            maxLength: 128
+                            pattern: ^(@(yearly|annually|monthly|weekly|daily|midnight|hourly)|[0-9*,/-]+ +[0-9*,/-]+( +[0-9A-Za-z*?,/#+-]+){3})$
+                            type: string
+                          volumeSnapshotClassName:
+                            description: Name of a VolumeSnapshotClass that a BackupStore allows for this namespace.
+                            maxLength: 253
                             minLength: 1
                             type: string
                         required:
-                        - className
+                        - volumeSnapshotClassName
                         type: object
                     required:
-                    - store
+                    - storeName
                     type: object
                   lastBackupTime:
-                    description: When the newest complete backup ended.
+                    description: Completion time of the latest successful backup.
                     format: date-time
                     nullable: true
                     type: string
                   lastCheck:
-                    description: The last hourly check that the newest backup is still in the store. Not updated while a log is archived.
+                    description: The last hourly check that the latest backup still exists in the store. Not updated while the log is being archived.
                     nullable: true
                     properties:
                       message:
@@ -858,7 +907,7 @@ spec:
                         nullable: true
                         type: string
                       result:
-                        description: What the check found.
+                        description: 'Result of the check: Present, Damaged (objects are missing) or Failed (the store could not be read).'
                         enum:
                         - Present
                         - Damaged
@@ -868,7 +917,7 @@ spec:
                         description: ID of the backup's restic snapshot.
                         type: string
                       time:
-                        description: When the check ended.
+                        description: Time at which the check completed.
                         format: date-time
                         type: string
                     required:
@@ -877,57 +926,51 @@ spec:
                     - time
                     type: object
                   lastVerificationTime:
-                    description: When a backup was last restored and found sound.
+                    description: Time of the last successful restore verification.
                     format: date-time
                     nullable: true
                     type: string
                   lastVolumeSnapshotTime:
-                    description: Of which moment the newest volume snapshot is.
+                    description: Time at which the latest volume snapshot was taken.
+                    format: date-time
+                    nullable: true
+                    type: string
+                  latestRestoreTime:
+                    description: Latest time that can be restored. Unset while log archiving is up to date, in which case it is one to two minutes ago.
                     format: date-time
                     nullable: true
                     type: string
                   maskedBy:
-                    description: Name of the mask image that has done its work.
-                    nullable: true
-                    type: string
-                  recoverableFrom:
-                    description: 'The earliest time from which every moment can be restored. Without a log: the end of the oldest backup.'
-                    format: date-time
-                    nullable: true
-                    type: string
-                  recoverableTo:
-                    description: |-
-                      The latest moment that can be restored. Absent while the log is stored as it comes: then that is a
-                      minute or two ago.
-                    format: date-time
+                    description: Name of the masking image that completed successfully.
                     nullable: true
                     type: string
                   restoreFailures:
-                    description: Failed attempts of the restore.
+                    description: Failed restore attempts.
                     nullable: true
                     properties:
                       count:
                         description: Number of failed attempts.
-                        format: uint32
+                        format: int32
+                        maximum: 2147483647.0
                         minimum: 0.0
                         type: integer
-                      last:
-                        description: When the last one failed.
+                      lastFailureTime:
+                        description: Time of the last failure.
                         format: date-time
                         type: string
                     required:
                     - count
-                    - last
+                    - lastFailureTime
                     type: object
                   restored:
-                    description: What this Database began with.
+                    description: Backup from which this Database was restored.
                     nullable: true
                     properties:
                       backup:
                         description: Name of the backup.
                         type: string
                       time:
-                        description: The moment that the data is of.
+                        description: Point in time to which the data was restored.
                         format: date-time
                         type: string
                     required:
@@ -939,23 +982,23 @@ spec:
                     nullable: true
                     type: string
                   volume:
-                    description: The volume snapshot that it begins with, from when that was found fit.
+                    description: Volume snapshot from which this Database is restored. Set once it has been validated.
                     nullable: true
                     properties:
                       clusterUid:
-                        description: Identity of the cluster that it is of.
+                        description: UID of the source database cluster.
                         type: string
                       name:
-                        description: Its name.
+                        description: Name of the VolumeSnapshot.
                         type: string
                       time:
-                        description: The moment that it is of.
+                        description: Time at which the snapshot was taken.
                         format: date-time
                         maxLength: 40
                         nullable: true
                         type: string
                       version:
-                        description: Version of the engine.
+                        description: Engine version at the time of the snapshot.
                         type: string
                     required:
                     - clusterUid
@@ -965,7 +1008,7 @@ spec:
                     type: object
                 type: object
               binding:
-                description: Secret with everything an application needs to connect (Service Binding).
+                description: Secret with the connection details for applications, in the Service Binding format.
                 nullable: true
                 properties:
                   name:
@@ -975,18 +1018,16 @@ spec:
                 - name
                 type: object
               classVersion:
-                description: Version of the class that was chosen at creation or by the last upgrade.
+                description: Name of the DatabaseClass version selected at creation or by the last upgrade.
                 nullable: true
                 type: string
               clusterUid:
-                description: |-
-                  Identity of the cluster: the Database's UID, or that of the earlier Database whose volumes
-                  it took back.
+                description: Unique ID of the database cluster. It differs from `metadata.uid` after the Database adopts retained volumes or is restored in place.
                 nullable: true
                 type: string
               conditions:
                 default: []
-                description: Ready, Available, Progressing, Degraded, UpToDate, Encrypted; with backups Protected; after a restore Restored.
+                description: Current conditions, including `Ready`, `Available`, `Progressing`, `Degraded`, `UpToDate` and `Encrypted`. `Protected` reports on backups, and `Restored` on a restore.
                 items:
                   description: Condition contains details for one aspect of the current state of this API Resource.
                   properties:
@@ -1021,27 +1062,34 @@ spec:
                 x-kubernetes-list-map-keys:
                 - type
                 x-kubernetes-list-type: map
+              desiredMembers:
+                description: Desired number of members across all components. Absent when `readyMembers` is absent.
+                format: int32
+                maximum: 2147483647.0
+                minimum: 0.0
+                nullable: true
+                type: integer
               externalAddress:
-                description: Host and port for clients outside, once all is ready for them but the DNS records, which are external-dns's.
+                description: Host and port for clients outside the Kubernetes cluster. Set when the endpoint is ready. DNS records are managed by external-dns and can appear later.
                 nullable: true
                 type: string
               footprint:
-                description: What that spec reserves, as quotas count it.
+                description: Resources that the database reserves. They count against each applicable DatabaseQuota.
                 nullable: true
                 properties:
                   members:
-                    description: Members of all components.
-                    format: uint64
+                    description: Number of members, across all components.
+                    format: int64
                     minimum: 0.0
                     type: integer
                   memoryBytes:
-                    description: Their memory.
-                    format: uint64
+                    description: Total memory of the members, in bytes.
+                    format: int64
                     minimum: 0.0
                     type: integer
                   storageBytes:
-                    description: Their volumes, as large as they may grow by themselves.
-                    format: uint64
+                    description: Total size of the volumes, in bytes. A volume with `autoGrow` counts at its `maxSize`.
+                    format: int64
                     minimum: 0.0
                     type: integer
                 required:
@@ -1050,23 +1098,43 @@ spec:
                 - storageBytes
                 type: object
               groups:
-                description: Groups and their members.
+                description: Replication groups and their members.
                 items:
-                  description: A group (shard) of a component.
+                  description: 'A replication group: the members of one shard of a component.'
                   properties:
+                    bootstrapMember:
+                      description: Internal, not covered by API compatibility. The only member that is allowed to bootstrap this group. It is recorded before the bootstrap starts.
+                      nullable: true
+                      properties:
+                        incarnation:
+                          description: Unique ID of the member's volume.
+                          type: string
+                        member:
+                          description: Name of the member.
+                          type: string
+                        zone:
+                          description: Zone of the member. If absent, the database is not zone-aware, even if nodes get zone labels later.
+                          nullable: true
+                          type: string
+                      required:
+                      - incarnation
+                      - member
+                      type: object
+                    bootstrapped:
+                      default: false
+                      description: Whether the group has been bootstrapped.
+                      type: boolean
                     changes:
-                      description: What is being changed; written before anything is done about it.
+                      description: Internal, not covered by API compatibility. Changes in progress. Each is recorded before it starts.
                       items:
-                        description: A change of a group's members.
+                        description: A change to a group that is in progress.
                         properties:
-                          asked:
-                            description: |-
-                              The member that was asked to carry it out. Until somebody was asked, reverting the spec takes
-                              the change back.
+                          executor:
+                            description: Member that performs the change. Until this is set, reverting the spec cancels the change.
                             nullable: true
                             type: string
                           kind:
-                            description: What is done.
+                            description: Type of the change.
                             enum:
                             - Join
                             - Leave
@@ -1078,19 +1146,20 @@ spec:
                             - Rebuild
                             type: string
                           member:
-                            description: The member that comes, goes, restarts or takes up a revision.
+                            description: Name of the affected member.
                             type: string
                           operation:
-                            description: Id of the operation that it was asked for.
+                            description: ID of the agent operation that performs the change.
                             nullable: true
                             type: string
                           round:
-                            description: How often it had to be begun anew.
-                            format: uint32
+                            description: Number of times that the change was restarted.
+                            format: int32
+                            maximum: 2147483647.0
                             minimum: 0.0
                             type: integer
-                          since:
-                            description: When it began.
+                          startTime:
+                            description: Time when the change started.
                             format: date-time
                             nullable: true
                             type: string
@@ -1101,87 +1170,65 @@ spec:
                       type: array
                     component:
                       default: ''
-                      description: Component.
+                      description: Name of the component.
                       type: string
                     epoch:
                       default: 0
-                      description: Epoch of that decision.
-                      format: uint64
+                      description: Election epoch of `leader`. It increases with every election.
+                      format: int64
                       minimum: 0.0
                       type: integer
-                    founded:
-                      default: false
-                      description: Whether it was founded.
-                      type: boolean
-                    founder:
-                      description: The only member that may ever found this group; written before it is told to.
-                      nullable: true
-                      properties:
-                        incarnation:
-                          description: Identity of its volume.
-                          type: string
-                        member:
-                          description: The member.
-                          type: string
-                        zone:
-                          description: 'Its zone. Absent: the cluster has no zones, also when nodes get some later.'
-                          nullable: true
-                          type: string
-                      required:
-                      - incarnation
-                      - member
-                      type: object
                     leader:
-                      description: The decided leader, for types whose agents elect.
+                      description: Name of the elected leader. Absent for engines that manage leadership themselves.
                       nullable: true
                       type: string
                     leaseMilliseconds:
-                      description: |-
-                        How long a leader stays one without hearing a majority, where members elect; absent where the
-                        operator names the leader.
-                      format: uint64
+                      description: Time in milliseconds for which the leader keeps its role without contact with a majority. Absent if the operator appoints the leader.
+                      format: int64
                       minimum: 0.0
                       nullable: true
                       type: integer
                     members:
-                      description: Members.
+                      description: Members of the group.
                       items:
-                        description: What is remembered of a member.
+                        description: Recorded state of a member.
                         properties:
                           engineId:
-                            description: The engine's own id of it.
+                            description: ID that the engine uses for this member.
                             nullable: true
                             type: string
                           incarnation:
-                            description: Identity of its volume.
+                            description: Internal, not covered by API compatibility. Unique ID of the member's volume.
                             nullable: true
                             type: string
                           name:
                             description: Name of the member and its pod.
                             type: string
                           ordinal:
-                            description: Ordinal in its group.
-                            format: uint32
+                            description: Index of the member in its group.
+                            format: int32
+                            maximum: 2147483647.0
                             minimum: 0.0
                             type: integer
                           revision:
                             default: 0
-                            description: Number of the revision that its pod is made from.
-                            format: uint32
+                            description: Internal, not covered by API compatibility. Revision number of the member's pod.
+                            format: int32
+                            maximum: 2147483647.0
                             minimum: 0.0
                             type: integer
                           state:
-                            description: Where it is in its life.
+                            description: Membership state. A `New` member is waiting to be admitted. A `Dead` member was lost together with its volume.
                             enum:
-                            - new
-                            - joining
-                            - joined
-                            - leaving
-                            - left
-                            - dead
+                            - New
+                            - Joining
+                            - Joined
+                            - Leaving
+                            - Left
+                            - Dead
                             type: string
                           zone:
-                            description: Zone of the node on which its volume was first used, in a cluster that was founded with zones.
+                            description: Zone in which the member's volume was first used. Absent if the database is not zone-aware.
                             nullable: true
                             type: string
                         required:
@@ -1191,35 +1238,34 @@ spec:
                         type: object
                       type: array
                     rebalancedFor:
-                      description: Names of the members for which data was last spread, for types that rebalance.
+                      description: Internal, not covered by API compatibility. Names of the members across which data was last rebalanced.
                       nullable: true
                       type: string
                     rebalances:
-                      description: How often data was spread.
-                      format: uint64
+                      description: Internal, not covered by API compatibility. Number of times that data was rebalanced.
+                      format: int64
                       minimum: 0.0
                       type: integer
                     revision:
-                      description: Number of the revision that members are to run.
-                      format: uint32
+                      description: Internal, not covered by API compatibility. Number of the desired revision.
+                      format: int32
+                      maximum: 2147483647.0
                       minimum: 0.0
                       type: integer
                     revisions:
-                      description: 'What members'' pods are made from: those that members run, and the wanted one.'
+                      description: Internal, not covered by API compatibility. The desired pod revision and the revisions that members still run.
                       items:
-                        description: |-
-                          What a member's pod is made from, as far as users and classes decide it. Never changed: an edit
-                          makes another one, and members take it up one after the other.
+                        description: Immutable inputs of a member pod. Changing an input creates a new revision, which is rolled out one member at a time.
                         properties:
                           cpuMillis:
                             default: 0
-                            description: CPU limit in thousandths of a core; 0 = none.
-                            format: uint64
+                            description: CPU limit in millicores. 0 means no limit.
+                            format: int64
                             minimum: 0.0
                             type: integer
                           cpuRequestMillis:
-                            description: CPU request in thousandths of a core; 0 = equal to the limit.
-                            format: uint64
+                            description: CPU request in millicores. 0 means equal to the limit.
+                            format: int64
                             minimum: 0.0
                             type: integer
                           image:
@@ -1229,61 +1275,48 @@ spec:
                           memoryBytes:
                             default: 0
                             description: Memory limit and request in bytes.
-                            format: uint64
+                            format: int64
                             minimum: 0.0
                             type: integer
                           number:
                             default: 0
-                            description: Number, unique in the group; also a label of the pod.
-                            format: uint32
+                            description: Revision number, unique within the group.
+                            format: int32
+                            maximum: 2147483647.0
                             minimum: 0.0
                             type: integer
                           placement:
                             default: {}
-                            description: Where the pod may run.
+                            description: Scheduling constraints of the pod.
                             properties:
                               nodeSelector:
                                 additionalProperties:
                                   maxLength: 63
                                   type: string
-                                description: Labels that a node must have. A member whose volume no such node reaches is moved.
-                                maxProperties: 32
-                                type: object
-                              podAnnotations:
-                                additionalProperties:
-                                  maxLength: 1024
-                                  type: string
-                                description: More annotations of the pods.
-                                maxProperties: 16
-                                type: object
-                              podLabels:
-                                additionalProperties:
-                                  maxLength: 63
-                                  type: string
-                                description: More labels of the pods.
+                                description: Labels that a node must have to run a member. A member is moved to a new volume if no matching node can access its current one.
                                 maxProperties: 32
                                 type: object
                               priorityClassName:
-                                description: Name of the pods' PriorityClass.
+                                description: Name of the PriorityClass of the member pods. Defaults to the installation's setting.
                                 maxLength: 253
                                 minLength: 1
                                 nullable: true
                                 type: string
                               schedulerName:
-                                description: Scheduler of the pods, such as that of a storage system.
+                                description: Name of a custom scheduler for the member pods, such as a storage-aware scheduler.
                                 maxLength: 253
                                 minLength: 1
                                 nullable: true
                                 type: string
                               spread:
-                                description: Spreading that is required.
+                                description: Makes anti-affinity within a component mandatory. Nodes allows one member per node. Zones also limits the skew between zones to 1. Pods that cannot comply stay Pending. By default spreading is only preferred.
                                 enum:
                                 - Nodes
                                 - Zones
                                 nullable: true
                                 type: string
                               tolerations:
-                                description: Taints that members tolerate.
+                                description: Tolerations of the member pods.
                                 items:
                                   description: The pod this Toleration is attached to tolerates any taint that matches the triple <key,value,effect> using the matching operator <operator>.
                                   properties:
@@ -1311,65 +1344,80 @@ spec:
                                 maxItems: 32
                                 type: array
                               zoneLabel:
-                                description: |-
-                                  Label of nodes that tells their zone or rack, for spreading and for the engine; topology.kubernetes.io/zone when
-                                  absent. Immutable.
+                                description: Node label that identifies the zone or rack. It is used for spreading, and its value is passed to the engine. Defaults to `topology.kubernetes.io/zone`. Immutable.
                                 maxLength: 317
                                 minLength: 1
                                 nullable: true
                                 type: string
                             type: object
+                          podMetadata:
+                            description: Labels and annotations from `spec.podMetadata`.
+                            properties:
+                              annotations:
+                                additionalProperties:
+                                  maxLength: 1024
+                                  type: string
+                                description: Annotations to add. Keys must be listed in the chart value `allow.metadataKeys`. In `podMetadata`, this applies only to reserved keys, such as those of network plugins.
+                                maxProperties: 16
+                                type: object
+                              labels:
+                                additionalProperties:
+                                  maxLength: 63
+                                  type: string
+                                description: Labels to add.
+                                maxProperties: 32
+                                type: object
+                            type: object
                           restartRequestTime:
-                            description: The last order to restart that the pod has followed.
+                            description: Time of the last restart request that this revision includes.
                             format: date-time
                             nullable: true
                             type: string
                           version:
                             default: ''
-                            description: Engine version in that image.
+                            description: Engine version of the image.
                             type: string
                           volumeBytes:
-                            description: |-
-                              Size that volumes got only by a new pod, because their driver enlarges no file system that is
-                              mounted; 0 = none.
-                            format: uint64
+                            description: Volume size in bytes that requires a new pod because the storage driver cannot expand a mounted file system. 0 if no such expansion was needed.
+                            format: int64
                             minimum: 0.0
                             type: integer
                         type: object
                       type: array
                     shard:
                       default: 0
-                      description: Shard.
-                      format: uint32
+                      description: Index of the shard, starting at 0.
+                      format: int32
+                      maximum: 2147483647.0
                       minimum: 0.0
                       type: integer
                     shrinksVolumes:
-                      description: Whether members are moved whose volumes are larger than the spec says, because its size was lowered.
+                      description: Internal, not covered by API compatibility. Whether members are being moved to smaller volumes because the storage size was reduced.
                       type: boolean
                     upgrade:
-                      description: An upgrade to another release line that has not ended; kept by the group that founded.
+                      description: Upgrade to another release line that is in progress. It is recorded on the group that bootstrapped the database.
                       nullable: true
                       properties:
-                        asked:
-                          description: The member that is asked for the last step.
+                        executor:
+                          description: Internal, not covered by API compatibility. Member that runs the final upgrade step.
                           nullable: true
                           type: string
                         from:
-                          description: Engine version before it.
+                          description: Engine version before the upgrade.
                           type: string
-                        passed:
-                          description: Whether that has come.
-                          type: boolean
                         pointOfNoReturn:
-                          description: From when members cannot go back.
+                          description: 'Point after which the upgrade cannot be rolled back. `FirstMember`: any member has run the new version. `LastMember`: all members have. `UpgradeStep`: the final upgrade step has started. `None`: rollback is always possible.'
                           enum:
-                          - none
-                          - firstMember
-                          - lastMember
-                          - upgradeStep
+                          - None
+                          - FirstMember
+                          - LastMember
+                          - UpgradeStep
                           type: string
+                        pointOfNoReturnPassed:
+                          description: Whether the upgrade can no longer be rolled back.
+                          type: boolean
                         to:
-                          description: Engine version after it.
+                          description: Engine version after the upgrade.
                           type: string
                       required:
                       - from
@@ -1379,61 +1427,66 @@ spec:
                   type: object
                 type: array
               image:
-                description: Image that members run, pinned by digest.
+                description: Image that the members run, pinned by digest.
                 nullable: true
                 type: string
               lastApprovedPlan:
-                description: Hash of the last plan that was approved and begun.
+                description: Hash of the last change plan that was approved and started.
                 nullable: true
                 type: string
               lastLeader:
-                description: Who led last, and since when.
+                description: The most recently observed leader. It remains set while the database has no leader.
                 nullable: true
                 properties:
-                  after:
-                    description: Who led before it; absent for the first.
+                  member:
+                    description: Name of the leader.
+                    type: string
+                  previousMember:
+                    description: Name of the previous leader. Absent for the first leader.
                     nullable: true
                     type: string
-                  member:
-                    description: The member.
-                    type: string
-                  since:
-                    description: When it was first seen to lead.
+                  startTime:
+                    description: Time when the operator first observed this member as the leader.
                     format: date-time
                     type: string
                 required:
                 - member
-                - since
+                - startTime
                 type: object
               leader:
-                description: Member that takes writes, when there is just one.
+                description: Name of the member that accepts writes (the primary), if there is exactly one.
                 nullable: true
                 type: string
               link:
-                description: Its link to another Database; kubectl get localdatabaselink says more.
+                description: The link to another Database, if any. For details, run `kubectl get localdatabaselink`.
                 nullable: true
                 properties:
                   copy:
-                    description: Whether it holds the peer's data, and has taken no write since.
+                    description: Whether this Database holds a copy of the peer's data and has accepted no writes since receiving it.
                     type: boolean
+                  lastSeedTime:
+                    description: Time at which the data was last replaced with the peer's data. Earlier backups contain the previous data.
+                    format: date-time
+                    nullable: true
+                    type: string
                   name:
-                    description: Its name at the hub.
+                    description: Name of the DatabaseLink in the hub cluster.
                     type: string
                   peer:
-                    description: The other Database.
+                    description: The Database on the other side of the link.
                     properties:
                       name:
-                        description: Its name there.
+                        description: Name of the Database.
                         maxLength: 63
                         pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                         type: string
                       namespace:
-                        description: Its namespace.
+                        description: Namespace of the Database.
                         maxLength: 63
                         pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                         type: string
                       site:
-                        description: Its site.
+                        description: Name of the site, as listed by `kubectl get fleetsites`.
                         maxLength: 63
                         pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                         type: string
@@ -1443,7 +1496,7 @@ spec:
                     - site
                     type: object
                   role:
-                    description: What this one is told to be.
+                    description: The link role assigned to this Database.
                     enum:
                     - Writer
                     - Fenced
@@ -1451,11 +1504,6 @@ spec:
                     - Mirror
                     - Guest
                     - Unlinked
-                    type: string
-                  lastSeedTime:
-                    description: When its data was last replaced; earlier backups are of other data.
-                    format: date-time
-                    nullable: true
                     type: string
                 required:
                 - copy
@@ -1465,79 +1513,84 @@ spec:
                 type: object
               members:
                 default: 0
-                description: Members that are part of the engine's membership.
-                format: uint32
+                description: Current number of members, as reported by the scale subresource.
+                format: int32
+                maximum: 2147483647.0
                 minimum: 0.0
                 type: integer
               observedGeneration:
                 default: -1
-                description: Generation of the spec that this status describes.
+                description: The `metadata.generation` that this status describes.
                 format: int64
                 nullable: true
                 type: integer
-              plan:
-                description: The plan that waits for an approval or a backup.
+              pendingPlan:
+                description: Change plan that is waiting for approval or for a backup.
                 nullable: true
                 properties:
                   changes:
-                    description: What it changes.
+                    description: Human-readable list of the planned changes.
                     items:
                       type: string
                     type: array
                   hash:
-                    description: What the annotation backlot.dev/approved must say.
+                    description: Identifier of the plan. Set the annotation `backlot.dev/approved` to it to approve the plan.
                     type: string
                   pointOfNoReturn:
-                    description: When it cannot be taken back any more, and why.
+                    description: When and why the plan becomes irreversible. Not set if it can be rolled back.
                     nullable: true
                     type: string
                 required:
                 - changes
                 - hash
                 type: object
-              readyMembers:
-                description: Ready of wanted members, e.g. `3/3`.
-                nullable: true
-                type: string
-              requests:
-                description: The last Operations that must not be taken up twice, the oldest first.
+              processedRequests:
+                description: Internal, not covered by API compatibility. Recent DatabaseOperations that must not run again, oldest first.
                 items:
-                  description: An Operation that was taken up.
+                  description: A DatabaseOperation that the operator has started.
                   properties:
                     requestId:
-                      description: Its `spec.requestId`.
+                      description: The `spec.requestId` of the DatabaseOperation.
                       nullable: true
                       type: string
                     uid:
-                      description: Its UID.
+                      description: UID of the DatabaseOperation.
                       type: string
                   required:
                   - uid
                   type: object
                 type: array
+              readyMembers:
+                description: Number of ready members across all components. Absent while the members are not observed, for example when the database is stopped.
+                format: int32
+                maximum: 2147483647.0
+                minimum: 0.0
+                nullable: true
+                type: integer
               restartRequestTime:
-                description: When the last Operation was made that restarts all members.
+                description: Internal, not covered by API compatibility. Creation time of the last DatabaseOperation that requested a restart of all members.
                 format: date-time
                 nullable: true
                 type: string
               rotation:
-                description: How far `spec.rotation` is.
+                description: Progress of the credential rotation configured in `spec.rotation`.
                 nullable: true
                 properties:
                   keys:
-                    description: Changes with the keys between operator and agents.
+                    description: Internal. Opaque value that changes with the keys used between the operator and agents.
                     type: string
                   lastRotationTime:
-                    description: When the last one was over.
+                    description: Time at which the last rotation completed.
                     format: date-time
                     nullable: true
                     type: string
                   message:
-                    description: What goes on, or what was replaced and what was not.
+                    description: Human-readable progress or result of the rotation.
                     type: string
                   steps:
-                    description: Steps that the cluster's Secret has taken. A copy with fewer is an old one.
-                    format: uint32
+                    description: Internal. Number of rotation steps applied to the cluster Secret. A Secret with fewer steps is an outdated copy.
+                    format: int32
+                    maximum: 2147483647.0
                     minimum: 0.0
                     type: integer
                 required:
@@ -1546,58 +1599,61 @@ spec:
                 - steps
                 type: object
               secretSerial:
-                description: Highest serial number seen in the cluster's Secret. A Secret with a lower one is an outdated copy.
-                format: uint64
+                description: Internal, not covered by API compatibility. Highest serial number observed in the cluster Secret. A Secret with a lower number is an outdated copy.
+                format: int64
                 minimum: 0.0
                 nullable: true
                 type: integer
               selector:
-                description: Label selector of the members' pods, for /scale.
+                description: Label selector of the member pods, as reported by the scale subresource.
                 nullable: true
                 type: string
+              specRefused:
+                description: Whether the current spec was refused. The `Ready` condition has the cause.
+                type: boolean
               stop:
                 description: Progress of the stop, while `spec.stopped` is set.
                 nullable: true
                 properties:
                   finalArchiveFailed:
-                    description: Whether a member exited before the writes after that time were archived.
+                    description: Whether a member exited before the writes after `requestTime` were archived. If true, those writes exist only on the volumes.
                     type: boolean
                   logArchived:
                     default: false
-                    description: Whether every write before that time is in the log archive.
+                    description: Whether all writes before `requestTime` are in the log archive.
                     type: boolean
-                  requestedAt:
-                    description: When the operator observed `spec.stopped`.
+                  requestTime:
+                    description: Time at which the operator observed `spec.stopped`.
                     format: date-time
                     type: string
                 required:
-                - requestedAt
+                - requestTime
                 type: object
               summary:
-                description: One line for people.
+                description: Human-readable summary of the state. Automation should use `conditions` instead.
                 nullable: true
                 type: string
               tls:
-                description: How far members are with TLS, where the type has it.
+                description: State of TLS on the members. Absent if the image does not support TLS.
                 nullable: true
                 properties:
                   applied:
-                    description: Whether all have confirmed that.
+                    description: Whether every member has applied the current stage.
                     type: boolean
                   mode:
-                    description: The mode that is wanted; it stays when the spec names none.
+                    description: Desired TLS mode. It is retained when `spec.tls.mode` is not set.
                     enum:
                     - Required
                     - Optional
                     - Disabled
                     type: string
                   notAfter:
-                    description: When the certificate ends that members were seen to serve.
+                    description: Expiry time of the certificate that members were observed to serve.
                     format: date-time
                     nullable: true
                     type: string
                   stage:
-                    description: What members are told on the way there.
+                    description: Current stage of the transition to the desired mode.
                     enum:
                     - Disabled
                     - Allowed
@@ -1609,30 +1665,34 @@ spec:
                 - mode
                 - stage
                 type: object
+              unappliedSettings:
+                description: Keys of `spec.config` that keep their previous value because the engine cannot lower them.
+                items:
+                  type: string
+                type: array
               version:
-                description: Engine version that members run.
+                description: Engine version that the members run.
                 nullable: true
                 type: string
               warnings:
                 description: Warnings from the database image. They do not affect the conditions.
                 items:
-                  description: A warning or risk that a database image reported.
+                  description: A warning or risk that the database image reported.
                   properties:
                     appliesTo:
-                      description: A disruption of one member.
+                      description: If set, the message describes a consequence of this disruption, not a current problem.
                       enum:
-                      - restart
-                      - leaderChange
-                      nullable: true
+                      - Restart
+                      - LeaderChange
                       type: string
                     member:
-                      description: The member that reported it.
+                      description: Name of the member that reported the warning.
                       type: string
                     message:
-                      description: The image's text.
+                      description: Text of the warning.
                       type: string
                     verb:
-                      description: The verb that reported it, such as `health` or `backup`.
+                      description: Verb of the image that reported the warning, such as `health` or `backup`.
                       type: string
                   required:
                   - member
@@ -1646,12 +1706,14 @@ spec:
         title: Database
         type: object
         x-kubernetes-validations:
-        - message: 'metadata.name: at most 32 characters, because members'' names are made from it'
+        - message: 'metadata.name: must have at most 32 characters, because member names are derived from it'
           rule: self.metadata.name.size() <= 32
-        - message: 'metadata.name: a letter first, then a-z, 0-9 and -, because its Service has the same name'
+        - message: 'metadata.name: must start with a letter and contain only a-z, 0-9 and -, because it is used as a Service name'
           rule: self.metadata.name.matches('^[a-z][-a-z0-9]*$')
-        - message: 'metadata.name: the endings -ro, -members, -cluster, -binding and -NUMBER-external belong to a Database''s own Services and Secrets'
+        - message: 'metadata.name: the suffixes -ro, -members, -cluster, -binding and -NUMBER-external are reserved for generated Services and Secrets'
           rule: '!self.metadata.name.matches(''-(ro|members|cluster|binding|[0-9]+-external)$'')'
+    selectableFields:
+    - jsonPath: .spec.className
     served: true
     storage: true
     subresources:

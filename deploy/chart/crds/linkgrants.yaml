@@ -13,6 +13,9 @@ spec:
   scope: Namespaced
   versions:
   - additionalPrinterColumns:
+    - jsonPath: .spec.databaseName
+      name: Database
+      type: string
     - jsonPath: .spec.peer.site
       name: Site
       type: string
@@ -25,20 +28,25 @@ spec:
     - jsonPath: .spec.receive
       name: Receive
       type: boolean
-    name: v1alpha1
+    name: v1beta1
     schema:
       openAPIV3Schema:
-        description: Lets the Database of the same name be linked with one other. Without it no data leaves or arrives.
+        description: Allows a Database to be linked with one peer. No data is sent or received without a grant. If several grants name the same Database and peer, only the oldest applies.
         properties:
           spec:
-            description: With whom, and for what.
+            description: The Database, its peer and the permitted directions of replication.
             properties:
-              door:
-                description: How the peer gets here; needed with send.
+              databaseName:
+                description: Name of the Database in this namespace that may be linked. Immutable.
+                maxLength: 63
+                minLength: 1
+                type: string
+              endpoint:
+                description: The endpoint to which the peer connects. Required if `send` is true.
                 nullable: true
                 properties:
                   addresses:
-                    description: Where the peer connects, as host or host:port, if not where the type says.
+                    description: Addresses to advertise to the peer, as `host` or `host:port`. By default they are derived from `type`.
                     items:
                       maxLength: 253
                       pattern: ^([a-zA-Z0-9.-]+|\[[0-9a-fA-F:]+\])(:[0-9]{1,5})?$
@@ -46,14 +54,14 @@ spec:
                     maxItems: 9
                     type: array
                   sourceRanges:
-                    description: Who gets through a load balancer, e.g. 10.0.0.0/8.
+                    description: CIDR ranges that may connect through the load balancer, for example 10.0.0.0/8.
                     items:
                       maxLength: 43
                       type: string
                     maxItems: 64
                     type: array
                   type:
-                    description: What leads there.
+                    description: How the endpoint is exposed.
                     enum:
                     - LoadBalancer
                     - NodePort
@@ -64,20 +72,20 @@ spec:
                 - type
                 type: object
               peer:
-                description: The other Database.
+                description: The Database on the other side of the link.
                 properties:
                   name:
-                    description: Its name there.
+                    description: Name of the Database.
                     maxLength: 63
                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                     type: string
                   namespace:
-                    description: Its namespace.
+                    description: Namespace of the Database.
                     maxLength: 63
                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                     type: string
                   site:
-                    description: Its site.
+                    description: Name of the site, as listed by `kubectl get fleetsites`.
                     maxLength: 63
                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                     type: string
@@ -88,23 +96,28 @@ spec:
                 type: object
               receive:
                 default: false
-                description: Whether the link may stop this Database's writes, and replace its data by the peer's.
+                description: Allows the link to replace this Database's data with the peer's data and to block its writes. Defaults to false.
                 type: boolean
               send:
                 default: false
-                description: Whether the peer may copy this Database's data.
+                description: Allows the peer to copy this Database's data, which can include password hashes. Defaults to false.
                 type: boolean
             required:
+            - databaseName
             - peer
             type: object
             x-kubernetes-validations:
-            - message: 'spec: set send, receive or both; to allow nothing, delete the grant'
+            - message: spec.databaseName is immutable
+              rule: self.databaseName == oldSelf.databaseName
+            - message: spec.send or spec.receive must be true. To revoke all access, delete the grant
               rule: self.send || self.receive
-            - message: 'spec.door: say how the peer gets here, e.g. {type: NodePort}'
-              rule: '!self.send || has(self.door)'
+            - message: 'spec.endpoint is required when spec.send is true, for example {type: NodePort}'
+              rule: '!self.send || has(self.endpoint)'
         required:
         - spec
         title: LinkGrant
         type: object
+    selectableFields:
+    - jsonPath: .spec.databaseName
     served: true
     storage: true

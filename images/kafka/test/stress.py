@@ -1,4 +1,4 @@
-"""Stress workloads for Kafka, with confluent-kafka. See docs/soak.md."""
+"""Stress workloads for Kafka, with confluent-kafka. See docs/project/soak.md."""
 
 import hashlib
 import os

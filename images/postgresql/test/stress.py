@@ -1,4 +1,4 @@
-"""Stress workloads for PostgreSQL, with psycopg2 and pgbench. See docs/soak.md."""
+"""Stress workloads for PostgreSQL, with psycopg2 and pgbench. See docs/project/soak.md."""
 
 import os
 import subprocess

@@ -1,4 +1,4 @@
-"""Stress workloads for Redis, with redis-py. See docs/soak.md."""
+"""Stress workloads for Redis, with redis-py. See docs/project/soak.md."""
 
 import hashlib
 import os

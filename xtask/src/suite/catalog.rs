@@ -14,7 +14,7 @@ use crate::e2e::{self, Scope};
 const BUILD: &str = "*Cargo.toml Cargo.lock rust-toolchain.toml .cargo";
 const PRODUCT: &str = "crates/*/src/* test/testkit/src xtask/src/image standard/sdk images/shared";
 const CONFORMANCE: &str = ":!crates/hub/src images/extra.sh dev/images";
-const END_TO_END: &str = "deploy dev examples e2e/src e2e/browser xtask/src/e2e.rs xtask/src/install* \
+const END_TO_END: &str = "deploy dev examples e2e/src e2e/browser e2e/fixtures xtask/src/e2e.rs xtask/src/install* \
                           :!crates/conform/src";
 
 /// One command whose exit code is its result.

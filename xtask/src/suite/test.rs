@@ -31,6 +31,11 @@ const LIMITS: Limits = Limits {
 pub fn run() -> Result<()> {
     timed("compile", crate::cargo::build_tests)?;
     timed("unit tests", || check::unit(&["--profile=ci".to_owned()]))?;
+    timed("doc tests", || {
+        backlot_dev_cluster::process::run_attached(
+            crate::cargo::cargo().args(["test", "--doc", "--locked", "--quiet"]),
+        )
+    })?;
     // Jobs mostly wait for pods, so the lints get the idle processor time.
     let mut lint = crate::cargo::command("nice");
     lint.arg("-n19").arg(crate::cargo::xtask()?).arg("lint");

@@ -86,3 +86,23 @@ fn warnings_are_reported_until_the_verb_succeeds_without_them() {
     member.behave("health", "true");
     member.wait("no warnings", || member.status().warnings.is_empty());
 }
+
+#[test]
+fn secrets_in_a_health_message_are_redacted() {
+    let mut member = TestMember::usual();
+    member.bootstrap();
+    let secret = crate::support::SECRET;
+    let health = serde_json::json!({"output": {
+        "process": "up", "ready": true, "cluster": "ok", "message": format!("login {secret}"),
+    }});
+    member.behave("health", &format!("echo '{health}' >$DB_RESULT; exit 0"));
+    let message = || {
+        member
+            .status()
+            .health
+            .map(|it| it.message)
+            .unwrap_or_default()
+    };
+    member.wait("the message is reported", || message().contains("login"));
+    assert!(!message().contains(secret));
+}

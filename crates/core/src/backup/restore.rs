@@ -100,7 +100,7 @@ pub(super) fn advance(
     let progress = format!("a backup of {} is being restored", from.database_name);
     match &state {
         Ok(Some(message)) => {
-            subject.set_condition(status, (RESTORED, true, Reason::Restored, message))
+            subject.set_condition(status, (RESTORED, true, Reason::Restored, message));
         }
         Ok(None) => subject.set_condition(status, (RESTORED, false, Reason::Restoring, &progress)),
         Err(Refusal { reason, message }) => {

@@ -71,7 +71,7 @@ pub(super) fn advance(facts: &Facts<'_>, subject: Subject<'_>, step: &mut Step) 
         match backup.filter(|backup| is_unverified(backup) && settings.is_some()) {
             Some(backup) => {
                 step.actions
-                    .extend(record_result(facts, backup, verification_database))
+                    .extend(record_result(facts, backup, verification_database));
             }
             None if verification_database.metadata.deletion_timestamp.is_some() => {}
             None => step

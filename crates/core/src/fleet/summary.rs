@@ -83,7 +83,11 @@ pub fn of(site: &str, database: &Database) -> FleetDatabase {
             .map(|key| short_text(key))
             .collect(),
         last_update_time: None,
-        truncated: false,
+        truncated: database
+            .metadata
+            .labels
+            .as_ref()
+            .is_some_and(|labels| labels.len() > MAX_KEYS),
         conditions: status
             .conditions
             .iter()

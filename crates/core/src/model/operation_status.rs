@@ -10,7 +10,7 @@ pub(crate) enum OperationProgress {
     Refused(Reason, String),
 }
 
-use Course::{Complete, Refused, Waits};
+use OperationProgress::{Complete, Refused, Waits};
 
 /// Sets the conditions, and the completion time if the operation has ended.
 pub(crate) fn update_status(

@@ -237,7 +237,7 @@ impl KeyringUpdate {
 }
 
 impl Keyring {
-    /// Key in the cluster's Secret of [`Order::requested_key`].
+    /// Key in the cluster's Secret of [`KeyringUpdate::requested_key`].
     pub const REQUESTED_KEY: &str = "requested.key";
 
     /// Expiry of the server certificate.

@@ -139,7 +139,7 @@ impl Fixture {
             match self.acts().into_iter().next() {
                 None => return,
                 Some(BackupAction::UpdateDatabaseStatus(database)) => {
-                    self.world.database.status = database.status
+                    self.world.database.status = database.status;
                 }
                 Some(BackupAction::UpdateBackupStatus(backup)) => {
                     self.backups
@@ -147,16 +147,16 @@ impl Fixture {
                     self.backups.push((*backup).into());
                 }
                 Some(BackupAction::UpdateOperationStatus(operation)) => {
-                    self.operations = vec![(*operation).into()]
+                    self.operations = vec![(*operation).into()];
                 }
                 Some(BackupAction::UpdateStoreStatus(_)) => {
                     unreachable!("a Database never updates the status of a store")
                 }
                 Some(BackupAction::CreateVolumeSnapshot(snapshot)) => {
-                    self.snapshots.push((*snapshot).into())
+                    self.snapshots.push((*snapshot).into());
                 }
                 Some(BackupAction::DeleteVolumeSnapshot(snapshot)) => {
-                    self.snapshots.retain(|it| *it != snapshot)
+                    self.snapshots.retain(|it| *it != snapshot);
                 }
                 Some(BackupAction::MarkVolumeSnapshotCut(snapshot, time)) => {
                     let own = self
@@ -169,7 +169,7 @@ impl Fixture {
                 }
                 Some(BackupAction::CreateBackup(backup)) => self.ask(*backup),
                 Some(BackupAction::DeleteBackupResource(backup)) => {
-                    self.backups.retain(|it| *it != backup)
+                    self.backups.retain(|it| *it != backup);
                 }
                 Some(BackupAction::CreateTemporaryDatabase(mut database)) => {
                     database.metadata.creation_timestamp = Some(self.now.into());

@@ -375,7 +375,8 @@ const REPORTED_ELSEWHERE: &[&str] = &["Inspecting"];
 
 #[test]
 fn bad_input_documentation_matches_the_messages() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/troubleshooting/validation-errors.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("../../docs/troubleshooting/validation-errors.md");
     let text = std::fs::read_to_string(path).unwrap();
     let rows: Vec<Vec<&str>> = text
         .lines()
@@ -419,9 +420,15 @@ fn bad_input_documentation_matches_the_messages() {
         .filter(|text| !text.starts_with("usable") && !text.starts_with("ImageNotInspected"))
     {
         let reason = text.split(':').next().unwrap();
-        if reason.ends_with("Refused") || reason.ends_with("Missing") || reason.contains("Another")
+        if reason.ends_with("Refused")
+            || reason.ends_with("Missing")
+            || reason.ends_with("Mismatch")
+            || reason.starts_with("Invalid")
         {
-            assert!(documented.contains(reason), "docs/troubleshooting/validation-errors.md lacks {text}");
+            assert!(
+                documented.contains(reason),
+                "docs/troubleshooting/validation-errors.md lacks {text}"
+            );
         }
     }
 }

@@ -223,7 +223,10 @@ fn database_with_unknown_health_does_not_soak() {
         &json!({"status": {"specRefused": true, "summary": "Refused: another edit"}}),
     );
     assert_settles(&mut world, "the effect of the update is unknown", 1);
-    world.patch(&at(0), &json!({"status": {"summary": "Ready"}}));
+    world.patch(
+        &at(0),
+        &json!({"status": {"specRefused": false, "summary": "Ready"}}),
+    );
     world.run(4);
     assert_eq!(world.phase(1), Phase::Done);
     world.connect("west", false);

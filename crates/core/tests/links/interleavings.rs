@@ -127,7 +127,7 @@ impl Run {
         let has_begun = self.world.phase().is_some_and(|it| it != Phase::Proposed);
         match (self.random.random_range(0..24), self.seed % 4) {
             (0..4, _) if has_begun && self.is_mirror() => {
-                self.world.request_writer(Side::BOTH[side])
+                self.world.request_writer(Side::BOTH[side]);
             }
             (4, _) => self.world.wait(70),
             (5, _) => self.world.sites[side].is_unreachable = true,

@@ -64,6 +64,15 @@ fn a_lost_record_and_unreachable_members_do_not_bypass_the_promotion() {
 }
 
 #[test]
+fn an_unconfirmed_deletion_does_not_keep_the_old_writer_fenced() {
+    let mut world = switching();
+    delete_local_link(&mut world, 1);
+    world.request_writer(Side::Source);
+    assert_settles(&mut world, "PromotionRequired", EAST);
+    assert_eq!(world.reason("SplitBrainRisk"), "SingleWriter");
+}
+
+#[test]
 fn the_annotation_alone_does_not_promote() {
     let mut world = World::linked();
     confirm_promotion(&mut world, 1);

@@ -274,7 +274,7 @@ async fn an_operator_upgrade_repeats_pending_and_version_rejected_inspections() 
     fixture.pass().await;
     assert_eq!(fixture.pods(), []);
     let error = "standard `0.2` needed, this operator speaks 0.1. Upgrade the operator";
-    let refused = json!([{"version": "1", "image": "registry.example/fake:1", "error": error}]);
+    let refused = json!([{"version": "1", "image": "registry.example/fake:1", "error": error, "requiredStandard": "0.2"}]);
     let refuse =
         |class: &mut DatabaseClass| class.status.as_mut().unwrap().versions = from(refused);
     fixture.server.edit_status("", "fake", refuse).unwrap();

@@ -59,11 +59,11 @@ pub(super) fn evaluate(context: &Context<'_>, target: &mut Target, may_edit: boo
             mark_in_progress(context, target, "the site reports an outdated spec");
         }
         Phase::Updating if context.has_desired_values(target) => {
-            evaluate_updating(context, target, database)
+            evaluate_updating(context, target, database);
         }
         Phase::Updating => evaluate_unwritten(context, target, database, may_edit),
         Phase::Done if context.has_desired_values(target) => {
-            evaluate_done(context, target, database)
+            evaluate_done(context, target, database);
         }
         Phase::Done => target.end(Phase::Failed, OVERWRITTEN),
         Phase::Failed | Phase::Unchanged => {}

@@ -31,7 +31,10 @@ pub struct HeldPlan {
 
 /// Returns the spec without the fields that are never part of a plan.
 fn plan_fields(spec: &DatabaseSpec) -> DatabaseSpec {
+    let mut components = spec.components.clone();
+    components.sort_by(|a, b| a.name.cmp(&b.name));
     DatabaseSpec {
+        components,
         paused: false,
         stopped: false,
         deletion_policy: DeletionPolicy::default(),

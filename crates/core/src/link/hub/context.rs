@@ -318,6 +318,14 @@ impl<'a> Context<'a> {
         Side::BOTH.into_iter().find(|it| self.is_ahead(*it))
     }
 
+    /// The recent status of a side that keeps its role because its deletion is not confirmed.
+    pub(super) fn awaiting_promotion(&self, side: Side) -> Option<&'a LocalDatabaseLinkStatus> {
+        self.reported(side)
+            .err()
+            .filter(|it| it.0 == Reason::PromotionRequired)?;
+        self.local_link(side).ok()?.status.as_ref()
+    }
+
     /// Whether the side's LocalDatabaseLink may have been deleted, judging by what its site
     /// reports. In that case the Database may accept writes.
     pub(super) fn may_be_released(&self, side: Side) -> bool {
@@ -328,6 +336,7 @@ impl<'a> Context<'a> {
             Observed::Known(local_link) => {
                 self.local_link(side).is_err()
                     || local_link.metadata.deletion_timestamp.is_some()
+                        && self.awaiting_promotion(side).is_none()
                     || local_link.status.as_ref().is_none_or(reports_release)
             }
             Observed::Absent => true,

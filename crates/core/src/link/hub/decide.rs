@@ -115,7 +115,7 @@ fn advance(context: &mut Context<'_>) {
             transition(context, writer, Phase::Seeding);
         }
         Phase::Seeding if context.replicating_mirror().is_ok() => {
-            transition(context, writer, Phase::Mirroring)
+            transition(context, writer, Phase::Mirroring);
         }
         Phase::Mirroring if !is_desired_writer && context.check_switchover().is_ok() => {
             transition(context, writer, Phase::Switching);

@@ -251,16 +251,19 @@ fn split_brain(context: &Context<'_>) -> Option<String> {
     let was_at_risk = context.status.is("SplitBrainRisk");
     let is_just_forced =
         phase == Phase::Forced && context.status.decision.as_ref() != Some(&context.decision);
-    let is_at_risk = match context.reported(other) {
+    let reported = |side| {
+        context
+            .awaiting_promotion(side)
+            .map_or_else(|| context.reported(side), Ok)
+    };
+    let is_at_risk = match reported(other) {
         _ if phase == Phase::Proposed || context.link.spec.topology == Topology::Peer => false,
         _ if has_left(other) => true,
         // Stretch members keep acknowledging writes that a source which left the link never
         // receives.
-        reported if context.link.spec.topology == Topology::Stretch => {
-            let is_fenced = reported.is_ok_and(|it| !writes(it.role) && it.confirmed);
-            let lacks_status = Side::BOTH
-                .into_iter()
-                .any(|it| context.reported(it).is_err());
+        status if context.link.spec.topology == Topology::Stretch => {
+            let is_fenced = status.is_ok_and(|it| !writes(it.role) && it.confirmed);
+            let lacks_status = Side::BOTH.into_iter().any(|it| reported(it).is_err());
             !is_fenced
                 && (phase == Phase::Ended || has_left(Side::Source) || was_at_risk && lacks_status)
         }

@@ -95,7 +95,7 @@ impl World {
         match write {
             Write::Succession(_) => panic!("the tests of the operator do this"),
             Write::Keyring { target, order } => {
-                self.patch(target, &super::security::keyring(order))
+                self.patch(target, &super::security::keyring(order));
             }
             Write::ClusterSecret(order) => self.fill_secret(order),
             Write::Create(object) => self.put(object, true),

@@ -4,7 +4,7 @@ records:
 - orders-1 new incarnation - engineId -
 - orders-2 new incarnation - engineId -
 activities:
-- 'Working WaitingForMembers: who leads is decided when a member answers: it may have the newest data'
+- 'Working WaitingForMembers: waiting for a member to respond before choosing a leader: it may have the newest data'
 writes:
 - apply Secret orders-binding
 - create Claim orders-0

@@ -6,13 +6,13 @@ records:
 - 'Join orders-0: asks nobody yet for -'
 - 'Join orders-2: asks nobody yet for -'
 activities:
-- 'Working WaitingForMembers: who leads is decided when orders-0 answers: it may have the newest data'
+- 'Working WaitingForMembers: waiting for orders-0 to respond before choosing a leader: it may have the newest data'
 writes:
 - apply Secret orders-binding
 - create Pod orders-0
 - create Pod orders-2
 - create Claim orders-3
-- 'patch Secret orders-cluster (uid uid-orders-cluster): {"metadata":{"annotations":{"backlot.dev/bootstrapped":"{\"groups\":[{\"component\":\"data\",\"shard\":0,\"founder\":{\"member\":\"orders-0\",\"incarnation\":\"inc-0\"},\"founded\":true,\"leader\":\"orders-0\",\"epoch\":1,\"members\":[{\"name\":\"orders-0\",\"ordinal\":0,\"state\":\"joined\",\"revision\":1,\"incarnation\":\"inc-0\",\"engineId\":\"e-0\"},{\"name\":\"orders-2\",\"ordinal\":2,\"state\":\"joined\",\"revision\":1,\"incarnation\":\"inc-2\",\"engineId\":\"e-2\"}],\"revisions\":[{\"number\":1,\"image\":\"registry.example/acme@sha256:00\",\"version\":\"1.2.3\",\"memoryBytes\":67108864,\"cpuMillis\":0,\"placement\":{}}]}],\"immutable\":{\"data\":{}},\"image\":\"registry.example/acme@sha256:00\",\"classVersion\":\"1\"}"}}}'
+- 'patch Secret orders-cluster (uid uid-orders-cluster): {"metadata":{"annotations":{"backlot.dev/bootstrapped":"{\"groups\":[{\"component\":\"data\",\"shard\":0,\"founder\":{\"member\":\"orders-0\",\"incarnation\":\"inc-0\"},\"founded\":true,\"leader\":\"orders-0\",\"epoch\":1,\"members\":[{\"name\":\"orders-0\",\"ordinal\":0,\"state\":\"Joined\",\"revision\":1,\"incarnation\":\"inc-0\",\"engineId\":\"e-0\"},{\"name\":\"orders-2\",\"ordinal\":2,\"state\":\"Joined\",\"revision\":1,\"incarnation\":\"inc-2\",\"engineId\":\"e-2\"}],\"revisions\":[{\"number\":1,\"image\":\"registry.example/acme@sha256:00\",\"version\":\"1.2.3\",\"memoryBytes\":67108864,\"cpuMillis\":0,\"placement\":{}}]}],\"immutable\":{\"data\":{}},\"image\":\"registry.example/acme@sha256:00\",\"classVersion\":\"1\"}"}}}'
 view:
 - 'data-0: founded true, founder orders-0, leader none, 2 of 3, joining ["orders-3"], leaving []'
 - orders-0 joined at `` incarnation `inc-0`

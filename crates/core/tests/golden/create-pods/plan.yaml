@@ -4,7 +4,7 @@ records:
 - orders-1 new incarnation - engineId -
 - orders-2 new incarnation - engineId -
 activities:
-- 'Working Creating: keys, volumes and members are made'
+- 'Working Creating: creating keys, volumes and members'
 writes:
 - create Pod orders-0
 - create Pod orders-1

@@ -2,7 +2,7 @@ records:
 - 'data-0: founded true, founder {"member":"orders-0","incarnation":"inc-0"}, leader none in epoch 0'
 - orders-0 joined incarnation inc-0 engineId e-0
 activities:
-- 'Working Deleting: 2 volumes go as soon as no pod uses them'
+- 'Working Deleting: deleting 2 volumes once no longer in use'
 writes:
 - 'delete Claim orders-0 (uid uid-orders-0): the Database is deleted and its deletionPolicy is Delete'
 - 'delete Claim orders-2 (uid uid-orders-2): the Database is deleted and its deletionPolicy is Delete'

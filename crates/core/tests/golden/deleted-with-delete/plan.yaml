@@ -2,6 +2,6 @@ records:
 - 'data-0: founded true, founder {"member":"orders-0","incarnation":"inc-0"}, leader none in epoch 0'
 - orders-0 joined incarnation inc-0 engineId e-0
 activities:
-- 'Working Deleting: 1 pod stops first'
+- 'Working Deleting: waiting for 1 pod to stop'
 writes:
 - 'delete Pod orders-0 (uid uid-orders-0): the Database is deleted'

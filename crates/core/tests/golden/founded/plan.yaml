@@ -4,9 +4,9 @@ records:
 - orders-1 joining incarnation - engineId -
 - orders-2 joining incarnation - engineId -
 activities:
-- 'Working Founded: orders-0 founded the cluster'
+- 'Working Bootstrapped: orders-0 bootstrapped the cluster'
 events:
-- 'Bootstrapped: orders-0 founded the cluster'
+- 'Bootstrapped: orders-0 bootstrapped the cluster'
 view:
 - 'data-0: founded false, founder orders-0, leader orders-0, 0 of 3, joining ["orders-0", "orders-1", "orders-2"], leaving []'
 - orders-0 new at `10.0.0.0` incarnation ``

@@ -4,7 +4,7 @@ records:
 - orders-1 new incarnation - engineId -
 - orders-2 new incarnation - engineId -
 activities:
-- 'Working Founding: orders-1 is to found the cluster'
+- 'Working Bootstrapping: orders-1 was selected to bootstrap the cluster'
 view:
 - 'data-0: founded false, founder none, leader none, 0 of 3, joining ["orders-0", "orders-1", "orders-2"], leaving []'
 - orders-0 new at `10.0.0.0` incarnation ``

@@ -4,4 +4,4 @@ records:
 - orders-1 joined incarnation inc-1 engineId e-1
 - orders-2 joined incarnation inc-2 engineId e-2
 activities:
-- 'Paused Paused: spec.paused is set: the operator observes and keeps routes, and changes nothing else'
+- 'Paused Paused: spec.paused is set: the operator only updates status and client routing'

@@ -4,7 +4,7 @@ records:
 - orders-1 joined incarnation inc-1 engineId e-1
 - orders-2 joined incarnation inc-2 engineId e-2
 events:
-- 'PodReplaced: pod orders-2 was gone and is made again'
+- 'PodReplaced: pod orders-2 was missing and is being recreated'
 writes:
 - create Pod orders-2
 view:

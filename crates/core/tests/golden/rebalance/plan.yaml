@@ -5,7 +5,7 @@ records:
 - orders-2 joined incarnation inc-2 engineId e-2
 - 'Rebalance orders-0: asks orders-0 for rebalance/data-0/1/3222bd7e9f33a2ab'
 activities:
-- 'Working Rebalancing: spreads data'
+- 'Working Rebalancing: rebalancing data'
 view:
 - 'data-0: founded true, founder orders-0, leader none, 3 of 3, joining [], leaving []'
 - orders-0 joined at `10.0.0.0` incarnation `inc-0`

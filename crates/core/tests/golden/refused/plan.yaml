@@ -1,5 +1,5 @@
 refused:
-- 'InvalidMemberCount: spec.members: 4 refused: acme-quorum keeps a quorum with odd numbers; 4 members tolerate no more failures than 3. Use 3 or 5'
+- 'InvalidMemberCount: spec.members: 4 refused: acme-quorum needs an odd number for its quorum; 4 members tolerate no more failures than 3. Use 3 or 5'
 - 'InvalidSetting: spec.config.max-conections: unknown setting. Did you mean max-connections?'
 - 'InvalidDurability: spec.durability: Async refused: acme-quorum offers Quorum'
 records:

@@ -4,7 +4,7 @@ records:
 - orders-1 joined incarnation inc-1 engineId e-1
 - orders-2 left incarnation inc-2 engineId e-2
 activities:
-- 'Working Leaving: orders-2 left and is removed'
+- 'Working Leaving: orders-2 left and is being cleaned up'
 writes:
 - apply Secret orders-binding
 - 'patch Claim orders-2 (uid uid-orders-2): {"metadata":{"annotations":{"backlot.dev/left":"true"}}}'

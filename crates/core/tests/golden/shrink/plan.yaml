@@ -5,7 +5,7 @@ records:
 - orders-2 joined incarnation inc-2 engineId e-2
 - 'Leave orders-1: asks nobody yet for -'
 activities:
-- 'Working Shrinking: a member is to leave'
+- 'Working ScalingDown: a member is marked for removal'
 writes:
 - apply Budget orders
 view:

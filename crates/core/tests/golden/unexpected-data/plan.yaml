@@ -4,7 +4,7 @@ records:
 - orders-1 new incarnation - engineId -
 - orders-2 new incarnation - engineId -
 activities:
-- 'Stuck UnexpectedData: the cluster is not founded: the volume of orders-1 holds data already, but no record says that the group was founded. Nothing was touched; move the data away or restore the Secret of its cluster'
+- 'Stuck UnexpectedData: cannot bootstrap the cluster: the volume of orders-1 already holds data, but there is no record of a bootstrap. The data is unchanged; move it away or restore the Secret of its cluster'
 writes:
 - apply Secret orders-binding
 - create Claim orders-2

@@ -5,10 +5,10 @@ records:
 - orders-2 leaving incarnation inc-2 engineId e-2
 - 'Leave orders-2: asks nobody yet for -'
 activities:
-- 'Working Replacing: orders-2 is lost with its volume; another one takes its place'
-- 'Working Shrinking: a member is to leave'
+- 'Working Replacing: orders-2 lost its volume and is being replaced'
+- 'Working ScalingDown: a member is marked for removal'
 events:
-- 'Replacing: orders-2 is lost with its volume; another one takes its place'
+- 'Replacing: orders-2 lost its volume and is being replaced'
 view:
 - 'data-0: founded true, founder orders-0, leader none, 3 of 3, joining [], leaving []'
 - orders-0 joined at `10.0.0.0` incarnation `inc-0`

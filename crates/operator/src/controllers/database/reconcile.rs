@@ -119,7 +119,7 @@ pub async fn reconcile<A: Agents>(
     .await?;
     if recorded.database().resource_version() != stored.resource_version() {
         operator.memory(key, |memory| {
-            memory.last_status_write = Some(Instant::now())
+            memory.last_status_write = Some(Instant::now());
         });
         if is_final {
             let written = recorded.database().clone();
