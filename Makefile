@@ -1,8 +1,8 @@
-# Every target is one command, which can be typed as well. Settings, all by environment:
-#   CLUSTER          local (default): a Kubernetes made on this machine; current: that of your kubeconfig; kind
+# You can also run each target's commands directly. Environment variables:
+#   CLUSTER          local (default): a cluster on this machine; current: your kubeconfig context; kind
 #   BACKLOT_CLUSTER  the local cluster's name (default: dev)
 #   BACKLOT_KUBERNETES  the Kubernetes version of a new local cluster: `oldest`, or a version such as 1.32.3
-#   BACKLOT_CACHE    where all that is built or run is kept (default: ~/.cache/backlot)
+#   BACKLOT_CACHE    the directory for build output and runtime state (default: ~/.cache/backlot)
 
 .DEFAULT_GOAL := help
 .PHONY: preflight push sign help demo demo-fleet clean-fleet check test qualify lint unit install generate docs docs-serve cluster clean-cluster dist images
@@ -20,14 +20,14 @@ preflight: ## Check the prerequisites, and list what `demo` installs and changes
 demo: preflight ## Watch one operator run two database types; needs root, or CLUSTER=kind, or CLUSTER=current REGISTRY=...
 	$(XTASK) demo $(TYPE_OPTIONS)
 
-demo-fleet: ## Watch a hub over two clusters: one view, a page, a patch in waves, mirrors, a site cut off and back, switchovers
+demo-fleet: ## Demonstrate a hub with two clusters: fleet view, web UI, rollout, mirrors, site outage and switchovers
 	@CLUSTER=local dev/preflight rust cluster images tests
 	cargo xtask demo-fleet
 
 clean-fleet: ## Remove the clusters of demo-fleet
 	for site in east west; do cargo xtask cluster down --name demo-$$site || exit 1; done
 
-check: ## The fast loop: lints and the unit tests that your changes can affect
+check: ## Run the lints and the unit tests that your changes can affect
 	cargo xtask check
 
 test: docs ## What CI runs: the documentation build, lints, all unit tests and short tests with real engines on local clusters (needs root)
@@ -44,7 +44,7 @@ lint: ## Check formatting, lints, workflows and dependencies
 unit: ## Run the unit and simulation tests
 	cargo xtask unit
 
-install: ## Build the images and install the operator and the classes whose tests are quick on the cluster for development
+install: ## Build the images, and install the operator and the classes with short tests on the development cluster
 	cargo xtask install
 
 generate: ## Write generated files: CRDs, JSON Schemas, reference pages, tables
@@ -59,7 +59,7 @@ docs: ## Build the documentation site in target/site; fails on broken links and 
 docs-serve: ## Serve the documentation site, with search, at http://127.0.0.1:8000
 	dev/docs/run -m mkdocs serve
 
-cluster: ## Build and start the cluster for development, or start what of it does not run
+cluster: ## Build and start the development cluster, or restart its stopped components
 	@dev/preflight rust cluster
 	cargo xtask cluster up
 

@@ -82,7 +82,7 @@ impl<'a> WriteProbe<'a> {
         self.run(
             r#"rm -f /tmp/enough; echo 'while [ ! -e /tmp/enough ]; do
                 rm -rf /tmp/now; cp -rL /bindings/db/..data /tmp/now 2>/dev/null || continue
-                said=$(sh /tmp/once /tmp/now 2>&1) && echo ok || echo "failed:" $said; sleep 0.2
+                output=$(sh /tmp/once /tmp/now 2>&1) && echo ok || echo "failed:" $output; sleep 0.2
             done > /tmp/knocks' > /tmp/knocker; setsid flock /tmp/knocking sh /tmp/knocker >/dev/null 2>&1 &"#,
         )?;
         action()?;

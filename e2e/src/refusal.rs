@@ -46,7 +46,7 @@ impl Database {
             .capabilities
             .refusals
             .check(expected, outcome)
-            .map_err(Error::msg)
+            .map_err(Error::from)
     }
 
     /// Fails unless the database answers that it does not have the record.

@@ -64,7 +64,7 @@ fn the_install_guide_works_as_written() -> Result<()> {
 }
 
 fn check_login_is_required(user: &Workstation) -> Result<()> {
-    let pull = user.shell("! podman pull --creds=stranger:guess $REGISTRY/operator:0.1.0 2>&1")?;
+    let pull = user.shell("! podman pull --creds=unknown:guess $REGISTRY/operator:0.1.0 2>&1")?;
     ensure!(pull.contains("authentication required"), "{pull}");
     Ok(())
 }

@@ -41,13 +41,13 @@ fn watch(fixture: &Fixture, profile: &Profile) -> Result<()> {
         format!("{}/db", fixture.kubectl.namespace),
         profile.members as usize,
     );
-    for (job, series) in [("members", members), ("engines", members), ("strangers", 0)] {
+    for (job, series) in [("members", members), ("engines", members), ("anonymous", 0)] {
         prometheus.has(
             &format!(r#"up{{job="backlot-{job}", database="{name}"}} == 1"#),
             series,
         )?;
     }
-    prometheus.has(r#"up{job="backlot-strangers"} == 0"#, members)?;
+    prometheus.has(r#"up{job="backlot-anonymous"} == 0"#, members)?;
     prometheus.has("backlot_leader_epoch > 0", 1)?;
     let dashboard: Value = serde_json::from_str(&backlot(&["dashboard", &profile.class])?)?;
     fits_its_schema(&dashboard)?;
@@ -154,13 +154,13 @@ impl Prometheus {
                 )?);
             }
         }
-        let mut stranger = jobs.first().context("no PodMonitor")?.clone();
-        stranger["tls_config"] = json!({"insecure_skip_verify": true});
-        let rules = stranger["relabel_configs"]
+        let mut anonymous = jobs.first().context("no PodMonitor")?.clone();
+        anonymous["tls_config"] = json!({"insecure_skip_verify": true});
+        let rules = anonymous["relabel_configs"]
             .as_array_mut()
             .context("no rules")?;
-        rules.push(json!({"target_label": "job", "replacement": "backlot-strangers"}));
-        jobs.push(stranger);
+        rules.push(json!({"target_label": "job", "replacement": "backlot-anonymous"}));
+        jobs.push(anonymous);
         for (index, job) in jobs.iter_mut().enumerate() {
             job["job_name"] = json!(index.to_string());
         }

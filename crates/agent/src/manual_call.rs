@@ -28,6 +28,36 @@ use crate::runtime::verb::request::{self, Call, RequestContext};
 use crate::runtime::{MemberName, base_env, identity, image, marks, view};
 use crate::volume_lock;
 
+/// Why a manual call failed. An unsuccessful verb is not an error.
+#[derive(Debug, thiserror::Error)]
+enum ManualCallError {
+    #[error("unknown verb `{0}`")]
+    UnknownVerb(String),
+    #[error(transparent)]
+    Image(#[from] image::ImageError),
+    #[error("the image has no verb {}: it is unsupported", .verb.name())]
+    Unsupported { verb: Verb },
+    #[error(
+        "{} modifies state and may overlap with a call by the agent: add --changing to confirm",
+        .verb.name()
+    )]
+    Unconfirmed { verb: Verb },
+    #[error(transparent)]
+    Identity(#[from] tls::IdentityError),
+    #[error("this member has not received a cluster view yet")]
+    NoView,
+    #[error("this member is not in the cluster view")]
+    NotInView,
+    #[error(transparent)]
+    Serialize(serde_json::Error),
+    #[error("invalid request: {0}")]
+    InvalidRequest(serde_json::Error),
+    #[error(transparent)]
+    Io(#[from] std::io::Error),
+    #[error("cannot read the rendered file {path}: {error}")]
+    UnreadableFile { path: String, error: std::io::Error },
+}
+
 /// Runs the call and prints `{exit, result, milliseconds}` on one line. Exits with 0 regardless of
 /// the verb's result, or with 2 if the verb could not be called.
 pub fn run(arguments: &CallArguments) -> ExitCode {
@@ -43,37 +73,27 @@ pub fn run(arguments: &CallArguments) -> ExitCode {
     }
 }
 
-fn call(arguments: &CallArguments) -> Result<Value, String> {
+fn call(arguments: &CallArguments) -> Result<Value, ManualCallError> {
     let paths = &arguments.paths;
     let verb = Verb::from_name(&arguments.verb)
-        .ok_or_else(|| format!("unknown verb `{}`", arguments.verb))?;
+        .ok_or_else(|| ManualCallError::UnknownVerb(arguments.verb.clone()))?;
     let image = image::load(paths)?;
     if !image.has(verb) {
-        return Err(format!(
-            "the image has no verb {}: it is unsupported",
-            verb.name()
-        ));
+        return Err(ManualCallError::Unsupported { verb });
     }
     let rule = image.manifest.rule(verb);
     if rule.lane != Lane::Observe && verb != Verb::Render && !arguments.changing {
-        return Err(format!(
-            "{} modifies state and may overlap with a call by the agent: add --changing to confirm",
-            verb.name()
-        ));
+        return Err(ManualCallError::Unconfirmed { verb });
     }
     let seconds = rule.timeout_seconds;
     let request = make_request(paths, verb, seconds, &image.manifest, arguments)?;
-    let parsed: Request = serde_json::from_value(request.clone())
-        .map_err(|error| format!("invalid request: {error}"))?;
+    let parsed: Request =
+        serde_json::from_value(request.clone()).map_err(ManualCallError::InvalidRequest)?;
 
     let name = format!("{}-by-hand-{}", verb.name(), std::process::id());
-    let directory = CallDirectory::new(paths, &name).map_err(|error| error.to_string())?;
+    let directory = CallDirectory::new(paths, &name)?;
     let mut env = base_env(paths);
-    env.extend(
-        directory
-            .fill(paths, &request, &parsed)
-            .map_err(|error| error.to_string())?,
-    );
+    env.extend(directory.fill(paths, &request, &parsed)?);
     let (state, is_volume) = identity::state_directory(paths, &image.manifest);
     let lock = is_volume.then(|| state.join(volume_lock::FILE));
     let mut command = Command::new("/proc/self/exe");
@@ -82,7 +102,7 @@ fn call(arguments: &CallArguments) -> Result<Value, String> {
         .env_clear()
         .envs(env);
     let started = Instant::now();
-    wait(command, arguments.kill_after).map_err(|error| error.to_string())?;
+    wait(command, arguments.kill_after)?;
     let milliseconds = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
     let mut outcome = directory.read_outcome(verb, seconds);
     if let (Verb::Render, Some(output)) = (verb, &mut outcome.result.output) {
@@ -93,12 +113,16 @@ fn call(arguments: &CallArguments) -> Result<Value, String> {
 
 /// Adds the SHA-256 of each file that `render` wrote, so that two calls can be compared. The files
 /// themselves may contain secrets and are deleted after the call.
-fn add_digests(output: &mut Value, scratch: &Path) -> Result<(), String> {
+fn add_digests(output: &mut Value, scratch: &Path) -> Result<(), ManualCallError> {
     let files = output.get_mut("files").and_then(Value::as_array_mut);
     for file in files.into_iter().flatten() {
         if let Some(from) = file["from"].as_str() {
-            let content = std::fs::read(scratch.join(from))
-                .map_err(|error| format!("cannot read the rendered file {from}: {error}"))?;
+            let content = std::fs::read(scratch.join(from)).map_err(|error| {
+                ManualCallError::UnreadableFile {
+                    path: from.to_owned(),
+                    error,
+                }
+            })?;
             file["sha256"] = hex::encode(digest(&SHA256, &content).as_ref()).into();
         }
     }
@@ -124,15 +148,15 @@ fn make_request(
     deadline_seconds: u32,
     manifest: &Manifest,
     arguments: &CallArguments,
-) -> Result<Value, String> {
+) -> Result<Value, ManualCallError> {
     let member = MemberName::from_env();
     let (directory, is_volume) = identity::state_directory(paths, manifest);
     let volume = identity::read_stamp(&directory, is_volume, &member.cluster_uid, &member.id);
     let trusted = tls::Identity::load(&paths.at(layout::IDENTITY_DIR), None);
-    let ca_keys = trusted.map_err(|error| error.to_string())?.ca_keys;
+    let ca_keys = trusted?.ca_keys;
     let held = view::load(&directory, &ca_keys, &member.cluster_uid)
         .filter(|_| view::copied_from(&directory, &member).is_none())
-        .ok_or("this member has not received a cluster view yet")?;
+        .ok_or(ManualCallError::NoView)?;
     let last_good = disk::read_json(&directory.join(LAST_GOOD)).unwrap_or_default();
     let session = supervisor_link::read_session(&paths.session());
     let own = held.view.member(&member.id);
@@ -164,11 +188,11 @@ fn make_request(
         subject: None,
         via: None,
         params: Map::new(),
-        founding: false,
+        bootstrapping: false,
     };
-    let request = request::build(&call, deadline_seconds, &context)
-        .ok_or("this member is not in the cluster view")?;
-    let mut request = serde_json::to_value(&request).map_err(|error| error.to_string())?;
+    let request =
+        request::build(&call, deadline_seconds, &context).ok_or(ManualCallError::NotInView)?;
+    let mut request = serde_json::to_value(&request).map_err(ManualCallError::Serialize)?;
     for (path, value) in &arguments.set {
         set(&mut request, path, value.clone());
     }

@@ -141,7 +141,7 @@ pub fn parse_warning(line: &str) -> Option<String> {
         ("how", ""),
         ("code", "with exit code "),
         ("signal", "by signal "),
-        ("said", "and output: "),
+        ("output", "and output: "),
     ];
     let words = fields.into_iter().filter_map(|(field, before)| {
         let text = line[field].as_str()?;
@@ -155,7 +155,7 @@ pub fn parse_warning(line: &str) -> Option<String> {
 mod tests {
     use super::*;
 
-    const EXIT_LINE: &str = r#"{"level":"warn","time":"2026-12-24T12:00:00.5Z","message":"the engine ended","code":"1","signal":"-","planned":"false","said":"no such file:  a.conf"}"#;
+    const EXIT_LINE: &str = r#"{"level":"warn","time":"2026-12-24T12:00:00.5Z","message":"the engine ended","code":"1","signal":"-","planned":"false","output":"no such file:  a.conf"}"#;
 
     #[test]
     fn engine_exit_includes_its_last_output() {

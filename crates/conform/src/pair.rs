@@ -233,7 +233,7 @@ impl Pair {
 
     /// Runs the workload on the mirror with each candidate password until one succeeds. Replication
     /// may have copied the writer's password.
-    fn on_mirror(&self, mode: &str, records: u32, limit: Duration) -> Result<Result<(), String>> {
+    fn on_mirror(&self, mode: &str, records: u32, limit: Duration) -> Result<Result<()>> {
         let hosts = self.mirror.hosts(&self.mirror.bound_members());
         let mut errors = vec![];
         let mut passwords = BTreeSet::from([self.mirror.password()?]);
@@ -249,7 +249,7 @@ impl Pair {
                 Err(error) => errors.push(error.to_string()),
             }
         }
-        Ok(Err(errors.join("; with the other password: ")))
+        Ok(Err(anyhow!(errors.join("; with the other password: "))))
     }
 
     /// Verifies `records` records on the mirror. The inner error is the workload's failure.
@@ -257,7 +257,7 @@ impl Pair {
     /// # Errors
     ///
     /// Fails if a binding cannot be read.
-    pub fn read_mirror(&self, records: u32) -> Result<Result<(), String>> {
+    pub fn read_mirror(&self, records: u32) -> Result<Result<()>> {
         self.on_mirror("verify", records, READ_TIMEOUT)
     }
 
@@ -272,7 +272,7 @@ impl Pair {
             return Ok(false);
         };
         ensure!(
-            reports_missing_records(&output),
+            reports_missing_records(&output.to_string()),
             "the mirror cannot be read: {output}"
         );
         Ok(true)
@@ -302,7 +302,7 @@ impl Pair {
         let (kit, mut last) = (&self.mirror, String::new());
         let arrived = kit.wait(what, kit.timeout, || {
             let read = self.read_mirror(records)?;
-            Ok(read.map_err(|output| last = output).ok())
+            Ok(read.map_err(|output| last = output.to_string()).ok())
         });
         arrived.map_err(|error| anyhow!("{error:#}{last}"))
     }
@@ -342,11 +342,8 @@ impl Pair {
     pub fn mirror_refuses_writes(&self) -> Result<()> {
         let written = self.on_mirror("write", 1, self.time_to_write(1)?)?;
         let attempt = format!("a write to {}, which is not the writer", self.mirror.name);
-        self.mirror.expect_refusal(
-            Refusal::ReadOnly,
-            &attempt,
-            written.map_err(anyhow::Error::msg),
-        )?;
+        self.mirror
+            .expect_refusal(Refusal::ReadOnly, &attempt, written)?;
         for member in self.mirror.bound_members() {
             let output = self.mirror.call(&member, Verb::Role, &[])?.result.output;
             ensure!(

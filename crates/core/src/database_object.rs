@@ -7,6 +7,7 @@
 //!   `deletionPolicy: Delete`.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 
 use backlot_api::Reason;
 use backlot_api::database::DeletionPolicy;
@@ -57,6 +58,15 @@ pub enum Step {
     Nothing,
 }
 
+/// Why a call of the `object` verb has no usable output.
+#[derive(Debug, thiserror::Error)]
+enum ResponseError<E> {
+    #[error("{0}")]
+    Call(E),
+    #[error("cannot parse the output of the `object` verb: {0}")]
+    Parse(serde_json::Error),
+}
+
 /// A call of the `object` verb.
 #[derive(Debug)]
 pub struct ObjectCall {
@@ -95,19 +105,19 @@ impl Facts<'_> {
     pub fn handle_response(
         &self,
         question: &ObjectCall,
-        answer: Result<Option<Value>, String>,
+        answer: Result<Option<Value>, impl Display>,
     ) -> Step {
-        let output = answer.and_then(|it| {
-            serde_json::from_value(it.unwrap_or_default())
-                .map_err(|error| format!("cannot parse the output of the `object` verb: {error}"))
+        let output = answer.map_err(ResponseError::Call).and_then(|it| {
+            serde_json::from_value(it.unwrap_or_default()).map_err(ResponseError::Parse)
         });
         let output: ObjectOutput = match output {
             Ok(output) => output,
             Err(why) if question.action == ObjectAction::Drop => {
-                return self.update_status(None, Err(refuse(Reason::DropRefused, why)));
+                return self.update_status(None, Err(refuse(Reason::DropRefused, why.to_string())));
             }
             Err(why) => {
-                return self.update_status(None, Err(refuse(Reason::RejectedByEngine, why)));
+                return self
+                    .update_status(None, Err(refuse(Reason::RejectedByEngine, why.to_string())));
             }
         };
         let description = format!("{} {}", self.object.spec.type_, self.object.engine_name());

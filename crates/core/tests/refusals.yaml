@@ -1,119 +1,120 @@
-# Edits that are refused: `ready` is the spec of a database that is ready before (absent: a new one), `says` what is said.
+# Edits that are refused. `ready` is the spec of a Database that is ready before the edit (absent for
+# a new Database). `expected` lists the refusals.
 - shape: quorum
   ready: {members: 3}
   edit: {members: 4}
-  says:
+  expected:
     - 'InvalidMemberCount: spec.members: 4 refused: acme-quorum needs an odd number for its quorum; 4 members tolerate no more failures than 3. Use 3 or 5'
 - shape: quorum
   edit: {members: 9}
-  says:
+  expected:
     - 'InvalidMemberCount: spec.members: 9 refused: acme-quorum supports 1 to 7 members. Use a number in that range'
 - shape: quorum
   edit: {components: [{name: data, members: 2}]}
-  says:
+  expected:
     - 'InvalidMemberCount: spec.components[data].members: 2 refused: acme-quorum needs an odd number for its quorum; 2 members tolerate no more failures than 1. Use 1 or 3'
 - shape: agent
   ready: {members: 3}
   edit: {config: {max-conections: 7}}
-  says:
+  expected:
     - 'InvalidSetting: spec.config.max-conections: unknown setting. Did you mean max-connections?'
 - shape: agent
   ready: {members: 3}
   edit: {config: {colour: "red"}}
-  says:
+  expected:
     - 'InvalidSetting: spec.config.colour: unknown setting. All settings: kubectl get databaseimage acme-agent-1.2.3-00 -o yaml'
 - shape: agent
   edit: {config: {max-connections: "many"}}
-  says:
+  expected:
     - 'InvalidSetting: spec.config.max-connections: `many` is not a whole number'
 - shape: agent
   edit: {config: {max-connections: 9}}
-  says:
+  expected:
     - 'InvalidSetting: spec.config.max-connections: `9` is below the minimum 10'
 - shape: agent
   edit: {config: {live-limit: 101}}
-  says:
+  expected:
     - 'InvalidSetting: spec.config.live-limit: `101` is above the maximum 100'
 - shape: agent
   edit: {config: {page-size: "huge"}}
-  says:
+  expected:
     - 'InvalidSetting: spec.config.page-size: `huge` is not one of small, large'
 - shape: agent
   edit: {components: [{name: data, config: {live-limit: 0}}]}
-  says:
+  expected:
     - 'InvalidSetting: spec.components[data].config.live-limit: `0` is below the minimum 1'
 - shape: agent
   ready: {members: 3}
   edit: {config: {page-size: "large"}}
-  says:
+  expected:
     - 'SettingImmutable: spec.config.page-size: `large` refused: it cannot change after the cluster was bootstrapped with `small`. Revert the change'
 - shape: leaderless
   edit: {durability: "Quorum"}
-  says:
+  expected:
     - 'InvalidDurability: spec.durability: Quorum refused: acme-ring offers none; remove the field'
 - shape: quorum
   edit: {durability: "Async"}
-  says:
+  expected:
     - 'InvalidDurability: spec.durability: Async refused: acme-quorum offers Quorum'
 - shape: agent
   edit: {durability: "Quorum", members: 2}
-  says:
+  expected:
     - 'InvalidDurability: spec.durability: Quorum refused with 2 members of data: the loss of either would stop writes. Use 3 members, or Async'
 - shape: agent
   ready: {members: 3}
   edit: {storage: {size: "512Mi"}}
-  says:
+  expected:
     - 'MoveRefused: spec.storage: volumes of 512Mi refused: this Database was created without elections, so its leader cannot switch over. Revert the change'
 - shape: agent
   edit: {storage: {size: "lots"}}
-  says:
+  expected:
     - 'InvalidQuantity: spec.storage.size: `lots` is not a valid quantity; use e.g. 500m, 2, 512Mi, 2Gi'
 - shape: agent
   edit: {storage: {size: 0}}
-  says:
+  expected:
     - 'InvalidQuantity: spec.storage.size: `0` is too small for a volume; use at least 1Mi, e.g. 1Gi'
 - shape: agent
   edit: {resources: {requests: {memory: 1Gi}, limits: {memory: 2Gi}}}
-  says:
+  expected:
     - 'InvalidQuantity: spec.resources.requests.memory: `1Gi` differs from limits.memory `2Gi`. Memory cannot be overcommitted. Set only one of the two, or make them equal'
 - shape: agent
   edit: {components: [{name: data, storage: {size: 0}}]}
-  says:
+  expected:
     - 'InvalidQuantity: spec.components[data].storage.size: `0` is too small for a volume; use at least 1Mi, e.g. 1Gi'
 - shape: agent
   edit: {resources: {limits: {cpu: 1m}}}
-  says:
+  expected:
     - 'InvalidQuantity: spec.resources.limits.cpu: `1m` is too little CPU for an engine; use at least 50m, e.g. 500m'
 - shape: agent
   edit: {resources: {limits: {cpu: "two", memory: "much"}}}
-  says:
+  expected:
     - 'InvalidQuantity: spec.resources.limits.memory: `much` is not a valid quantity; use e.g. 500m, 2, 512Mi, 2Gi'
     - 'InvalidQuantity: spec.resources.limits.cpu: `two` is not a valid quantity; use e.g. 500m, 2, 512Mi, 2Gi'
 - shape: agent
   ready: {members: 3}
   edit: {resources: {limits: {memory: "32Mi"}}}
-  says:
+  expected:
     - 'MemoryTooSmall: spec.resources.limits.memory: 32Mi refused: acme-agent needs at least 64Mi per member of data'
 - shape: agent
   edit: {components: [{name: data, resources: {limits: {memory: 7}}}]}
-  says:
+  expected:
     - 'MemoryTooSmall: spec.components[data].resources.limits.memory: 7 refused: acme-agent needs at least 64Mi per member of data'
 - shape: agent
   ready: {members: 3}
   edit: {components: [{name: dta, members: 2}]}
-  says:
+  expected:
     - 'ComponentNotFound: spec.components[dta]: acme-agent has no such component; it has data'
 - shape: agent
   ready: {members: 3}
   edit: {placement: {tolerations: [{key: databases, operator: Exists}, {key: node-role.kubernetes.io/control-plane, operator: Exists}]}}
-  says:
+  expected:
     - 'InvalidPlacement: spec.placement.tolerations[1]: node-role.kubernetes.io/control-plane refused: members would run on control-plane nodes. Name the taints of the nodes that are meant for databases, or ask an administrator to set the chart value controlPlaneNodes'
 - shape: agent
   edit: {placement: {nodeSelector: {nö: fast, disk: fast, example.com/disk: 'very fast'}}}
-  says:
+  expected:
     - 'InvalidPlacement: spec.placement.nodeSelector: `example.com/disk: very fast` refused: not a valid label or taint. Use only letters, digits, -, _ and .'
     - 'InvalidPlacement: spec.placement.nodeSelector: `nö: fast` refused: not a valid label or taint. Use only letters, digits, -, _ and .'
 - shape: agent
   edit: {placement: {tolerations: [{operator: Exists}]}}
-  says:
+  expected:
     - 'InvalidPlacement: spec.placement.tolerations[0]: every taint refused: members would run on control-plane nodes. Name the taints of the nodes that are meant for databases, or ask an administrator to set the chart value controlPlaneNodes'

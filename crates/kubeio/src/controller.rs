@@ -50,6 +50,17 @@ pub struct Outcome {
     pub duration: Duration,
 }
 
+/// Why a reconcile must be retried.
+#[derive(Debug, thiserror::Error)]
+enum ReconcileError {
+    #[error(transparent)]
+    Failed(tower::BoxError),
+    #[error("reconcile timed out after {} s", RECONCILE_TIMEOUT.as_secs())]
+    TimedOut,
+    #[error("this replica is no longer the leader")]
+    Deposed,
+}
+
 /// Runs one worker on `queue`. Never returns. A standby discards the keys of a leader-only
 /// controller, because a new leader enqueues all keys.
 pub async fn run_worker<C: Controller>(
@@ -76,10 +87,10 @@ pub async fn run_worker<C: Controller>(
         let start = Instant::now();
         let outcome = tokio::select! {
             outcome = timeout(RECONCILE_TIMEOUT, controller.reconcile(&key, epoch.unwrap_or(0))) => match outcome {
-                Ok(outcome) => outcome.map_err(|error| describe(&*error.into())),
-                Err(_) => Err(format!("reconcile timed out after {} s", RECONCILE_TIMEOUT.as_secs())),
+                Ok(outcome) => outcome.map_err(|error| ReconcileError::Failed(error.into())),
+                Err(_) => Err(ReconcileError::TimedOut),
             },
-            () = deposed => Err("this replica is no longer the leader".to_owned()),
+            () = deposed => Err(ReconcileError::Deposed),
         };
         observe(Outcome {
             controller: C::NAME,
@@ -87,6 +98,7 @@ pub async fn run_worker<C: Controller>(
             duration: start.elapsed(),
         });
         if let Err(error) = &outcome {
+            let error = describe(error);
             tracing::info!(controller = C::NAME, %key, error, "reconcile failed; retrying");
         }
         queue.done(&key, outcome.map_err(|_| ()));
@@ -115,6 +127,7 @@ pub async fn enqueue_all_when_elected(
 
 #[cfg(test)]
 mod tests {
+    use std::convert::Infallible;
     use std::sync::Mutex;
 
     use super::*;
@@ -127,13 +140,13 @@ mod tests {
     impl Controller for Recorder {
         const NAME: &'static str = "recorder";
         const LEADER_ONLY: bool = true;
-        type Error = String;
+        type Error = Infallible;
 
-        async fn reconcile(&self, key: &Key, epoch: u64) -> Result<Option<Duration>, String> {
+        async fn reconcile(&self, key: &Key, epoch: u64) -> Result<Option<Duration>, Infallible> {
             if key.name == "stuck" {
                 std::future::pending::<()>().await;
             }
-            let mut seen = self.0.lock().map_err(|error| error.to_string())?;
+            let mut seen = self.0.lock().unwrap();
             seen.push((key.name.clone(), epoch));
             Ok(None)
         }

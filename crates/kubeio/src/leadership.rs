@@ -153,7 +153,7 @@ impl Leadership {
             let began = Instant::now();
             let may_raise = last_raised.is_none_or(|raised| raised.elapsed() >= MIN_EPOCH_INTERVAL);
             let step = timeout(PERIOD, self.step(last_contact + delay, may_raise)).await;
-            match step.map_err(|_| "the request to the API server timed out".to_owned()) {
+            match step {
                 Ok(Ok(Step::Leads(epoch))) => {
                     confirmed = began;
                     // If another replica takes over, the takeover delay counts from here.
@@ -182,7 +182,10 @@ impl Leadership {
                     }
                 }
                 Ok(Err(error)) => self.pause_unless_confirmed(confirmed, &describe(&error)),
-                Err(error) => self.pause_unless_confirmed(confirmed, &error),
+                Err(_) => {
+                    let error = "the request to the API server timed out";
+                    self.pause_unless_confirmed(confirmed, error);
+                }
             }
             sleep_until(began + PERIOD).await;
         }

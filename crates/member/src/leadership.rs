@@ -52,8 +52,8 @@ impl<'a> Leader<'a> {
     pub fn of(view: &'a ClusterView, member: &str) -> Option<Self> {
         let own = view.member(member)?;
         let group = view.group_of(own)?;
-        let founder = group.founder.as_ref();
-        let bootstrapping = founder.filter(|founder| !group.founded && **founder == own.id);
+        let bootstrap_member = group.founder.as_ref();
+        let bootstrapping = bootstrap_member.filter(|id| !group.founded && **id == own.id);
         let leader = view.member(group.leader.as_ref().or(bootstrapping)?)?;
         Some(Self {
             id: &leader.id,

@@ -157,7 +157,7 @@ pub enum Step {
     /// Run `render` and start the engine.
     Start {
         /// Whether this start is part of the bootstrap.
-        founding: bool,
+        bootstrapping: bool,
     },
     /// Run `post-start`.
     PostStart,
@@ -262,7 +262,7 @@ fn bootstrap_step(facts: &Facts<'_>) -> Option<Step> {
         }
         Some(DataState::Existing) if verb_due && !needs_running => Some(Step::Found),
         Some(DataState::Fresh | DataState::Incomplete | DataState::Existing) => Some(Step::Start {
-            founding: !group.founded,
+            bootstrapping: !group.founded,
         }),
         Some(
             DataState::Stale | DataState::Retired | DataState::Foreign | DataState::Unreadable,
@@ -326,12 +326,12 @@ fn step_for_data(data: DataState, facts: &Facts<'_>, member: &Member, group: &Gr
     let joining = member.state == MemberState::Joining;
     match data {
         DataState::Existing | DataState::Unreadable if facts.needs_copy => Step::Clone,
-        DataState::Existing => Step::Start { founding: false },
+        DataState::Existing => Step::Start { bootstrapping: false },
         // These members start early, but only the bootstrap member may initialize the group.
         DataState::Fresh | DataState::Incomplete
             if !group.founded && joining && facts.bootstraps_together =>
         {
-            Step::Start { founding: false }
+            Step::Start { bootstrapping: false }
         }
         DataState::Fresh | DataState::Incomplete if !group.founded => {
             blocked(BlockReason::WaitingForFounding, bootstrap_wait_message(member, group))
@@ -348,7 +348,7 @@ fn step_for_data(data: DataState, facts: &Facts<'_>, member: &Member, group: &Gr
             )
         }
         DataState::Fresh if joining && facts.can_clone => Step::Clone,
-        DataState::Fresh if joining => Step::Start { founding: false },
+        DataState::Fresh if joining => Step::Start { bootstrapping: false },
         DataState::Fresh => blocked(
             BlockReason::DataMissing,
             format!(

@@ -10,7 +10,7 @@ struct Case {
     volume: Volume,
 }
 
-fn case(state: MemberState, founder: Option<&str>, is_bootstrapped: bool) -> Case {
+fn case(state: MemberState, bootstrap_member: Option<&str>, is_bootstrapped: bool) -> Case {
     Case {
         member: Member {
             id: "m-0".to_owned(),
@@ -22,7 +22,7 @@ fn case(state: MemberState, founder: Option<&str>, is_bootstrapped: bool) -> Cas
         },
         group: GroupView {
             component: "data".to_owned(),
-            founder: founder.map(str::to_owned),
+            founder: bootstrap_member.map(str::to_owned),
             founded: is_bootstrapped,
             epoch: 1,
             ..GroupView::default()
@@ -55,8 +55,12 @@ fn name(step: &Step) -> String {
         Step::Wait(None) => "rest".to_owned(),
         Step::Pause(_) => "pause".to_owned(),
         Step::Stop(_) => "stop".to_owned(),
-        Step::Start { founding: true } => "start bootstrap".to_owned(),
-        Step::Start { founding: false } => "start".to_owned(),
+        Step::Start {
+            bootstrapping: true,
+        } => "start bootstrap".to_owned(),
+        Step::Start {
+            bootstrapping: false,
+        } => "start".to_owned(),
         Step::RunStopped(verb) => format!("run {}", verb.name()),
         _ => format!("{step:?}").to_lowercase(),
     }
@@ -190,31 +194,34 @@ fn the_data_state_determines_the_start() {
         MemberState::Joined,
         MemberState::Leaving,
     ];
-    let expect =
-        |data: DataState, founded: bool, founder: Option<&str>, can_clone: bool| -> Vec<String> {
-            let step = |state: &MemberState| {
-                let case = case(*state, founder, founded);
-                name(&decide(&Facts {
-                    data: Some(data),
-                    can_clone,
-                    ..facts(&case)
-                }))
-            };
-            states.iter().map(step).collect()
+    let expect = |data: DataState,
+                  founded: bool,
+                  bootstrap_member: Option<&str>,
+                  can_clone: bool|
+     -> Vec<String> {
+        let step = |state: &MemberState| {
+            let case = case(*state, bootstrap_member, founded);
+            name(&decide(&Facts {
+                data: Some(data),
+                can_clone,
+                ..facts(&case)
+            }))
         };
+        states.iter().map(step).collect()
+    };
     let all = |step: &str| vec![step.to_owned(); 4];
     assert_eq!(expect(DataState::Existing, true, None, true), all("start"));
     assert_eq!(
         expect(DataState::Existing, false, Some("m-0"), true),
         all("start")
     );
-    for founder in [None, Some("m-0"), Some("m-1")] {
+    for bootstrap_member in [None, Some("m-0"), Some("m-1")] {
         assert_eq!(
-            expect(DataState::Fresh, false, founder, true),
+            expect(DataState::Fresh, false, bootstrap_member, true),
             all("blocked WaitingForFounding")
         );
         assert_eq!(
-            expect(DataState::Incomplete, false, founder, true),
+            expect(DataState::Incomplete, false, bootstrap_member, true),
             all("blocked WaitingForFounding")
         );
     }
@@ -648,14 +655,14 @@ fn no_input_causes_an_unsafe_bootstrap_or_start() {
     let mut seen = 0;
     for bits in 0..1_u32 << 10 {
         let bit = |n: u32| bits >> n & 1 == 1;
-        let founder = if bit(0) { "m-0" } else { "m-1" };
+        let bootstrap_member = if bit(0) { "m-0" } else { "m-1" };
         let state = [
             MemberState::New,
             MemberState::Joined,
             MemberState::Left,
             MemberState::Dead,
         ][(bits >> 8) as usize];
-        let case = case(state, Some(founder), bit(1));
+        let case = case(state, Some(bootstrap_member), bit(1));
         for ((volume, data), order) in volumes
             .iter()
             .flat_map(|v| data_states.map(|d| (v, d)))
@@ -678,9 +685,15 @@ fn no_input_causes_an_unsafe_bootstrap_or_start() {
                 ..facts(&case)
             };
             let step = decide(&facts);
-            let bootstraps = matches!(step, Step::Found | Step::Start { founding: true });
+            let bootstraps = matches!(
+                step,
+                Step::Found
+                    | Step::Start {
+                        bootstrapping: true
+                    }
+            );
             assert!(
-                !bootstraps || order == Some(Order::Bootstrap) && founder == "m-0",
+                !bootstraps || order == Some(Order::Bootstrap) && bootstrap_member == "m-0",
                 "{facts:?} {step:?}"
             );
             let starts =

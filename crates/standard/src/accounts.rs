@@ -124,26 +124,64 @@ pub fn is_identifier(name: &str) -> bool {
         && name.chars().all(is_valid_char)
 }
 
+/// Why a name cannot be an account's username.
+#[derive(Debug, thiserror::Error)]
+pub enum UsernameError {
+    /// The name is not a portable identifier.
+    #[error("`{0}` must be a lowercase letter followed by at most 39 of a-z, 0-9 and _")]
+    NotIdentifier(String),
+    /// The image reserves the name.
+    #[error("`{0}` is reserved by this database type. Choose another name")]
+    Reserved(String),
+    /// The name has the suffix of a twin login.
+    #[error(
+        "`{0}` ends in _a or _b, which are reserved for password rotation. Choose another name"
+    )]
+    TwinSuffix(String),
+}
+
+/// Why an image does not support a grant.
+#[derive(Debug, thiserror::Error)]
+pub enum GrantError {
+    /// The image does not declare the kind of object.
+    #[error("kind: `{kind}` is not supported; use {}", .supported.join(" or "))]
+    UnsupportedKind {
+        /// The requested kind.
+        kind: String,
+        /// The kinds that the image declares.
+        supported: Vec<String>,
+    },
+    /// The access level cannot be granted on the kind of object.
+    #[error("access: {access:?} is not supported for {kind}; use one of {supported:?}")]
+    UnsupportedAccess {
+        /// The requested access level.
+        access: Access,
+        /// The kind of object.
+        kind: String,
+        /// The access levels that can be granted.
+        supported: Vec<Access>,
+    },
+    /// The name pattern contains an invalid character.
+    #[error("name: `{0}` may contain only letters, digits and _ . : / - *")]
+    InvalidPattern(String),
+    /// The name is not a portable identifier.
+    #[error("name: `{0}` must be a lowercase letter followed by at most 39 of a-z, 0-9 and _")]
+    NotIdentifier(String),
+}
+
 impl Accounts {
     /// Checks that `name` can be used as an account's username.
     ///
     /// # Errors
     /// The name is not a valid identifier, is reserved, or has the suffix of a twin login.
-    pub fn check_username(&self, name: &str) -> Result<(), String> {
+    pub fn check_username(&self, name: &str) -> Result<(), UsernameError> {
         let is_twin = matches!(name.rsplit_once('_'), Some((_, "a" | "b")));
         if !is_identifier(name) {
-            Err(format!(
-                "`{name}` must be a lowercase letter followed by at most 39 of a-z, 0-9 and _"
-            ))
+            Err(UsernameError::NotIdentifier(name.to_owned()))
         } else if self.reserved.iter().any(|known| known == name) {
-            Err(format!(
-                "`{name}` is reserved by this database type. Choose another name"
-            ))
+            Err(UsernameError::Reserved(name.to_owned()))
         } else if self.overlap == Overlap::TwinUser && is_twin {
-            Err(format!(
-                "`{name}` ends in _a or _b, which are reserved for password rotation. Choose \
-                 another name"
-            ))
+            Err(UsernameError::TwinSuffix(name.to_owned()))
         } else {
             Ok(())
         }
@@ -154,30 +192,25 @@ impl Accounts {
     /// # Errors
     /// The kind or access level is unsupported, or the name is invalid. The message starts with the
     /// field's name and lists the valid values.
-    pub fn check_grant(&self, grant: &Grant) -> Result<(), String> {
+    pub fn check_grant(&self, grant: &Grant) -> Result<(), GrantError> {
         let Grant { kind, name, access } = grant;
         let Some(supported) = self.grants.iter().find(|known| known.kind == *kind) else {
-            let kinds: Vec<_> = self.grants.iter().map(|known| &*known.kind).collect();
-            return Err(format!(
-                "kind: `{kind}` is not supported; use {}",
-                kinds.join(" or ")
-            ));
+            return Err(GrantError::UnsupportedKind {
+                kind: kind.clone(),
+                supported: self.grants.iter().map(|known| known.kind.clone()).collect(),
+            });
         };
         let is_pattern_char = |it: char| it.is_ascii_alphanumeric() || "_.:/-*".contains(it);
         if !supported.access.contains(access) {
-            Err(format!(
-                "access: {access:?} is not supported for {kind}; use one of {:?}",
-                supported.access
-            ))
+            Err(GrantError::UnsupportedAccess {
+                access: *access,
+                kind: kind.clone(),
+                supported: supported.access.clone(),
+            })
         } else if supported.patterns && !name.chars().all(is_pattern_char) {
-            Err(format!(
-                "name: `{name}` may contain only letters, digits and _ . : / - *"
-            ))
+            Err(GrantError::InvalidPattern(name.clone()))
         } else if !supported.patterns && !is_identifier(name) {
-            Err(format!(
-                "name: `{name}` must be a lowercase letter followed by at most 39 of a-z, 0-9 and \
-                 _"
-            ))
+            Err(GrantError::NotIdentifier(name.clone()))
         } else {
             Ok(())
         }

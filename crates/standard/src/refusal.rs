@@ -24,6 +24,25 @@ pub enum Refusal {
     ReadOnly,
 }
 
+/// What happened to a client instead of the expected refusal.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum UnexpectedOutcome {
+    /// The client succeeded.
+    #[error("expected the refusal {expected:?}, but the client succeeded")]
+    Succeeded {
+        /// The expected refusal.
+        expected: Refusal,
+    },
+    /// The client failed for another reason.
+    #[error("expected the refusal {expected:?}, but the client failed with: {output}")]
+    OtherFailure {
+        /// The expected refusal.
+        expected: Refusal,
+        /// The client's output.
+        output: String,
+    },
+}
+
 /// For each kind of refusal, texts of which one appears in the output of the image's test clients.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Refusals(BTreeMap<Refusal, Vec<String>>);
@@ -43,17 +62,15 @@ impl Refusals {
         &self,
         expected: Refusal,
         outcome: Result<T, impl Display>,
-    ) -> Result<(), String> {
+    ) -> Result<(), UnexpectedOutcome> {
         let Err(error) = outcome else {
-            return Err(format!(
-                "expected the refusal {expected:?}, but the client succeeded"
-            ));
+            return Err(UnexpectedOutcome::Succeeded { expected });
         };
         let output = format!("{error:#}");
         match self.0.get(&expected) {
-            Some(texts) if !texts.iter().any(|text| output.contains(text)) => Err(format!(
-                "expected the refusal {expected:?}, but the client failed with: {output}"
-            )),
+            Some(texts) if !texts.iter().any(|text| output.contains(text)) => {
+                Err(UnexpectedOutcome::OtherFailure { expected, output })
+            }
             _ => Ok(()),
         }
     }
@@ -86,8 +103,9 @@ mod tests {
         assert!(
             check(Err("timeout"))
                 .unwrap_err()
+                .to_string()
                 .contains("failed with: timeout")
         );
-        assert!(check(Ok(())).unwrap_err().contains("succeeded"));
+        assert!(check(Ok(())).unwrap_err().to_string().contains("succeeded"));
     }
 }

@@ -247,8 +247,8 @@ fn result_is_valid_json_for_any_message() {
                 ..Call::new()
             };
             let (exit, result) = match language {
-                Language::Shell => call.run(language, r#"fail 30 Said "$TEXT""#),
-                Language::Python => call.run(language, "fail(30, 'Said', env['TEXT'])"),
+                Language::Shell => call.run(language, r#"fail 30 Example "$TEXT""#),
+                Language::Python => call.run(language, "fail(30, 'Example', env['TEXT'])"),
             };
             assert_eq!(exit, Exit::Failed);
             // The shell SDK replaces control characters with spaces.

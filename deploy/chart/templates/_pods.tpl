@@ -1,4 +1,4 @@
-{{- /* The one image of operator, agent, mover and hub. */ -}}
+{{- /* The image shared by the operator, agent, mover and hub. */ -}}
 {{- define "backlot.image" -}}
 {{ .Values.image.repository }}{{ with .Values.image.digest }}@{{ . }}{{ else }}:{{ default .Chart.AppVersion .Values.image.tag }}{{ end }}
 {{- end -}}

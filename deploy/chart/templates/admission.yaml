@@ -1,7 +1,7 @@
 {{- if .Values.admissionPolicy }}
-# RBAC gives the operator's account pods and Secrets by kind; whoever stole its token could take the
-# whole cluster with a pod on the host, or the Secret of a better account. This narrows what it writes
-# to what the operator makes. What it may read stays as RBAC says.
+# RBAC grants access to pods and Secrets by kind. With a stolen operator token, an attacker could take
+# over the cluster through a privileged pod or another service account's Secret. This policy restricts
+# writes to the objects that the operator manages. It does not restrict reads.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
@@ -36,13 +36,13 @@ spec:
         apiVersions: ["*"]
         resources: [databases]
   variables:
-    # For a Database: whether it was, and is to be, one in which a backup is tried.
+    # Whether both the old and the new Database are for restore verification.
     - name: trials
       expression: >-
         [dyn(oldObject), dyn(object)].filter(state,
           request.resource.resource == 'databases' && state != null).map(state,
             state.metadata.?labels[?'backlot.dev/verifies'].hasValue())
-    # What is to be written, by kind. There is no `object` when deleting, no `oldObject` when creating.
+    # The object being written, by kind. There is no `object` on deletion and no `oldObject` on creation.
     # Pods are checked on creation only. The checked fields are immutable, and a pod that was admitted under
     # earlier chart values must remain patchable.
     - name: pods
@@ -54,7 +54,7 @@ spec:
     - name: containers
       expression: >-
         variables.pods.map(pod, pod.spec.containers + pod.spec.?initContainers.orValue([]))
-    # Whether a Secret has asked for the binding of a DatabaseAccount, and gets nothing but entries.
+    # Whether the Secret requests a DatabaseAccount binding, and only its data changes.
     - name: isLent
       expression: >-
         size(variables.secrets) > 0 && oldObject != null &&
@@ -62,13 +62,13 @@ spec:
         dyn(oldObject).?immutable == dyn(object).?immutable &&
         ['annotations', 'finalizers', 'labels', 'ownerReferences'].all(field,
           dyn(oldObject).metadata[?field] == dyn(object).metadata[?field])
-    # Each volume that is changed, as it was and as it is to be.
+    # The old and new state of a changed volume.
     - name: volumes
       expression: >-
         request.resource.resource == 'persistentvolumes'
           ? [{'was': dyn(oldObject), 'is': dyn(object)}] : []
   validations:
-    # Volumes are made by storage drivers, and have labels of their own.
+    # Storage drivers create volumes and set their own labels.
     - message: The operator changes only objects labelled app.kubernetes.io/managed-by=backlot.
       expression: >-
         size(variables.volumes) > 0 || size(variables.trials) > 0 || variables.isLent ||
@@ -83,7 +83,7 @@ spec:
         variables.volumes.all(volume, [volume.was.spec, volume.is.spec].all(spec,
           spec.all(field, field == 'persistentVolumeReclaimPolicy' ||
             volume.was.spec[?field] == volume.is.spec[?field])))
-    # Released volumes with this policy would be destroyed at once.
+    # With this policy, released volumes would be deleted immediately.
     - message: The operator lets go only of volumes that are bound and that it kept itself.
       expression: >-
         variables.volumes.all(volume,
@@ -114,7 +114,7 @@ spec:
           dyn(object).spec.parentRefs.all(parent, parent.name == '{{ .name }}' && parent['namespace'] == '{{ .namespace }}' && parent.port == {{ .port }}) &&
           {{- end }}
           dyn(object).spec.rules.all(rule, rule.backendRefs.all(backend, !backend[?'namespace'].hasValue())))
-    # With externalIPs a Service would get the traffic to any address.
+    # A Service with externalIPs could intercept traffic to any address.
     - message: The operator's Services are of the types that the value exposure allows, without externalIPs.
       expression: >-
         variables.services.all(service, (!has(service.spec.externalIPs) ||

@@ -1,4 +1,4 @@
-# Kubernetes stores the events of cluster-scoped objects, such as classes and Rollouts, in the namespace default.
+# Kubernetes stores the events of cluster-scoped objects, such as DatabaseRollouts, in the namespace default.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata: {name: {{ .Release.Namespace }}-backlot-events, namespace: default}

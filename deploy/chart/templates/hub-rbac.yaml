@@ -17,7 +17,7 @@ metadata: {name: backlot-hub}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: backlot-hub}
 subjects: {{ $subjects }}
 ---
-# Sites, its certificate, and usage.
+# Site registrations, the hub's certificate and usage records.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata: {name: backlot-hub, namespace: {{ $hub.namespace }}}
@@ -43,8 +43,8 @@ subjects: {{ $subjects }}
 {{- end }}
 {{- end }}
 ---
-# Roles for people (docs/concepts/fleet.md). They are no part of view, edit and admin: a namespace here need not be the same team's
-# as the one of that name at a site.
+# User roles (docs/concepts/fleet.md). They are not aggregated into view, edit and admin, because a namespace
+# in this cluster and one with the same name at a site can belong to different teams.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata: {name: backlot-fleet-view}

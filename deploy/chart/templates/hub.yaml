@@ -12,7 +12,7 @@ kind: Namespace
 metadata:
   name: {{ $hub.namespace }}
   labels: {pod-security.kubernetes.io/enforce: restricted}
-  # It has the sites and the usage of a year.
+  # Contains the site registrations and a year of usage records.
   annotations: {helm.sh/resource-policy: keep}
 {{- end }}
 ---
@@ -36,7 +36,7 @@ metadata:
   namespace: {{ $hub.namespace }}
   {{- include "backlot.metadata" (list $.Values.inheritedMetadata (dict "labels" (dict "app.kubernetes.io/name" "backlot-hub"))) | nindent 2 }}
 spec:
-  # A site dials in to one process (docs/adr/0025).
+  # A site's tunnel connects to a single process (docs/adr/0025).
   replicas: 1
   strategy: {type: Recreate}
   selector:
@@ -99,7 +99,7 @@ metadata:
 spec:
   type: {{ $service.type }}
   selector: {app.kubernetes.io/name: backlot-hub}
-  # A hub that starts waits for its sites.
+  # At startup, the hub waits for its sites.
   publishNotReadyAddresses: {{ eq $port "dial-in" }}
   ports: [{name: https, port: 443, targetPort: {{ $port }}{{ with $service.nodePort }}, nodePort: {{ . }}{{ end }}}]
 {{- end }}

@@ -9,7 +9,7 @@ spec:
   namespaceSelector: {{ toJson (ternary (dict "any" true) (dict "matchNames" .Values.watchNamespaces) (empty .Values.watchNamespaces)) }}
   selector:
     matchLabels: {app.kubernetes.io/managed-by: backlot}
-  # Who makes many tables or queues does not fill everybody's Prometheus.
+  # Prevents a database with many tables or queues from overloading a shared Prometheus.
   sampleLimit: 50000
   podMetricsEndpoints:
     {{- range $job, $path := dict "backlot-members" "/metrics" "backlot-engines" "/metrics/engine" }}
@@ -18,7 +18,7 @@ spec:
       scheme: https
       followRedirects: false
       tlsConfig:
-        # Each Database has an authority of its own (ADR 22).
+        # Each Database has its own CA (ADR 22).
         insecureSkipVerify: true
         cert: {secret: {name: backlot-monitor, key: tls.crt}}
         keySecret: {name: backlot-monitor, key: tls.key}
@@ -26,7 +26,7 @@ spec:
         - {targetLabel: job, replacement: {{ $job }}}
         - {targetLabel: database, sourceLabels: [__meta_kubernetes_namespace, __meta_kubernetes_pod_label_backlot_dev_database], separator: /}
         - {targetLabel: member, sourceLabels: [__meta_kubernetes_pod_name]}
-        # Not the address, which is another one in each pod.
+        # The address is not used, because it changes when the pod is replaced.
         - {targetLabel: instance, sourceLabels: [__meta_kubernetes_pod_name]}
         - {targetLabel: engine, sourceLabels: [__meta_kubernetes_pod_label_app_kubernetes_io_name]}
         - {targetLabel: component, sourceLabels: [__meta_kubernetes_pod_label_app_kubernetes_io_component]}

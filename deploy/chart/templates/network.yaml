@@ -7,12 +7,12 @@ metadata:
 spec:
   podSelector:
     matchLabels: {app.kubernetes.io/name: backlot-operator}
-  # Only what comes in. The kubelet's probes come from the pod's own node, which is always let in.
+  # Ingress only. Kubelet probes come from the pod's node, which is always allowed.
   policyTypes: [Ingress]
   ingress:
     - ports: [{port: http}]
       from:
-        # A standby asks the leader whether it lives.
+        # Standby replicas check the leader's liveness.
         - podSelector:
             matchLabels: {app.kubernetes.io/name: backlot-operator}
         {{- with .Values.networkPolicy.metricsFrom }}

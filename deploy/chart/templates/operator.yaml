@@ -49,7 +49,7 @@ spec:
             {{- if .Values.metrics.enabled }}
             - {name: BACKLOT_MONITOR, value: "true"}
             {{- end }}
-            # Memory that one thread freed serves the others, too.
+            # Lets threads reuse memory that other threads freed.
             - {name: MALLOC_ARENA_MAX, value: "1"}
             - name: BACKLOT_OPERATOR_NAMESPACE
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
@@ -59,7 +59,7 @@ spec:
               valueFrom: {fieldRef: {fieldPath: status.podIP}}
           ports:
             - {name: http, containerPort: 8080}
-          # A busy node is no reason to restart it.
+          # Avoids restarts when the node is overloaded.
           readinessProbe: {httpGet: {path: /readyz, port: http}, periodSeconds: 5, timeoutSeconds: 5}
           livenessProbe: {httpGet: {path: /healthz, port: http}, periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 6}
           {{ include "backlot.resources" (dict "Values" $.Values "own" .Values.resources) }}

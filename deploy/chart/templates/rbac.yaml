@@ -1,5 +1,5 @@
-{{- /* What the operator may do in the namespaces it looks after. Of Secrets it reads those with
-Backlot's label only; what it writes is narrowed further by admission.yaml. */ -}}
+{{- /* The operator's permissions in the watched namespaces. It reads only Secrets with
+Backlot's label. admission.yaml further restricts its writes. */ -}}
 {{- define "backlot.namespacedRules" -}}
 - apiGroups: [backlot.dev]
   resources: [databaseaccounts, databaseobjects, databasequotas, databases, linkgrants, databaseoperations]
@@ -17,7 +17,7 @@ Backlot's label only; what it writes is narrowed further by admission.yaml. */ -
 - apiGroups: [snapshot.storage.k8s.io]
   resources: [volumesnapshots]
   verbs: [list, watch, create, patch, delete]
-# Those in which backups are tried.
+# Temporary Databases for restore verification.
 - apiGroups: [backlot.dev]
   resources: [databases]
   verbs: [create, delete]
@@ -51,7 +51,7 @@ Backlot's label only; what it writes is narrowed further by admission.yaml. */ -
 - apiGroups: [events.k8s.io]
   resources: [events]
   verbs: [create]
-# Also without a Gateway: what was made for an earlier one is removed.
+# Also needed without a Gateway, to delete the routes of a previously configured one.
 - apiGroups: [gateway.networking.k8s.io]
   resources: [tlsroutes]
   verbs: [get, list, watch, delete{{ if .Values.exposure.gateway.name }}, create, patch{{ end }}]
@@ -75,7 +75,7 @@ rules:
 - apiGroups: [backlot.dev]
   resources: [databaseimages]
   verbs: [get, list, watch, create, delete]
-# Cluster-wide also when some namespaces are looked after: a namespace's own Role may be gone before a
+# Cluster-wide even if only some namespaces are watched, because a namespace's Role may be deleted before a
 # finalizer is removed.
 - apiGroups: [backlot.dev]
   resources: [databases]
@@ -95,11 +95,11 @@ rules:
 - apiGroups: [backlot.dev]
   resources: [backupstores]
   verbs: [list, watch]
-# Stores are offered to namespaces by their labels.
+# BackupStores select namespaces by label.
 - apiGroups: [""]
   resources: [namespaces]
   verbs: [list, watch]
-# Whether the node of a volume is gone for good.
+# To detect that a volume's node is permanently lost.
 - apiGroups: [""]
   resources: [nodes]
   verbs: [list]
@@ -150,7 +150,7 @@ rules:
 - apiGroups: [""]
   resources: [secrets]
   verbs: [get, create]
-# Which nodes can mount the claim of a BackupStore.
+# To find the nodes that can mount the claim of a BackupStore.
 - apiGroups: [""]
   resources: [persistentvolumeclaims]
   verbs: [get]

@@ -10,7 +10,7 @@ apiVersion: v1
 kind: ServiceAccount
 metadata: {name: backlot-site, namespace: {{ .Release.Namespace }}}
 ---
-# What a hub may do here: nothing with pods or Secrets, and it deletes nothing.
+# The hub's permissions at this site. They exclude pods, Secrets and deletion.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata: {name: {{ .Release.Namespace }}-backlot-site}
@@ -21,9 +21,9 @@ rules:
 - {apiGroups: [""], resources: [events], verbs: [list]}
 {{- if eq .Values.site.access "Edit" }}
 - {apiGroups: [backlot.dev], resources: [databases], verbs: [create, patch]}
-# A half does nothing without the owner's LinkGrant.
+# A LocalDatabaseLink has no effect without the owner's LinkGrant.
 - {apiGroups: [backlot.dev], resources: [localdatabaselinks], verbs: [get, create, update]}
-# For plans.
+# For change previews.
 - {apiGroups: [backlot.dev], resources: [databasequotas], verbs: [list]}
 - {apiGroups: [""], resources: [persistentvolumeclaims], verbs: [list]}
 {{- end }}
@@ -38,8 +38,8 @@ subjects:
 {{- end }}
 {{- if eq .Values.site.access "Edit" }}
 ---
-# With `patch` alone, who took over a hub could have every Database deleted by an owner that does not exist, or open it to
-# the world.
+# With unrestricted `patch`, a compromised hub could delete any Database through a dangling owner reference,
+# or expose it publicly.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata: {name: {{ .Release.Namespace }}-backlot-site}
@@ -53,7 +53,7 @@ spec:
   variables:
     - {name: isHalf, expression: "request.resource.resource == 'localdatabaselinks'"}
     - {name: is, expression: dyn(object)}
-    # A new one is compared with the defaults.
+    # A new object is compared with the defaults.
     - name: was
       expression: >-
         oldObject != null ? dyn(oldObject) :

@@ -26,8 +26,8 @@ rules:
 # Takes a Database out of its link, even without the hub. A promotion also needs an annotation on the Database.
 - {apiGroups: [backlot.dev], resources: [localdatabaselinks], verbs: [delete]}
 ---
-# Classes and stores belong to no namespace, so that no role within one can show them. They name
-# images, buckets, and Secrets without their content.
+# Classes and stores are cluster-scoped, so a namespaced role cannot grant access to them. They contain
+# the names of images, buckets and Secrets, but no secret data.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:

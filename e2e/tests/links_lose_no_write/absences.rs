@@ -10,7 +10,7 @@ use backlot_e2e::link::Side::{Source, Target};
 use backlot_e2e::link::{LIMIT, Link, shell};
 use serde_json::{Value, json};
 
-use crate::scene::{
+use crate::fixture::{
     expect_missing_at_mirror, local_link, wait_for_local_message, while_sites_partitioned,
     while_source_isolated, without, without_operator,
 };

@@ -7,7 +7,7 @@ use backlot_e2e::link::{LIMIT, Link, Side};
 use backlot_standard::link::Topology;
 use serde_json::json;
 
-use crate::scene::{local_link, set_up, wait_for_local_message, while_source_isolated};
+use crate::fixture::{local_link, set_up, wait_for_local_message, while_source_isolated};
 
 pub fn invalid_specs_are_refused(link: &Link<'_>) -> Result<()> {
     link.create(json!({"topology": Topology::Stretch}))?;

@@ -6,7 +6,7 @@ use backlot_e2e::link::Side::{Source, Target};
 use backlot_standard::link::Topology;
 
 use crate::ends::{release, unlink};
-use crate::scene::{while_sites_partitioned, while_source_isolated};
+use crate::fixture::{while_sites_partitioned, while_source_isolated};
 
 /// Both sides must detect the partition themselves.
 pub fn source_outlasts_a_cut(link: &Link<'_>) -> Result<()> {

@@ -6,8 +6,8 @@
 
 mod absences;
 mod ends;
+mod fixture;
 mod joint;
-mod scene;
 mod switchovers;
 
 use std::time::Instant;
@@ -23,7 +23,7 @@ type Step = fn(&Link<'_>) -> Result<()>;
 /// Steps for the Mirror topology. From the third step on, the link is Ready and the source is the
 /// writer between steps.
 const MIRROR: &[(&str, Step)] = &[
-    ("two Databases", scene::set_up),
+    ("two Databases", fixture::set_up),
     ("invalid specs are refused", ends::invalid_specs_are_refused),
     ("the first copy", |link| link.begin()),
     (
@@ -53,7 +53,7 @@ const MIRROR: &[(&str, Step)] = &[
 
 /// Steps for the Stretch and Peer topologies.
 const JOINT: &[(&str, Step)] = &[
-    ("two Databases", scene::set_up),
+    ("two Databases", fixture::set_up),
     ("both ways", |link| link.begin()),
     (
         "the hub is unavailable",
@@ -93,8 +93,9 @@ fn acknowledged_writes_are_replicated() -> Result<()> {
         link.remove()?;
         for (what, step) in if profile.mirrors() { MIRROR } else { JOINT } {
             let started = Instant::now();
-            step(&link)
-                .with_context(|| format!("{}: {what}\n{}", link.name, scene::diagnostics(&link)))?;
+            step(&link).with_context(|| {
+                format!("{}: {what}\n{}", link.name, fixture::diagnostics(&link))
+            })?;
             println!(
                 "{:<14} {:>4} s  {what}",
                 link.name,

@@ -10,7 +10,9 @@ use backlot_e2e::link::Side::{Source, Target};
 use backlot_e2e::link::{LIMIT, Link};
 use serde_json::{Value, json};
 
-use crate::scene::{expect_missing_at_mirror, local_link, while_source_isolated, without_operator};
+use crate::fixture::{
+    expect_missing_at_mirror, local_link, while_source_isolated, without_operator,
+};
 
 pub fn two_switchovers_lose_no_write(link: &Link<'_>) -> Result<()> {
     let writes = link.under_writes(|| {

@@ -3,9 +3,9 @@
 //! The cluster under test is `east` and runs the hub. The test creates `west` and keeps it after a
 //! failure.
 
+mod fixture;
 mod page;
 mod rollouts;
-mod scene;
 mod sites;
 mod view;
 
@@ -14,7 +14,7 @@ use std::time::Instant;
 use anyhow::{Context as _, Result};
 use backlot_e2e::cluster::{CLUSTER, profiles};
 
-use scene::Fleet;
+use fixture::Fleet;
 
 type Step = fn(&Fleet) -> Result<()>;
 

@@ -5,7 +5,7 @@ use backlot_dev_cluster::packages;
 use backlot_e2e::browser;
 use serde_json::json;
 
-use crate::scene::{Fleet, check_applied};
+use crate::fixture::{Fleet, check_applied};
 
 pub fn web_ui_works(fleet: &Fleet) -> Result<()> {
     let (hub, profile) = (&fleet.east, &fleet.profile);

@@ -6,7 +6,7 @@ use backlot_e2e::database::Database;
 use backlot_e2e::fleet::{HUB, PATCHED};
 use serde_json::json;
 
-use crate::scene::{Fleet, assert_contains, check_applied, fails_with, wait_for_output};
+use crate::fixture::{Fleet, assert_contains, check_applied, fails_with, wait_for_output};
 
 fn order(fleet: &Fleet, words: &str) -> Result<String> {
     fleet

@@ -6,7 +6,7 @@ use backlot_e2e::cluster::xtask;
 use backlot_e2e::fleet::{HUB, SYSTEM};
 use serde_json::json;
 
-use crate::scene::{Fleet, assert_contains, fails_with, wait_for_output};
+use crate::fixture::{Fleet, assert_contains, fails_with, wait_for_output};
 
 pub fn add_and_remove(fleet: &Fleet) -> Result<()> {
     let (hub, west, kubectl) = (&fleet.east, &fleet.west, fleet.east.kubectl(HUB));

@@ -9,7 +9,7 @@ use backlot_e2e::fleet::HUB;
 use backlot_e2e::store;
 use serde_json::json;
 
-use crate::scene::{Fleet, assert_contains, fails_with, wait_for_output};
+use crate::fixture::{Fleet, assert_contains, fails_with, wait_for_output};
 
 pub fn kubectl_lists_explains_and_watches(fleet: &Fleet) -> Result<()> {
     let table = fleet.kubectl("get fleetdatabases -A --sort-by=.spec.site")?;
@@ -98,11 +98,11 @@ pub fn only_the_api_server_is_trusted(fleet: &Fleet) -> Result<()> {
     );
     let address = pods[0]["status"]["podIP"].as_str().context("no address")?;
     let pki = cluster.certificates().display().to_string();
-    let stranger = format!(
-        "req -x509 -newkey rsa:2048 -nodes -subj /CN=stranger -addext basicConstraints=CA:FALSE \
-        -CA {pki}/front-proxy/ca.crt -CAkey {pki}/front-proxy/ca.key -keyout {pki}/stranger.key -out {pki}/stranger.crt"
+    let untrusted = format!(
+        "req -x509 -newkey rsa:2048 -nodes -subj /CN=untrusted -addext basicConstraints=CA:FALSE \
+        -CA {pki}/front-proxy/ca.crt -CAkey {pki}/front-proxy/ca.key -keyout {pki}/untrusted.key -out {pki}/untrusted.crt"
     );
-    run("openssl", stranger.split(' '))?;
+    run("openssl", untrusted.split(' '))?;
     let ask = |identity: Option<&str>| {
         let mut curl = std::process::Command::new("nsenter");
         curl.arg(format!("--net=/run/netns/{}", cluster.network()));
@@ -122,7 +122,7 @@ pub fn only_the_api_server_is_trusted(fleet: &Fleet) -> Result<()> {
         )))
     };
     assert_contains(&ask(Some("front-proxy/client"))?, "orders.west");
-    [None, Some("admin"), Some("stranger")]
+    [None, Some("admin"), Some("untrusted")]
         .into_iter()
         .try_for_each(|it| fails_with(ask(it), "curl: (5"))
 }

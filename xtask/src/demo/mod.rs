@@ -19,7 +19,7 @@ use crate::bench::failover::lose_leaders_node;
 use crate::install;
 use target::{NAMESPACE, Provider, Target};
 
-/// Number of types that the demo runs unless told otherwise. Each adds an image to the first build.
+/// Number of types that the demo runs by default. Each adds an image to the first build.
 const DEFAULT_TYPES: usize = 2;
 /// Records that are written at first, and again after the changes.
 const RECORDS: u32 = 100;

@@ -137,7 +137,7 @@ const CASES: &[Case] = &[
         "binding-names-the-members",
     ),
     by_itself("no-leader", "declared-role-appears"),
-    by_itself("open-door", "wrong-password-is-refused"),
+    by_itself("accepts-any-password", "wrong-password-is-refused"),
     by_itself("render-changes", "render-is-pure"),
     by_itself("says-changed", "verbs-can-be-repeated"),
     by_itself("one-at-a-time", "verbs-can-be-called-at-once"),

@@ -2,8 +2,11 @@
 
 use std::collections::BTreeSet;
 use std::fs::File;
+use std::io;
 use std::os::unix::fs::OpenOptionsExt;
+use std::path::PathBuf;
 
+use backlot_standard::ManifestError;
 use backlot_standard::manifest::Manifest;
 use backlot_standard::verb::Verb;
 use nix::libc::{ELOOP, O_NOFOLLOW, O_NONBLOCK};
@@ -29,31 +32,61 @@ impl Image {
     }
 }
 
+/// Why the image's manifest cannot be used.
+#[derive(Debug, thiserror::Error)]
+#[error("{}: {problem}", .path.display())]
+pub struct ImageError {
+    path: PathBuf,
+    problem: ManifestProblem,
+}
+
+/// The cause of an [`ImageError`].
+#[derive(Debug, thiserror::Error)]
+enum ManifestProblem {
+    #[error(transparent)]
+    Unreadable(io::Error),
+    #[error("is a link; the manifest must be a file")]
+    Symlink,
+    #[error("must be a file of at most {MANIFEST_BYTES} bytes")]
+    WrongTypeOrSize,
+    /// The parser's error is not kept, because it may quote the file's content.
+    #[error("{redacted}")]
+    Malformed { redacted: String },
+    #[error("{}", .errors.iter().map(ToString::to_string).collect::<Vec<_>>().join("; "))]
+    Invalid { errors: Vec<ManifestError> },
+}
+
 /// Reads the manifest without validating it. The image is untrusted and errors are widely visible,
 /// so errors omit the file's content. Symlinks are not followed, as they could point to a secret.
 ///
 /// # Errors
 ///
 /// Fails if the manifest is unreadable, not a regular file, too large or cannot be parsed.
-pub fn read_manifest(paths: &Paths) -> Result<Manifest, String> {
+pub fn read_manifest(paths: &Paths) -> Result<Manifest, ImageError> {
     let path = paths.manifest();
-    let failed = |error: &dyn std::fmt::Display| format!("{}: {error}", path.display());
+    let failed = |problem| ImageError {
+        path: path.clone(),
+        problem,
+    };
+    let unreadable = |error| failed(ManifestProblem::Unreadable(error));
     let mut options = File::options();
     let options = options.read(true).custom_flags(O_NOFOLLOW | O_NONBLOCK);
     let file = options
         .open(&path)
         .map_err(|error| match error.raw_os_error() {
-            Some(ELOOP) => failed(&"is a link; the manifest must be a file"),
-            _ => failed(&error),
+            Some(ELOOP) => failed(ManifestProblem::Symlink),
+            _ => unreadable(error),
         })?;
-    let metadata = file.metadata().map_err(|error| failed(&error))?;
+    let metadata = file.metadata().map_err(unreadable)?;
     if !metadata.is_file() || metadata.len() > MANIFEST_BYTES {
-        return Err(failed(&format!(
-            "must be a file of at most {MANIFEST_BYTES} bytes"
-        )));
+        return Err(failed(ManifestProblem::WrongTypeOrSize));
     }
-    let text = std::io::read_to_string(file).map_err(|error| failed(&error))?;
-    serde_norway::from_str(&text).map_err(|error| failed(&without_content(&error.to_string())))
+    let text = io::read_to_string(file).map_err(unreadable)?;
+    serde_norway::from_str(&text).map_err(|error| {
+        failed(ManifestProblem::Malformed {
+            redacted: without_content(&error.to_string()),
+        })
+    })
 }
 
 /// Removes the offending value from a parser error. Keeps the field, expected type and position.
@@ -78,20 +111,19 @@ pub fn read_verbs(paths: &Paths) -> BTreeSet<Verb> {
 /// # Errors
 ///
 /// Fails if the manifest cannot be read or violates the standard.
-pub fn load(paths: &Paths) -> Result<Image, String> {
+pub fn load(paths: &Paths) -> Result<Image, ImageError> {
     let manifest = read_manifest(paths)?;
-    let errors: Vec<String> = manifest.check().iter().map(ToString::to_string).collect();
+    let errors = manifest.check();
     if errors.is_empty() {
         Ok(Image {
             manifest,
             verbs: read_verbs(paths),
         })
     } else {
-        Err(format!(
-            "{}: {}",
-            paths.manifest().display(),
-            errors.join("; ")
-        ))
+        Err(ImageError {
+            path: paths.manifest(),
+            problem: ManifestProblem::Invalid { errors },
+        })
     }
 }
 
@@ -109,7 +141,7 @@ mod tests {
         assert!(text.contains(from));
         std::fs::create_dir(root.path().join("db")).unwrap();
         std::fs::write(paths.manifest(), text.replace(from, to)).unwrap();
-        read_manifest(&paths).unwrap_err()
+        read_manifest(&paths).unwrap_err().to_string()
     }
 
     #[test]
@@ -150,6 +182,7 @@ mod tests {
         assert!(
             read_manifest(&paths)
                 .unwrap_err()
+                .to_string()
                 .ends_with("must be a file")
         );
     }

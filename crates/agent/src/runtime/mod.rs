@@ -46,7 +46,7 @@ use crate::protocol::{Hello, ToSupervisor};
 use crate::{probe, volume_lock};
 use api::{server, tls};
 use engine::supervisor_link::{self, SupervisorLink};
-use image::Image;
+use image::{Image, ImageError};
 use peers::Envelope;
 use state::State;
 use tasks::{accounts, driver, journal, operations, polls, reactions, rotation, usage};
@@ -97,7 +97,7 @@ pub struct Runtime {
     /// The member's identity.
     pub member: MemberName,
     /// The image, or the reason why it is invalid.
-    pub image: Result<Image, String>,
+    pub image: Result<Image, ImageError>,
     /// Directory of the agent's state.
     pub state_directory: PathBuf,
     /// Whether the state directory is on a volume rather than tmpfs.
@@ -389,7 +389,7 @@ fn open_volume(
 fn load_state(
     settings: &Settings,
     member: &MemberName,
-    image: &Result<Image, String>,
+    image: &Result<Image, ImageError>,
     identity: &tls::Identity,
     hello: &Hello,
 ) -> (PathBuf, bool, State) {

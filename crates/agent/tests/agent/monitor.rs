@@ -64,11 +64,11 @@ fn only_the_monitor_reads_metrics_and_it_reads_nothing_else() {
 
     assert_eq!(monitor.get("/v1/view").unwrap().status, 404);
     assert!(client(own(), member.port).get("/v1/view").is_err());
-    for stranger in [
+    for untrusted in [
         None,
         Some(member.ca.issue(&names::member(MEMBER, UID), false)),
     ] {
-        assert!(client(stranger, member.port + 1).get("/metrics").is_err());
+        assert!(client(untrusted, member.port + 1).get("/metrics").is_err());
     }
     (view.generation, view.monitor) = (4, None);
     member.send_view(&view);

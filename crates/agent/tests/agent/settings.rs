@@ -134,7 +134,7 @@ fn reverting_a_setting_undoes_a_failed_reconfigure() {
     let mut member = TestMember::new(&["render", "prepare", "found", "health", "reconfigure"]);
     member.behave(
         "reconfigure",
-        "cp $DB_CONFIG $DB_ROOT/told; grep -q '^greeting=bad' $DB_CONFIG && exit 30; :",
+        "cp $DB_CONFIG $DB_ROOT/received; grep -q '^greeting=bad' $DB_CONFIG && exit 30; :",
     );
     member.bootstrap();
     member.send_view(&with_config(3, &[("greeting", "bad")]));
@@ -146,7 +146,7 @@ fn reverting_a_setting_undoes_a_failed_reconfigure() {
         let config = member.status().config;
         config.error.is_none() && config.applied_generation == Some(4)
     });
-    let applied = std::fs::read_to_string(member.path("told")).unwrap();
+    let applied = std::fs::read_to_string(member.path("received")).unwrap();
     assert!(!applied.contains("bad"), "{applied}");
 }
 
@@ -156,7 +156,7 @@ fn a_changed_durability_is_applied_at_once_or_waits_for_a_restart() {
     for live in [true, false] {
         let verbs = [usual.as_slice(), if live { &["reconfigure"] } else { &[] }].concat();
         let mut member = TestMember::new(&verbs);
-        member.behave("reconfigure", "echo $DB_DURABILITY >>$DB_ROOT/told");
+        member.behave("reconfigure", "echo $DB_DURABILITY >>$DB_ROOT/received");
         member.bootstrap();
         for (generation, level) in [(3, DurabilityLevel::Quorum), (4, DurabilityLevel::Async)] {
             let mut edited = view(generation, true);
@@ -176,7 +176,7 @@ fn a_changed_durability_is_applied_at_once_or_waits_for_a_restart() {
             );
         }
         if live {
-            let applied = std::fs::read_to_string(member.path("told")).unwrap();
+            let applied = std::fs::read_to_string(member.path("received")).unwrap();
             assert!(applied.ends_with("Quorum\nAsync\n"), "{applied}");
             assert_eq!(member.status().engine.starts, 1);
         }

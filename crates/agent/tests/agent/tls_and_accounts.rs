@@ -165,7 +165,10 @@ fn a_tls_stage_or_address_that_needs_a_restart_is_confirmed_after_the_restart() 
     member.edit_manifest("uri: x}", "uri: x, restarts: [Required]}");
     member.behave(
         "reconfigure",
-        &format!("echo $DB_TLS > {}; {SERVES}", member.path("told").display()),
+        &format!(
+            "echo $DB_TLS > {}; {SERVES}",
+            member.path("received").display()
+        ),
     );
     member.start();
     member.wait_phase(EnginePhase::Running);
@@ -179,7 +182,10 @@ fn a_tls_stage_or_address_that_needs_a_restart_is_confirmed_after_the_restart() 
         (config.tls.unwrap().stage, config.advertised),
         (Stage::Preferred, None)
     );
-    assert_eq!(read_to_string(member.path("told")).unwrap(), "Preferred\n");
+    assert_eq!(
+        read_to_string(member.path("received")).unwrap(),
+        "Preferred\n"
+    );
     member.operate(&operation("restart", OperationAction::Restart));
     member.wait("the TLS stage is confirmed", || {
         member

@@ -96,7 +96,7 @@ fn a_verb_that_works_on_the_stopped_engines_data_holds_the_volume() {
     let mut member = TestMember::usual();
     member.behave(
         "found",
-        "echo >$DB_ROOT/founding; until [ -e $DB_ROOT/go ]; do sleep 0.05; done",
+        "echo >$DB_ROOT/bootstrapping; until [ -e $DB_ROOT/go ]; do sleep 0.05; done",
     );
     member.start();
     member.send_view(&crate::support::view(1, false));
@@ -105,7 +105,7 @@ fn a_verb_that_works_on_the_stopped_engines_data_holds_the_volume() {
         OperationAction::Verb(backlot_standard::verb::Verb::Found),
     );
     member.post(&found);
-    member.wait("bootstrap begins", || member.path("founding").exists());
+    member.wait("bootstrap begins", || member.path("bootstrapping").exists());
     assert!(!is_free(&member));
     std::fs::write(member.path("go"), "").unwrap();
     assert_eq!(member.operate(&found)["state"], "done");

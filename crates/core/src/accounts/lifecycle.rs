@@ -210,7 +210,7 @@ fn validate_spec(
                 .to_owned(),
         ));
     }
-    Schedule::read(rotation).map_err(refused)
+    Schedule::read(rotation).map_err(|error| refused(error.to_string()))
 }
 
 /// Checks that a writable member and all other running members have applied the entry.

@@ -372,7 +372,8 @@ fn check_preconditions(subject: Subject<'_>, restore: &Restore) -> Result<(), Re
     } = restore;
     let (snapshot, desired) = (subject.snapshot, subject.desired);
     execution::method(subject)?;
-    preflight::check_topology(desired).map_err(|why| refuse(Reason::RestoreRefused, why))?;
+    preflight::check_topology(desired)
+        .map_err(|why| refuse(Reason::RestoreRefused, why.to_string()))?;
     // New members are created from the current spec and class.
     let validation = validate::validate(snapshot);
     let origin = snapshot.database.spec.restore_from.as_ref();

@@ -43,15 +43,24 @@ pub(super) fn max_backup_bytes(subject: Subject<'_>) -> Option<u64> {
     (bytes - bytes / 10).checked_div(backup.restore_space_factor.unwrap_or(1).into())
 }
 
+/// Why a Database's components rule out a restore.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum TopologyError {
+    #[error(
+        "spec.components[{component}]: a backup cannot be restored into a Database with separate \
+         voters. It can be restored into a new Database without that component"
+    )]
+    SeparateVoters { component: String },
+}
+
 /// Fails if a component other than the data component bootstraps the cluster.
-pub(super) fn check_topology(desired: &Desired) -> Result<(), String> {
+pub(super) fn check_topology(desired: &Desired) -> Result<(), TopologyError> {
     let data = desired.manifest.bound_component();
     match desired.root(data) {
         root if root == data => Ok(()),
-        root => Err(format!(
-            "spec.components[{root}]: a backup cannot be restored into a Database with separate voters. It can be \
-             restored into a new Database without that component"
-        )),
+        root => Err(TopologyError::SeparateVoters {
+            component: root.to_owned(),
+        }),
     }
 }
 
@@ -79,7 +88,8 @@ pub(super) fn is_log_too_long(facts: &Facts<'_>, subject: Subject<'_>) -> bool {
 
 /// Fails if the newest backup cannot be restored onto the Database's own spec.
 pub(super) fn is_restorable(facts: &Facts<'_>, subject: Subject<'_>) -> Result<(), Refusal> {
-    check_topology(subject.desired).map_err(|why| refuse(Reason::NotRestorable, why))?;
+    check_topology(subject.desired)
+        .map_err(|why| refuse(Reason::NotRestorable, why.to_string()))?;
     match restore_bytes(facts, subject).zip(max_backup_bytes(subject)) {
         Some(((backup, log), max)) if backup.saturating_add(log) > max => Err(refuse(
             Reason::NotRestorable,

@@ -103,12 +103,12 @@ fn members(snapshot: &Snapshot, desired: &Desired, groups: &[GroupStatus]) -> Ve
             // Until a new volume is recorded, its identity comes from the agent's report. Other
             // members do not need that identity before the member is admitted.
             let is_admitted = record.state != MemberState::New;
-            let mut founder = group.bootstrap_member.iter();
-            let founder = founder.find(|founder| founder.member == record.name);
+            let mut bootstrap_member = group.bootstrap_member.iter();
+            let bootstrap_member = bootstrap_member.find(|it| it.member == record.name);
             let zone = record
                 .zone
                 .as_ref()
-                .or(founder.and_then(|it| it.zone.as_ref()));
+                .or(bootstrap_member.and_then(|it| it.zone.as_ref()));
             let reported = snapshot
                 .agents
                 .get(&record.name)
@@ -164,10 +164,7 @@ fn group_view(desired: &Desired, group: &GroupStatus) -> GroupView {
     GroupView {
         component: group.component.clone(),
         shard: group.shard,
-        founder: group
-            .bootstrap_member
-            .as_ref()
-            .map(|founder| founder.member.clone()),
+        founder: group.bootstrap_member.as_ref().map(|it| it.member.clone()),
         founded: group.bootstrapped,
         leader: group.leader.clone(),
         lease_milliseconds: group

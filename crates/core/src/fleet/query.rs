@@ -71,12 +71,20 @@ impl Version {
     }
 }
 
-impl FromStr for Version {
-    type Err = String;
+/// Why a text is not a [`Version`].
+#[derive(Debug, thiserror::Error)]
+pub enum ParseVersionError {
+    /// The given text does not consist of version numbers.
+    #[error("`{0}` is not a valid version; use e.g. 4.1.2")]
+    NotNumeric(String),
+}
 
-    fn from_str(text: &str) -> Result<Self, String> {
-        let mut numbers = version_numbers(text)
-            .ok_or_else(|| format!("`{text}` is not a valid version; use e.g. 4.1.2"))?;
+impl FromStr for Version {
+    type Err = ParseVersionError;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let mut numbers =
+            version_numbers(text).ok_or_else(|| ParseVersionError::NotNumeric(text.to_owned()))?;
         while numbers.pop_if(|last| *last == 0).is_some() {}
         Ok(Self(numbers))
     }

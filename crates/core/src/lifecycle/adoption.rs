@@ -163,7 +163,7 @@ pub(crate) fn check_adopted(
     let secret = names::cluster_secret(&database);
     // An optional component that only joined needs no volumes: its members can join again.
     let can_rejoin = |group: &BootstrapGroup, known: &Component| {
-        group.founder.is_none() && known.members.min == 0
+        group.bootstrap_member.is_none() && known.members.min == 0
     };
     let is_stateful = |group: &&BootstrapGroup| {
         let component = manifest.component(&group.component);
@@ -232,8 +232,8 @@ pub(crate) fn stored_group(
         shard,
         changes: joined.map(|member| join_change(&member.name)).collect(),
         members,
-        bootstrap_member: recorded.founder,
-        bootstrapped: recorded.founded,
+        bootstrap_member: recorded.bootstrap_member,
+        bootstrapped: recorded.bootstrapped,
         epoch: recorded.epoch,
         lease_milliseconds: recorded.lease_milliseconds,
         revisions: recorded.revisions,
@@ -273,10 +273,13 @@ fn retained_members(
                     ordinal,
                 );
                 // The record may have been written before the bootstrap completed.
-                let founder = recorded.founder.iter().find(|it| it.member == name);
+                let bootstrap_member = recorded
+                    .bootstrap_member
+                    .iter()
+                    .find(|it| it.member == name);
                 MemberRecord {
-                    incarnation: founder.map(|it| it.incarnation.clone()),
-                    zone: founder.and_then(|it| it.zone.clone()),
+                    incarnation: bootstrap_member.map(|it| it.incarnation.clone()),
+                    zone: bootstrap_member.and_then(|it| it.zone.clone()),
                     name,
                     ordinal,
                     ..MemberRecord::default()
@@ -293,7 +296,7 @@ fn retained_members(
         claims.any(|claim| annotation(claim, labels::LEFT).is_some())
     };
     // Members of an optional component that only joined can join again.
-    let can_rejoin = recorded.founder.is_none() && component.declared.members.min == 0;
+    let can_rejoin = recorded.bootstrap_member.is_none() && component.declared.members.min == 0;
     let lost: Vec<_> = recorded
         .members
         .iter()
@@ -362,15 +365,15 @@ pub(crate) fn record(
     let begun = groups
         .iter()
         .filter(|group| group.bootstrapped || group.bootstrap_member.is_some());
-    let founded: Vec<_> = begun
+    let recorded: Vec<_> = begun
         .map(|group| recorded_group(before.as_ref(), group, desired))
         .collect();
-    if founded.is_empty() {
+    if recorded.is_empty() {
         return;
     }
     let immutable = before.as_ref().map(|record| record.immutable.clone());
     let record = BootstrapRecord {
-        groups: founded,
+        groups: recorded,
         immutable: immutable.unwrap_or_else(|| immutable_settings(desired)),
         image: common_image(groups).or_else(|| before.as_ref()?.image.clone()),
         class_version: Some(desired.class_version.clone()),
@@ -417,8 +420,8 @@ fn recorded_group(
     BootstrapGroup {
         component: group.component.clone(),
         shard: group.shard,
-        founder: group.bootstrap_member.clone(),
-        founded: group.bootstrapped,
+        bootstrap_member: group.bootstrap_member.clone(),
+        bootstrapped: group.bootstrapped,
         // Keep the last known leader as a hint while the group has no leader.
         leader: group.leader.clone().or_else(|| known?.leader.clone()),
         epoch: group.epoch,

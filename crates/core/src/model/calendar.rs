@@ -4,6 +4,30 @@ use chrono_tz::Tz;
 use croner::Cron;
 use jiff::{SignedDuration, Span, SpanRelativeTo, Timestamp};
 
+/// Why a cron schedule has no next occurrence.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ScheduleError {
+    #[error("unknown timeZone `{0}`; use an IANA name such as Europe/Berlin")]
+    UnknownTimeZone(String),
+    #[error("a cron schedule must have five fields")]
+    FieldCount,
+    #[error(transparent)]
+    Syntax(croner::errors::CronError),
+    #[error("the schedule never matches a date")]
+    NeverMatches,
+    #[error(transparent)]
+    OutOfRange(jiff::Error),
+}
+
+/// A text is not a duration in the permitted range.
+#[derive(Debug, thiserror::Error)]
+#[error("`{text}` is not a duration from {min} to {max}; use e.g. 30m, 4h or 7d")]
+pub(crate) struct DurationError {
+    text: String,
+    min: &'static str,
+    max: &'static str,
+}
+
 /// Returns the first occurrence of `schedule` after `then`, in an IANA time zone (default UTC).
 ///
 /// A fixed time that daylight saving time skips occurs at the end of the gap. A fixed time that it
@@ -12,35 +36,39 @@ pub(crate) fn next(
     schedule: &str,
     time_zone: Option<&str>,
     then: Timestamp,
-) -> Result<Timestamp, String> {
+) -> Result<Timestamp, ScheduleError> {
     let name = time_zone.unwrap_or("UTC");
-    let zone = name.parse::<Tz>().map_err(|_| {
-        format!("unknown timeZone `{name}`; use an IANA name such as Europe/Berlin")
-    })?;
+    let zone = name
+        .parse::<Tz>()
+        .map_err(|_| ScheduleError::UnknownTimeZone(name.to_owned()))?;
     if !schedule.starts_with('@') && schedule.split_whitespace().count() != 5 {
-        return Err("a cron schedule must have five fields".to_owned());
+        return Err(ScheduleError::FieldCount);
     }
-    let cron = schedule
-        .parse::<Cron>()
-        .map_err(|error| error.to_string())?;
+    let cron = schedule.parse::<Cron>().map_err(ScheduleError::Syntax)?;
     let then = chrono::DateTime::from_timestamp(then.as_second(), 0).unwrap_or_default();
     let next = cron
         .find_next_occurrence(&then.with_timezone(&zone), false)
-        .map_err(|_| "the schedule never matches a date")?;
-    Timestamp::from_second(next.timestamp()).map_err(|error| error.to_string())
+        .map_err(|_| ScheduleError::NeverMatches)?;
+    Timestamp::from_second(next.timestamp()).map_err(ScheduleError::OutOfRange)
 }
 
 /// Parses a duration such as `90s`, `4h` or `30d`. Fails if the duration is invalid or outside
 /// `min..=max`, which use the same syntax.
-pub(crate) fn duration(text: &str, min: &str, max: &str) -> Result<SignedDuration, String> {
+pub(crate) fn duration(
+    text: &str,
+    min: &'static str,
+    max: &'static str,
+) -> Result<SignedDuration, DurationError> {
     let read = |text: &str| {
         let span = text.parse::<Span>().ok()?;
         span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()
     };
     read(text)
         .filter(|it| (read(min)..=read(max)).contains(&Some(*it)))
-        .ok_or_else(|| {
-            format!("`{text}` is not a duration from {min} to {max}; use e.g. 30m, 4h or 7d")
+        .ok_or_else(|| DurationError {
+            text: text.to_owned(),
+            min,
+            max,
         })
 }
 
@@ -48,7 +76,7 @@ pub(crate) fn duration(text: &str, min: &str, max: &str) -> Result<SignedDuratio
 mod tests {
     use super::*;
 
-    fn nightly(time_zone: Option<&str>, after: &str) -> Result<Timestamp, String> {
+    fn nightly(time_zone: Option<&str>, after: &str) -> Result<Timestamp, ScheduleError> {
         next("30 2 * * *", time_zone, after.parse().unwrap())
     }
 
@@ -76,7 +104,9 @@ mod tests {
 
     #[test]
     fn an_unknown_time_zone_is_refused() {
-        let error = nightly(Some("Mars/Olympus"), "2026-07-01T00:00Z").unwrap_err();
+        let error = nightly(Some("Mars/Olympus"), "2026-07-01T00:00Z")
+            .unwrap_err()
+            .to_string();
         assert!(error.contains("unknown timeZone `Mars/Olympus`"), "{error}");
     }
 }

@@ -11,7 +11,7 @@ use kube::ResourceExt as _;
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 
-use crate::model::calendar;
+use crate::model::calendar::{self, DurationError, ScheduleError};
 use crate::model::reason::{Activity, Refusal, paused, refuse};
 use crate::model::snapshot::{Snapshot, annotation};
 
@@ -83,20 +83,37 @@ pub(crate) fn closed_until(policy: &ChangePolicy, now: Timestamp) -> Option<Time
         .filter(|opens| *opens > now)
 }
 
+/// Why a maintenance window is invalid.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum WindowError {
+    #[error("maintenanceWindow.duration: {0}")]
+    Duration(DurationError),
+    #[error(
+        "maintenanceWindow.schedule: `{schedule}`: {error}. For example, Sundays at 02:00 is \
+         \"0 2 * * SUN\""
+    )]
+    Schedule {
+        schedule: String,
+        error: ScheduleError,
+    },
+}
+
 /// Returns the start of the current maintenance window, or of the next window if none is open.
 pub(crate) fn window_start(
     window: &MaintenanceWindow,
     now: Timestamp,
-) -> Result<Timestamp, String> {
-    let length = duration(&window.duration)
-        .map_err(|error| format!("maintenanceWindow.duration: {error}"))?;
+) -> Result<Timestamp, WindowError> {
+    let length = duration(&window.duration).map_err(WindowError::Duration)?;
     let schedule = &window.schedule;
     calendar::next(schedule, window.time_zone.as_deref(), now - length).map_err(|error| {
-        format!("maintenanceWindow.schedule: `{schedule}`: {error}. For example, Sundays at 02:00 is \"0 2 * * SUN\"")
+        WindowError::Schedule {
+            schedule: schedule.clone(),
+            error,
+        }
     })
 }
 
-fn duration(text: &str) -> Result<SignedDuration, String> {
+fn duration(text: &str) -> Result<SignedDuration, DurationError> {
     calendar::duration(text, "1m", "366d")
 }
 
@@ -111,6 +128,7 @@ pub(crate) fn check(policy: &ChangePolicy, now: Timestamp) -> Vec<Refusal> {
         .as_ref()
         .and_then(|it| duration(it).err());
     let all = window
+        .map(|error| error.to_string())
         .into_iter()
         .chain(age.map(|error| format!("backupMaxAge: {error}")));
     all.map(|error| refuse(Reason::InvalidChangePolicy, format!("spec.changes.{error}")))

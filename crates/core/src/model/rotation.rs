@@ -3,7 +3,18 @@
 use backlot_api::database::Rotation;
 use jiff::{SignedDuration, Timestamp};
 
-use crate::model::calendar;
+use crate::model::calendar::{self, DurationError};
+
+/// Why a [`Rotation`] is invalid.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum RotationError {
+    #[error("rotation.interval: {0}")]
+    Interval(DurationError),
+    #[error("rotation.overlap: {0}")]
+    Overlap(DurationError),
+    #[error("rotation.interval: must be longer than rotation.overlap, which is {overlap}")]
+    IntervalTooShort { overlap: String },
+}
 
 /// A validated [`Rotation`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -18,21 +29,19 @@ pub struct Schedule {
 
 impl Schedule {
     /// Parses and validates `rotation`. The error names the invalid field.
-    pub(crate) fn read(rotation: &Rotation) -> Result<Self, String> {
+    pub(crate) fn read(rotation: &Rotation) -> Result<Self, RotationError> {
         let every = rotation
             .interval
             .as_ref()
             .map(|it| calendar::duration(it, "1m", "1825d"));
-        let every = every
-            .transpose()
-            .map_err(|error| format!("rotation.interval: {error}"))?;
+        let every = every.transpose().map_err(RotationError::Interval)?;
         let overlap_text = rotation.overlap.as_deref().unwrap_or("24h");
-        let overlap = calendar::duration(overlap_text, "0s", "366d")
-            .map_err(|error| format!("rotation.overlap: {error}"))?;
+        let overlap =
+            calendar::duration(overlap_text, "0s", "366d").map_err(RotationError::Overlap)?;
         if every.is_some_and(|every| every <= overlap) {
-            return Err(format!(
-                "rotation.interval: must be longer than rotation.overlap, which is {overlap_text}"
-            ));
+            return Err(RotationError::IntervalTooShort {
+                overlap: overlap_text.to_owned(),
+            });
         }
         let request_id = rotation.request_id.clone();
         Ok(Self {

@@ -50,10 +50,10 @@ pub struct BootstrapGroup {
     pub shard: u32,
     /// The only member that may ever bootstrap the group.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub founder: Option<BootstrapMember>,
+    pub bootstrap_member: Option<BootstrapMember>,
     /// Whether bootstrap has completed.
     #[serde(default)]
-    pub founded: bool,
+    pub bootstrapped: bool,
     /// The last recorded leader, for agent-run elections. It is only a hint and never decides
     /// leadership on its own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -82,10 +82,10 @@ impl BootstrapRecord {
     pub(crate) fn can_defer_update(&self, next: &Self) -> bool {
         let bootstrap_members = |record: &Self| -> Vec<_> {
             let groups = record.groups.iter();
-            groups.map(|group| group.founder.clone()).collect()
+            groups.map(|group| group.bootstrap_member.clone()).collect()
         };
         let members = next.groups.iter().map(|group| group.members.len());
-        let is_bootstrapped = self.groups.iter().any(|group| group.founded);
+        let is_bootstrapped = self.groups.iter().any(|group| group.bootstrapped);
         !is_bootstrapped
             && members.sum::<usize>() <= 1
             && bootstrap_members(self) == bootstrap_members(next)

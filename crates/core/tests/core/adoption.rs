@@ -289,7 +289,7 @@ fn bootstrap_without_a_record_waits_until_all_retained_volumes_are_inspected() {
 #[test]
 fn only_the_bootstrap_member_completes_an_interrupted_bootstrap() {
     let mut world = World::new(Shape::Agent, json!({"members": 3}));
-    world.until("founded", |world| !world.engine.bootstraps.is_empty());
+    world.until("bootstrapped", |world| !world.engine.bootstraps.is_empty());
     let bootstrap_member = world.database.status.as_ref().unwrap().groups[0]
         .bootstrap_member
         .clone();

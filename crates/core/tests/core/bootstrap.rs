@@ -52,7 +52,7 @@ fn status_and_secret_record_the_bootstrap_member_before_the_request() {
         assert_eq!(world.delivered, [""; 0], "{shape:?}");
         world.until("an operation", |world| !world.delivered.is_empty());
         assert!(
-            record(&world).contains(r#""founder":{"member":"orders-0""#),
+            record(&world).contains(r#""bootstrapMember":{"member":"orders-0""#),
             "{}",
             record(&world)
         );
@@ -283,7 +283,7 @@ fn peers_start_early_if_the_engine_cannot_bootstrap_alone() {
     let mut world = World::new(Shape::Together, json!({"members": 3}));
     world.until("an operation", |world| !world.delivered.is_empty());
     assert_eq!(world.records(), "0:new 1:joining 2:joining");
-    assert!(record(&world).contains(r#""founder":{"member":"orders-0""#));
+    assert!(record(&world).contains(r#""bootstrapMember":{"member":"orders-0""#));
     world.settle();
     assert_eq!(world.records(), "0:joined 1:joined 2:joined");
     assert_eq!(world.engine.bootstraps.len(), 1);

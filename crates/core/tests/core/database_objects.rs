@@ -100,7 +100,7 @@ impl Fixture {
                     step = facts.handle_response(
                         question,
                         if round < 2 {
-                            Err("lost".into())
+                            Err("lost")
                         } else {
                             Ok(Some(answer))
                         },

@@ -313,7 +313,7 @@ fn each_service_gets_a_tls_route_until_the_gateway_is_replaced() {
     world.exposure.types.push(from(json!("TLSRoute")));
     world.edit(json!({"exposure": {"type": "TLSRoute", "perMember": true}}));
     assert!(world.refusals()[0].contains("without a Gateway"));
-    world.exposure.gateway = from(json!({"namespace": "edge", "name": "door", "port": 443}));
+    world.exposure.gateway = from(json!({"namespace": "edge", "name": "gateway", "port": 443}));
     world.edit(json!({"tls": {"mode": "Disabled"}}));
     assert!(world.refusals()[0].contains("by TLS server name"));
     world.edit(json!({"tls": null}));

@@ -173,7 +173,7 @@ impl Fixture {
                 }
                 Some(BackupAction::CreateTemporaryDatabase(mut database)) => {
                     database.metadata.creation_timestamp = Some(self.now.into());
-                    database.metadata.uid = Some("trial".into());
+                    database.metadata.uid = Some("verification".into());
                     self.temporary_database = Some(*database);
                 }
                 Some(BackupAction::DeleteTemporaryDatabase(_)) => self.temporary_database = None,

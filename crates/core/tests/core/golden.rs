@@ -23,7 +23,7 @@ struct PlanSummary {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     refused: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    asks: Vec<String>,
+    queries: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     records: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -83,7 +83,8 @@ fn records(plan: &Plan) -> Vec<String> {
             .map_or_else(|| "none".to_owned(), compact);
         let leader = group.leader.clone().unwrap_or_else(|| "none".to_owned());
         let head = format!(
-            "{}-{}: founded {}, founder {bootstrap_member}, leader {leader} in epoch {}",
+            "{}-{}: bootstrapped {}, bootstrap member {bootstrap_member}, leader {leader} in \
+             epoch {}",
             group.component, group.shard, group.bootstrapped, group.epoch
         );
         let members = group.members.iter().map(|member| {
@@ -96,10 +97,10 @@ fn records(plan: &Plan) -> Vec<String> {
             )
         });
         let changes = group.changes.iter().map(|change| {
-            let asked = change.executor.as_deref().unwrap_or("nobody yet");
+            let executor = change.executor.as_deref().unwrap_or("none");
             let operation = change.operation.as_deref().unwrap_or("-");
             let (kind, member) = (change.kind, &change.member);
-            format!("{kind:?} {member}: asks {asked} for {operation}")
+            format!("{kind:?} {member}: executor {executor}, operation {operation}")
         });
         let lines = [head].into_iter().chain(members).chain(changes);
         lines.collect::<Vec<_>>()
@@ -115,8 +116,8 @@ fn view(plan: &Plan) -> Vec<String> {
         let name = |name: &Option<String>| name.clone().unwrap_or_else(|| "none".to_owned());
         let (current, target) = (group.plan.current, group.plan.target);
         format!(
-            "{}-{}: founded {}, founder {}, leader {}, {current} of {target}, joining {:?}, \
-             leaving {:?}",
+            "{}-{}: bootstrapped {}, bootstrap member {}, leader {}, {current} of {target}, \
+             joining {:?}, leaving {:?}",
             group.component,
             group.shard,
             group.founded,
@@ -164,15 +165,15 @@ fn summarize_plan(plan: &Plan, with_objects: bool) -> PlanSummary {
             .as_ref()
             .map(|via| format!(" via {via}"))
             .unwrap_or_default();
-        let (act, reason) = (compact(&request.act), compact(&request.reason));
+        let (action, reason) = (compact(&request.act), compact(&request.reason));
         format!(
-            "{}: {}{about}{via}, {act} because {reason}",
+            "{}: {}{about}{via}, {action} because {reason}",
             operation.member, request.id
         )
     };
     PlanSummary {
         refused: vec![],
-        asks: plan
+        queries: plan
             .questions
             .iter()
             .map(|question| format!("{question:?}"))

@@ -41,9 +41,9 @@ pub struct ObservedState {
     #[serde(default = "own_uid")]
     cluster_uid: String,
     /// Ordinal of the recorded bootstrap member.
-    founder: Option<u32>,
+    bootstrap_member: Option<u32>,
     #[serde(default)]
-    founded: bool,
+    bootstrapped: bool,
     /// Ordinal of the recorded leader.
     leader: Option<u32>,
     #[serde(default)]
@@ -228,15 +228,15 @@ impl ObservedState {
     }
 
     fn status(&self, database: &Database) -> DatabaseStatus {
-        let founder = self.founder.map(|ordinal| BootstrapMember {
+        let bootstrap_member = self.bootstrap_member.map(|ordinal| BootstrapMember {
             member: name(ordinal),
             incarnation: incarnation(ordinal),
             zone: None,
         });
         let group = GroupStatus {
             component: "data".into(),
-            bootstrap_member: founder,
-            bootstrapped: self.founded,
+            bootstrap_member,
+            bootstrapped: self.bootstrapped,
             leader: self.leader.map(name),
             epoch: u64::from(self.leader.is_some()),
             members: self.members.iter().filter_map(Member::record).collect(),
@@ -377,19 +377,18 @@ impl ObservedState {
 
     fn add_common_objects(&self, snapshot: &mut Snapshot, meta: &dyn Fn(&str, &Value) -> Value) {
         let mut more = json!({});
-        if self.founded || self.founder.is_some() {
-            let founder = self.founder.map(
+        if self.bootstrapped || self.bootstrap_member.is_some() {
+            let bootstrap_member = self.bootstrap_member.map(
                 |ordinal| json!({"member": name(ordinal), "incarnation": incarnation(ordinal)}),
             );
-            let mut group =
-                json!({"component": "data", "shard": 0, "founded": self.founded, "epoch": 0});
+            let mut group = json!({"component": "data", "shard": 0, "bootstrapped": self.bootstrapped, "epoch": 0});
             let joined = self
                 .members
                 .iter()
                 .filter(|member| member.state == Some(MemberState::Joined));
             group["members"] = json!(joined.filter_map(Member::record).collect::<Vec<_>>());
-            if let Some(founder) = founder {
-                group["founder"] = founder;
+            if let Some(bootstrap_member) = bootstrap_member {
+                group["bootstrapMember"] = bootstrap_member;
             }
             if let Some(leader) = self.leader {
                 (group["leader"], group["epoch"]) = (json!(name(leader)), json!(1));

@@ -20,7 +20,7 @@ struct Case {
     shape: Shape,
     ready: Option<Value>,
     edit: Value,
-    says: Vec<String>,
+    expected: Vec<String>,
 }
 
 fn cases() -> Vec<Case> {
@@ -33,7 +33,7 @@ fn every_refusal_names_field_value_and_remedy_and_reverting_recovers() {
         shape,
         ready,
         edit,
-        says,
+        expected,
     } in cases()
     {
         let mut world = match &ready {
@@ -43,13 +43,13 @@ fn every_refusal_names_field_value_and_remedy_and_reverting_recovers() {
         let before = world.database.spec.clone();
         let acts = (world.written.len(), world.delivered.len());
         world.edit(edit.clone());
-        assert_eq!(world.refusals(), says, "{edit}");
+        assert_eq!(world.refusals(), expected, "{edit}");
         world.step();
         let status = world.database.status.clone().unwrap();
         assert!(
             world
                 .condition("Ready")
-                .starts_with(&format!("False {}", says[0])),
+                .starts_with(&format!("False {}", expected[0])),
             "{edit}"
         );
         assert_eq!(
@@ -389,7 +389,7 @@ fn bad_input_documentation_matches_the_messages() {
                 .collect()
         })
         .collect();
-    let mut messages: Vec<String> = cases().into_iter().flat_map(|case| case.says).collect();
+    let mut messages: Vec<String> = cases().into_iter().flat_map(|case| case.expected).collect();
     messages.extend(image_refusals());
     messages.extend(obstacles());
     messages.extend(crate::adoption::refusals());

@@ -343,7 +343,7 @@ fn backups_of_the_replaced_cluster_do_not_protect_a_stopped_database() {
     let secret = fixture.world.objects.secret.as_mut().unwrap();
     secret
         .labels_mut()
-        .insert(labels::CLUSTER_UID.into(), "trial".into());
+        .insert(labels::CLUSTER_UID.into(), "verification".into());
     fixture.world.objects.claims.clear();
     for _ in 0..2 {
         let snapshot = fixture.snapshot();

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use axum::extract::Query;
 use backlot_api::fleet::FleetDatabase;
-use backlot_core::fleet::query::Filter;
+use backlot_core::fleet::query::{Filter, Version};
 use backlot_core::fleet::{columns, usage};
 use jiff::Timestamp;
 use maud::{Markup, html};
@@ -106,9 +106,9 @@ async fn visible_databases(
 fn filters(values: &FormValues) -> Result<Vec<Filter>, Failure> {
     let below = values
         .given("below")
-        .map(|it| it.parse())
+        .map(|it| it.parse::<Version>())
         .transpose()
-        .map_err(Failure::bad_request)?;
+        .map_err(|error| Failure::bad_request(error.to_string()))?;
     let named = [
         values.given("name").map(Filter::Name),
         values.given("site").map(Filter::Site),

@@ -353,13 +353,13 @@ impl Peer {
         }
         match timeout(CALL_TIMEOUT, skip_headers(&mut stream)).await {
             Err(_) => return lost("timed out".into()),
-            Ok(Err(why)) => return lost(why),
+            Ok(Err(error)) => return lost(error.to_string()),
             Ok(Ok(())) => {}
         }
         loop {
             let line = match timeout(WATCH_IDLE_TIMEOUT, next_line(&mut stream)).await {
                 Err(_) => return lost("no report within the idle timeout".into()),
-                Ok(Err(why)) => return lost(why),
+                Ok(Err(error)) => return lost(error.to_string()),
                 Ok(Ok(line)) => line,
             };
             match serde_json::from_slice(&line) {
@@ -370,27 +370,42 @@ impl Peer {
     }
 }
 
+/// Why the response to a watch cannot be read.
+#[derive(Debug, thiserror::Error)]
+enum WatchError {
+    #[error("status {0}")]
+    Status(String),
+    #[error(transparent)]
+    Io(std::io::Error),
+    #[error("a line is too long")]
+    LineTooLong,
+    #[error("the agent closed the watch")]
+    Closed,
+}
+
 /// Consumes the status line and headers. Fails unless the status is 200.
-async fn skip_headers(stream: &mut (impl AsyncBufRead + Unpin)) -> Result<(), String> {
+async fn skip_headers(stream: &mut (impl AsyncBufRead + Unpin)) -> Result<(), WatchError> {
     let status = String::from_utf8_lossy(&next_line(stream).await?).into_owned();
     if status.split(' ').nth(1) != Some("200") {
-        return Err(format!("status {}", status.trim()));
+        return Err(WatchError::Status(status.trim().to_owned()));
     }
     while next_line(stream).await? != b"\r\n" {}
     Ok(())
 }
 
 /// Reads the next line, including its terminator.
-async fn next_line(stream: &mut (impl AsyncBufRead + Unpin)) -> Result<Vec<u8>, String> {
+async fn next_line(stream: &mut (impl AsyncBufRead + Unpin)) -> Result<Vec<u8>, WatchError> {
     let mut line = vec![];
     let mut limited = stream.take(MAX_REPORT_BYTES as u64);
     let read = limited.read_until(b'\n', &mut line).await;
     match read {
         // A killed agent sends no TLS `close_notify`, so an unexpected EOF counts as a close.
-        Err(error) if error.kind() != std::io::ErrorKind::UnexpectedEof => Err(error.to_string()),
+        Err(error) if error.kind() != std::io::ErrorKind::UnexpectedEof => {
+            Err(WatchError::Io(error))
+        }
         _ if line.ends_with(b"\n") => Ok(line),
-        _ if limited.limit() == 0 => Err("a line is too long".to_owned()),
-        _ => Err("the agent closed the watch".to_owned()),
+        _ if limited.limit() == 0 => Err(WatchError::LineTooLong),
+        _ => Err(WatchError::Closed),
     }
 }
 

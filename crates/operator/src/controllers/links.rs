@@ -82,7 +82,7 @@ impl<A: Agents> LinkController<A> {
             (Some(local_link), _) => local_link,
             // The grant is enforced even while the LocalDatabaseLink is missing or unreadable.
             (None, Some(record)) => {
-                Arc::new(new_local_link(&key.namespace, &key.name, record.half))
+                Arc::new(new_local_link(&key.namespace, &key.name, record.spec))
             }
         };
         let snapshot = operator
@@ -106,7 +106,7 @@ impl<A: Agents> LinkController<A> {
                 if let Some(secret) = secret {
                     store(&secrets, secret, &record).await?;
                 }
-                tracing::info!(database = %key, link = record.half.link_name, epoch = record.view.link.epoch, role = ?record.role(), "link recorded");
+                tracing::info!(database = %key, link = record.spec.link_name, epoch = record.view.link.epoch, role = ?record.role(), "link recorded");
             }
             // Recreate a missing LocalDatabaseLink. Its absence does not end the link, and users
             // need the resource to unlink the Database.

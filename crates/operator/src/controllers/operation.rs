@@ -102,7 +102,11 @@ impl<A: Agents> OperationController<A> {
             .iter()
             .map(|request| queries::request(&self.operator, key, snapshot, request));
         let answers = futures::future::join_all(calls).await;
-        answers.into_iter().flatten().find_map(Result::err)
+        answers
+            .into_iter()
+            .flatten()
+            .find_map(Result::err)
+            .map(|error| error.to_string())
     }
 }
 

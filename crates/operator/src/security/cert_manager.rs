@@ -17,7 +17,9 @@ use kube::{Client, Resource as _, ResourceExt as _};
 use rcgen::{CertificateParams, DistinguishedName, DnType, KeyPair, PublicKeyData as _};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
+use x509_parser::error::{PEMError, X509Error};
 use x509_parser::extensions::GeneralName;
+use x509_parser::nom;
 use x509_parser::pem::Pem;
 
 /// Why cert-manager provided no certificate.
@@ -29,6 +31,23 @@ pub enum IssuerError {
     /// A request to the API of cert-manager failed.
     #[error("{}", explain(.0))]
     Api(#[source] Box<kube::Error>),
+}
+
+/// Why an issued certificate is not usable.
+#[derive(Debug, thiserror::Error)]
+enum CertificateError {
+    #[error("the response has no CA certificate, which clients must trust")]
+    MissingCa,
+    #[error("the certificate cannot be parsed ({0})")]
+    Pem(nom::Err<PEMError>),
+    #[error("the certificate cannot be parsed ({0})")]
+    X509(nom::Err<X509Error>),
+    #[error("the certificate is for another key")]
+    WrongKey,
+    #[error("the certificate lacks the name {0}")]
+    MissingName(String),
+    #[error("the certificate or its CA has expired or cannot be parsed")]
+    Expired,
 }
 
 /// Time after which a pending request is reported as an error.
@@ -121,7 +140,7 @@ impl<'a> Request<'a> {
             }
             Some("Issued") => match self.read(status) {
                 Ok(signed) => return Ok(Some(signed)),
-                Err(why) => why,
+                Err(error) => error.to_string(),
             },
             Some("Failed" | "Denied") => message.unwrap_or_default().to_owned(),
             _ if age < ISSUE_TIMEOUT => return Ok(None),
@@ -170,23 +189,20 @@ impl<'a> Request<'a> {
         }
     }
 
-    fn read(&self, status: &Value) -> Result<Signed, String> {
+    fn read(&self, status: &Value) -> Result<Signed, CertificateError> {
         let text = |field: &str| {
             let text = String::from_utf8(BASE64.decode(status[field].as_str()?).ok()?).ok()?;
             (1..16_384)
                 .contains(&text.len())
                 .then(|| format!("{}\n", text.trim()))
         };
-        let root =
-            text("ca").ok_or("the response has no CA certificate, which clients must trust")?;
+        let root = text("ca").ok_or(CertificateError::MissingCa)?;
         let chain = text("certificate").unwrap_or_default();
-        let unreadable =
-            |error: &dyn std::fmt::Display| format!("the certificate cannot be parsed ({error})");
         let (_, first) =
-            x509_parser::pem::parse_x509_pem(chain.as_bytes()).map_err(|it| unreadable(&it))?;
-        let certificate = first.parse_x509().map_err(|it| unreadable(&it))?;
+            x509_parser::pem::parse_x509_pem(chain.as_bytes()).map_err(CertificateError::Pem)?;
+        let certificate = first.parse_x509().map_err(CertificateError::X509)?;
         if *certificate.public_key().subject_public_key.data != *self.key.der_bytes() {
-            return Err("the certificate is for another key".to_owned());
+            return Err(CertificateError::WrongKey);
         }
         let listed = certificate.subject_alternative_name().ok().flatten();
         let has = |name: &str| {
@@ -195,7 +211,7 @@ impl<'a> Request<'a> {
                 .any(|it| it.value.general_names.contains(&GeneralName::DNSName(name)))
         };
         if let Some(name) = self.names.iter().find(|it| !has(it)) {
-            return Err(format!("the certificate lacks the name {name}"));
+            return Err(CertificateError::MissingName(name.clone()));
         }
         // A certificate can outlast the CA that issued it, so use the earlier expiry.
         let ends = ends(&chain)
@@ -203,7 +219,7 @@ impl<'a> Request<'a> {
             .min()
             .min(ends(&root).into_iter().max());
         let ends = ends.filter(|it| *it > Timestamp::now());
-        let ends = ends.ok_or("the certificate or its CA has expired or cannot be parsed")?;
+        let ends = ends.ok_or(CertificateError::Expired)?;
         let pair = |named: &[u8], certificate: &str, key| Pair {
             fingerprint: format!("{:x}", Sha256::digest(named)),
             certificate: certificate.to_owned(),
@@ -288,7 +304,7 @@ mod tests {
                 json!({"ca": BASE64.encode(root.pem()), "certificate": BASE64.encode(leaf.pem())});
             request
                 .read(&status)
-                .map_or_else(|why| why, |it| it.ends.to_string())
+                .map_or_else(|error| error.to_string(), |it| it.ends.to_string())
         };
         assert_eq!(answer(&ours, "bank.com.svc", 3000), "3000-01-01T00:00:00Z");
         assert!(answer(&ours, "bank.com.svc", 2000).contains("has expired"));

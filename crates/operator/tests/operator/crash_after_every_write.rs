@@ -439,7 +439,9 @@ async fn restore_in_place() {
             let entry = |secret: &Secret, key: &str| secret.data.as_ref().unwrap()[key].clone();
             assert_eq!(entry(&old, "secret.admin"), entry(&new, "secret.admin"));
             assert_ne!(entry(&old, "ca.key"), entry(&new, "ca.key"));
-            assert!(old.annotations()["backlot.dev/bootstrapped"].contains("\"founded\":true"));
+            assert!(
+                old.annotations()["backlot.dev/bootstrapped"].contains("\"bootstrapped\":true")
+            );
             let claims = world.server.list::<PersistentVolumeClaim>(NAMESPACE);
             let is_new = claims
                 .iter()

@@ -412,7 +412,7 @@ pub fn manifest(paths: &crate::paths::Paths) -> Response<Body> {
                 &serde_json::json!({ "manifest": manifest, "verbs": verbs }),
             )
         }
-        Err(problem) => error(StatusCode::UNPROCESSABLE_ENTITY, &problem),
+        Err(problem) => error(StatusCode::UNPROCESSABLE_ENTITY, &problem.to_string()),
     }
 }
 

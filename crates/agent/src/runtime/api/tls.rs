@@ -63,7 +63,26 @@ type FileState = Option<(u64, std::time::SystemTime, u64)>;
 #[error("{file}: {problem}")]
 pub struct IdentityError {
     file: String,
-    problem: String,
+    problem: IdentityProblem,
+}
+
+/// The cause of an [`IdentityError`].
+#[derive(Debug, thiserror::Error)]
+enum IdentityProblem {
+    #[error(transparent)]
+    Unreadable(#[from] std::io::Error),
+    #[error(transparent)]
+    Pem(#[from] rustls::pki_types::pem::Error),
+    #[error("{0}")]
+    Der(x509_parser::nom::Err<x509_parser::error::X509Error>),
+    #[error("contains no certificate")]
+    NoCertificate,
+    #[error("the CA's key is not an Ed25519 key")]
+    UnsupportedCaKey,
+    #[error(transparent)]
+    Tls(#[from] rustls::Error),
+    #[error(transparent)]
+    Verifier(#[from] rustls::server::VerifierBuilderError),
 }
 
 impl Identity {
@@ -74,40 +93,39 @@ impl Identity {
     ///
     /// Fails if a file is unreadable or invalid, or a CA key is not an Ed25519 key.
     pub fn load(directory: &Path, namespace: Option<&str>) -> Result<Self, IdentityError> {
-        let error = |file: &str, problem: String| IdentityError {
+        let error = |file: &str, problem: IdentityProblem| IdentityError {
             file: directory.join(file).display().to_string(),
             problem,
         };
         let files = file_states(directory);
-        let read =
-            |file| std::fs::read(directory.join(file)).map_err(|it| error(file, it.to_string()));
+        let read = |file| std::fs::read(directory.join(file)).map_err(|it| error(file, it.into()));
         let ca_bundle = read("ca.crt")?;
         let chain = certificates(&read("tls.crt")?).map_err(|problem| error("tls.crt", problem))?;
         let key = PrivateKeyDer::from_pem_file(directory.join("tls.key"))
-            .map_err(|problem| error("tls.key", problem.to_string()))?;
+            .map_err(|problem| error("tls.key", problem.into()))?;
         let mut roots = RootCertStore::empty();
         let mut ca_keys = vec![];
         for ca in certificates(&ca_bundle).map_err(|problem| error("ca.crt", problem))? {
             ca_keys.push(public_key(&ca).map_err(|problem| error("ca.crt", problem))?);
             roots
                 .add(ca)
-                .map_err(|problem| error("ca.crt", problem.to_string()))?;
+                .map_err(|problem| error("ca.crt", problem.into()))?;
         }
         let roots = Arc::new(roots);
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let mut client = client_config(&roots, &provider, chain.clone(), key.clone_key())
-            .map_err(|problem| error("tls.crt", problem.to_string()))?;
+            .map_err(|problem| error("tls.crt", problem))?;
         let inner = WebPkiClientVerifier::builder_with_provider(roots, provider.clone())
             .allow_unauthenticated()
             .build()
-            .map_err(|problem| error("ca.crt", problem.to_string()))?;
+            .map_err(|problem| error("ca.crt", problem.into()))?;
         let verifier = Arc::new(AnyDate { inner });
         let mut config = ServerConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&rustls::version::TLS13])
-            .map_err(|problem| error("tls.crt", problem.to_string()))?
+            .map_err(|problem| error("tls.crt", problem.into()))?
             .with_client_cert_verifier(verifier.clone())
             .with_single_cert(chain, key)
-            .map_err(|problem| error("tls.crt", problem.to_string()))?;
+            .map_err(|problem| error("tls.crt", problem.into()))?;
         // Few, long connections: tickets and caches would only cost memory.
         config.session_storage = Arc::new(rustls::server::NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
@@ -148,7 +166,7 @@ fn client_config(
     provider: &Arc<CryptoProvider>,
     chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
-) -> Result<ClientConfig, Box<dyn std::error::Error>> {
+) -> Result<ClientConfig, IdentityProblem> {
     let inner = WebPkiServerVerifier::builder_with_provider(roots.clone(), provider.clone());
     let verifier = AnyDateServer {
         inner: inner.build()?,
@@ -221,24 +239,22 @@ fn dns_names(certificate: &CertificateDer<'_>) -> Vec<String> {
         .collect()
 }
 
-fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
-    let found = CertificateDer::pem_slice_iter(pem)
-        .collect::<Result<Vec<_>, _>>()
-        .map_err(|error| error.to_string())?;
+fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, IdentityProblem> {
+    let found = CertificateDer::pem_slice_iter(pem).collect::<Result<Vec<_>, _>>()?;
     if found.is_empty() {
-        Err("contains no certificate".to_owned())
+        Err(IdentityProblem::NoCertificate)
     } else {
         Ok(found)
     }
 }
 
-fn public_key(certificate: &CertificateDer<'_>) -> Result<Vec<u8>, String> {
-    let (_, parsed) = X509Certificate::from_der(certificate).map_err(|error| error.to_string())?;
+fn public_key(certificate: &CertificateDer<'_>) -> Result<Vec<u8>, IdentityProblem> {
+    let (_, parsed) = X509Certificate::from_der(certificate).map_err(IdentityProblem::Der)?;
     let key = parsed.public_key().subject_public_key.data.to_vec();
     if key.len() == 32 {
         Ok(key)
     } else {
-        Err("the CA's key is not an Ed25519 key".to_owned())
+        Err(IdentityProblem::UnsupportedCaKey)
     }
 }
 

@@ -160,12 +160,12 @@ mod tests {
             ordinal: 0,
             volume: 7,
         };
-        let founder = Stored::bootstrap(member, Durability::Quorum, 1500);
-        file.write(&founder).await.unwrap();
+        let written = Stored::bootstrap(member, Durability::Quorum, 1500);
+        file.write(&written).await.unwrap();
         assert!(matches!(StateFile::open(path), Err(StateError::InUse)));
         drop(file);
         let (mut file, found) = StateFile::open(path).unwrap().unwrap();
-        assert_eq!(found, founder);
+        assert_eq!(found, written);
         file.write(&Stored::newcomer()).await.unwrap();
         drop(file);
         let mut bytes = std::fs::read(path.join(FILE)).unwrap();

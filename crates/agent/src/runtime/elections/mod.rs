@@ -433,7 +433,7 @@ impl Elector {
         let (_, group) = state.own(&self.runtime.member.id);
         // An image without the `found` verb bootstraps on its first start.
         let has_verb = (self.runtime.image.as_ref()).is_ok_and(|image| image.has(Verb::Found));
-        let by_start = !has_verb && state.session.founding && state.is_running();
+        let by_start = !has_verb && state.session.bootstrapping && state.is_running();
         (state.history.founded || by_start)
             && group.is_some_and(|group| !group.founded)
             && self.participant.stored().register.is_none()

@@ -12,13 +12,14 @@ use backlot_standard::request::CallReason;
 use backlot_standard::result::{DataState, Exit, RoleOutput};
 use backlot_standard::verb::{Lane, Verb};
 use serde_json::{Value, json};
+use tokio::sync::watch::error::RecvError;
 
 use crate::log::{self, Level};
 use crate::runtime::Runtime;
 use crate::runtime::image::Image;
 use crate::runtime::state::{DEPOSED, Observed, State, fresh};
 use crate::runtime::tasks::polls;
-use crate::runtime::verb::directory::Outcome;
+use crate::runtime::verb::directory::{CallError, Outcome};
 use crate::runtime::verb::request::Call;
 
 /// Maximum backoff after a failed verb. Kept short because an election is waiting.
@@ -28,9 +29,31 @@ const FENCE_RETRY_TIMEOUT: Duration = Duration::from_secs(4);
 /// Grace period for a leader's running verb when only the acknowledgement rule has changed.
 const ACKS_GRACE: Duration = Duration::from_secs(1);
 
+/// Why a change of the engine's role failed.
+#[derive(Debug, thiserror::Error)]
+pub enum RoleChangeError {
+    /// The verb that changes the role failed.
+    #[error("{}: {error}", .verb.name())]
+    Verb {
+        /// The verb.
+        verb: Verb,
+        /// The cause.
+        error: CallError,
+    },
+    /// The session could not be saved before a promotion.
+    #[error("cannot record the promotion in the session file")]
+    SessionNotSaved,
+    /// The role could not be read after the change.
+    #[error(transparent)]
+    Poll(CallError),
+    /// The channel that announces state changes was closed.
+    #[error(transparent)]
+    WatchClosed(#[from] RecvError),
+}
+
 /// Applies election orders until the process exits.
 pub async fn run(runtime: Rc<Runtime>) {
-    let Ok(image) = runtime.image.clone() else {
+    let Ok(image) = runtime.image.as_ref().cloned() else {
         return;
     };
     let mut changed = runtime.changed.subscribe();
@@ -139,7 +162,7 @@ async fn execute(
     image: &Image,
     order: &Order,
     action: Action,
-) -> Result<(), String> {
+) -> Result<(), RoleChangeError> {
     let Action::Call(verb) = action else {
         shorten_stop(runtime, image, order).await;
         return stop(runtime).await;
@@ -164,7 +187,7 @@ async fn execute(
         && verb == Verb::Promote
     {
         // A restarted runtime would wrongly assume that the engine is fenced.
-        return Err("cannot record the promotion in the session file".to_owned());
+        return Err(RoleChangeError::SessionNotSaved);
     }
     // An engine that already leads only needs the new acknowledgement rule.
     let verb = if keeps_role && was_done && verb == Verb::Promote && image.has(Verb::Acks) {
@@ -191,7 +214,10 @@ async fn execute(
             drop(lane_guard);
             stop(runtime).await?;
         }
-        return Err(format!("{}: {}", verb.name(), outcome.message()));
+        return Err(RoleChangeError::Verb {
+            verb,
+            error: outcome.error(),
+        });
     }
     if runtime.state.borrow().session.starts == starts {
         runtime.update_session(|session| session.finish(verb));
@@ -202,11 +228,11 @@ async fn execute(
         // The engine's health as leader does not show that it can serve reads now.
         runtime.poll_now.notify_one();
     }
-    answered
+    answered.map_err(RoleChangeError::Poll)
 }
 
 /// Takes the role from the output of the verb that changed it, or else calls `role` (SPEC §5.4).
-async fn refresh_role(runtime: &Runtime, starts: u32, outcome: &Outcome) -> Result<(), String> {
+async fn refresh_role(runtime: &Runtime, starts: u32, outcome: &Outcome) -> Result<(), CallError> {
     let Ok(role) = outcome.output::<RoleOutput>() else {
         return polls::poll_role(runtime, starts).await;
     };
@@ -330,11 +356,11 @@ async fn shorten_stop(runtime: &Runtime, image: &Image, order: &Order) {
 }
 
 /// Stops the engine. The lifecycle restarts it immediately in the fenced state.
-async fn stop(runtime: &Runtime) -> Result<(), String> {
+async fn stop(runtime: &Runtime) -> Result<(), RoleChangeError> {
     let mut changed = runtime.changed.subscribe();
     // A requested start cannot be cancelled, so wait for its result.
     while runtime.supervisor.is_starting() {
-        changed.changed().await.map_err(|error| error.to_string())?;
+        changed.changed().await?;
     }
     let starts = runtime.state.borrow().engine.starts;
     runtime.update(|state| state.engine.restart_reason = state.engine.running.map(|_| DEPOSED));
@@ -342,7 +368,7 @@ async fn stop(runtime: &Runtime) -> Result<(), String> {
         let engine = &runtime.state.borrow().engine;
         engine.running.is_some() && engine.starts == starts
     } {
-        changed.changed().await.map_err(|error| error.to_string())?;
+        changed.changed().await?;
     }
     Ok(())
 }

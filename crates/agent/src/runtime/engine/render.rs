@@ -37,8 +37,42 @@ pub enum RenderError {
     File {
         /// The path.
         path: String,
-        /// Description of the problem.
-        problem: String,
+        /// The cause.
+        problem: FileError,
+    },
+}
+
+/// Why a rendered file cannot be written. Never contains a secret's value.
+#[derive(Debug, thiserror::Error)]
+pub enum FileError {
+    /// Reading the source or writing the target failed.
+    #[error(transparent)]
+    Io(io::Error),
+    /// The path in `from` is not a plain relative path.
+    #[error("`from: {0}` must be a path relative to $DB_SCRATCH")]
+    SourceOutsideScratch(String),
+    /// Both or neither of `content` and `from` are set.
+    #[error("needs one of `content` and `from`")]
+    AmbiguousSource,
+    /// A file on a volume refers to a secret.
+    #[error("has a secret's placeholder, but secrets are written below /run/db only")]
+    SecretOnVolume,
+    /// The mode is not an octal number up to 0777.
+    #[error("mode `{0}` is not octal, e.g. 0600")]
+    InvalidMode(String),
+    /// A placeholder lacks its closing brace.
+    #[error("`{PLACEHOLDER}` is not closed by `}}`")]
+    UnclosedPlaceholder,
+    /// A placeholder contains an invalid name.
+    #[error("`{0}` is not a valid secret name")]
+    InvalidSecretName(String),
+    /// A secret cannot be read.
+    #[error("the secret `{name}` cannot be read: {error}")]
+    UnreadableSecret {
+        /// The secret's name.
+        name: String,
+        /// The cause.
+        error: io::Error,
     },
 }
 
@@ -68,11 +102,11 @@ fn write_file(
     paths: &Paths,
     manifest: &Manifest,
 ) -> Result<(), RenderError> {
-    let invalid = |problem: String| RenderError::File {
+    let invalid = |problem: FileError| RenderError::File {
         path: file.path.clone(),
         problem,
     };
-    let failed = |error: io::Error| invalid(error.to_string());
+    let failed = |error: io::Error| invalid(FileError::Io(error));
     let target = paths.at(&file.path);
     let plain = target
         .components()
@@ -96,21 +130,17 @@ fn write_file(
                 .components()
                 .all(|part| matches!(part, Component::Normal(_)));
             if !relative {
-                return Err(invalid(format!(
-                    "`from: {from}` must be a path relative to $DB_SCRATCH"
-                )));
+                return Err(invalid(FileError::SourceOutsideScratch(from.clone())));
             }
             std::fs::read(scratch.join(from)).map_err(failed)?
         }
         (Some(_), Some(_)) | (None, None) => {
-            return Err(invalid("needs one of `content` and `from`".to_owned()));
+            return Err(invalid(FileError::AmbiguousSource));
         }
     };
     let content = match String::from_utf8(content) {
         Ok(text) if text.contains(PLACEHOLDER) && !in_memory => {
-            return Err(invalid(
-                "has a secret's placeholder, but secrets are written below /run/db only".to_owned(),
-            ));
+            return Err(invalid(FileError::SecretOnVolume));
         }
         Ok(text) => substitute_secrets(&text, &paths.secrets())
             .map_err(invalid)?
@@ -120,8 +150,7 @@ fn write_file(
     let mode = u32::from_str_radix(&file.mode, 8)
         .ok()
         .filter(|mode| *mode <= 0o777);
-    let mode =
-        mode.ok_or_else(|| invalid(format!("mode `{}` is not octal, e.g. 0600", file.mode)))?;
+    let mode = mode.ok_or_else(|| invalid(FileError::InvalidMode(file.mode.clone())))?;
     if let Some(directory) = target.parent() {
         std::fs::create_dir_all(directory).map_err(failed)?;
     }
@@ -129,22 +158,25 @@ fn write_file(
 }
 
 /// Substitutes secret placeholders. Errors name the secret but never contain its value.
-fn substitute_secrets(text: &str, directory: &Path) -> Result<String, String> {
+fn substitute_secrets(text: &str, directory: &Path) -> Result<String, FileError> {
     let mut filled = String::with_capacity(text.len());
     let mut rest = text;
     while let Some(start) = rest.find(PLACEHOLDER) {
         let (before, after) = rest.split_at(start);
         let after = &after[PLACEHOLDER.len()..];
         let Some(end) = after.find('}') else {
-            return Err(format!("`{PLACEHOLDER}` is not closed by `}}`"));
+            return Err(FileError::UnclosedPlaceholder);
         };
         let name = &after[..end];
         let valid = !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '-');
         if !valid {
-            return Err(format!("`{name}` is not a valid secret name"));
+            return Err(FileError::InvalidSecretName(name.to_owned()));
         }
-        let value = secrets::current(directory, name)
-            .map_err(|error| format!("the secret `{name}` cannot be read: {error}"))?;
+        let value =
+            secrets::current(directory, name).map_err(|error| FileError::UnreadableSecret {
+                name: name.to_owned(),
+                error,
+            })?;
         filled.push_str(before);
         filled.push_str(&value);
         rest = &after[end + 1..];

@@ -33,7 +33,7 @@ fn fixture() -> Fixture {
     }
 }
 
-fn render(fixture: &Fixture, file: &serde_json::Value) -> Result<(), String> {
+fn render(fixture: &Fixture, file: &serde_json::Value) -> Result<(), RenderError> {
     let output =
         serde_json::from_value(serde_json::json!({ "argv": ["engine"], "files": [file] })).unwrap();
     write_files(
@@ -42,7 +42,6 @@ fn render(fixture: &Fixture, file: &serde_json::Value) -> Result<(), String> {
         &fixture.paths,
         &fixture.manifest,
     )
-    .map_err(|error| error.to_string())
 }
 
 #[test]
@@ -154,7 +153,9 @@ fn wrong_files_are_refused_by_name_without_their_content() {
         ),
     ];
     for (name, file, expected) in cases {
-        let error = render(&fixture, &serde_json::from_str(file).unwrap()).expect_err(name);
+        let error = render(&fixture, &serde_json::from_str(file).unwrap())
+            .expect_err(name)
+            .to_string();
         assert!(error.contains(expected), "{name}: {error}");
         assert!(!error.contains("hidden"), "{name}: {error}");
     }

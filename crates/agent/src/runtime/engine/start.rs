@@ -14,12 +14,13 @@ use tokio::time::timeout;
 
 use crate::log::{self, Level};
 use crate::protocol::ToSupervisor;
-use crate::runtime::engine::render;
+use crate::runtime::engine::render::{self, RenderError};
+use crate::runtime::engine::supervisor_link::SpawnError;
 use crate::runtime::image::Image;
 use crate::runtime::marks::STARTED;
 use crate::runtime::spool;
 use crate::runtime::state::{COPIED_IN, LAST_GOOD, Session, State, verb_failed};
-use crate::runtime::verb::directory::CallDirectory;
+use crate::runtime::verb::directory::{CallDirectory, CallError};
 use crate::runtime::verb::request::Call;
 use crate::runtime::{Runtime, base_env, disk};
 
@@ -35,6 +36,21 @@ const HUNG_SECONDS: u32 = 5;
 const CLONE_SECONDS: u64 = 2;
 /// An engine gets several starts to repair its data itself.
 const CORRUPT_STARTS: u32 = 3;
+
+/// Why the engine was not started.
+#[derive(Debug, thiserror::Error)]
+enum StartError {
+    #[error("no cluster view received yet")]
+    NoView,
+    #[error(transparent)]
+    Call(#[from] CallError),
+    #[error(transparent)]
+    Render(#[from] RenderError),
+    #[error("the container is terminating")]
+    Terminating,
+    #[error(transparent)]
+    Spawn(#[from] SpawnError),
+}
 
 impl Runtime {
     /// Determines the state of the data with `prepare`, or else from the `started` marker.
@@ -63,7 +79,7 @@ impl Runtime {
             DataState::Existing if self.fails_on_corrupt_data() => DataState::Unreadable,
             data => data,
         });
-        if state == Ok(DataState::Unreadable) {
+        if matches!(state, Ok(DataState::Unreadable)) {
             // Clone again, even if the data was cloned from the current leader.
             self.record_clone_term(None).await;
         }
@@ -136,7 +152,7 @@ impl Runtime {
             | Exit::Unsafe
             | Exit::Conflict
             | Exit::Failed
-            | Exit::Unknown => self.finish_step(Verb::Clone, Err(outcome.message())),
+            | Exit::Unknown => self.finish_step(Verb::Clone, Err(outcome.error())),
         }
     }
 
@@ -157,7 +173,7 @@ impl Runtime {
     }
 
     /// Records the result of a step that precedes the engine's start.
-    fn finish_step(&self, verb: Verb, result: Result<Option<DataState>, String>) {
+    fn finish_step(&self, verb: Verb, result: Result<Option<DataState>, CallError>) {
         self.update(|state| {
             state.engine.preparing = false;
             match result {
@@ -176,18 +192,18 @@ impl Runtime {
     }
 
     /// Renders the configuration files and starts the engine.
-    pub async fn start(&self, image: &Image, founding: bool) {
+    pub async fn start(&self, image: &Image, bootstrapping: bool) {
         self.update(|state| state.engine.preparing = true);
         let (settings, _) = self
             .state
             .borrow()
             .settings(&self.member.id, &image.manifest);
-        let started = self.render_and_start(image, founding).await;
+        let started = self.render_and_start(image, bootstrapping).await;
         if let Err(error) = &started
             && !self.state.borrow().terminating
         {
             self.update_last_good(|last_good, desired| {
-                last_good.record_failure(&settings, desired, error.clone());
+                last_good.record_failure(&settings, desired, error.to_string());
             })
             .await;
         }
@@ -200,7 +216,7 @@ impl Runtime {
                     state.failures = 0;
                 }
                 Err(error) => {
-                    state.config_error = Some(error.clone());
+                    state.config_error = Some(error.to_string());
                     state.blocked = Some(verb_failed(Verb::Render, &error));
                     state.back_off();
                 }
@@ -208,10 +224,10 @@ impl Runtime {
         });
     }
 
-    async fn render_and_start(&self, image: &Image, founding: bool) -> Result<(), String> {
+    async fn render_and_start(&self, image: &Image, bootstrapping: bool) -> Result<(), StartError> {
         let ((settings, generation), durability, members, listeners) = {
             let state = self.state.borrow();
-            let held = state.view.as_ref().ok_or("no cluster view received yet")?;
+            let held = state.view.as_ref().ok_or(StartError::NoView)?;
             (
                 state.settings(&self.member.id, &image.manifest),
                 held.view.durability,
@@ -221,7 +237,7 @@ impl Runtime {
         };
         let spools = spool::make(self).await;
         let mut call = Call::own(Verb::Render, &self.hello.boot_id, 1, self.start_reason());
-        call.founding = founding;
+        call.bootstrapping = bootstrapping;
         let election = self.state.borrow().election.clone();
         let outcome = self.call(&call).await;
         let output: RenderOutput = outcome.output()?;
@@ -230,12 +246,11 @@ impl Runtime {
             .as_ref()
             .map(CallDirectory::scratch)
             .unwrap_or_default();
-        render::write_files(&output, &scratch, &self.settings.paths, &image.manifest)
-            .map_err(|error| error.to_string())?;
+        render::write_files(&output, &scratch, &self.settings.paths, &image.manifest)?;
         let mut env = base_env(&self.settings.paths);
         env.extend(output.env);
         if self.state.borrow().terminating {
-            return Err("the container is terminating".to_owned());
+            return Err(StartError::Terminating);
         }
         if self.state.borrow().election != election {
             // The rendered configuration would follow the previous leader.
@@ -248,9 +263,9 @@ impl Runtime {
             *session = Session {
                 boot_id: self.hello.boot_id.clone(),
                 starts,
-                founding,
+                bootstrapping,
                 spools,
-                told: settings.clone(),
+                sent_settings: settings.clone(),
                 applied: settings,
                 durability,
                 listeners,
@@ -266,7 +281,7 @@ impl Runtime {
         log::event(
             Level::Info,
             "the engine was started",
-            &[("pid", &running.pid), ("founding", &founding)],
+            &[("pid", &running.pid), ("founding", &bootstrapping)],
         );
         Ok(())
     }
@@ -290,7 +305,7 @@ impl Runtime {
         }
         let waits = {
             let state = self.state.borrow();
-            state.session.founding && !state.history.founded && image.has(Verb::Found)
+            state.session.bootstrapping && !state.history.founded && image.has(Verb::Found)
         };
         if exit == Exit::Done && !waits {
             self.mark(STARTED).await;
@@ -304,7 +319,7 @@ impl Runtime {
                 self.update_session(|session| session.post_started = true);
                 let (settings, generation) = {
                     let session = &self.state.borrow().session;
-                    (session.told.clone(), session.applied_generation)
+                    (session.sent_settings.clone(), session.applied_generation)
                 };
                 self.update_last_good(|last_good, desired| {
                     last_good.record_success(&settings, generation, desired);
@@ -321,7 +336,7 @@ impl Runtime {
                 self.repeat_post_start(&error);
             }
             Exit::Invalid | Exit::Unsupported | Exit::Unsafe | Exit::Failed | Exit::Unknown => {
-                let settings = self.state.borrow().session.told.clone();
+                let settings = self.state.borrow().session.sent_settings.clone();
                 self.update_last_good(|last_good, desired| {
                     last_good.record_failure(&settings, desired, error.clone());
                 })
@@ -339,7 +354,7 @@ impl Runtime {
 
     fn repeat_post_start(&self, error: &str) {
         self.update(|state| {
-            state.blocked = Some(verb_failed(Verb::PostStart, error));
+            state.blocked = Some(verb_failed(Verb::PostStart, &error));
             state.back_off();
         });
     }

@@ -42,10 +42,24 @@ const LAST_LINE_CHARS: usize = 300;
 /// Uptime after which the engine's restart backoff is reset.
 const BACKOFF_RESET: Duration = Duration::from_mins(5);
 
+/// Why the supervisor did not start the engine.
+#[derive(Debug, thiserror::Error)]
+pub enum SpawnError {
+    /// The supervisor reported a failure.
+    #[error("{message}")]
+    Failed {
+        /// The message that the supervisor sent.
+        message: String,
+    },
+    /// The request was dropped without a response.
+    #[error("the supervisor did not respond")]
+    NoResponse,
+}
+
 /// Sends messages to the supervisor.
 pub struct SupervisorLink {
     outgoing: mpsc::UnboundedSender<ToSupervisor>,
-    start: std::cell::RefCell<Option<oneshot::Sender<Result<Running, String>>>>,
+    start: std::cell::RefCell<Option<oneshot::Sender<Result<Running, SpawnError>>>>,
     ping_timeout: Duration,
 }
 
@@ -171,7 +185,9 @@ fn handle_message(runtime: &Rc<Runtime>, message: ToRuntime) {
             });
             answer_start(runtime, Ok(running));
         }
-        ToRuntime::StartFailed { error } => answer_start(runtime, Err(error)),
+        ToRuntime::StartFailed { error } => {
+            answer_start(runtime, Err(SpawnError::Failed { message: error }));
+        }
         ToRuntime::Exited(ended) => record_exit(runtime, ended),
         ToRuntime::Terminate => {
             log::event(Level::Info, "the container is terminating", &[]);
@@ -189,7 +205,7 @@ fn handle_message(runtime: &Rc<Runtime>, message: ToRuntime) {
     }
 }
 
-fn answer_start(runtime: &Runtime, answer: Result<Running, String>) {
+fn answer_start(runtime: &Runtime, answer: Result<Running, SpawnError>) {
     if let Some(waiting) = runtime.supervisor.start.borrow_mut().take() {
         let _ = waiting.send(answer);
     }
@@ -240,7 +256,7 @@ fn log_end(exit: &EngineExit, planned: bool) {
         ("code", &or_none(exit.code)),
         ("signal", &or_none(exit.signal)),
         ("planned", &planned),
-        ("said", &last_line),
+        ("output", &last_line),
     ];
     log::event(
         if planned { Level::Info } else { Level::Warn },
@@ -299,7 +315,7 @@ fn record_exit(runtime: &Rc<Runtime>, ended: Ended) {
             reason: BlockReason::StartFailed.to_string(),
             message: why.clone(),
         });
-        Some((session.told, why))
+        Some((session.sent_settings, why))
     });
     if let Some((with, why)) = failed_start {
         let runtime = runtime.clone();
@@ -354,7 +370,7 @@ impl Runtime {
         &self,
         argv: Vec<String>,
         env: std::collections::BTreeMap<String, String>,
-    ) -> Result<Running, String> {
+    ) -> Result<Running, SpawnError> {
         let (answer, waiting) = oneshot::channel();
         *self.supervisor.start.borrow_mut() = Some(answer);
         let lock = self.lock();
@@ -368,9 +384,7 @@ impl Runtime {
             lock,
             corruption_messages,
         });
-        waiting
-            .await
-            .unwrap_or_else(|_| Err("the supervisor did not respond".to_owned()))
+        waiting.await.unwrap_or(Err(SpawnError::NoResponse))
     }
 
     /// Updates the session and saves it on tmpfs, where it survives a runtime restart.

@@ -14,13 +14,23 @@ use backlot_standard::verb::{EngineState, Verb};
 
 use crate::runtime::Runtime;
 use crate::runtime::image::Image;
+use crate::runtime::link::seed::SeedError;
 use crate::runtime::state::{LinkInputs, LinkResult};
-use crate::runtime::verb::directory::Outcome;
+use crate::runtime::verb::directory::{CallError, Outcome};
 use crate::runtime::verb::request::Call;
 use crate::runtime::verb::secrets;
 
 /// Initial poll interval while a change is awaited. The interval grows with the elapsed time.
 const MIN_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Why the link could not be applied, seeded or polled.
+#[derive(Debug, thiserror::Error)]
+enum LinkError {
+    #[error(transparent)]
+    Call(CallError),
+    #[error(transparent)]
+    Seed(SeedError),
+}
 
 /// Reconciles the link until the process exits.
 pub async fn run(runtime: Rc<Runtime>) {
@@ -72,7 +82,12 @@ async fn reconcile(
         } else {
             // Cancellation by an election is not an error.
             if !outcome.is_cancelled() {
-                record_result(runtime, inputs, false, Err(outcome.message()));
+                record_result(
+                    runtime,
+                    inputs,
+                    false,
+                    Err(LinkError::Call(outcome.error())),
+                );
             }
             tokio::time::sleep(soon()).await;
         }
@@ -82,7 +97,7 @@ async fn reconcile(
         && runtime.pending_seed().is_some()
     {
         if let Err(why) = runtime.seed().await {
-            record_result(runtime, inputs, true, Err(why));
+            record_result(runtime, inputs, true, Err(LinkError::Seed(why)));
             tokio::time::sleep(back_off(failures)).await;
             failures += 1;
         }
@@ -98,7 +113,7 @@ async fn reconcile(
         let is_healthy = output
             .as_ref()
             .is_ok_and(|it| it.flow.is_none_or(|it| it == ReplicationState::Replicating));
-        record_result(runtime, inputs, true, output);
+        record_result(runtime, inputs, true, output.map_err(LinkError::Call));
         let usual = if is_healthy {
             settled
         } else {
@@ -128,10 +143,10 @@ fn record_result(
     runtime: &Runtime,
     inputs: &LinkInputs,
     applied: bool,
-    output: Result<LinkOutput, String>,
+    output: Result<LinkOutput, LinkError>,
 ) {
     let mut output = output.unwrap_or_else(|why| LinkOutput {
-        message: Some(why),
+        message: Some(why.to_string()),
         // Except in a mirror, each member may replicate a share that no other member reports on.
         flow: (inputs.link.family != Topology::Mirror).then_some(ReplicationState::Stalled),
         ..LinkOutput::default()

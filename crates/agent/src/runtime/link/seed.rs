@@ -11,8 +11,20 @@ use backlot_standard::status::Blocked;
 use backlot_standard::verb::{Lane, Verb};
 
 use crate::runtime::state::{SEEDED, verb_failed};
+use crate::runtime::verb::directory::CallError;
 use crate::runtime::verb::request::Call;
 use crate::runtime::{Runtime, disk, spool};
+
+/// Why an attempt to seed failed.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum SeedError {
+    #[error(transparent)]
+    Call(CallError),
+    #[error("{}", .blocked.message)]
+    ElectionStateLost { blocked: Blocked },
+    #[error(transparent)]
+    NotRecorded(std::io::Error),
+}
 
 impl Runtime {
     /// The seed that is pending on this member, if any.
@@ -44,7 +56,7 @@ impl Runtime {
     }
 
     /// Makes one attempt to run the pending seed.
-    pub(super) async fn seed(&self) -> Result<(), String> {
+    pub(super) async fn seed(&self) -> Result<(), SeedError> {
         let Some(seed) = self.pending_seed() else {
             return Ok(());
         };
@@ -64,7 +76,7 @@ impl Runtime {
             }
         };
         if outcome.exit != Exit::Done {
-            return Err(outcome.message());
+            return Err(SeedError::Call(outcome.error()));
         }
         self.update(|state| {
             state.link.resets_election = state
@@ -84,12 +96,14 @@ impl Runtime {
             .as_ref()
             .filter(is_lost)
         {
-            return Err(blocked.message.clone());
+            return Err(SeedError::ElectionStateLost {
+                blocked: blocked.clone(),
+            });
         }
         let (path, bytes) = (self.state_directory.join(SEEDED), serde_json::to_vec(&seed));
         disk::run_blocking(move || disk::replace(&path, &bytes?))
             .await
-            .map_err(|it| it.to_string())?;
+            .map_err(SeedError::NotRecorded)?;
         self.update(|state| state.link.seeded = Some(seed));
         Ok(())
     }

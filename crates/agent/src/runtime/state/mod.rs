@@ -236,7 +236,8 @@ pub struct Session {
     /// The engine's start count.
     pub starts: u32,
     /// Whether the engine was started to bootstrap the cluster.
-    pub founding: bool,
+    #[serde(rename = "founding")]
+    pub bootstrapping: bool,
     /// Whether log archiving has been enabled since before the engine started.
     pub spools: bool,
     /// Whether `health` has reported `up`.
@@ -246,7 +247,8 @@ pub struct Session {
     /// The settings in effect.
     pub applied: BTreeMap<String, String>,
     /// Settings that the engine was last started or reconfigured with.
-    pub told: BTreeMap<String, String>,
+    #[serde(rename = "told")]
+    pub sent_settings: BTreeMap<String, String>,
     /// Whether a `reconfigure` began without succeeding, so the engine's settings are uncertain.
     pub reconfiguring: bool,
     /// The raised memory limit in bytes that `reconfigure` has applied; 0 if none.
@@ -477,7 +479,7 @@ impl State {
 }
 
 /// The blocked status for a failing lifecycle verb.
-pub fn verb_failed(verb: Verb, error: &str) -> Blocked {
+pub fn verb_failed(verb: Verb, error: &dyn std::fmt::Display) -> Blocked {
     Blocked {
         reason: BlockReason::VerbFailed.to_string(),
         message: format!("{}: {error}", verb.name()),

@@ -128,7 +128,7 @@ async fn apply(runtime: &Runtime, desired: &AppliedAccounts) -> bool {
         // A busy engine still has the accounts that were applied.
         Err(_) if is_resync => return false,
         Err(error) => AppliedAccounts {
-            error: Some(sanitize(&error)),
+            error: Some(sanitize(&error.to_string())),
             ..AppliedAccounts::default()
         },
     };

@@ -67,9 +67,10 @@ fn next_step(runtime: &Runtime) -> Step {
     let (member, group) = state.own(&runtime.member.id);
     let image = runtime.image.as_ref();
     let has = |verb| image.is_ok_and(|image| image.has(verb));
+    let manifest_error = image.err().map(ToString::to_string);
     let facts = Facts {
         terminating: state.terminating,
-        manifest_error: image.err().map(String::as_str),
+        manifest_error: manifest_error.as_deref(),
         view: state.view.as_ref().map(|held| held.view.generation),
         member,
         group,
@@ -153,7 +154,7 @@ async fn execute(runtime: &Rc<Runtime>, step: Step) -> Wait {
         (Step::Prepare, Ok(image)) => runtime.prepare(image).await,
         (Step::Clone, Ok(image)) => runtime.clone_data(image).await,
         (Step::Seed, Ok(_)) => runtime.seed_stopped().await,
-        (Step::Start { founding }, Ok(image)) => runtime.start(image, founding).await,
+        (Step::Start { bootstrapping }, Ok(image)) => runtime.start(image, bootstrapping).await,
         (Step::PostStart, Ok(image)) => runtime.post_start(image).await,
         (Step::Found, Ok(_)) => run_order(runtime, Verb::Found).await,
         (Step::RunStopped(verb), Ok(_)) => run_order(runtime, verb).await,

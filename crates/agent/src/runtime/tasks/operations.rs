@@ -113,7 +113,7 @@ fn rejection(
 ) -> Option<(Exit, &'static str, String)> {
     let image = match &runtime.image {
         Ok(image) => image,
-        Err(error) => return Some((Exit::Failed, "ManifestInvalid", error.clone())),
+        Err(error) => return Some((Exit::Failed, "ManifestInvalid", error.to_string())),
     };
     match &runtime.state.borrow().volume {
         Volume::Foreign { message } => {
@@ -170,7 +170,7 @@ async fn answer(
         subject: request.subject.clone(),
         via: request.via.clone(),
         params: request.params.clone(),
-        founding: false,
+        bootstrapping: false,
     };
     let outcome = runtime.call(&call).await;
     // Reapply accounts: grants are dropped with their object, or may be waiting for it.
@@ -301,7 +301,7 @@ async fn wait_for_engine(runtime: &Runtime, id: &str) -> bool {
 }
 
 /// Calls the verb of an operation once, and journals before and after.
-pub async fn attempt(runtime: &Rc<Runtime>, id: &str, founding: bool) -> Verdict {
+pub async fn attempt(runtime: &Rc<Runtime>, id: &str, bootstrapping: bool) -> Verdict {
     let Some(mut entry) = runtime.journal.borrow().get(id).cloned() else {
         return Verdict::Failed;
     };
@@ -329,7 +329,7 @@ pub async fn attempt(runtime: &Rc<Runtime>, id: &str, founding: bool) -> Verdict
         subject: entry.request.subject.clone(),
         via: entry.request.via.clone(),
         params,
-        founding,
+        bootstrapping,
     };
     let outcome = runtime.call(&call).await;
     let long = runtime
@@ -354,7 +354,7 @@ pub async fn attempt(runtime: &Rc<Runtime>, id: &str, founding: bool) -> Verdict
     entry.handle = result.handle.clone().or(entry.handle);
     // A bootstrap continues after its verb. The lifecycle driver completes the operation.
     entry.report.state = match verdict {
-        Verdict::Done if founding => OperationState::Running,
+        Verdict::Done if bootstrapping => OperationState::Running,
         Verdict::Done => OperationState::Done,
         Verdict::Retry(_) => OperationState::Running,
         Verdict::Failed => OperationState::Failed,

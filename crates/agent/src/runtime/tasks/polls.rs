@@ -16,7 +16,7 @@ use crate::runtime::engine::start::HUNG;
 use crate::runtime::image::Image;
 use crate::runtime::state::{Observed, State, Symptom};
 use crate::runtime::tasks::hangs;
-use crate::runtime::verb::directory::shorten;
+use crate::runtime::verb::directory::{CallError, shorten};
 use crate::runtime::verb::request::Call;
 use crate::runtime::verb::secrets;
 
@@ -41,7 +41,7 @@ const UNREADY_POLLS: u32 = 3;
 
 /// Polls while the engine runs.
 pub async fn run(runtime: Rc<Runtime>) {
-    let Ok(image) = runtime.image.clone() else {
+    let Ok(image) = runtime.image.as_ref().cloned() else {
         return;
     };
     let mut changed = runtime.changed.subscribe();
@@ -61,8 +61,7 @@ pub async fn run(runtime: Rc<Runtime>) {
         let started = Instant::now();
         let error = poll(&runtime, &image, running.starts)
             .await
-            .err()
-            .unwrap_or_default();
+            .map_or_else(|error| error.to_string(), |()| String::new());
         {
             let engine = &mut runtime.state.borrow_mut().engine;
             engine.silent_polls = if error.is_empty() {
@@ -146,7 +145,7 @@ fn unhealthy_interval(image: &Image) -> Duration {
     }
 }
 
-async fn poll(runtime: &Runtime, image: &Image, starts: u32) -> Result<(), String> {
+async fn poll(runtime: &Runtime, image: &Image, starts: u32) -> Result<(), CallError> {
     if std::mem::take(&mut runtime.state.borrow_mut().engine.position_requested) {
         return poll_role(runtime, starts).await;
     }
@@ -201,21 +200,23 @@ async fn poll(runtime: &Runtime, image: &Image, starts: u32) -> Result<(), Strin
 /// # Errors
 ///
 /// Fails if the verb fails or its output is invalid.
-pub async fn poll_role(runtime: &Runtime, starts: u32) -> Result<(), String> {
+pub async fn poll_role(runtime: &Runtime, starts: u32) -> Result<(), CallError> {
     let role_state = |state: &State| {
         let session = &state.session;
         (session.under.clone(), session.is_done, state.role_set_at)
     };
     let before = role_state(&runtime.state.borrow());
     let call = Call::own(Verb::Role, "poll", 1, CallReason::Poll);
-    let role: Result<RoleOutput, String> = runtime.call(&call).await.output();
-    let answered = role.as_ref().map(drop).map_err(Clone::clone);
+    let (role, answered) = match runtime.call(&call).await.output::<RoleOutput>() {
+        Ok(role) => (Some(role), Ok(())),
+        Err(error) => (None, Err(error)),
+    };
     runtime.update(|state| {
         let running = state.engine.running;
         // Discard the result if the role changed or the engine restarted during the call.
         if role_state(state) == before && running.is_some_and(|running| running.starts == starts) {
             let last = state.role.clone();
-            take(&mut state.role, role.ok(), state.engine.silent_polls);
+            take(&mut state.role, role, state.engine.silent_polls);
             // Where agents elect, only the agent changes the role, so it stays valid under
             // overload.
             let serves = state.health.as_ref().is_some_and(|it| it.value.ready);
@@ -309,7 +310,7 @@ fn record_health(
 }
 
 /// Calls `health`. Without that verb, the engine counts as up and ready while its process runs.
-async fn health(runtime: &Runtime, image: &Image) -> Result<HealthOutput, String> {
+async fn health(runtime: &Runtime, image: &Image) -> Result<HealthOutput, CallError> {
     if !image.has(Verb::Health) {
         return Ok(HealthOutput {
             process: ProcessHealth::Up,

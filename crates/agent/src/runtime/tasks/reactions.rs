@@ -20,8 +20,10 @@ use backlot_standard::verb::Verb;
 
 use crate::log::{self, Level};
 use crate::runtime::Runtime;
+use crate::runtime::elections::orders::RoleChangeError;
 use crate::runtime::image::Image;
-use crate::runtime::state::{fresh, verb_failed};
+use crate::runtime::state::fresh;
+use crate::runtime::verb::directory::CallError;
 use crate::runtime::verb::request::Call;
 
 /// The pending-restart key for a durability change on an image without `reconfigure`.
@@ -29,7 +31,7 @@ const DURABILITY: &str = "durability";
 
 /// Applies the leader that the view appoints.
 pub async fn lead(runtime: Rc<Runtime>) {
-    let Ok(image) = runtime.image.clone() else {
+    let Ok(image) = runtime.image.as_ref().cloned() else {
         return;
     };
     if image.manifest.elections != Elections::Agent {
@@ -58,7 +60,7 @@ pub async fn lead(runtime: Rc<Runtime>) {
                 );
                 let blocked = Blocked {
                     reason: BlockReason::VerbFailed.to_string(),
-                    message: error,
+                    message: error.to_string(),
                 };
                 runtime.update(|state| state.blocked = Some(blocked));
                 failures += 1;
@@ -76,7 +78,7 @@ fn next_action(runtime: &Runtime, image: &Image) -> (Action, String) {
     if group.lease_milliseconds.is_some() {
         return (Action::Nothing, String::new());
     }
-    let founding = !group.founded && group.founder.as_ref() == Some(&runtime.member.id);
+    let bootstrapping = !group.founded && group.founder.as_ref() == Some(&runtime.member.id);
     let view = state.view.as_ref().map(|held| &held.view);
     let leader = view.and_then(|view| Leader::of(view, &runtime.member.id));
     let key = leader.as_ref().map(Leader::key).unwrap_or_default();
@@ -84,7 +86,7 @@ fn next_action(runtime: &Runtime, image: &Image) -> (Action, String) {
         member: &runtime.member.id,
         leader,
         bootstrapped: group.founded
-            || (founding && (state.history.founded || !image.has(Verb::Found))),
+            || (bootstrapping && (state.history.founded || !image.has(Verb::Found))),
         running: state.is_running() && !state.terminating,
         role: fresh(state.role.as_ref(), &image.manifest),
         promoted: state.session.promoted,
@@ -95,7 +97,11 @@ fn next_action(runtime: &Runtime, image: &Image) -> (Action, String) {
     (decide(&facts), key)
 }
 
-async fn execute(runtime: &Rc<Runtime>, action: Action, leader: String) -> Result<(), String> {
+async fn execute(
+    runtime: &Rc<Runtime>,
+    action: Action,
+    leader: String,
+) -> Result<(), RoleChangeError> {
     let verb = match action {
         Action::Nothing => return Ok(()),
         Action::RestartFenced => {
@@ -121,7 +127,7 @@ async fn execute(runtime: &Rc<Runtime>, action: Action, leader: String) -> Resul
         1,
         CallReason::Restart,
     );
-    call.founding = runtime.state.borrow().session.founding;
+    call.bootstrapping = runtime.state.borrow().session.bootstrapping;
     let starts = runtime.state.borrow().session.starts;
     if action == Action::Promote {
         // Record this first: even a promotion with unknown outcome must be undone if another member
@@ -132,7 +138,10 @@ async fn execute(runtime: &Rc<Runtime>, action: Action, leader: String) -> Resul
     // The cached output of `role` is stale until the next poll.
     runtime.update(|state| state.role = None);
     if outcome.exit != Exit::Done {
-        return Err(format!("{}: {}", verb.name(), outcome.message()));
+        return Err(RoleChangeError::Verb {
+            verb,
+            error: outcome.error(),
+        });
     }
     if runtime.state.borrow().session.starts == starts {
         match action {
@@ -145,17 +154,17 @@ async fn execute(runtime: &Rc<Runtime>, action: Action, leader: String) -> Resul
     Ok(())
 }
 
-async fn wait_for_stop(runtime: &Runtime) -> Result<(), String> {
+async fn wait_for_stop(runtime: &Runtime) -> Result<(), RoleChangeError> {
     let mut changed = runtime.changed.subscribe();
     while runtime.state.borrow().engine.restart_reason.is_some() {
-        changed.changed().await.map_err(|error| error.to_string())?;
+        changed.changed().await?;
     }
     Ok(())
 }
 
 /// Applies settings and group membership to the engine.
 pub async fn configure(runtime: Rc<Runtime>) {
-    let Ok(image) = runtime.image.clone() else {
+    let Ok(image) = runtime.image.as_ref().cloned() else {
         return;
     };
     let mut changed = runtime.changed.subscribe();
@@ -169,7 +178,7 @@ pub async fn configure(runtime: Rc<Runtime>) {
         match apply(&runtime, &image, &change).await {
             Ok(()) => failures = 0,
             Err(error) => {
-                runtime.update(|state| state.config_error = Some(error));
+                runtime.update(|state| state.config_error = Some(error.to_string()));
                 failures += 1;
                 // Retry immediately when a newer view arrives.
                 let _ =
@@ -178,6 +187,15 @@ pub async fn configure(runtime: Rc<Runtime>) {
             }
         }
     }
+}
+
+/// Why a configuration change was not applied.
+#[derive(Debug, thiserror::Error)]
+enum ReconfigureError {
+    #[error("reconfigure: {0}")]
+    Call(CallError),
+    #[error("the engine does not serve the configured certificate")]
+    WrongCertificate,
 }
 
 struct Change {
@@ -212,8 +230,12 @@ fn next_change(runtime: &Runtime, image: &Image) -> Option<Change> {
         || durability != state.session.durability
         || state.session.reconfiguring
         || state.raised_memory > state.session.raised_memory
-        || !config::unsent_live_keys(&state.session.told, &desired, &image.manifest.config)
-            .is_empty();
+        || !config::unsent_live_keys(
+            &state.session.sent_settings,
+            &desired,
+            &image.manifest.config,
+        )
+        .is_empty();
     let call = has_changed && image.has(Verb::Reconfigure);
     let settled = generation == state.session.applied_generation && !call;
     (!settled).then_some(Change {
@@ -228,7 +250,11 @@ fn next_change(runtime: &Runtime, image: &Image) -> Option<Change> {
     })
 }
 
-async fn apply(runtime: &Rc<Runtime>, image: &Image, change: &Change) -> Result<(), String> {
+async fn apply(
+    runtime: &Rc<Runtime>,
+    image: &Image,
+    change: &Change,
+) -> Result<(), ReconfigureError> {
     let starts = runtime.state.borrow().session.starts;
     let mut waiting = None;
     if change.call {
@@ -246,9 +272,7 @@ async fn apply(runtime: &Rc<Runtime>, image: &Image, change: &Change) -> Result<
         if outcome.is_cancelled() {
             return Ok(()); // The caller retries.
         }
-        let output: ReconfigureOutput = outcome
-            .output()
-            .map_err(|error| verb_failed(Verb::Reconfigure, &error).message)?;
+        let output: ReconfigureOutput = outcome.output().map_err(ReconfigureError::Call)?;
         let desired = change.tls.as_ref().and_then(|it| it.certificate.as_ref());
         if desired.is_some() && desired != output.certificate.as_ref() {
             if runtime
@@ -260,7 +284,7 @@ async fn apply(runtime: &Rc<Runtime>, image: &Image, change: &Change) -> Result<
             {
                 return Ok(()); // The view changed during the call, so the caller retries.
             }
-            return Err("the engine does not serve the configured certificate".to_owned());
+            return Err(ReconfigureError::WrongCertificate);
         }
         waiting = Some(output.pending_restart);
     }
@@ -284,7 +308,7 @@ async fn apply(runtime: &Rc<Runtime>, image: &Image, change: &Change) -> Result<
         }
         session.reconfiguring = false;
         session.applied_generation = change.generation;
-        session.told.clone_from(&change.desired);
+        session.sent_settings.clone_from(&change.desired);
         session.members.clone_from(&change.members);
     });
     runtime.update(|state| state.config_error = None);

@@ -95,5 +95,8 @@ async fn call(runtime: &Runtime, step: &PendingStep) -> Option<String> {
         ("writable".to_owned(), json!(step.writable)),
     ]);
     let error = runtime.call(&call).await.output::<Value>().err()?;
-    Some(secrets::sanitize(&error, &runtime.settings.paths.secrets()))
+    Some(secrets::sanitize(
+        &error.to_string(),
+        &runtime.settings.paths.secrets(),
+    ))
 }

@@ -22,7 +22,7 @@ const PAGE: u64 = 64 << 10;
 
 /// Measures volume usage periodically until the process exits.
 pub async fn measure(runtime: Rc<Runtime>) {
-    let Ok(image) = runtime.image.clone() else {
+    let Ok(image) = runtime.image.as_ref().cloned() else {
         return;
     };
     loop {

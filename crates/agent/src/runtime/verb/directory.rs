@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use backlot_standard::environment;
 use backlot_standard::request::Request;
-use backlot_standard::result::{Exit, VerbError, VerbResult};
+use backlot_standard::result::{Blocker, Exit, VerbError, VerbResult};
 use backlot_standard::verb::{EngineState, Lane, Verb, VerbRule};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -24,6 +24,31 @@ use crate::verb_process::{CallEnd, Killed, RESULT_BYTES};
 const OBSERVE_FILE_BYTES: u64 = 16 << 20;
 /// Maximum length of an image's message in a report.
 const MESSAGE_BYTES: usize = 2048;
+
+/// Why a verb call produced no usable output. Text from the image is truncated for display.
+#[derive(Debug, thiserror::Error)]
+pub enum CallError {
+    /// The verb or the agent reported an error.
+    #[error("{}", shorten(format!("{code}: {message}")))]
+    Failed {
+        /// A stable error code.
+        code: String,
+        /// Description of the problem.
+        message: String,
+    },
+    /// A user's object blocks the operation.
+    #[error("{}", shorten(format!("{}: {} {}", blocker.object, blocker.reason, blocker.hint)))]
+    Blocked {
+        /// The first blocker that the verb reported.
+        blocker: Blocker,
+    },
+    /// The verb reported neither an error nor a blocker.
+    #[error("the verb returned {0:?} without a reason")]
+    NoReason(Exit),
+    /// The verb succeeded, but its output cannot be parsed.
+    #[error("the verb's output violates the standard: {0}")]
+    InvalidOutput(serde_json::Error),
+}
 
 /// How a call ended.
 #[derive(Debug)]
@@ -58,17 +83,16 @@ impl Outcome {
     /// # Errors
     ///
     /// Fails if the call did not succeed, or the output does not conform to the standard.
-    pub fn output<T: DeserializeOwned>(&self) -> Result<T, String> {
+    pub fn output<T: DeserializeOwned>(&self) -> Result<T, CallError> {
         if self.exit != Exit::Done {
-            return Err(self.message());
+            return Err(self.error());
         }
         let output = self
             .result
             .output
             .clone()
             .unwrap_or_else(|| serde_json::json!({}));
-        serde_json::from_value(output)
-            .map_err(|error| format!("the verb's output violates the standard: {error}"))
+        serde_json::from_value(output).map_err(CallError::InvalidOutput)
     }
 
     /// Whether the call was cancelled, for example by an election.
@@ -79,14 +103,21 @@ impl Outcome {
 
     /// A human-readable reason why the call did not succeed.
     pub fn message(&self) -> String {
-        let message = match &self.result.error {
-            Some(error) => format!("{}: {}", error.code, error.message),
-            None => match self.result.blockers.first() {
-                Some(blocker) => format!("{}: {} {}", blocker.object, blocker.reason, blocker.hint),
-                None => format!("the verb returned {:?} without a reason", self.exit),
+        self.error().to_string()
+    }
+
+    /// Why the call did not succeed. Meaningful only if the exit is not [`Exit::Done`].
+    pub fn error(&self) -> CallError {
+        match (&self.result.error, self.result.blockers.first()) {
+            (Some(error), _) => CallError::Failed {
+                code: error.code.clone(),
+                message: error.message.clone(),
             },
-        };
-        shorten(message)
+            (None, Some(blocker)) => CallError::Blocked {
+                blocker: blocker.clone(),
+            },
+            (None, None) => CallError::NoReason(self.exit),
+        }
     }
 }
 
@@ -273,25 +304,35 @@ fn read_outcome(verb: Verb, timeout: u32, end: Option<CallEnd>, result_file: &Pa
     }
 }
 
-fn read_result(path: &Path) -> Result<VerbResult, String> {
+/// Why a verb's result file cannot be used.
+#[derive(Debug, thiserror::Error)]
+enum ResultFileError {
+    #[error("the result has {bytes} bytes, at most {RESULT_BYTES} are allowed")]
+    TooLarge { bytes: u64 },
+    #[error("the result is not a file")]
+    NotAFile,
+    #[error("the result cannot be read: {0}")]
+    Unreadable(io::Error),
+    #[error("the result violates the standard: {0}")]
+    Invalid(serde_json::Error),
+}
+
+fn read_result(path: &Path) -> Result<VerbResult, ResultFileError> {
     match std::fs::metadata(path) {
         Ok(metadata) if metadata.len() > RESULT_BYTES => {
-            return Err(format!(
-                "the result has {} bytes, at most {RESULT_BYTES} are allowed",
-                metadata.len()
-            ));
+            return Err(ResultFileError::TooLarge {
+                bytes: metadata.len(),
+            });
         }
-        Ok(metadata) if !metadata.is_file() => return Err("the result is not a file".to_owned()),
+        Ok(metadata) if !metadata.is_file() => return Err(ResultFileError::NotAFile),
         Ok(_) => {}
         Err(_) => return Ok(VerbResult::default()),
     }
-    let bytes =
-        std::fs::read(path).map_err(|error| format!("the result cannot be read: {error}"))?;
+    let bytes = std::fs::read(path).map_err(ResultFileError::Unreadable)?;
     if bytes.trim_ascii().is_empty() {
         return Ok(VerbResult::default());
     }
-    serde_json::from_slice(&bytes)
-        .map_err(|error| format!("the result violates the standard: {error}"))
+    serde_json::from_slice(&bytes).map_err(ResultFileError::Invalid)
 }
 
 #[cfg(test)]

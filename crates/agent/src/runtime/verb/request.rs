@@ -33,7 +33,7 @@ pub struct Call {
     /// The verb's parameters.
     pub params: Map<String, Value>,
     /// Whether the call is part of the cluster's bootstrap.
-    pub founding: bool,
+    pub bootstrapping: bool,
 }
 
 impl Call {
@@ -47,7 +47,7 @@ impl Call {
             subject: None,
             via: None,
             params: Map::new(),
-            founding: false,
+            bootstrapping: false,
         }
     }
 }
@@ -119,7 +119,7 @@ pub fn build(call: &Call, deadline_seconds: u32, context: &RequestContext<'_>) -
             engine_name: view.engine_name.clone(),
             epoch: intent.epoch,
             founded: group.founded,
-            founding: call.founding && !group.founded,
+            founding: call.bootstrapping && !group.founded,
         },
         self_id: context.member.to_owned(),
         members,
@@ -174,13 +174,13 @@ fn intent(context: &RequestContext<'_>, group: &GroupView) -> Intent {
 
 /// The leader in the view. The bootstrap member leads until the view names a leader.
 fn leader_of(context: &RequestContext<'_>, group: &GroupView) -> Option<String> {
-    let founder = || {
+    let bootstrap_member = || {
         group
             .founder
             .clone()
-            .filter(|founder| !group.founded && founder == context.member)
+            .filter(|id| !group.founded && id == context.member)
     };
-    group.leader.clone().or_else(founder)
+    group.leader.clone().or_else(bootstrap_member)
 }
 
 #[cfg(test)]

@@ -255,7 +255,7 @@ fn plain_files_have_one_entry_per_line() {
 #[test]
 fn the_bootstrap_flag_is_set_only_before_bootstrap_completes() {
     let mut call = Call::own(Verb::Render, "x", 1, CallReason::Create);
-    call.founding = true;
+    call.bootstrapping = true;
     let manifest = manifest("engine");
     assert!(
         request(&view(None, false), &manifest, &call)
@@ -269,7 +269,7 @@ fn the_bootstrap_flag_is_set_only_before_bootstrap_completes() {
             .cluster
             .founding
     );
-    call.founding = false;
+    call.bootstrapping = false;
     assert!(
         !request(&view(None, false), &manifest, &call)
             .unwrap()

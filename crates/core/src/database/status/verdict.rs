@@ -95,7 +95,7 @@ fn lost_majority(snapshot: &Snapshot, plan: &Plan) -> Option<String> {
 
 /// The `Available` condition of a Database whose link forbids writes: true if clients can read.
 fn readable(snapshot: &Snapshot, link: &LinkRecord) -> Verdict {
-    let (name, peer) = (&link.half.link_name, &link.half.peer);
+    let (name, peer) = (&link.spec.link_name, &link.spec.peer);
     let mut members = snapshot.agents.values().filter_map(Observed::known);
     if link.role() != LinkRole::Mirror {
         let message =

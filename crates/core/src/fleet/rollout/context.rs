@@ -73,7 +73,7 @@ impl<'a> Context<'a> {
     pub fn new(rollout: &'a DatabaseRollout, fleet: &'a Fleet) -> Result<Self, Activity> {
         let spec = &rollout.spec;
         let refused = |field: &'static str| {
-            move |message| stuck(Reason::InvalidRollout, format!("spec.{field}{message}"))
+            move |error| stuck(Reason::InvalidRollout, format!("spec.{field}{error}"))
         };
         let soak = calendar::duration(&spec.soak, "0s", "30d").map_err(refused("soak: "))?;
         let timeout =
@@ -82,7 +82,9 @@ impl<'a> Context<'a> {
             .maintenance_window
             .as_ref()
             .map(|it| gates::window_start(it, fleet.now));
-        let opens = opens.transpose().map_err(refused(""))?;
+        let opens = opens
+            .transpose()
+            .map_err(|error| stuck(Reason::InvalidRollout, format!("spec.{error}")))?;
         Ok(Self {
             rollout,
             spec,

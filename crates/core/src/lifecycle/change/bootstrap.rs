@@ -277,7 +277,7 @@ fn is_recorded_on_secret(group: &Group<'_>, bootstrap_member: &BootstrapMember) 
         let mut groups = record.iter().flat_map(|record| &record.groups);
         groups.any(|known| {
             known.component == group.record.component
-                && known.founder.as_ref() == Some(bootstrap_member)
+                && known.bootstrap_member.as_ref() == Some(bootstrap_member)
         })
     })
 }

@@ -22,6 +22,19 @@ pub(super) enum ListError {
     Unavailable(String),
 }
 
+/// Why the queried members provided no usable list.
+#[derive(Debug, thiserror::Error)]
+enum WitnessError {
+    #[error("no other member is responding")]
+    NoneResponding,
+    #[error("{0} does not list itself")]
+    OmitsItself(String),
+    #[error("{0} did not respond")]
+    NoResponse(String),
+    #[error("{0}")]
+    QueryFailed(String),
+}
+
 /// Returns the engine's member list as seen by the remaining members, the leader's list first. The
 /// result is empty if the image cannot report its membership.
 ///
@@ -46,12 +59,12 @@ pub(super) fn read(group: &Group<'_>, subject: &str) -> Result<Vec<MembershipOut
             survivors.map(|member| member.name.clone()).collect()
         }
     };
-    let unavailable = |why: &str| {
+    let unavailable = |why: WitnessError| {
         let message = format!("the engine's member list cannot be read ({why})");
         ListError::Unavailable(message)
     };
     if witnesses.is_empty() {
-        return Err(unavailable("no other member is responding"));
+        return Err(unavailable(WitnessError::NoneResponding));
     }
     let (mut lists, mut questions) = (vec![], vec![]);
     for member in witnesses {
@@ -63,11 +76,14 @@ pub(super) fn read(group: &Group<'_>, subject: &str) -> Result<Vec<MembershipOut
     if !questions.is_empty() {
         return Err(ListError::Query(questions));
     }
-    let lists = lists.into_iter().collect::<Result<_, String>>();
-    lists.map_err(|why| unavailable(&why))
+    let lists = lists.into_iter().collect::<Result<_, WitnessError>>();
+    lists.map_err(unavailable)
 }
 
-fn list_of(witness: &str, answer: &Observed<MembershipOutput>) -> Result<MembershipOutput, String> {
+fn list_of(
+    witness: &str,
+    answer: &Observed<MembershipOutput>,
+) -> Result<MembershipOutput, WitnessError> {
     let lists_itself = |list: &MembershipOutput| {
         let mut members = list.members.iter();
         members.any(|known| known.id.as_deref() == Some(witness))
@@ -75,9 +91,9 @@ fn list_of(witness: &str, answer: &Observed<MembershipOutput>) -> Result<Members
     match answer {
         Observed::Known(list) if lists_itself(list) => Ok(list.clone()),
         // A list that omits the reporting member, in particular an empty list, proves nothing.
-        Observed::Known(_) => Err(format!("{witness} does not list itself")),
-        Observed::Absent => Err(format!("{witness} did not respond")),
-        Observed::Unknown(why) => Err(why.clone()),
+        Observed::Known(_) => Err(WitnessError::OmitsItself(witness.to_owned())),
+        Observed::Absent => Err(WitnessError::NoResponse(witness.to_owned())),
+        Observed::Unknown(why) => Err(WitnessError::QueryFailed(why.clone())),
     }
 }
 

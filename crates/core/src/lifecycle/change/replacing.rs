@@ -31,8 +31,10 @@ pub(super) fn replace(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan
             // Another member is leaving. This replacement only has to wait for its turn.
             continue;
         }
-        let obstacle = replacement_blocker(group, next, member)
-            .or_else(|| loss.unconfirmed_reason(group, plan));
+        let obstacle = replacement_blocker(group, next, member).or_else(|| {
+            loss.unconfirmed_reason(group, plan)
+                .map(|why| why.to_string())
+        });
         if let Some(why) = obstacle {
             plan.activities.push(loss.manual_intervention(name, &why));
         } else {
@@ -65,12 +67,23 @@ pub(crate) fn prove_loss(
     group: &Group<'_>,
     member: &MemberRecord,
     plan: &mut Plan,
-) -> Result<bool, String> {
+) -> Result<bool, UnconfirmedLoss> {
     query_volume_nodes(group, &member.name, plan);
     let Some(loss) = loss(group, member) else {
         return Ok(false);
     };
     loss.unconfirmed_reason(group, plan).map_or(Ok(true), Err)
+}
+
+/// Why the apparent loss of a volume is not confirmed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum UnconfirmedLoss {
+    #[error("the claim exists without its labels")]
+    ClaimUnlabeled,
+    #[error("checking whether the claim exists")]
+    QueryPending,
+    #[error("{0}")]
+    QueryFailed(String),
 }
 
 /// The missing object that caused the loss of a volume.
@@ -89,18 +102,18 @@ fn loss(group: &Group<'_>, member: &MemberRecord) -> Option<Loss> {
 
 impl Loss {
     /// Returns the reason why the loss is not confirmed. Adds the necessary query to the plan.
-    fn unconfirmed_reason(&self, group: &Group<'_>, plan: &mut Plan) -> Option<String> {
+    fn unconfirmed_reason(&self, group: &Group<'_>, plan: &mut Plan) -> Option<UnconfirmedLoss> {
         let Self::Claim(claim) = self else {
             return None;
         };
         match group.snapshot.answers.claims.get(claim) {
             Some(Observed::Absent) => None,
-            Some(Observed::Known(())) => Some("the claim exists without its labels".to_owned()),
-            Some(Observed::Unknown(why)) => Some(why.clone()),
+            Some(Observed::Known(())) => Some(UnconfirmedLoss::ClaimUnlabeled),
+            Some(Observed::Unknown(why)) => Some(UnconfirmedLoss::QueryFailed(why.clone())),
             None => {
                 let name = claim.clone();
                 plan.questions.push(Question::Claim { name });
-                Some("checking whether the claim exists".to_owned())
+                Some(UnconfirmedLoss::QueryPending)
             }
         }
     }

@@ -50,7 +50,7 @@ fn original_component<'a>(draft: &'a Draft<'_>) -> Option<&'a str> {
         .map(|group| &group.component);
     let recorded = draft.bootstrap.iter().flat_map(|record| &record.groups);
     let recorded = recorded
-        .filter(|group| group.founder.is_some())
+        .filter(|group| group.bootstrap_member.is_some())
         .map(|group| &group.component);
     let mut bootstrap_components = stored.chain(recorded);
     let is_chained = |name: &&String| manifest.chain(bound).any(|known| known == *name);

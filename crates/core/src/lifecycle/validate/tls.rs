@@ -6,16 +6,26 @@ use backlot_standard::tls::Stage;
 use jiff::SignedDuration;
 
 use super::draft::Draft;
-use crate::model::calendar;
+use crate::model::calendar::{self, DurationError};
 use crate::model::reason::{Refusal, refuse};
+use crate::model::rotation::RotationError;
 use crate::planning::desired::{DesiredTls, Schedule};
 use crate::records::keyring::Keyring;
 use crate::security::tls::goal;
 
-fn parse_durations(tls: &Tls) -> Result<(SignedDuration, Schedule), String> {
+/// Why the certificate lifetime or the CA rotation schedule is invalid.
+#[derive(Debug, thiserror::Error)]
+enum TimingError {
+    #[error("duration: {0}")]
+    Duration(DurationError),
+    #[error(transparent)]
+    Rotation(#[from] RotationError),
+}
+
+fn parse_durations(tls: &Tls) -> Result<(SignedDuration, Schedule), TimingError> {
     let duration = calendar::duration(tls.duration.as_deref().unwrap_or("90d"), "1m", "825d");
     Ok((
-        duration.map_err(|why| format!("duration: {why}"))?,
+        duration.map_err(TimingError::Duration)?,
         Schedule::read(&tls.rotation)?,
     ))
 }
@@ -49,7 +59,7 @@ pub(super) fn is_offered(draft: &Draft<'_>) -> Vec<Refusal> {
     let all = why
         .or(unsafe_issuer)
         .into_iter()
-        .chain(parse_durations(tls).err());
+        .chain(parse_durations(tls).err().map(|error| error.to_string()));
     all.map(|why| refuse(Reason::InvalidTls, format!("spec.tls.{why}")))
         .collect()
 }
@@ -66,6 +76,7 @@ pub(super) fn rotation_is_possible(draft: &Draft<'_>) -> Vec<Refusal> {
     });
     let why = Schedule::read(&draft.spec.rotation)
         .err()
+        .map(|error| error.to_string())
         .into_iter()
         .chain(unfinished);
     why.map(|why| refuse(Reason::InvalidRotation, format!("spec.{why}")))
@@ -79,7 +90,7 @@ pub(super) fn desired(draft: &Draft<'_>) -> Option<DesiredTls> {
     let (duration, rotation) = parse_durations(&draft.spec.tls).ok()?;
     let status = draft.snapshot.database.status.as_ref();
     let mut recorded = draft.bootstrap.iter().flat_map(|it| &it.groups);
-    let is_bootstrapped = recorded.any(|it| it.founded)
+    let is_bootstrapped = recorded.any(|it| it.bootstrapped)
         || status
             .iter()
             .flat_map(|it| &it.groups)

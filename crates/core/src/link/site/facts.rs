@@ -48,7 +48,7 @@ pub fn select_grant<'a>(
 ) -> Option<&'a LinkGrantSpec> {
     // The active link keeps its grant even if the LocalDatabaseLink belongs to a different link.
     let active = end.and_then(|it| it.record.as_ref().filter(|it| !it.has_ended()));
-    let peer = active.map_or(&local_link.spec.peer, |it| &it.half.peer);
+    let peer = active.map_or(&local_link.spec.peer, |it| &it.spec.peer);
     let database_name = local_link.name_any();
     grants
         .into_iter()
@@ -149,7 +149,7 @@ impl LinkedDatabase {
             (desired.paused || desired.stopped)
                 .then_some("the Database is paused or stopped, so its members receive no updates")
         };
-        let endpoint = record.as_ref().and_then(|it| it.door.as_ref());
+        let endpoint = record.as_ref().and_then(|it| it.endpoint.as_ref());
         Self {
             cluster_uid: desired.cluster_uid.clone(),
             engine: manifest.engine.clone(),
@@ -293,12 +293,12 @@ impl<'a> Facts<'a> {
     /// connects to the peer.
     pub(super) fn connect(&self, end: &LinkedDatabase, record: &mut LinkRecord, is_open: bool) {
         let granted = self
-            .grant_for(&record.half)
+            .grant_for(&record.spec)
             .and_then(|it| it.endpoint.clone());
-        record.door = granted
+        record.endpoint = granted
             .filter(|it| is_open && link_endpoint::validation_error(it, &end.policy).is_none());
         record.view.addresses = if record.view.link.dials() {
-            record.half.peer_addresses.clone()
+            record.spec.peer_addresses.clone()
         } else {
             vec![]
         };

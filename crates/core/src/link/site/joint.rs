@@ -13,14 +13,14 @@ use crate::records::link_record::{JOIN_SERIAL_INCREMENT, LinkRecord};
 
 /// Returns the record advanced by one step.
 pub(super) fn advance(facts: &Facts<'_>, end: &LinkedDatabase, mut next: LinkRecord) -> LinkRecord {
-    let (phase, is_stretch_target) = (next.half.decision.phase, next.half.is_seeded());
+    let (phase, is_stretch_target) = (next.spec.decision.phase, next.spec.is_seeded());
     if is_stretch_target && phase != Phase::Proposed {
         recover_from_reports(end, &mut next);
     }
     if phase == Phase::Ended && !next.has_joined {
         return next.ended();
     }
-    let is_open = facts.check_grant(&next.half).is_ok() && phase != Phase::Ended;
+    let is_open = facts.check_grant(&next.spec).is_ok() && phase != Phase::Ended;
     let has_begun = is_open && phase != Phase::Proposed;
     let role = match phase {
         // Finish seeding, so that some of the members cannot restart as the original cluster.
@@ -32,7 +32,7 @@ pub(super) fn advance(facts: &Facts<'_>, end: &LinkedDatabase, mut next: LinkRec
         _ => LinkRole::Writer,
     };
     let link = &mut next.view.link;
-    (link.role, link.epoch) = (role, next.half.decision.epoch);
+    (link.role, link.epoch) = (role, next.spec.decision.epoch);
     link.serves = has_begun && (!is_stretch_target || role == LinkRole::Guest);
     if next.has_joined {
         next.guest_of = Some(link.id.clone());

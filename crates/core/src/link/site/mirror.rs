@@ -14,9 +14,9 @@ use crate::records::link_record::{JOIN_SERIAL_INCREMENT, LinkRecord};
 /// Returns the record advanced by one step.
 pub(super) fn advance(facts: &Facts<'_>, end: &LinkedDatabase, mut next: LinkRecord) -> LinkRecord {
     recover_from_reports(end, &mut next);
-    let (grant, decision) = (facts.grant_for(&next.half), next.half.decision.clone());
+    let (grant, decision) = (facts.grant_for(&next.spec), next.spec.decision.clone());
     let (sends, receives) = grant.map_or((false, false), |it| (it.send, it.receive));
-    let (phase, is_writer) = (decision.phase, decision.writer == next.half.side);
+    let (phase, is_writer) = (decision.phase, decision.writer == next.spec.side);
     let may_write = is_writer && phase != Phase::Switching && (sends || !next.is_copy);
     if phase == Phase::Ended && (may_write || !next.has_joined) {
         return next.ended();
@@ -45,7 +45,7 @@ pub(super) fn advance(facts: &Facts<'_>, end: &LinkedDatabase, mut next: LinkRec
         link.epoch = decision.epoch;
     }
     link.serves = is_open && is_writer && !matches!(phase, Phase::Proposed | Phase::Forced);
-    link.token = next.half.token.clone().filter(|it| awaits && is_token(it));
+    link.token = next.spec.token.clone().filter(|it| awaits && is_token(it));
     facts.connect(end, &mut next, is_open);
     record_data_state(end, &mut next, facts.now);
     next
@@ -58,7 +58,7 @@ fn recover_from_reports(end: &LinkedDatabase, record: &mut LinkRecord) {
         end.members.iter().filter_map(|it| it.report.as_ref()),
         &record.view,
     );
-    let may_have = !record.has_joined && record.half.decision.phase != Phase::Proposed;
+    let may_have = !record.has_joined && record.spec.decision.phase != Phase::Proposed;
     if may_have
         && reports.any(|it| {
             it.link.id == view.link.id && it.serial == view.serial + JOIN_SERIAL_INCREMENT
@@ -71,13 +71,13 @@ fn recover_from_reports(end: &LinkedDatabase, record: &mut LinkRecord) {
 
 /// Records whether the Database holds a copy of the peer's data, and whether its data is complete.
 fn record_data_state(end: &LinkedDatabase, record: &mut LinkRecord, now: Timestamp) {
-    let (role, half) = (record.role(), &record.half);
+    let (role, spec) = (record.role(), &record.spec);
     let mut outputs = end
         .members
         .iter()
         .filter_map(|it| it.output_for(&record.view.link));
-    let is_in_sync = half.decision.writer == half.side
-        || matches!(half.decision.phase, Phase::Mirroring | Phase::Switching)
+    let is_in_sync = spec.decision.writer == spec.side
+        || matches!(spec.decision.phase, Phase::Mirroring | Phase::Switching)
         || role == LinkRole::Mirror
             && outputs.any(|it| it.flow == Some(ReplicationState::Replicating));
     let is_whole =
@@ -98,7 +98,7 @@ fn join(record: &mut LinkRecord) {
 /// Returns the next role of a mirror that is being seeded. All members are fenced, then one member
 /// copies the data, and then all members replicate.
 fn seed(end: &LinkedDatabase, record: &mut LinkRecord) -> LinkRole {
-    let (view, epoch) = (&mut record.view, record.half.decision.epoch);
+    let (view, epoch) = (&mut record.view, record.spec.decision.epoch);
     let (link, started) = (
         &view.link,
         view.seed.as_ref().filter(|it| it.epoch == epoch),

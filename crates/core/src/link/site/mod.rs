@@ -35,7 +35,7 @@ pub enum Step {
 pub fn step(facts: &Facts<'_>) -> Step {
     let local_link = facts.local_link;
     let stored = facts.end.and_then(|it| it.record.as_ref());
-    let is_own = |it: &&LinkRecord| it.half.link_uid == local_link.spec.link_uid;
+    let is_own = |it: &&LinkRecord| it.spec.link_uid == local_link.spec.link_uid;
     let live = stored.filter(|it| !it.has_ended());
     let deleted = local_link.metadata.deletion_timestamp.as_ref();
     let deleted = deleted.filter(|_| !promotion::blocks_deletion(facts));
@@ -69,7 +69,7 @@ pub fn step(facts: &Facts<'_>) -> Step {
             Reason::AlreadyLinked,
             format!(
                 "the Database is already part of the link {} and can have only one link",
-                it.half.link_name
+                it.spec.link_name
             ),
         );
         if is_own(&&it) { Ok(it) } else { Err(other) }
@@ -92,7 +92,7 @@ fn new_record(facts: &Facts<'_>) -> Result<LinkRecord, Refusal> {
         Err((reason, message.to_owned()))
     });
     let record = facts.end.and_then(|it| it.record.as_ref());
-    if record.is_some_and(|it| it.half.link_uid == spec.link_uid) {
+    if record.is_some_and(|it| it.spec.link_uid == spec.link_uid) {
         return refuse(
             Reason::Released,
             "the LocalDatabaseLink was deleted, so the Database has left the link and accepts writes. Delete the link",

@@ -25,7 +25,7 @@ pub(super) fn blocks_deletion(facts: &Facts<'_>) -> bool {
 fn would_promote(end: &LinkedDatabase, spec: &LocalDatabaseLinkSpec) -> bool {
     let record = end.record.as_ref();
     // Deleting the LocalDatabaseLink of a different link does not affect the active one.
-    if record.is_some_and(|it| !it.has_ended() && it.half.link_uid != spec.link_uid) {
+    if record.is_some_and(|it| !it.has_ended() && it.spec.link_uid != spec.link_uid) {
         return false;
     }
     // The record can be lost or outdated while the members are unreachable.

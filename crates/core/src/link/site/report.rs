@@ -63,7 +63,7 @@ fn observed(
 ) -> LocalDatabaseLinkStatus {
     let (link, offer) = (
         &record.view.link,
-        end.supported_mechanism(&record.half).ok(),
+        end.supported_mechanism(&record.spec).ok(),
     );
     let replication = worst_output(end, link);
     // Any member may be elected next, so a missing value counts as false.
@@ -77,7 +77,7 @@ fn observed(
         mechanism: offer.map(|it| end.mechanism(it)),
         addresses: end.addresses.clone(),
         reversible: facts
-            .grant_for(&record.half)
+            .grant_for(&record.spec)
             .is_some_and(|it| it.send && it.receive),
         available: end.is_available,
         log_archive_lagging: end.is_log_behind,
@@ -124,7 +124,7 @@ fn token(end: &LinkedDatabase, link: &Link) -> Option<String> {
 }
 
 fn check_spec(facts: &Facts<'_>, end: &LinkedDatabase, record: &LinkRecord) -> Result<(), Refusal> {
-    let (spec, grant) = (&record.half, facts.grant_for(&record.half));
+    let (spec, grant) = (&record.spec, facts.grant_for(&record.spec));
     if spec.decision.phase == Phase::Ended && record.role() != LinkRole::Seeding {
         return Err((
             Reason::LinkDeleted,
@@ -168,7 +168,7 @@ fn check_spec(facts: &Facts<'_>, end: &LinkedDatabase, record: &LinkRecord) -> R
     if let Some(message) = end.not_ready_reason {
         return Err((Reason::DatabaseNotReady, message.to_owned()));
     }
-    if record.door.is_some() && end.addresses.is_empty() {
+    if record.endpoint.is_some() && end.addresses.is_empty() {
         return Err((
             Reason::EndpointPending,
             "the replication endpoint has no address yet; if this persists, check the events of its Services"
@@ -223,7 +223,7 @@ fn check_members(end: &LinkedDatabase, record: &LinkRecord) -> Result<String, Re
             ),
         ));
     }
-    if !record.has_joined && record.half.is_seeded() {
+    if !record.has_joined && record.spec.is_seeded() {
         return match end.combined_flag(link, |it| it.empty) {
             Some(true) => Ok("the Database is empty".to_owned()),
             Some(false) => Err((

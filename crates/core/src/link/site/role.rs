@@ -11,7 +11,7 @@ use crate::records::link_record::LinkRecord;
 pub(super) fn advance(facts: &Facts<'_>, end: &LinkedDatabase, stored: &LinkRecord) -> LinkRecord {
     let mut next = stored.clone();
     accept(facts, &mut next);
-    match next.half.topology {
+    match next.spec.topology {
         Topology::Mirror => mirror::advance(facts, end, next),
         Topology::Stretch | Topology::Peer => joint::advance(facts, end, next),
     }
@@ -41,7 +41,7 @@ pub(super) fn release(facts: &Facts<'_>, end: &LinkedDatabase, at: Timestamp) ->
         }
         // Seeding a Stretch target does not need the peer, so it runs to completion.
         Some(record)
-            if record.half.topology == Topology::Stretch && record.role() == LinkRole::Seeding =>
+            if record.spec.topology == Topology::Stretch && record.role() == LinkRole::Seeding =>
         {
             joint::advance(facts, end, record)
         }
@@ -58,7 +58,7 @@ pub(super) fn release(facts: &Facts<'_>, end: &LinkedDatabase, at: Timestamp) ->
 /// Copies the mutable fields of the LocalDatabaseLink to the record, unless the decision is stale.
 /// Pins the first identity of the peer.
 fn accept(facts: &Facts<'_>, record: &mut LinkRecord) {
-    let (received, recorded) = (&facts.local_link.spec, &mut record.half);
+    let (received, recorded) = (&facts.local_link.spec, &mut record.spec);
     let Some(keys) = &mut record.keys else { return };
     let is_current =
         received.decision == recorded.decision || received.decision.epoch > recorded.decision.epoch;

@@ -96,7 +96,7 @@ pub(crate) fn services(
 /// The Service for the peer of a link, while the link is granted.
 fn link_service(snapshot: &Snapshot, desired: &Desired) -> Option<Object> {
     let (endpoint, mut service) = (
-        LinkRecord::from_snapshot(snapshot)?.door?,
+        LinkRecord::from_snapshot(snapshot)?.endpoint?,
         build::link_service(desired),
     );
     if let Some(exposure) = link_endpoint::exposure(&endpoint, desired, &snapshot.operator.exposure)
@@ -144,7 +144,7 @@ fn is_ungranted_link_service(snapshot: &Snapshot, live: &Service) -> bool {
     live.name_any() == names::link_service(&snapshot.database.name_any())
         && live.metadata.deletion_timestamp.is_none()
         && !LinkRecord::is_unreadable(snapshot)
-        && LinkRecord::from_snapshot(snapshot).is_none_or(|it| it.door.is_none())
+        && LinkRecord::from_snapshot(snapshot).is_none_or(|it| it.endpoint.is_none())
 }
 
 fn withdraw(live: &Service) -> Option<Write> {

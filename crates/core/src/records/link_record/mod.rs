@@ -27,11 +27,11 @@ pub(crate) const JOIN_SERIAL_INCREMENT: u64 = 2;
 #[serde(rename_all = "camelCase")]
 pub struct LinkRecord {
     /// The latest spec of the LocalDatabaseLink.
-    pub half: LocalDatabaseLinkSpec,
+    pub spec: LocalDatabaseLinkSpec,
     /// The link section of the cluster view.
     pub view: LinkView,
     /// The link endpoint, while it is granted.
-    pub(crate) door: Option<LinkEndpoint>,
+    pub(crate) endpoint: Option<LinkEndpoint>,
     /// Whether all of the cluster's data belongs to the link: the cluster was the writer, or was
     /// observed to be empty while fenced.
     pub(crate) has_joined: bool,
@@ -72,7 +72,7 @@ impl LinkRecord {
 
     /// Returns the record that replaces this one when the link ends at this site.
     pub(crate) fn ended(&self) -> Self {
-        Self::new(&self.half, self.view.serial + 1, None)
+        Self::new(&self.spec, self.view.serial + 1, None)
     }
 
     /// Creates an initial record that does not affect the cluster yet. Without `keys`, the record
@@ -91,13 +91,13 @@ impl LinkRecord {
             ..Link::default()
         };
         Self {
-            half: spec.clone(),
+            spec: spec.clone(),
             view: LinkView {
                 link,
                 serial,
                 ..LinkView::default()
             },
-            door: None,
+            endpoint: None,
             has_joined: false,
             is_whole: false,
             is_copy: false,
@@ -121,8 +121,8 @@ impl LinkRecord {
     pub(crate) fn status(self) -> Option<Linked> {
         (!self.has_ended()).then_some(Linked {
             role: self.role(),
-            name: self.half.link_name,
-            peer: self.half.peer,
+            name: self.spec.link_name,
+            peer: self.spec.peer,
             copy: self.is_copy,
             last_seed_time: self.seeded_at,
         })

@@ -71,7 +71,7 @@ impl Shape {
     pub fn with_tls_and_accounts(self) -> UsableImage {
         let mut image = self.image();
         let port = image.manifest.binding.port.clone();
-        image.pinned += "-doors";
+        image.pinned += "-security";
         image.manifest.tls = from(
             json!({"port": port, "uri": "acmes://{username}@{host}", "extra": {"verify": "yes"}, "sharedAuthority": true}),
         );

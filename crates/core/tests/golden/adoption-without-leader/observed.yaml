@@ -2,8 +2,8 @@
 shape: agent
 objects: true
 clusterUid: uid-earlier
-founder: 0
-founded: true
+bootstrapMember: 0
+bootstrapped: true
 leader: 0
 members:
   - {ordinal: 1, pod: absent}

@@ -2,8 +2,8 @@
 shape: leaderless
 objects: true
 status: true
-founder: 0
-founded: true
+bootstrapMember: 0
+bootstrapped: true
 members:
   - {ordinal: 0, state: joined, engine: running, data: existing, role: peer}
   - {ordinal: 1, state: joined, engine: running, data: existing, role: peer}

@@ -2,8 +2,8 @@
 shape: quorum
 objects: true
 status: true
-founder: 0
-founded: true
+bootstrapMember: 0
+bootstrapped: true
 memberships: {orders-0: [orders-0, orders-1, orders-2], orders-1: [orders-0, orders-1, orders-2], orders-2: [orders-0, orders-1, orders-2]}
 canDisrupt: {orders-1: false}
 members:

@@ -2,8 +2,8 @@
 shape: agent
 objects: true
 status: true
-founder: 0
-founded: true
+bootstrapMember: 0
+bootstrapped: true
 leader: 0
 memberships: {orders-0: [orders-0, orders-1, orders-2]}
 members:

@@ -2,8 +2,8 @@
 shape: agent
 objects: true
 status: true
-founder: 0
-founded: true
+bootstrapMember: 0
+bootstrapped: true
 leader: 0
 members:
   - {ordinal: 0, state: joined, engine: running, data: existing, role: leader}

@@ -2,8 +2,8 @@
 shape: quorum
 objects: true
 status: true
-founder: 0
-founded: true
+bootstrapMember: 0
+bootstrapped: true
 memberships: {orders-0: [orders-0, orders-1, orders-2]}
 members:
   - {ordinal: 0, state: joined, engine: running, data: existing, role: leader}

@@ -1,4 +1,4 @@
-# A volume holds data, and no record says that the group was founded.
+# A volume holds data, and no record says that the group was bootstrapped.
 shape: quorum
 objects: true
 status: true

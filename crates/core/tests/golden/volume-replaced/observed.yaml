@@ -2,8 +2,8 @@
 shape: quorum
 objects: true
 status: true
-founder: 0
-founded: true
+bootstrapMember: 0
+bootstrapped: true
 members:
   - {ordinal: 0, state: joined, engine: running, data: existing, role: leader}
   - {ordinal: 1, state: joined, engine: running, data: existing, role: follower}

@@ -147,7 +147,7 @@ impl<A: Agents> BackupController<A> {
             .as_ref()
             .filter(|_| is_known)
             .and_then(validate::routed);
-        let trial = snapshot.as_ref().and_then(|snapshot| {
+        let temporary = snapshot.as_ref().and_then(|snapshot| {
             let name = backup::verification_name(&snapshot.database);
             caches.databases.get(&Key {
                 name,
@@ -168,7 +168,7 @@ impl<A: Agents> BackupController<A> {
             operations: &operations,
             mover: mover.as_deref(),
             movers: &shared(caches.movers.all()),
-            verification_database: trial.as_deref(),
+            verification_database: temporary.as_deref(),
             mover_start_error: self.start_errors().get(key).map(String::as_str),
         })
     }
@@ -419,11 +419,16 @@ async fn apply_action<A>(operator: &Operator<A>, act: &BackupAction) -> Result<(
         BackupAction::CreateBackup(backup) => {
             create_for(operator, &**backup, Some(&backup.spec.database_name)).await
         }
-        BackupAction::CreateTemporaryDatabase(trial) => {
-            create_for(operator, &**trial, trial.labels().get(labels::VERIFIES)).await
+        BackupAction::CreateTemporaryDatabase(temporary) => {
+            create_for(
+                operator,
+                &**temporary,
+                temporary.labels().get(labels::VERIFIES),
+            )
+            .await
         }
         BackupAction::DeleteBackupResource(backup) => delete(operator, &**backup).await,
-        BackupAction::DeleteTemporaryDatabase(trial) => delete(operator, &**trial).await,
+        BackupAction::DeleteTemporaryDatabase(temporary) => delete(operator, &**temporary).await,
         BackupAction::StopMover(pod) => delete(operator, &**pod).await,
         BackupAction::StartMover(mover) => start(operator, mover).await,
     }

@@ -19,6 +19,7 @@ use backlot_standard::operation::{
     OperationAction, OperationReport, OperationRequest, OperationState,
 };
 use backlot_standard::request::CallReason;
+use backlot_standard::result::Blocker;
 use backlot_standard::verb::Verb;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
@@ -326,18 +327,35 @@ async fn call<A: Agents, T: DeserializeOwned>(
                 Observed::Known,
             )
         }
-        Err(why) => Observed::Unknown(why),
+        Err(error) => Observed::Unknown(error.to_string()),
     })
 }
 
-/// Asks a member to run a verb immediately. Returns the output or a failure message for the status,
+/// Why a verb that a member was asked to run did not succeed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum RequestError {
+    #[error(transparent)]
+    Call(CallError),
+    #[error("{}", describe_blockers(.0))]
+    Blocked(Vec<Blocker>),
+    #[error("{} on {member}: {message}", .verb.name())]
+    Failed {
+        verb: Verb,
+        member: String,
+        message: String,
+    },
+    #[error("{} on {member} did not succeed and returned no error message", .verb.name())]
+    Unexplained { verb: Verb, member: String },
+}
+
+/// Asks a member to run a verb immediately. Returns the output or the cause of the failure,
 /// or `None` while the response is pending.
 pub(crate) async fn request<A: Agents>(
     operator: &Operator<A>,
     key: &Key,
     snapshot: &Snapshot,
     query: &Request,
-) -> Option<Result<Option<Value>, String>> {
+) -> Option<Result<Option<Value>, RequestError>> {
     let Request { member, verb, .. } = query;
     let status = snapshot.agents.get(member).and_then(Observed::known);
     let stored_generation = status.and_then(|status| status.view_generation);
@@ -357,33 +375,41 @@ pub(crate) async fn request<A: Agents>(
             Some(Ok(report.result.output))
         }
         Ok(report) if query.id.is_some() && report.state == OperationState::Running => None,
-        Ok(report) => Some(Err(failure_message(member, *verb, report))),
+        Ok(report) => Some(Err(verb_error(member, *verb, report))),
         Err(CallError::Late) => None,
         Err(error) => {
             operator.seen_epoch.raise(error.seen_epoch());
-            Some(Err(error.to_string()))
+            Some(Err(RequestError::Call(error)))
         }
     }
 }
 
-/// Describes why a verb failed or is blocked.
-fn failure_message(member: &str, verb: Verb, report: OperationReport) -> String {
-    let blockers = report.result.blockers.iter();
+/// Returns why a verb failed or is blocked.
+fn verb_error(member: &str, verb: Verb, report: OperationReport) -> RequestError {
+    if !report.result.blockers.is_empty() {
+        return RequestError::Blocked(report.result.blockers);
+    }
+    let member = member.to_owned();
+    match report.result.error {
+        Some(error) => RequestError::Failed {
+            verb,
+            member,
+            message: error.message,
+        },
+        None => RequestError::Unexplained { verb, member },
+    }
+}
+
+fn describe_blockers(blockers: &[Blocker]) -> String {
     let blockers: Vec<_> = blockers
+        .iter()
         .map(|it| {
             format!("{}: {}. {}", it.object, it.reason, it.hint)
                 .trim_end()
                 .to_owned()
         })
         .collect();
-    match (report.result.error, blockers.is_empty()) {
-        (_, false) => blockers.join("; "),
-        (Some(error), true) => format!("{} on {member}: {}", verb.name(), error.message),
-        (None, true) => format!(
-            "{} on {member} did not succeed and returned no error message",
-            verb.name()
-        ),
-    }
+    blockers.join("; ")
 }
 
 #[cfg(test)]

@@ -121,9 +121,9 @@ impl World {
             let bootstrapped = secret
                 .annotations()
                 .get(labels::BOOTSTRAPPED)
-                .map(|text| text.contains("\"founded\":true"));
+                .map(|text| text.contains("\"bootstrapped\":true"));
             lines.push(format!(
-                "secret {} {keys:?} founded {bootstrapped:?}",
+                "secret {} {keys:?} bootstrapped {bootstrapped:?}",
                 // Omit the UID from the name of a superseded Secret.
                 secret
                     .name_any()

@@ -150,7 +150,7 @@ fn serve_connection(engine: &Arc<Engine>, stream: TcpStream) -> io::Result<()> {
         let answer = match line.strip_prefix("AUTH ") {
             Some(password) => {
                 known = password == engine.secret
-                    || breaks("open-door")
+                    || breaks("accepts-any-password")
                     || breaks::is_copied(&engine.config.data, password);
                 if known {
                     "OK".to_owned()

@@ -1,8 +1,8 @@
-# The founder reports that it is done.
+# The bootstrap member reports that it is done.
 shape: agent
 objects: true
 status: true
-founder: 0
+bootstrapMember: 0
 leader: 0
 members:
   - ordinal: 0

@@ -1,8 +1,8 @@
-# Status and Secret name the founder.
+# Status and Secret name the bootstrap member.
 shape: agent
 objects: true
 status: true
-founder: 1
+bootstrapMember: 1
 leader: 1
 members:
   - {ordinal: 0, state: new, data: fresh}
