@@ -1,6 +1,6 @@
 # The documentation site. `make docs` builds it, and `make docs-serve` previews it.
 site_name: Backlot
-site_description: One Kubernetes operator for every database
+site_description: One Kubernetes operator for all your databases
 site_dir: target/site
 use_directory_urls: false
 exclude_docs: |

@@ -1,6 +1,6 @@
 apiVersion: v2
 name: backlot
-description: One Kubernetes operator for every database
+description: One Kubernetes operator for all your databases
 type: application
 version: 0.1.0
 appVersion: 0.1.0

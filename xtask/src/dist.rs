@@ -117,7 +117,7 @@ fn krew_manifest(name: &str, sha256: &str) -> Value {
             "version": format!("v{VERSION}"),
             "homepage": home,
             "shortDescription": "Plan, change and look at databases",
-            "description": "The command line of Backlot, one operator for every database.",
+            "description": "The command line of Backlot, one operator for all your databases.",
             "platforms": [{
                 "selector": {"matchLabels": {"os": "linux", "arch": arch}},
                 "uri": format!("{home}/releases/download/v{VERSION}/{name}.tar.gz"),

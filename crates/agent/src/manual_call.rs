@@ -44,9 +44,9 @@ enum ManualCallError {
     Unconfirmed { verb: Verb },
     #[error(transparent)]
     Identity(#[from] tls::IdentityError),
-    #[error("this member has not received a cluster view yet")]
+    #[error("this member has not received its configuration from the operator yet")]
     NoView,
-    #[error("this member is not in the cluster view")]
+    #[error("this member is not listed in the operator's configuration")]
     NotInView,
     #[error(transparent)]
     Serialize(serde_json::Error),

@@ -12,7 +12,7 @@ pub struct Paths {
 }
 
 impl Paths {
-    /// The layout below `root`.
+    /// Returns the container's paths relocated below `root`.
     pub fn below(root: PathBuf) -> Self {
         Self { root: Some(root) }
     }
@@ -42,12 +42,12 @@ impl Paths {
         self.at(layout::VERBS_DIR).join(verb.name())
     }
 
-    /// tmpfs of the member.
+    /// Path of the member's tmpfs directory.
     pub fn run(&self) -> PathBuf {
         self.at(layout::RUN_DIR)
     }
 
-    /// Secrets, as verbs see them.
+    /// Directory from which verbs read secrets.
     pub fn secrets(&self) -> PathBuf {
         self.run().join("secrets")
     }

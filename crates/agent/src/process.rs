@@ -114,8 +114,8 @@ pub fn is_alive(pid: Pid) -> bool {
     read_stat(pid.as_raw()).is_some_and(|(_, state)| state != 'Z' && state != 'X')
 }
 
-/// Whether a process has been silent for more ticks than `limit`. One that waits for a CPU gets
-/// five times as long.
+/// Whether a process has sent no message for more than `limit` timer ticks. The limit is five times
+/// as high if the process is running or waiting for a CPU.
 pub fn is_unresponsive(pid: Pid, silent_ticks: u32, limit: u32) -> bool {
     let is_runnable = || read_stat(pid.as_raw()).is_some_and(|(_, state)| state == 'R');
     silent_ticks > limit && (silent_ticks > 5 * limit || !is_runnable())

@@ -36,7 +36,7 @@ const LOG_BYTES: usize = 1 << 20;
 const POLLED_LOG_BYTES: usize = 64 * 1024;
 /// Overhead of a log record, charged to the budget for each line.
 const RECORD_BYTES: usize = 160;
-/// Longer lines are truncated.
+/// Maximum length of a logged line of verb output. Longer lines are truncated.
 const LINE_BYTES: usize = 2048;
 /// Trailing output retained as the error message of a verb that reports no error itself.
 const TAIL_BYTES: usize = 512;
@@ -55,7 +55,7 @@ pub struct CallEnd {
     pub killed: Option<Killed>,
     /// Processes that the verb left behind and that were killed.
     pub leftovers: usize,
-    /// Last output.
+    /// The end of the verb's output.
     pub tail: String,
     /// Why the verb could not be started.
     pub start_error: Option<String>,

@@ -71,7 +71,8 @@ impl Retained {
             .collect();
         ensure!(
             choices.len() <= 1,
-            "several clusters have left volumes. Choose one with --cluster-uid: {}",
+            "retained volumes of several earlier Databases exist. Choose one with --cluster-uid: \
+             {}",
             choices.join(", ")
         );
         let (cluster_uid, escrow) = newest.pop_first().with_context(|| {
@@ -224,7 +225,10 @@ impl Adoption {
             let view = self.read_view(member, image, &first.path).await;
             match view.map(|view| escrow.open(&view.recovery_key?)) {
                 Ok(Some(secret)) => return Ok(secret),
-                Ok(None) => eprintln!("warning: the key on the volume of {member} is outdated"),
+                Ok(None) => eprintln!(
+                    "warning: the key that decrypts the Secret's copy on the volume of {member} \
+                     is outdated"
+                ),
                 Err(error) => eprintln!("warning: cannot read the volume of {member}: {error:#}"),
             }
         }

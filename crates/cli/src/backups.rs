@@ -89,7 +89,7 @@ pub async fn list(client: Client, arguments: QueryArguments) -> Result<()> {
     let pod = listing_pod(
         &store,
         arguments.namespace,
-        image.context("the operator has no image")?,
+        image.context("cannot determine the operator's container image")?,
         &crate::platform::read(&client, operator_namespace).await?,
     );
     let pods = Api::<Pod>::namespaced(client, operator_namespace);

@@ -107,7 +107,7 @@ fn capabilities(manifest: &Manifest) -> String {
     let resize = manifest
         .resize
         .iter()
-        .map(|it| format!("More {} needs no restart.", display_value(&json!(it))));
+        .map(|it| format!("Increasing {} needs no restart.", display_value(&json!(it))));
     let ranges = manifest.upgrade.ranges.iter().map(|range| {
         let point = point_of_no_return(range, &manifest.version).unwrap_or("none".to_owned());
         format!("Upgrade from {}. Point of no return: {point}.", range.from)
@@ -123,7 +123,7 @@ fn capabilities(manifest: &Manifest) -> String {
     let grants = manifest.accounts.iter().flat_map(|it| &it.grants);
     let grants = grants.map(|it| {
         format!(
-            "DatabaseAccounts get {:?} of the kind {}: {}.",
+            "DatabaseAccounts can be granted {:?} access to objects of the kind {}: {}.",
             it.access, it.kind, it.description
         )
     });

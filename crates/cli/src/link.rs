@@ -109,7 +109,8 @@ fn spec_patch(link: &DatabaseLink, status: &DatabaseLinkStatus, verb: &Verb) -> 
     let topology = link.spec.topology;
     ensure!(
         topology == Topology::Mirror,
-        "both Databases of a {topology:?} link accept writes. If a Stretch has lost its source, delete the LocalDatabaseLink of the target and confirm the promotion"
+        "both Databases of a {topology:?} link accept writes. If a Stretch link has lost its \
+         source, delete the LocalDatabaseLink of the target and confirm the promotion"
     );
     let (token, spec) = match verb {
         Verb::Reseed { token } => (

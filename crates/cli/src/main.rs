@@ -31,7 +31,7 @@ use serde_json::{Value, json};
 use crate::cluster::{ClusterOptions, DatabaseRef};
 use crate::kubectl::Kubectl;
 
-/// One Kubernetes operator for every database.
+/// One Kubernetes operator for all your databases.
 #[derive(Parser)]
 #[command(name = "backlot", version)]
 struct Arguments {

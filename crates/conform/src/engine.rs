@@ -11,7 +11,7 @@ use anyhow::{Context as _, Result, bail};
 
 /// Label on every container and network that a run creates.
 pub const LABEL: &str = "dev.backlot.conform";
-/// Engines, in the order in which they are tried.
+/// Container engines, in the order in which they are tried.
 const SUPPORTED: &[&str] = &["podman", "docker", "nerdctl"];
 
 /// A working container engine.

@@ -48,7 +48,7 @@ pub struct VerbResponse {
 pub struct Kit {
     /// Name of the Database.
     pub name: &'static str,
-    /// Members of each Database of a link.
+    /// Number of members in each of the two linked Databases.
     pub link_members: u32,
     /// The container engine.
     pub engine: Engine,
@@ -64,7 +64,7 @@ pub struct Kit {
     pub records: u32,
     /// Account passwords and former passwords, for leak detection.
     pub passwords: Vec<String>,
-    /// The first stage whose setup failed with a new Database.
+    /// The first test fixture that could not be set up, even with a new Database.
     pub broken_stage: Option<Stage>,
     /// Identity of the run, for names and labels.
     pub run: String,

@@ -21,7 +21,7 @@ use crate::hub::{self, Hub, LINK};
 use crate::kit::{Kit, NAME};
 use crate::world::NAMESPACE;
 
-/// Names of source and target.
+/// Names of the link's source and target Databases.
 pub const NAMES: [&str; 2] = [NAME, "peer"];
 /// Minimum timeout for a write that may be refused.
 const MIN_WRITE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -32,7 +32,8 @@ const READ_TIMEOUT: Duration = Duration::from_secs(30);
 pub struct Pair {
     /// The Database that should accept writes. Its record count is authoritative.
     pub writer: Kit,
-    /// The other Database, also in the Stretch and Peer topologies.
+    /// The Database that replicates from `writer`. In Stretch and Peer links, it also accepts
+    /// writes.
     pub mirror: Kit,
     _hub: Hub,
 }
@@ -94,7 +95,7 @@ pub fn clear(kit: &Kit) -> Result<()> {
 }
 
 impl Pair {
-    /// Writer and mirror.
+    /// Returns the fixtures of both Databases: the writer, then the mirror.
     pub fn ends(&self) -> [&Kit; 2] {
         [&self.writer, &self.mirror]
     }
@@ -178,7 +179,7 @@ impl Pair {
         (self.status().conditions.iter()).any(|it| it.type_ == kind && it.status == status)
     }
 
-    /// Edits the link's spec. `change` receives a confirmation with the current token.
+    /// Edits the link's spec. `change` receives the confirmation that destructive changes require.
     ///
     /// # Errors
     ///

@@ -50,7 +50,7 @@ pub struct Results {
     pub image: String,
     /// Digest or id of the image.
     pub image_id: String,
-    /// Engine of the manifest.
+    /// Name of the database engine, from the manifest.
     pub engine: String,
     /// Engine's version.
     pub version: String,

@@ -7,8 +7,8 @@ use crate::leadership::Leadership;
 use crate::participant::{Effects, Participant, Role};
 use crate::{Claim, Epoch, MemberId, Message, Millis, Order, Position, Register};
 
-/// Number of failed votes after which [`Durability::Async`](crate::Durability::Async) accepts any
-/// copy. This gives a more up-to-date member about ten leases to report its position.
+/// Number of failed votes after which [`Durability::Async`](crate::Durability::Async) may elect a
+/// member with outdated data. A more up-to-date member has about ten lease periods to respond.
 const MAX_FAILED_VOTES: u32 = 6;
 
 impl Participant {

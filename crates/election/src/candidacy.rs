@@ -20,8 +20,8 @@ impl Candidacy {
         self.votes.insert(voter, vote);
     }
 
-    /// Returns the newest register that any voter has accepted. As in Paxos, this is the value that
-    /// may already have been chosen.
+    /// Returns the newest group configuration that any voter has accepted. As in Paxos, this is the
+    /// value that may already have been chosen.
     pub(crate) fn newest_register(&self) -> Option<&Register> {
         let accepted = self
             .votes

@@ -32,14 +32,14 @@ impl Chain {
         self.0.last().copied()
     }
 
-    /// Returns the position of a copy that ends at `offset`. Terms that start later are ignored,
-    /// because a follower stores its leader's chain before it receives the data.
+    /// Returns the term and offset of data that ends at `offset`. Terms that start later are
+    /// ignored, because a follower stores its leader's term history before it receives the data.
     pub fn position(&self, offset: u64) -> Position {
         let term = self.reached(offset).last().map_or(0, |(term, _)| *term);
         Position { term, offset }
     }
 
-    /// Returns the chain of a leader that is elected for `term` with data up to `offset`.
+    /// Returns the term history of a leader that is elected for `term` with data up to `offset`.
     #[must_use]
     pub fn extended(&self, term: Epoch, offset: u64) -> Self {
         let mut chain: Vec<_> = self.reached(offset).copied().collect();
@@ -47,7 +47,8 @@ impl Chain {
         Self(chain.split_off(chain.len().saturating_sub(MAX_TERMS)))
     }
 
-    /// Whether a copy that has this chain and ends at `offset` contains data that `leader` lacks.
+    /// Whether data that has this term history and ends at `offset` includes writes that `leader`
+    /// lacks.
     ///
     /// Two copies are identical up to the end of the last term that they share. Checking only the
     /// first newer term would miss the log tail of a leader that was deposed immediately.

@@ -1,4 +1,4 @@
-//! The orders that the election gives to the engine, and the engine status that it depends on.
+//! The roles that the election assigns to the engine ([`Order`]), and the engine's reported status.
 //!
 //! The driver must guarantee the following, because this crate cannot detect a violation:
 //! - An engine that exited is reported as not running at least once before the next order is
@@ -59,12 +59,12 @@ pub struct Acks {
 /// The observed status of the engine.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Engine {
-    /// Number of the newest order that has been applied.
+    /// Sequence number of the newest role assignment that the engine has applied.
     pub order: u64,
     /// Whether the engine is running.
     pub running: bool,
-    /// End offset of the data that would survive a power failure, read after the order was applied.
-    /// `None` if unknown.
+    /// End offset of the data that would survive a power failure, read after the role assignment
+    /// was applied. `None` if unknown.
     pub offset: Option<u64>,
     /// Term of a leader that no longer retains the log that this engine needs to catch up.
     pub too_far_behind: Option<Epoch>,

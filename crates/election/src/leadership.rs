@@ -5,9 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::register::{CommitRule, leader_share};
 use crate::{Durability, Epoch, HeartbeatAck, MemberId, Millis, Register, Replica, Version};
 
-/// Returns two durations, in leases, that apply when no quorum has all data: how long a diverged
-/// copy waits before it is rebuilt anyway, and how long other copies wait for that rebuild.
-/// [`Durability::Async`] has no delay, because no guarantee depends on the old copy.
+/// Returns two delays, in lease periods, that apply when no quorum has all data. The first is how
+/// long a diverged follower waits before it is rebuilt anyway. The second is how long other
+/// followers wait for that rebuild. [`Durability::Async`] does not need to protect the old data, so
+/// it has no delay.
 const fn leases_to_rebuild(durability: Durability) -> (Millis, Millis) {
     match durability {
         Durability::Quorum => (40, 1800),
@@ -20,12 +21,13 @@ pub(crate) struct Leadership {
     pub since: Millis,
     pub heartbeat_at: Millis,
     pub peers: BTreeMap<MemberId, Peer>,
-    /// The commit rule of the newest register that a quorum has accepted. `None` until a quorum has
+    /// The newest voters and durability level that a quorum has accepted. `None` until a quorum has
     /// accepted this leader.
     pub committed: Option<CommitRule>,
-    /// The next commit rule: the current rule, or a rule that differs by one step.
+    /// The voters and durability level to propose next. They differ from `committed` by at most one
+    /// voter or by the durability level.
     pub next: Option<CommitRule>,
-    /// When `next` was chosen.
+    /// When the pending change of voters or durability (`next`) was chosen.
     pub next_since: Millis,
     /// The offset that a quorum of the next voters must reach before `next` is proposed.
     pub barrier: Option<u64>,
@@ -37,8 +39,8 @@ pub(crate) struct Leadership {
     pub stored_at: Millis,
     /// Each voter's newest `LeaseExtended`: when it was requested, and the lease granted.
     pub extensions: BTreeMap<MemberId, (Millis, Millis)>,
-    /// The version that last changed the lease, and the shortest lease of this leadership before
-    /// it.
+    /// The [`Register`] version that last changed the lease duration, and the shortest duration
+    /// that this leader used before that change.
     pub lease_change: Option<(Version, Millis)>,
 }
 
@@ -93,7 +95,8 @@ impl Leadership {
         granted[granted.len() - register.voters.majority()]
     }
 
-    /// The end of one voter's grant. A longer lease counts only after the voter has stored it.
+    /// Returns when the lease that `voter` granted to the leader expires. An increased lease
+    /// duration counts only after the voter has persisted it.
     fn granted_until(&self, voter: MemberId, register: &Register) -> Millis {
         let shortest = self.shortest_lease(register);
         let has_lease = |ack: &HeartbeatAck| {
@@ -130,14 +133,14 @@ impl Leadership {
         peer.is_some_and(|peer| peer.ack.replica == Replica::InSync)
     }
 
-    /// Starts a change to the commit rule `next`.
+    /// Starts changing the voters or the durability level to `next`.
     pub(crate) fn prepare(&mut self, next: CommitRule, now: Millis) {
         (self.next, self.next_since, self.barrier) = (Some(next), now, None);
         // A member that has just failed still looks healthy, so request new acknowledgements.
         self.heartbeat_at = now;
     }
 
-    /// Whether a quorum of the next voters has responded since the next rule was chosen.
+    /// Whether a quorum of the proposed voters has responded since the pending change began.
     pub(crate) fn next_quorum_responded(&self, leader: MemberId) -> bool {
         let answered = |peer: &Peer| peer.ack.sent >= self.next_since;
         let is_reachable = |voter| voter == leader || self.peers.get(&voter).is_some_and(answered);
@@ -145,8 +148,8 @@ impl Leadership {
         next.is_some_and(|next| next.voters.have_majority(is_reachable))
     }
 
-    /// Whether a quorum of the next voters has every write that was committed under the old rule.
-    /// The barrier is the leader's offset (`written`) at the time that the new rule took effect.
+    /// Whether a quorum of the proposed voters has every write from before the pending change. They
+    /// must reach the offset that the leader had (`written`) when the change took effect.
     pub(crate) fn next_quorum_caught_up(&mut self, leader: MemberId, written: Option<u64>) -> bool {
         self.barrier = self.barrier.or(written);
         let has_all =
@@ -155,7 +158,8 @@ impl Leadership {
         self.barrier.is_some() && next.is_some_and(|next| next.voters.have_majority(has_all))
     }
 
-    /// Returns the effective commit rule. During a change, this is the stricter of the two rules.
+    /// Returns the voters and durability level that determine when a write commits. During a
+    /// change, returns the stricter of the old and the new configuration.
     pub(crate) fn rule(&self) -> Option<&CommitRule> {
         let committed = self.committed.as_ref()?;
         Some(

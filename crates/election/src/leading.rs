@@ -9,7 +9,7 @@ use crate::{
     Order, Promise, Register,
 };
 
-/// Number of leases within which a new leader's engine must become writable.
+/// Number of lease periods within which a new leader's engine must become writable.
 const LEASES_TO_PROMOTE: Millis = 20;
 /// A switchover starts only if the successor's replication lag is below this number of bytes.
 const MAX_SWITCHOVER_LAG: u64 = 16 << 20;
@@ -57,7 +57,8 @@ impl Participant {
         }
     }
 
-    /// Returns whether a quorum has accepted the newest register, and if so records its rule.
+    /// Returns whether a quorum has accepted the leader's newest configuration. If so, records its
+    /// voters and durability level as committed.
     fn commit_register(&mut self) -> bool {
         let id = self.id;
         let Some((leadership, register)) = self.leadership_mut() else {
@@ -75,8 +76,8 @@ impl Participant {
         committed
     }
 
-    /// Appends the leader's term to the chain before the engine accepts a write. Returns whether
-    /// the term is in the chain.
+    /// Appends the leader's term to the term history before the engine accepts a write. Returns
+    /// whether the term is in the term history.
     ///
     /// A quorum must accept the leader first. Otherwise the data of a failed candidate would look
     /// newer than it is.
@@ -97,7 +98,7 @@ impl Participant {
         true
     }
 
-    /// Returns the leader's chain if it already contains the leader's own term.
+    /// Returns the leader's term history if it already contains the leader's own term.
     fn chain_of_term(&self) -> Option<&Chain> {
         let (_, register) = self.leadership()?;
         let chain = &self.stored.chain;
@@ -119,8 +120,8 @@ impl Participant {
         })
     }
 
-    /// Returns the newest register for status reports. A removed voter is still listed until a
-    /// quorum has accepted its removal.
+    /// Returns the newest group configuration for status reports. A removed voter is still listed
+    /// until a quorum has accepted its removal.
     pub fn register_to_report(&self) -> Option<Register> {
         let committed = self.leadership().and_then(|(it, _)| it.committed.as_ref());
         let mut known = self.stored.register.clone()?;
@@ -248,7 +249,8 @@ impl Participant {
         }
     }
 
-    /// Moves the register to the requested higher epoch once a quorum has promised it.
+    /// Moves the leader to the higher epoch that it requested, once a quorum has promised that
+    /// epoch.
     fn renew(&mut self, now: Millis, out: &mut Effects) {
         let Some((leadership, register)) = self.leadership_mut() else {
             return;

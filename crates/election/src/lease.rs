@@ -1,4 +1,4 @@
-//! Changing the lease, and keeping it while a disk is slow.
+//! Changes the duration of the leader lease, and keeps the lease alive during slow disk writes.
 //!
 //! A member takes no step while it writes its state, and a write can take longer than a lease.
 //! Keepalive messages bridge that time. They rely only on state that is already on disk, and change
@@ -7,15 +7,15 @@
 use crate::participant::{Effects, Participant, Role};
 use crate::{Claim, Epoch, MemberId, Message, Millis, Register, Stored};
 
-/// How often to call [`Participant::while_storing`] without a message.
+/// Interval between lease keepalives during a disk write. See [`Participant::while_storing`].
 pub const KEEPALIVE_INTERVAL: Millis = 150;
-/// Delay before the first call of [`Participant::while_storing`]. It ends before the next voter's
-/// election timeout.
+/// Delay before the first lease keepalive during a disk write. Short enough to precede the next
+/// voter's election timeout.
 pub const FIRST_KEEPALIVE: Millis = 25;
 
 impl Participant {
-    /// Returns the messages to send while a write is in progress. `durable` is the state before
-    /// that write.
+    /// Returns the keepalive messages to send while the election state is being written to disk.
+    /// `durable` is the state before that write.
     ///
     /// Call it every [`KEEPALIVE_INTERVAL`] and for each received message. The message must still
     /// be passed to [`Participant::step`] after the write. [`Participant::writable_until`] may
@@ -80,8 +80,8 @@ impl Participant {
         }
     }
 
-    /// An election is waiting for a disk. Its candidate keeps waiting, and no other member starts a
-    /// competing one.
+    /// Postpones the election timeout because another member is still writing its vote to disk. The
+    /// candidate keeps waiting, and other members start no competing election.
     fn on_vote_pending(&mut self, epoch: Epoch, now: Millis) {
         let promised = self.stored.promised.epoch;
         match self.role {
@@ -98,8 +98,8 @@ impl Participant {
         }
     }
 
-    /// The lease that this voter honors for `leader`, whether or not the pending write survives a
-    /// crash.
+    /// Returns the lease duration that this voter can guarantee to `leader`, even if a crash loses
+    /// the disk write in progress.
     fn grantable_lease(&self, durable: &Stored, leader: MemberId, term: Epoch) -> Option<Millis> {
         let lease_in = |state: &Stored| {
             let has_voted = state.promised.to == Some(leader) && state.promised.epoch >= term;
@@ -108,23 +108,24 @@ impl Participant {
         Some(lease_in(durable)?.min(lease_in(&self.stored)?))
     }
 
-    /// Gives a chosen successor more time than other candidates, so that a busy one does not lose
-    /// the switchover.
+    /// Extends the election timeout if the candidate is a nominated successor, so that a slow
+    /// successor still wins the switchover.
     pub(crate) fn wait_for_successor(&mut self, claim: Claim, now: Millis) {
         if matches!(claim, Claim::Succession { .. }) {
             self.postpone_election(Register::base_interval, now);
         }
     }
 
-    /// Neither starts an election nor supports another candidate for the given time.
+    /// Prevents this member from starting an election or supporting another candidate for
+    /// `duration`.
     fn postpone_election(&mut self, duration: fn(&Register) -> Millis, now: Millis) {
         let lease = self.register().map_or(0, duration);
         self.lease.until = self.lease.until.max(now + lease);
         self.campaign_after(self.lease.until - now, now);
     }
 
-    /// Applies the lease that the view asks for. The leader obeys a shorter lease at once, so it
-    /// waits for a moment when its grants are fresh enough to outlast the change.
+    /// Applies the lease duration that the operator requests. A shorter duration takes effect
+    /// immediately, so the change waits until the voters have recently renewed the lease.
     pub(crate) fn change_lease(&mut self, now: Millis, out: &mut Effects) {
         let (id, generation) = (self.id, self.view.generation);
         let (Some(lease), Some((leadership, register))) = (self.view.lease, self.leadership_mut())

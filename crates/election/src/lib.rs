@@ -103,6 +103,6 @@ pub type Millis = u64;
 /// A Paxos ballot number, starting at 1. An epoch has at most one leader.
 pub type Epoch = u64;
 
-/// The minimum distance between the epochs of two histories. A recovery or a seed starts a new
-/// history.
+/// Minimum epoch increase when a forced recovery or a link's initial copy starts a new data
+/// history. The gap keeps members with the old data from reaching the new epochs.
 const RECOVERY_GAP: Epoch = 1 << 20;

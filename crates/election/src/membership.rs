@@ -12,7 +12,8 @@ use crate::register::CommitRule;
 use crate::{Durability, MemberId, Millis, RECOVERY_GAP, Voters};
 
 impl Participant {
-    /// Takes one step towards the desired commit rule. The current register must be committed.
+    /// Takes one step towards the desired voters and durability level. A quorum must have accepted
+    /// the current configuration.
     pub(crate) fn change_rule(&mut self, now: Millis, out: &mut Effects) {
         let (id, generation) = (self.id, self.view.generation);
         let written = self.engine.offset.filter(|_| self.order_done());
@@ -63,7 +64,8 @@ impl Participant {
         }
     }
 
-    /// Returns the next commit rule, or `None` if no step is needed or possible yet.
+    /// Returns the voters and durability level after the next step, or `None` if no step is needed
+    /// or possible yet.
     ///
     /// Durability is raised before the voters change and lowered afterwards, so no intermediate
     /// rule is weaker than both the current and the desired rule.
@@ -129,7 +131,8 @@ impl Participant {
         register.voters.contains(self.id) && desired == register.voters.without(self.id)
     }
 
-    /// Returns the desired voters, or `None` if the view is empty or older than the register.
+    /// Returns the voters that the operator requests, or `None` if that request is empty or
+    /// outdated.
     ///
     /// The number of voters is odd, because one more voter adds a point of failure but no fault
     /// tolerance. As an exception, both members vote when a `Quorum` group shrinks to two: a sole

@@ -10,7 +10,7 @@ pub enum Message {
     /// Asks whether the receiver would vote for the sender (Raft's pre-vote). It changes no state,
     /// so a member that has only lost its own connections cannot disrupt the group.
     PreVote {
-        /// Version of the newest register that the sender has accepted.
+        /// Version of the newest group configuration that the sender has accepted.
         version: Version,
     },
     /// Grants a pre-vote.
@@ -27,18 +27,20 @@ pub enum Message {
     },
     /// Grants a vote (Paxos phase 1b).
     Promise(Promise),
-    /// Proposes the leader's register and requests a lease (Paxos phase 2a).
+    /// Proposes the leader's group configuration and requests a lease (Paxos phase 2a).
     Heartbeat(Heartbeat),
-    /// Accepts the register and grants the lease (Paxos phase 2b).
+    /// Accepts the group configuration and grants the lease (Paxos phase 2b).
     HeartbeatAck(HeartbeatAck),
-    /// Replaces heartbeats while the leader waits for its disk.
+    /// Requests a lease extension. Sent instead of heartbeats while the leader waits for a disk
+    /// write.
     ExtendLease {
         /// The leader's term.
         term: Epoch,
-        /// When it was sent, by the leader's clock.
+        /// Send time on the leader's clock.
         sent: Millis,
     },
-    /// Answers `ExtendLease`, and heartbeats while the voter waits for its disk.
+    /// Grants a lease extension in response to `ExtendLease`. A voter that is waiting for a disk
+    /// write also sends this message in response to heartbeats.
     LeaseExtended {
         /// The `term` of the request.
         term: Epoch,
@@ -90,23 +92,24 @@ pub enum Claim {
 pub struct Promise {
     /// The promised epoch.
     pub epoch: Epoch,
-    /// The newest register that the voter has accepted.
+    /// The newest group configuration that the voter has accepted.
     pub register: Option<Register>,
-    /// The voter's position, which is final once its engine is fenced. `None` if the position is
-    /// unknown or the copy is incomplete.
+    /// The voter's replication position, which is final once its engine is fenced. `None` if the
+    /// position is unknown or the copy is incomplete.
     pub position: Option<Position>,
-    /// The voter's position before its rebuild started, while the new copy is incomplete.
+    /// The voter's replication position before its rebuild started, while the new copy is
+    /// incomplete.
     pub given_up: Option<Position>,
 }
 
-/// The leader's periodic message. It renews the lease and replicates the register.
+/// The leader's periodic message. It renews the lease and replicates the group configuration.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Heartbeat {
-    /// The leader's newest register.
+    /// The leader's newest group configuration.
     pub register: Register,
     /// Send time on the leader's clock. The acknowledgement echoes it.
     pub sent: Millis,
-    /// The leader's chain, once it contains the leader's term.
+    /// The leader's term history. `None` until the leader has appended its current term.
     pub chain: Option<Chain>,
     /// Whether the receiver may replace its data if that data has diverged.
     pub rebuild: bool,
@@ -119,7 +122,7 @@ pub struct Heartbeat {
 /// The response to a [`Heartbeat`]. It is sent again when the follower's [`Replica`] state changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct HeartbeatAck {
-    /// Version of the register that the follower has persisted.
+    /// Version of the group configuration that the follower has persisted.
     pub version: Version,
     /// The `sent` time of the newest heartbeat.
     pub sent: Millis,

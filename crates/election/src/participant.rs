@@ -18,13 +18,15 @@ use crate::{
 pub struct Stored {
     /// The member's latest vote.
     pub promised: Promised,
-    /// The newest accepted register. `None` for a new member that no leader has contacted yet.
+    /// The newest accepted group configuration. `None` for a new member that no leader has
+    /// contacted yet.
     pub register: Option<Register>,
     /// The term history of the member's data.
     pub chain: Chain,
     /// Whether the data is being replaced. It is not a valid copy until the rebuild completes.
     pub rebuilding: bool,
-    /// The position at the start of the rebuild. The discarded data may include committed writes.
+    /// The replication position at the start of the rebuild. The discarded data may include
+    /// committed writes.
     #[serde(default)]
     pub given_up: Position,
 }
@@ -125,7 +127,7 @@ impl Stored {
 pub enum Input {
     /// Time has passed. The driver must send this input at [`Participant::wake_at`].
     Tick,
-    /// The engine's status changed, or an order was applied.
+    /// The engine's status changed, or a role assignment was applied.
     Engine(Engine),
     /// A message arrived from another member.
     Message {
@@ -194,7 +196,8 @@ pub struct Participant {
     pub(crate) lease: Lease,
     /// The election timeout: when this member starts a pre-vote, unless a message postpones it.
     pub(crate) campaign_at: Millis,
-    /// See [`Self::prefer_previous_leader`]. 0 once the delay no longer applies.
+    /// Earliest time at which this member may start an election after a cold start, or 0 for no
+    /// delay. See [`Self::prefer_previous_leader`].
     pub(crate) campaign_not_before: Millis,
     /// The newest heartbeat from a leader that this member accepts.
     pub(crate) last_heartbeat: Option<Heartbeat>,
@@ -248,8 +251,8 @@ impl Participant {
     }
 
     /// Delays this member's candidacy after a cold start until `until`. The previous leader
-    /// campaigns as soon as it knows its position, and so wins a tie. That preserves data that an
-    /// engine does not replicate.
+    /// campaigns as soon as it knows its replication position, and so wins a tie. That preserves
+    /// data that an engine does not replicate.
     pub fn prefer_previous_leader(&mut self, until: Millis) {
         self.campaign_not_before = until;
         self.campaign_after(0, self.lease.until);
@@ -352,7 +355,7 @@ impl Participant {
         &self.stored
     }
 
-    /// Returns the number of the current order and the desired role of the engine.
+    /// Returns the sequence number of the current role assignment and the assigned role.
     pub fn order(&self) -> (u64, &Order) {
         (self.order.0, &self.order.1)
     }
@@ -376,12 +379,12 @@ impl Participant {
         }
     }
 
-    /// Returns the newest accepted register. Candidates and leaders always have one.
+    /// Returns the newest accepted group configuration. Candidates and leaders always have one.
     pub(crate) fn register(&self) -> Option<&Register> {
         self.stored.register.as_ref()
     }
 
-    /// Returns the leader state and the register if this member is the leader.
+    /// Returns the leader state and the group configuration if this member is the leader.
     pub(crate) fn leadership(&self) -> Option<(&Leadership, &Register)> {
         match &self.role {
             Role::Leader(leadership) => Some((leadership, self.register()?)),
@@ -407,7 +410,8 @@ impl Participant {
         self.engine.order == self.order.0
     }
 
-    /// Whether the engine rejects writes and replicates from no leader, until the next order.
+    /// Whether the engine rejects writes and replicates from no leader, until the next role
+    /// assignment.
     pub(crate) fn is_fenced(&self) -> bool {
         self.order.1 == Order::Fence && self.order_done()
     }

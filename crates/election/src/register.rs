@@ -1,4 +1,5 @@
-//! The replicated register, and the quorum sizes and timeouts that derive from it.
+//! The replicated leader and group configuration ([`Register`]), with its quorum sizes and
+//! timeouts.
 
 use std::collections::BTreeSet;
 
@@ -37,11 +38,12 @@ pub struct Register {
     pub revision: u64,
     /// The only member whose engine may accept writes.
     pub leader: MemberId,
-    /// Epoch in which the leader was elected. A renewal raises only `epoch`.
+    /// Epoch in which the leader was elected. Unchanged when the same leader moves to a higher
+    /// `epoch`.
     pub term: Epoch,
     /// The voting members.
     pub voters: Voters,
-    /// Generation of the newest operator view that changed this configuration.
+    /// Generation of the newest cluster view that changed this configuration.
     pub generation: u64,
     /// Determines when a write is committed.
     pub durability: Durability,
@@ -49,7 +51,8 @@ pub struct Register {
     /// the heartbeat interval derive from it.
     pub lease: Millis,
     /// Whether an administrator has reduced the voters since the last election. A quorum of the
-    /// remaining voters may lack committed writes, so the election needs every voter's position.
+    /// remaining voters may lack committed writes, so the election needs every voter's replication
+    /// position.
     #[serde(default)]
     pub recovered: bool,
 }
@@ -83,7 +86,7 @@ impl CommitRule {
 }
 
 impl Register {
-    /// Returns the commit rule of this register.
+    /// Returns the voters and durability level, which determine when a write is committed.
     pub(crate) fn rule(&self) -> CommitRule {
         CommitRule {
             voters: self.voters.clone(),
@@ -91,7 +94,7 @@ impl Register {
         }
     }
 
-    /// Returns the version. A register with a higher version replaces one with a lower version.
+    /// Returns the epoch and revision. A higher version supersedes a lower version.
     pub fn version(&self) -> Version {
         (self.epoch, self.revision)
     }
@@ -108,8 +111,8 @@ impl Register {
         leader_share(self.lease)
     }
 
-    /// The base of all times that do not affect safety. A long lease does not slow down elections
-    /// or switchovers.
+    /// Returns the interval from which the heartbeat interval and election timeouts derive. It is
+    /// capped, so that a long lease does not slow down elections or switchovers.
     pub(crate) fn base_interval(&self) -> Millis {
         self.lease.min(2000)
     }
@@ -136,7 +139,8 @@ impl Register {
     }
 }
 
-/// See [`Register::lease_of_leader`].
+/// Returns the part of `lease` in which a leader may accept writes. The rest is a margin for clock
+/// drift and for killing the engine.
 pub(crate) fn leader_share(lease: Millis) -> Millis {
     lease - lease / 100 - lease / 6
 }

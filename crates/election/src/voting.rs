@@ -76,7 +76,8 @@ impl Participant {
         !leads && (now >= self.lease.until || self.lease.holder == Some(candidate) || resigned)
     }
 
-    /// Records a vote. A vote is also a short lease, which prevents dueling candidates.
+    /// Records this member's vote. The member then briefly rejects other candidates, so that they
+    /// cannot keep interrupting each other.
     pub(crate) fn promise_to(
         &mut self,
         candidate: MemberId,
@@ -109,7 +110,7 @@ impl Participant {
         matches!(&self.order.1, Order::Follow { leader, .. } if *leader == member)
     }
 
-    /// Builds this member's vote. The position is final only once the engine is fenced.
+    /// Builds this member's vote. The replication position is final only once the engine is fenced.
     pub(crate) fn promise(&self) -> Promise {
         let is_complete = !self.stored.rebuilding || self.is_copied();
         let position = self.engine.offset.filter(|_| is_complete);
@@ -145,10 +146,10 @@ impl Participant {
         }
     }
 
-    /// Whether `message` is a request from a history that a recovery has replaced. It must get no
-    /// answer: the sender may still have a majority of the old voters, and would use the answer's
-    /// epoch to overtake the recovery. The sender learns that epoch from the new leader's
-    /// heartbeat, which also takes away its vote.
+    /// Whether `message` is a request from a member that has missed a forced recovery. Such a
+    /// request must be ignored: the sender may still have a majority of the old voters, and could
+    /// use the epoch in a response to override the recovery. The sender learns that epoch from the
+    /// new leader's heartbeat, which also removes it from the voters.
     pub(crate) fn is_from_replaced_history(&self, message: &Message) -> bool {
         let epoch = match message {
             Message::Heartbeat(heartbeat) => heartbeat.register.term,
@@ -180,7 +181,7 @@ impl Participant {
             && is_earlier_history(self.stored.promised.epoch, self.view.newest_term)
     }
 
-    /// Keeps a member of a replaced history from leading or standing for election.
+    /// Prevents a member that has missed a forced recovery from leading or starting an election.
     pub(crate) fn abstain_if_replaced(&mut self, now: Millis) {
         if self.is_history_replaced() {
             self.last_heartbeat = None;
@@ -311,14 +312,15 @@ impl Participant {
         }
     }
 
-    /// Returns the vote for another member, once no other leader can add to the local data.
+    /// Returns the vote to send and its recipient, once no other leader can add to the local data.
     fn vote(&self) -> Option<(MemberId, Message)> {
         let candidate = self.stored.promised.to.filter(|to| *to != self.id)?;
         let final_data = self.is_fenced() || self.follows(candidate);
         final_data.then(|| (candidate, Message::Promise(self.promise())))
     }
 
-    /// Attaches the engine to the leader: fences it, compares the chains, then orders it to follow.
+    /// Attaches the engine to the leader: fences it, compares the term histories, then orders it to
+    /// follow.
     fn attach(&mut self, latest: &Heartbeat, out: &mut Effects) {
         let (leader, term) = (latest.register.leader, latest.register.term);
         let stays_behind = self.is_too_far_behind(latest) && !self.stored.rebuilding;
@@ -364,13 +366,15 @@ impl Participant {
         matches!(&self.order.1, Order::Follow { leader, term, .. } if (*leader, *term) == (member, since))
     }
 
-    /// Whether the engine has applied its order and has all data from before the leader's term.
+    /// Whether the engine has applied its role assignment and has all data from before the leader's
+    /// term.
     fn has_caught_up(&self, latest: &Heartbeat) -> bool {
         let begun = latest.chain.as_ref().and_then(Chain::newest);
         self.order_done() && begun.is_some_and(|(_, start)| self.engine.offset >= Some(start))
     }
 
-    /// Returns an upper bound for the position that this member has, or had before its rebuild.
+    /// Returns an upper bound for the replication position that this member has, or had before its
+    /// rebuild.
     fn highest_position(&self) -> Position {
         let Stored { chain, .. } = &self.stored;
         let newest = chain.newest().map_or(0, |(term, _)| term);
@@ -385,7 +389,8 @@ impl Participant {
         }
     }
 
-    /// Whether this member's data cannot follow the leader, which does not permit a rebuild yet.
+    /// Whether this member needs a rebuild to follow the leader, and the leader has not permitted
+    /// it yet.
     #[must_use]
     pub fn awaits_rebuild(&self) -> bool {
         let awaits = |latest: &Heartbeat| !latest.rebuild && self.diverges(latest) == Some(true);
@@ -428,8 +433,8 @@ impl Participant {
     }
 }
 
-/// Whether a recovery lies between two epochs. Half the jump allows for elections among members
-/// that were cut off.
+/// Whether a forced recovery happened between `epoch` and `newest`. The threshold is half of
+/// [`RECOVERY_GAP`], because partitioned members may have raised their epochs in the meantime.
 fn is_earlier_history(epoch: Epoch, newest: Epoch) -> bool {
     newest.saturating_sub(epoch) > RECOVERY_GAP / 2
 }

@@ -46,7 +46,7 @@ struct Permission {
     verb: &'static str,
     resource: String,
     name: String,
-    /// Empty for all namespaces.
+    /// The namespace to check the permission in. Empty for all namespaces.
     namespace: String,
 }
 

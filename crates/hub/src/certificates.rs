@@ -27,9 +27,10 @@ const API_SERVICE: &str = "v1beta1.fleet.backlot.dev";
 
 /// TLS configurations of the hub's ports.
 pub(crate) struct Ports {
-    /// Requires no client certificate.
+    /// TLS configuration for ports that require no client certificate.
     pub public: Receiver<Tls>,
-    /// Accepts only the API server, whose user identity headers are therefore trusted.
+    /// TLS configuration that accepts only the API server, whose user identity headers are
+    /// therefore trusted.
     pub front_proxy: Receiver<Tls>,
 }
 

@@ -20,7 +20,7 @@ pub struct Hub {
 }
 
 impl Hub {
-    /// Creates a hub with an empty view.
+    /// Creates a hub that has no sites or Databases yet.
     pub fn new(client: Client) -> Self {
         Self {
             client,

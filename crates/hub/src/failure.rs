@@ -31,7 +31,7 @@ impl Failure {
         Self::new(StatusCode::BAD_REQUEST, message)
     }
 
-    /// Classifies this as the failure of a write to the object of this kind at `address`.
+    /// Converts this error to the outcome of a failed write to the `kind` object at `address`.
     pub fn write_outcome(&self, kind: &str, address: &Address) -> WriteOutcome {
         let message = format!("{kind} {address}: {}", sanitize_line(&self.message));
         WriteOutcome::of_response(self.code.as_u16(), message)

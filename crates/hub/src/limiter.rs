@@ -8,7 +8,8 @@ use http::StatusCode;
 use crate::failure::Failure;
 
 const MAX_PER_USER: usize = 32;
-/// Lower than a port's connection limit, which leaves room for the API server's health probes.
+/// Maximum concurrent requests of all users. Lower than a port's connection limit, which leaves
+/// room for the API server's health probes.
 const MAX_TOTAL: usize = 768;
 
 #[derive(Default)]

@@ -26,8 +26,8 @@ use crate::context::Hub;
 use crate::failure::{Failure, with_timeout};
 use crate::{controllers, view};
 
-/// Workers mostly wait for sites. The number is high so that the links of an unresponsive site do
-/// not occupy all workers.
+/// Number of reconcile workers. They mostly wait for sites. The number is high so that the links of
+/// an unresponsive site do not occupy all workers.
 const WORKERS: usize = 64;
 const SITE_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -61,7 +61,7 @@ impl Controller for Links {
 }
 
 impl Links {
-    /// Takes the next step, and adds the results of writes to sites to `written`.
+    /// Reconciles one DatabaseLink, and adds the results of writes to sites to `written`.
     async fn advance(
         &self,
         key: &Key,

@@ -1,4 +1,4 @@
-//! Stores usage meters in one ConfigMap per site and publishes their totals in the view.
+//! Stores usage meters in one ConfigMap per site and publishes the totals as `FleetUsage` objects.
 //!
 //! Invariants: only stored usage is published. A ConfigMap that cannot be parsed is never
 //! overwritten. The meters of an unreachable site are not changed.

@@ -1,5 +1,5 @@
-//! The DatabaseRollout controller. It plans a step from the view, performs dry runs, stores the
-//! status, and then updates the Databases.
+//! The DatabaseRollout controller. It plans a step from the cached fleet state, performs dry runs,
+//! stores the status, and then updates the Databases.
 //!
 //! Invariant: a Database is updated only after the API server has accepted a status with that
 //! update for the resource version that was read. A partitioned or duplicate hub therefore makes no
@@ -32,7 +32,8 @@ const MAX_CONCURRENT_DRY_RUNS: usize = 16;
 /// Additional requeue delay per target after a status write. It bounds the bytes written per
 /// second.
 const DELAY_PER_TARGET: Duration = Duration::from_millis(10);
-/// Interval at which a rollout is evaluated against the in-memory view, which needs no API request.
+/// Interval at which a rollout is evaluated against the cached fleet state, which needs no API
+/// request.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Timeout for the requests about one Database. After this time, a reconcile also starts no further
 /// batch of dry runs.
@@ -68,7 +69,7 @@ impl Controller for Rollouts {
 }
 
 impl Rollouts {
-    /// Takes the next step, and adds the results of writes to sites to `written`.
+    /// Reconciles one DatabaseRollout, and adds the results of writes to sites to `written`.
     async fn advance(
         &self,
         key: &Key,

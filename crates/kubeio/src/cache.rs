@@ -65,7 +65,7 @@ pub enum Grouping {
     Own,
 }
 
-/// Whether a deleted object may still be needed.
+/// A predicate that decides whether a deleted object may still be needed.
 pub type RetainDeleted<K> = Box<dyn Fn(&K) -> bool + Send + Sync>;
 
 /// The cache configuration for one kind.

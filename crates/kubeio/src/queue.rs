@@ -97,7 +97,7 @@ struct State {
     /// Keys that were enqueued while being processed, with their next due time.
     requeue: HashMap<Key, Instant>,
     failures: HashMap<Key, u32>,
-    /// The time up to which each key has used its rate limit.
+    /// Rate limiter state per key: a time that advances with each rate-limited reconcile.
     rate_limits: HashMap<Key, Instant>,
     /// The sort time for the next lowest-priority key of each namespace.
     turns: HashMap<String, Instant>,

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 pub type Values = BTreeMap<String, String>;
 
 /// Returns a member's desired settings. Keys that the image does not declare are omitted, because
-/// during an upgrade the same view goes to members with different images.
+/// during an upgrade the same cluster view goes to members with different images.
 pub fn desired_settings(view: &ClusterView, member: &str, manifest: &Manifest) -> Values {
     let component = view.member(member).map(|member| &member.component);
     let component = component.and_then(|component| view.components.get(component));
@@ -29,9 +29,9 @@ pub fn desired_settings(view: &ClusterView, member: &str, manifest: &Manifest) -
         .collect()
 }
 
-/// Returns the view's TLS configuration if the image supports TLS. During an upgrade, an older
-/// image may not. For a running engine that was `started` in some stage, the result is limited to
-/// the stages that the engine can reach without a restart (SPEC.md §5.7).
+/// Returns the TLS settings to apply, or `None` if TLS is unconfigured or unsupported. `started` is
+/// the TLS stage (`Disabled` to `Required`) at engine start. If it is set, the result has the
+/// closest stage that needs no restart (SPEC.md §5.7).
 pub fn tls(view: &ClusterView, manifest: &Manifest, started: Option<Stage>) -> Option<TlsView> {
     let (support, mut tls) = (manifest.tls.as_ref()?, view.tls.clone()?);
     tls.stage = started.map_or(tls.stage, |started| {
@@ -43,7 +43,7 @@ pub fn tls(view: &ClusterView, manifest: &Manifest, started: Option<Stage>) -> O
 /// The listener configuration with which an engine was started.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Listeners {
-    /// The TLS stage.
+    /// How strictly the engine enforces TLS, from `Disabled` to `Required`.
     pub stage: Stage,
     /// The address that the engine advertises to external clients.
     pub advertised: Option<String>,

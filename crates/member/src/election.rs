@@ -86,13 +86,13 @@ impl LeaderMode {
 pub struct Facts<'a> {
     /// The desired role of the engine.
     pub order: &'a Order,
-    /// The order that may be in effect for the current engine process.
+    /// The role last sent to the current engine process. It may be only partly applied.
     pub current_order: &'a Order,
     /// The desired mode if the engine is the leader.
     pub desired_mode: LeaderMode,
-    /// The leader mode that may be in effect.
+    /// The leader mode last sent to the engine. It may be only partly applied.
     pub current_mode: LeaderMode,
-    /// Whether the order that may be in effect is known to be fully applied.
+    /// Whether the engine is known to have fully applied the role in `current_order`.
     pub is_done: bool,
     /// Whether an engine process exists or has been requested.
     pub alive: bool,
@@ -181,13 +181,13 @@ fn lead_same_term(order: &Order, under: &Order) -> bool {
     matches!((order, under), (Order::Lead { term, .. }, Order::Lead { term: current, .. }) if term == current)
 }
 
-/// Whether `order` must be sent to an engine for which the order `under` is in effect. A leader
-/// that accepts no writes needs no acknowledgement changes: it receives them before its promotion.
+/// Whether the desired role `order` must be sent to an engine whose current role is `under`. A
+/// read-only leader skips changes to the required acknowledgements until it is promoted.
 pub fn must_send(order: &Order, under: &Order, lead: LeaderMode) -> bool {
     order != under && (lead == LeaderMode::Writing || !lead_same_term(order, under))
 }
 
-/// Returns the order in effect for an engine that starts during `order`. A follower replicates
+/// Returns the initial role of an engine whose desired role is `order`. A follower replicates
 /// immediately, but a leader starts fenced.
 pub fn order_at_start(order: &Order) -> Order {
     match order {
@@ -299,7 +299,7 @@ mod tests {
         }
     }
 
-    /// Covers every pair of orders, with and without lost results.
+    /// Covers every pair of role assignments, with and without lost results.
     #[test]
     fn an_engine_gets_to_every_order_from_every_other() {
         for (verbs, lost) in [(true, false), (false, false), (true, true), (false, true)] {

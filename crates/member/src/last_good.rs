@@ -30,7 +30,7 @@ pub struct LastGood {
 #[serde(rename_all = "camelCase")]
 struct Good {
     settings: Values,
-    /// Generation of the view that contained these settings.
+    /// Generation of the cluster view that contained these settings.
     generation: u64,
 }
 
@@ -47,7 +47,7 @@ struct Failed {
 }
 
 impl LastGood {
-    /// Returns the settings for the next start and the view generation that they come from.
+    /// Returns the settings for the next start and the cluster view generation that they come from.
     /// `desired` and `generation` describe the current view.
     pub fn choose(&self, desired: Values, generation: u64) -> (Values, u64) {
         let Some(failed) = self.failure_of(&desired) else {
@@ -84,7 +84,8 @@ impl LastGood {
         }
     }
 
-    /// Records a successful start with the settings `used`, which come from view `generation`.
+    /// Records a successful start with the settings `used`, which come from cluster view
+    /// `generation`.
     pub fn record_success(&mut self, used: &Values, generation: u64, desired: &Values) {
         self.record_desired(desired);
         match &mut self.failed {
@@ -103,8 +104,8 @@ impl LastGood {
         }
     }
 
-    /// Records a reconfiguration without a restart for view `generation`. `applied` holds the
-    /// settings that are now in effect.
+    /// Records a reconfiguration without a restart for cluster view `generation`. `applied` holds
+    /// the settings that are now in effect.
     pub fn record_live_change(&mut self, applied: &Values, generation: u64, desired: &Values) {
         let Some(good) = &self.good else { return };
         let before = self.live.as_ref().unwrap_or(good).generation;

@@ -17,7 +17,7 @@ use backlot_standard::view::{ClusterView, GroupView};
 pub struct Facts<'a> {
     /// This member's ID.
     pub member: &'a str,
-    /// The leader in the view, or this member while it bootstraps the group.
+    /// The leader in the cluster view, or this member while it bootstraps the group.
     pub leader: Option<Leader<'a>>,
     /// Whether the group is bootstrapped, or this member is bootstrapping it.
     pub bootstrapped: bool,
@@ -29,9 +29,9 @@ pub struct Facts<'a> {
     pub promoted: bool,
     /// The [`Leader::key`] of the last `follow` call since the engine started.
     pub followed: Option<&'a str>,
-    /// Whether the image can follow.
+    /// Whether the image has the `follow` verb.
     pub can_follow: bool,
-    /// Whether the image can demote.
+    /// Whether the image has the `demote` verb.
     pub can_demote: bool,
 }
 
@@ -47,8 +47,8 @@ pub struct Leader<'a> {
 }
 
 impl<'a> Leader<'a> {
-    /// Returns the leader of `member`'s group. If the view names none, the bootstrap member regards
-    /// itself as the leader during the bootstrap.
+    /// Returns the leader of `member`'s group. If the cluster view names none, the bootstrap member
+    /// regards itself as the leader during the bootstrap.
     pub fn of(view: &'a ClusterView, member: &str) -> Option<Self> {
         let own = view.member(member)?;
         let group = view.group_of(own)?;
@@ -94,7 +94,7 @@ pub enum Action {
     RestartFenced,
 }
 
-/// Returns the action that gives the engine the role that the view assigns.
+/// Returns the action that gives the engine the role that the cluster view assigns.
 pub fn decide(facts: &Facts<'_>) -> Action {
     let Some(leader) = &facts.leader else {
         return Action::Nothing;

@@ -34,7 +34,8 @@ pub enum Order {
 }
 
 impl Order {
-    /// Returns the order for an operation, or `None` if it neither starts nor stops the engine.
+    /// Converts an operation to its effect on the engine. `None` if it neither starts nor stops the
+    /// engine.
     pub fn of(action: OperationAction, manifest: Option<&Manifest>) -> Option<Self> {
         let needs = |verb| manifest.map(|manifest| manifest.rule(verb).engine);
         match action {
@@ -60,11 +61,11 @@ pub struct Facts<'a> {
     pub terminating: bool,
     /// Why the manifest cannot be used.
     pub manifest_error: Option<&'a str>,
-    /// Generation of the stored view.
+    /// Generation of the stored cluster view.
     pub view: Option<u64>,
-    /// This member's entry in the view.
+    /// This member's entry in the cluster view.
     pub member: Option<&'a Member>,
-    /// This member's group in the view.
+    /// This member's group in the cluster view.
     pub group: Option<&'a GroupView>,
     /// The ownership state of the volume.
     pub volume: &'a Volume,
@@ -78,9 +79,9 @@ pub struct Facts<'a> {
     pub rejected: Option<&'a str>,
     /// Why the running engine must be restarted.
     pub restart_reason: Option<&'static str>,
-    /// The oldest unfinished order.
+    /// The oldest unfinished operation that starts or stops the engine.
     pub order: Option<Order>,
-    /// Whether the engine has stopped since the order arrived.
+    /// Whether the engine has stopped since the pending operation (`order`) arrived.
     pub order_stopped: bool,
     /// Whether the engine must stay stopped.
     pub held: bool,
@@ -88,17 +89,18 @@ pub struct Facts<'a> {
     pub pause: Option<Duration>,
     /// The output of `prepare`, if it has run since the engine last exited.
     pub data: Option<DataState>,
-    /// Whether the image can clone.
+    /// Whether the image has the `clone` verb.
     pub can_clone: bool,
     /// Whether the election requires replacing the data with a copy of the leader's.
     pub needs_copy: bool,
     /// Whether a link requires replacing the data while the engine is stopped.
     pub needs_seed: bool,
-    /// Whether a link is seeding every member, so that none may start until all have finished.
+    /// Whether all members are copying initial data for a link. None may start until all have
+    /// finished.
     pub awaits_seeds: bool,
-    /// Engine state that `found` needs; `None` when the image has no such verb.
+    /// Engine state that the bootstrap verb `found` needs. `None` if the image has no such verb.
     pub found_needs: Option<EngineState>,
-    /// Whether `found` has completed on this volume.
+    /// Whether the bootstrap verb `found` has completed on this volume.
     pub found_done: bool,
     /// Whether the bootstrap member still has to become writable.
     pub awaits_promotion: bool,
@@ -152,7 +154,7 @@ pub enum Step {
     Prepare,
     /// Fill the volume from another member.
     Clone,
-    /// Fill the volume from the peer of a link.
+    /// Copy the initial data from the linked database onto the volume.
     Seed,
     /// Run `render` and start the engine.
     Start {
@@ -161,13 +163,13 @@ pub enum Step {
     },
     /// Run `post-start`.
     PostStart,
-    /// Run `found`.
+    /// Run the `found` verb, which bootstraps the group.
     Found,
-    /// Run the order's verb while the engine is stopped.
+    /// Run the pending operation's verb while the engine is stopped.
     RunStopped(Verb),
-    /// Report the order as complete.
+    /// Report the pending operation as complete.
     Finish,
-    /// Reject the order.
+    /// Reject the pending operation.
     Refuse(Blocked),
     /// Request that the supervisor exits, which ends the container.
     Exit,
@@ -195,7 +197,8 @@ pub fn decide(facts: &Facts<'_>) -> Step {
     }
 }
 
-/// Returns the step that the pending order requires. It takes precedence over the normal lifecycle.
+/// Returns the step that a pending operation, such as a restart, requires. That step takes
+/// precedence over the normal lifecycle.
 fn step_for_order(facts: &Facts<'_>) -> Option<Step> {
     match facts.order? {
         Order::Stop if facts.alive => Some(Step::Stop("a stop was requested")),
@@ -205,7 +208,9 @@ fn step_for_order(facts: &Facts<'_>) -> Option<Step> {
         }
         Order::Restart if facts.alive && facts.up && facts.post_started => Some(Step::Finish),
         Order::Restart => None,
-        Order::Stopped(_) if facts.alive => Some(Step::Stop("a verb needs the engine stopped")),
+        Order::Stopped(_) if facts.alive => Some(Step::Stop(
+            "the requested operation requires the engine to be stopped",
+        )),
         Order::Stopped(verb) => match (facts.pause, ownership_error(facts)) {
             (Some(pause), _) => Some(Step::Pause(pause)),
             (None, Some(blocked)) => Some(Step::Refuse(blocked)),
@@ -239,7 +244,9 @@ fn bootstrap_step(facts: &Facts<'_>) -> Option<Step> {
     if facts.alive {
         let running = facts.up && facts.post_started;
         return match (verb_due, needs_running) {
-            (true, false) => Some(Step::Stop("the bootstrap needs the engine stopped")),
+            (true, false) => Some(Step::Stop(
+                "the bootstrap requires the engine to be stopped",
+            )),
             (true, true) if running => facts.pause.map(Step::Pause).or(Some(Step::Found)),
             (false, _) if running && facts.awaits_promotion => Some(Step::Wait(None)),
             (false, _) if running => Some(Step::Finish),
@@ -284,7 +291,10 @@ fn step_while_alive(facts: &Facts<'_>) -> Step {
         return Step::Stop(reason);
     }
     if facts.needs_seed {
-        return Step::Stop("a link is replacing the data");
+        return Step::Stop(
+            "a replication link is replacing this member's data with a copy from the linked \
+             Database",
+        );
     }
     if facts.up && !facts.post_started {
         return facts.pause.map_or(Step::PostStart, Step::Pause);
@@ -342,7 +352,8 @@ fn step_for_data(data: DataState, facts: &Facts<'_>, member: &Member, group: &Gr
             blocked(
                 BlockReason::WaitingForAdmission,
                 format!(
-                    "{} starts and joins when the operator admits it",
+                    "{} is waiting for the operator to add it to the database; it then starts and \
+                     joins",
                     member.id
                 ),
             )
@@ -364,7 +375,8 @@ fn step_for_data(data: DataState, facts: &Facts<'_>, member: &Member, group: &Gr
         DataState::Incomplete | DataState::Stale => blocked(
             BlockReason::DataUnfit,
             format!(
-                "the volume's data is incomplete or too old and the image cannot clone; {REPLACE}"
+                "the volume's data is incomplete or too old and the image cannot clone data from \
+                 another member; {REPLACE}"
             ),
         ),
         DataState::Retired => blocked(
@@ -388,7 +400,7 @@ fn step_for_data(data: DataState, facts: &Facts<'_>, member: &Member, group: &Gr
 /// The remedy for a volume that cannot be reused. The runbook lists the commands.
 const REPLACE: &str = "replace the member (docs/how-to/databases/replace-a-lost-volume.md)";
 
-/// Returns why the view or the volume prevents this member from running, if either does.
+/// Returns why the cluster view or the volume prevents this member from running, if either does.
 fn ownership_error(facts: &Facts<'_>) -> Option<Blocked> {
     let block = |reason: BlockReason, message: String| {
         Some(Blocked {
@@ -404,13 +416,16 @@ fn ownership_error(facts: &Facts<'_>) -> Option<Blocked> {
     let Some(generation) = facts.view else {
         return block(
             BlockReason::WaitingForView,
-            "waiting for the first cluster view; check that the operator is running".to_owned(),
+            "waiting for the initial configuration; check that the operator is running".to_owned(),
         );
     };
     let (Some(member), Some(_)) = (facts.member, facts.group) else {
         return block(
             BlockReason::NotAMember,
-            format!("this member is not in the cluster view of generation {generation}"),
+            format!(
+                "this member is not listed in the operator's configuration (generation \
+                 {generation})"
+            ),
         );
     };
     if matches!(member.state, MemberState::Left | MemberState::Dead) {

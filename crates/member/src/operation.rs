@@ -11,7 +11,7 @@ use crate::back_off;
 const MAX_SHORT_CALLS: u32 = 10;
 /// Maximum time for which a long verb may keep returning *pending*, in seconds.
 const MAX_LONG_SECONDS: i64 = 24 * 3600;
-/// Maximum number of calls that end in *unknown*.
+/// Maximum number of verb calls with an unknown outcome before the operation fails.
 const MAX_UNKNOWN_CALLS: u32 = 5;
 /// Retry delay for a pending verb that does not specify a delay.
 const DEFAULT_RETRY_DELAY: Duration = Duration::from_secs(2);
@@ -36,20 +36,20 @@ pub enum Refusal {
     #[error("the operation id must have 1 to {MAX_ID} characters from A-Z a-z 0-9 . _ / -")]
     Id,
     /// The request comes from an operator that is no longer the leader.
-    #[error("the operator's epoch {given} is older than {seen}, which this agent has seen")]
+    #[error("rejected a request from a former operator leader: epoch {given} is older than {seen}")]
     OldEpoch {
         /// The operator epoch in the request.
         given: u64,
         /// The highest operator epoch that this agent has seen.
         seen: u64,
     },
-    /// The request depends on a view that this agent has not received yet.
-    #[error("the operation requires view {given}, but this \
-        agent has {}", held.map_or("none".to_owned(), |held| held.to_string()))]
+    /// The request depends on a cluster view that this agent has not received yet.
+    #[error("the operation requires generation {given} of the operator's configuration, but this \
+         agent has {}", held.map_or("none".to_owned(), |held| held.to_string()))]
     ViewNotSeen {
-        /// The view generation in the request.
+        /// The cluster view generation in the request.
         given: u64,
-        /// Generation of the stored view.
+        /// Generation of the stored cluster view.
         held: Option<u64>,
     },
     /// The container is terminating.
@@ -57,7 +57,8 @@ pub enum Refusal {
     Terminating,
 }
 
-/// Checks a request against the highest operator epoch seen and the stored view's generation.
+/// Checks a request against the highest operator epoch seen and the stored cluster view's
+/// generation.
 ///
 /// # Errors
 ///
@@ -91,7 +92,7 @@ pub fn check(
 pub struct Calls {
     /// Number of calls.
     pub attempts: u32,
-    /// Number of calls that ended in *unknown*.
+    /// Number of verb calls whose outcome is unknown.
     pub unknowns: u32,
     /// Seconds since the first call of a long verb. `None` for a short verb.
     pub long: Option<i64>,

@@ -6,53 +6,70 @@
 use backlot_standard::link::LinkView;
 use backlot_standard::view::ClusterView;
 
-/// Why a view was rejected.
+/// Why a cluster view was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    /// The view was not signed by the cluster's CA.
-    #[error("the view's signature does not match this cluster's CA")]
+    /// The cluster view was not signed by the cluster's CA.
+    #[error(
+        "rejected the operator's configuration: its signature does not match this database's CA"
+    )]
     Signature,
-    /// The view is for another cluster.
-    #[error("the view is for cluster {theirs}, but this member belongs to {ours}")]
+    /// The cluster view is for another cluster.
+    #[error(
+        "the operator's configuration is for cluster {theirs}, but this member belongs to {ours}"
+    )]
     Cluster {
-        /// The cluster UID in the view.
+        /// The cluster UID in the cluster view.
         theirs: String,
         /// This member's cluster UID.
         ours: String,
     },
-    /// The view is for a Database in another namespace.
-    #[error("the view is for namespace {0}, but this member runs in another namespace")]
+    /// The cluster view is for a Database in another namespace.
+    #[error(
+        "the operator's configuration is for namespace {0}, but this member runs in another \
+         namespace"
+    )]
     Namespace(String),
-    /// The view cannot be parsed.
-    #[error("the view cannot be read: {0}")]
+    /// The cluster view cannot be parsed.
+    #[error("the operator's configuration cannot be read: {0}")]
     Unreadable(String),
-    /// The view is older than the stored view.
-    #[error("the view's generation {given} is older than {held}, which this agent holds")]
+    /// The cluster view is older than the stored view.
+    #[error(
+        "rejected outdated configuration from the operator: generation {given} is older than \
+         {held}, which this agent holds"
+    )]
     Older {
-        /// Generation of the received view.
+        /// Generation of the received cluster view.
         given: u64,
-        /// Generation of the stored view.
+        /// Generation of the stored cluster view.
         held: u64,
     },
-    /// The view comes from an operator that is no longer the leader.
-    #[error("the view's epoch {given} is older than {seen}, which this agent has seen")]
+    /// The cluster view comes from an operator that is no longer the leader.
+    #[error(
+        "rejected configuration from a former operator leader: epoch {given} is older than {seen}"
+    )]
     OldEpoch {
-        /// The operator epoch in the view.
+        /// The operator epoch in the cluster view.
         given: u64,
         /// The highest operator epoch that this agent has seen.
         seen: u64,
     },
-    /// The view's link state is older than the stored link state, which has this epoch.
+    /// The received cluster view has outdated link state. Contains the epoch of the stored link
+    /// state.
     #[error(
-        "the view is behind epoch {0} of the link; the Secret was lost or restored (docs/concepts/cross-cluster-replication.md)"
+        "the operator's configuration has outdated replication link state, older than epoch {0}; \
+         the cluster Secret was lost or restored (docs/concepts/cross-cluster-replication.md)"
     )]
     OldLink(u64),
-    /// The view has the same generation as the stored view, but different content.
-    #[error("this agent has a different view with the same generation {0}")]
+    /// The cluster view has the same generation as the stored view, but different content.
+    #[error(
+        "rejected the operator's configuration: generation {0} is already stored with different \
+         content"
+    )]
     Different(u64),
 }
 
-/// Parses a view from JSON.
+/// Parses a cluster view from JSON.
 ///
 /// # Errors
 ///
@@ -69,8 +86,8 @@ pub fn parse(payload: &str, cluster_uid: &str) -> Result<ClusterView, Refusal> {
     Ok(view)
 }
 
-/// Checks the view's namespace. A restored copy has the keys and the cluster UID of the original,
-/// but must never use the original's addresses.
+/// Checks the cluster view's namespace. A restored copy has the keys and the cluster UID of the
+/// original, but must never use the original's addresses.
 ///
 /// # Errors
 ///
@@ -82,8 +99,9 @@ pub fn check_namespace(view: &ClusterView, own: Option<&str>) -> Result<(), Refu
     }
 }
 
-/// Whether the link state `new` may replace the stored state. The view's generation does not show
-/// this: an operator whose objects were restored from a backup sends old state in new generations.
+/// Whether the link state `new` may replace the stored state. The cluster view's generation does
+/// not show this: an operator whose objects were restored from a backup sends old state in new
+/// generations.
 pub fn may_replace_link(new: Option<&LinkView>, held: &LinkView) -> bool {
     let version = |it: &LinkView| (it.serial, it.link.epoch);
     new.map_or(held.link.role.is_independent(), |new| {
@@ -91,7 +109,7 @@ pub fn may_replace_link(new: Option<&LinkView>, held: &LinkView) -> bool {
     })
 }
 
-/// Checks that `new` may replace the stored view.
+/// Checks that `new` may replace the stored cluster view.
 ///
 /// # Errors
 ///

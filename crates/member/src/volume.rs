@@ -21,12 +21,12 @@ pub struct Stamp {
 pub enum Volume {
     /// No volume: the member is stateless. The agent's state is on tmpfs.
     None,
-    /// The volume's stamp names this member.
+    /// The volume's identity file names this member.
     Ours {
         /// Identity of the volume.
         incarnation: String,
     },
-    /// The volume belongs to another member, or has data but no stamp.
+    /// The volume belongs to another member, or has data but no identity file.
     Foreign {
         /// Describes why the volume is foreign.
         message: String,
@@ -39,7 +39,7 @@ pub enum Volume {
 }
 
 impl Volume {
-    /// Classifies a volume by comparing its stamp with this member's identity.
+    /// Classifies a volume by comparing its identity file with this member's identity.
     pub fn stamped(stamp: Stamp, cluster_uid: &str, member: &str) -> Self {
         if stamp.cluster_uid == cluster_uid && stamp.member == member {
             return Self::Ours {
@@ -53,11 +53,11 @@ impl Volume {
         Self::Foreign { message }
     }
 
-    /// Returns the state of a volume that contains `file` but no stamp.
+    /// Returns the state of a volume that contains `file` but no identity file.
     pub fn unstamped(file: &str) -> Self {
         let message = format!(
-            "the volume has no identity stamp but holds `{file}`; give the member an empty volume, \
-             or restore the stamp"
+            "the volume has no identity stamp (the file that names its owner) but holds `{file}`; \
+             give the member an empty volume, or restore the stamp"
         );
         Self::Foreign { message }
     }

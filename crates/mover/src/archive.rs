@@ -1,4 +1,5 @@
-//! Archives log segments from the members' spools to the store, once a minute.
+//! Archives log segments from the members' spool directories to the store, once a minute. A mark
+//! records the time up to which the archive is complete.
 //!
 //! Invariants:
 //! - A member deletes a segment only after the same bytes were read back from the store.
@@ -23,15 +24,15 @@ use crate::log::{Log, Mark};
 use crate::member::Member;
 use crate::{Site, Surroundings, format_error};
 
-/// Time between rounds, which bounds the age of unarchived writes.
+/// Time between archiving rounds, which bounds the age of unarchived writes.
 const ROUND_INTERVAL: Duration = Duration::from_mins(1);
-/// Time between rounds while the members shut down.
+/// Time between archiving rounds while the members shut down.
 const SHUTDOWN_INTERVAL: Duration = Duration::from_mins(3);
 /// Delay after the first few failures, which usually occur during startup or an election.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
 const QUICK_RETRIES: u32 = 6;
-/// Spooled segments at which a round starts early, so that a burst of writes does not fill the
-/// volume.
+/// Number of unarchived log segments at which archiving starts early, so that a burst of writes
+/// does not fill the volume.
 const BACKLOG: usize = 4;
 /// Consecutive failures after which the archiver exits. Its replacement receives current keys.
 const MAX_FAILURES: u32 = 20;
@@ -84,7 +85,7 @@ pub fn archive_cluster(cluster: &Cluster, environment: &impl Surroundings) -> an
                     {
                         tracing::warn!(
                             error = format_error(&error),
-                            "cannot mark the end of the log"
+                            "cannot record the latest recoverable time in the log archive"
                         );
                     }
                 }
@@ -145,7 +146,7 @@ fn omit_unreachable_members(site: &mut Site) {
     }
 }
 
-/// Waits until the next round is due, or a spool has a backlog.
+/// Waits until the next archiving round is due, or a member has a backlog of log segments.
 fn wait_for_segments(site: &Site, due: Timestamp, environment: &impl Surroundings) {
     loop {
         environment.pause(RETRY_DELAY);
@@ -171,8 +172,8 @@ fn announce_shutdown(site: &Site, mut report: ArchiveReport, environment: &impl 
     }
 }
 
-/// Archives the tail of each member that terminates. This needs no notice from the operator, which
-/// receives none before the pods of a deleted namespace stop.
+/// Archives the final log segments of each terminating member. Watches the members directly,
+/// because the operator gets no notice before the pods of a deleted namespace stop.
 fn watch_members(cluster: &Cluster, environment: &impl Surroundings) {
     std::thread::scope(|scope| {
         for index in 0..cluster.members.len() {
@@ -181,7 +182,8 @@ fn watch_members(cluster: &Cluster, environment: &impl Surroundings) {
     });
 }
 
-/// Reloads the keys after failures, because certificates rotate while the archiver runs.
+/// Archives one member's final log segments whenever it terminates. Reloads the keys after
+/// failures, because certificates rotate while the archiver runs.
 fn watch_member(cluster: &Cluster, index: usize, environment: &impl Surroundings) {
     let mut last_error = None;
     loop {
@@ -210,8 +212,8 @@ fn watch_member(cluster: &Cluster, index: usize, environment: &impl Surroundings
     }
 }
 
-/// If the member terminates within one long poll, stores its spool, marks the new end of the log
-/// and lets it exit.
+/// If the member terminates within one long poll, archives its remaining log segments, records the
+/// new end of the log and lets it exit.
 ///
 /// # Errors
 /// Fails if the member or the store is unavailable, or the log's newest mark is missing or damaged.
@@ -225,11 +227,14 @@ pub fn store_tail(
     };
     let site = environment.site(cluster)?;
     let log = Log::of(&site, &site.uid)?;
-    let last = log.marks(0)?.pop().context("the log has no mark yet")?;
+    let last = log
+        .marks(0)?
+        .pop()
+        .context("the log archive has no recovery timestamp yet")?;
     // This prevents archiving with a wrong password.
     ensure!(
         log.is_authentic(&last)?,
-        "the newest mark of the log is damaged"
+        "the newest mark of the log is damaged; this object stores the latest recoverable time"
     );
     // A restore ignores marks that are older than its backup, so the time advances where that is
     // proven.
@@ -265,8 +270,8 @@ pub fn store_tail(
     Ok(())
 }
 
-/// Marks a member's last segment, or the newest stored one if a round has already emptied the
-/// spool.
+/// Records that the archive is complete up to a terminating member's last log segment. Uses the
+/// newest archived segment if the member has none left.
 fn mark_tail(log: &Log, spooled: Option<&String>, time: i64) -> Result<()> {
     let Some(last) = log.marks(0)?.pop() else {
         return Ok(());
@@ -282,7 +287,8 @@ fn mark_tail(log: &Log, spooled: Option<&String>, time: i64) -> Result<()> {
     }
 }
 
-/// Archives all spooled segments and returns the new mark. `last` is the newest known mark.
+/// Archives all pending log segments. Returns a mark with the time up to which the archive is now
+/// complete. `last` is the previous mark.
 ///
 /// # Errors
 /// Fails unless exactly one member acts as the leader and its segments and the mark can be stored.
@@ -311,7 +317,9 @@ pub fn round(site: &Site, last: Option<&Mark>, now: impl Fn() -> Timestamp) -> R
         Some(rotated) => rotated,
         // An idle engine names a segment that may be outdated, older than the spool, or in another
         // store.
-        None => store(true)?.context("the leader has not spooled its last segment")?,
+        None => {
+            store(true)?.context("the leader has not queued its last log segment for archiving")?
+        }
     };
     let mark = Mark { time, segment };
     log.mark(&mark, lineage.as_deref())?;
@@ -351,7 +359,7 @@ fn rotate<'a>(
             let rotated: RotateLogOutput = serde_json::from_value(output)?;
             ensure!(
                 is_segment_name(&rotated.segment),
-                "{} returned an invalid segment name",
+                "{} returned an invalid log segment name",
                 leader.name()
             );
             Ok((leader, rotated))
@@ -359,8 +367,8 @@ fn rotate<'a>(
     }
 }
 
-/// Archives the followers' spools, which may hold segments that a former leader did not deliver. A
-/// failure blocks neither the other members nor the mark.
+/// Archives log segments left on followers, such as a former leader. A failure does not block the
+/// rest of the archiving round.
 fn drain_followers(site: &Site, log: &Log, leader: Option<&str>, now: impl Fn() -> Timestamp) {
     let conflict = leader.map_or(OnConflict::LeaveInSpool, |_| OnConflict::StoreSpare);
     for member in site.members.iter().filter(|it| Some(it.name()) != leader) {
@@ -368,23 +376,25 @@ fn drain_followers(site: &Site, log: &Log, leader: Option<&str>, now: impl Fn() 
             tracing::warn!(
                 member = member.name(),
                 error = format_error(&error),
-                "cannot drain the member's spool"
+                "cannot archive the member's queued log segments"
             );
         }
     }
 }
 
-/// What happens to a spooled segment if the store has a different, intact one with its name.
+/// What to do with a member's log segment if the store has different, intact content under its
+/// name.
 #[derive(Clone, Copy)]
 enum OnConflict<'a> {
-    /// Replace the stored segment if its name sorts after this name; otherwise store a spare.
+    /// Replace the stored segment if its name sorts after this name; otherwise keep both copies.
     ReplaceAfter(&'a str),
     StoreSpare,
-    /// The member may be the leader, and then the segment is the only evidence of a fork.
+    /// Leave the segment on the member. If that member is the leader, the segment is the only
+    /// evidence that its history has diverged from the archive.
     LeaveInSpool,
 }
 
-/// Moves a spool's segments into the store.
+/// Moves a member's unarchived log segments into the backup store.
 fn drain(
     log: &Log,
     member: &dyn Member,

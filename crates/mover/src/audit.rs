@@ -16,7 +16,8 @@ use crate::repository::{Depth, Record, Repository, Snapshot};
 const FULL_CHECK_INTERVAL: i64 = 900;
 /// Segments that each check downloads, in rotation, to detect corruption.
 const SAMPLED_SEGMENTS: usize = 4;
-/// The log's size is rounded down to this, so that the report of a quiet database rarely changes.
+/// The reported log size is rounded down to a multiple of this many bytes, so that the report of an
+/// idle database rarely changes.
 const SIZE_STEP: u64 = 16 << 20;
 
 /// Returns [`Outcome::Done`] if all objects of a backup exist, and otherwise [`Outcome::Damaged`].

@@ -27,7 +27,7 @@ const MAX_REPORTED_IDS: usize = 230;
 /// The uploaded data of a backup that has not been committed yet.
 pub(crate) struct Uploaded {
     pub draft: Draft,
-    /// The member that provided the data, or began the backup set.
+    /// The member that provided the data, or began a multi-member backup.
     pub member: String,
     /// The output of the `backup` verb.
     pub output: Value,
@@ -120,10 +120,10 @@ fn write(
     ensure!(draft.bytes > 0, "{name} returned an empty backup");
     let output: BackupOutput = serde_json::from_value(output)?;
     let is_valid_name = output.log_from.as_deref().is_none_or(is_segment_name);
-    ensure!(is_valid_name, "{name} returned an invalid segment name");
+    ensure!(is_valid_name, "{name} returned an invalid log segment name");
     ensure!(
         Log::of(site, &site.uid)?.generation == log.generation,
-        "the history of the database forked during the backup; take another"
+        "the history of the database forked during the backup; take another backup"
     );
     if let Some((first, lineage)) = output.log_from.as_ref().zip(output.lineage.as_ref()) {
         log.add_backup(first, lineage, finished)?;
@@ -168,7 +168,7 @@ fn write(
     repository.commit(draft, &record)
 }
 
-/// Fails with a description of the damage that earlier backups have.
+/// Returns an error that describes the damage if earlier backups are damaged.
 fn report_damage(repository: &Repository) -> Result<()> {
     let reader = repository.reader()?;
     let mut problems = vec![];

@@ -1,4 +1,4 @@
-//! Finds gaps in an archived log from the names of its segments and marks.
+//! Finds gaps in an archived log from the names of its stored objects.
 
 use std::collections::BTreeMap;
 
@@ -14,12 +14,13 @@ use crate::repository::Record;
 pub struct Gap {
     /// Name of the segment.
     pub segment: String,
-    /// The latest time that can be restored without it; `None` if only the backup itself can.
+    /// The latest time that can be restored without the missing segment. `None` if no log can be
+    /// replayed after the backup.
     pub reachable: Option<Timestamp>,
 }
 
 impl Gap {
-    /// A gap at `segment` in a log with these marks.
+    /// Creates a gap at `segment`, and derives the latest recoverable time from `marks`.
     pub(crate) fn at(segment: &str, marks: &[Mark]) -> Self {
         let before = marks.iter().take_while(|mark| *mark.segment < *segment);
         Self {
@@ -41,8 +42,8 @@ impl Gap {
     }
 }
 
-/// Returns the last time that the log of a backup reaches, and a description of the fork that has
-/// closed that log.
+/// For a backup from before the database's history diverged, returns the latest recoverable time
+/// and a message that explains the limit.
 pub(crate) fn describe_fork(log: &Log, backup: &Record) -> Result<(Timestamp, String)> {
     let (marks, segments) = list_after(log, backup)?;
     let reachable = first_gap(backup, &marks, &segments)
@@ -56,7 +57,7 @@ pub(crate) fn describe_fork(log: &Log, backup: &Record) -> Result<(Timestamp, St
     Ok((reachable, message))
 }
 
-/// Lists the marks and segments that follow a backup.
+/// Lists the recovery points (marks) and log segments archived after a backup.
 pub(crate) fn list_after(log: &Log, backup: &Record) -> Result<(Vec<Mark>, Segments)> {
     let Some(first) = &backup.taken.log_from else {
         return Ok((vec![], Segments::new()));
@@ -66,7 +67,7 @@ pub(crate) fn list_after(log: &Log, backup: &Record) -> Result<(Vec<Mark>, Segme
     Ok((marks, log.segments(first)?))
 }
 
-/// Returns the first gap between a backup and the last of `marks`.
+/// Returns the first missing log segment between a backup and the last recovery point in `marks`.
 pub(crate) fn first_gap(backup: &Record, marks: &[Mark], segments: &Segments) -> Option<Gap> {
     let first = backup.taken.log_from.as_ref()?;
     let marks =
@@ -83,7 +84,7 @@ pub(crate) fn first_gap(backup: &Record, marks: &[Mark], segments: &Segments) ->
     Some(Gap::at(missing.iter().min()?, marks))
 }
 
-/// Each number needs a segment, and the timeline must never decrease.
+/// Finds the first gap in the log segment numbers. The timeline must never decrease along the way.
 fn first_skipped(
     names: &SegmentNames,
     first: &str,

@@ -13,7 +13,7 @@ use serde_json::Value;
 
 use crate::member::{Opener, Stream};
 
-/// Error context with the index of the stream that caused a draft to fail.
+/// Error context with the index of the stream that caused a backup upload to fail.
 #[derive(Debug, thiserror::Error)]
 #[error("the backup is incomplete")]
 pub(crate) struct StreamFailed(pub usize);
@@ -29,7 +29,8 @@ pub struct Part {
     pub sha256: String,
 }
 
-/// The results of a draft's streams. After one stream fails, the others are no longer read.
+/// The results of the streams of one backup upload. After one stream fails, the others are no
+/// longer read.
 #[derive(Clone)]
 pub(crate) struct StreamResults(Arc<Mutex<Result<Vec<Option<Part>>>>>);
 
@@ -53,7 +54,7 @@ impl StreamResults {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// All streams, or the first failure.
+    /// Returns the result of every stream, or the first failure.
     pub(crate) fn parts(self) -> Result<Vec<Part>> {
         let parts = std::mem::replace(&mut *self.lock(), Ok(vec![]))?;
         let parts: Option<_> = parts.into_iter().collect();

@@ -33,7 +33,7 @@ pub(crate) fn maintain(
     repository.prune()?;
     ensure!(
         !has_foreign_backups(site, repository, order)?,
-        "some belong to an earlier namespace with the same name, and retain all later log \
+        "some backups belong to an earlier namespace with the same name, and retain all later log \
          segments. Ask an administrator to add the namespace as both `fromNamespace` and \
          `toNamespace` to spec.restoreGrants of the BackupStore"
     );
@@ -48,7 +48,7 @@ pub(crate) fn free_space(
     now: Timestamp,
 ) -> Result<()> {
     // A new handle, because threads of the failed upload may still report errors to the old one.
-    let repository = Repository::open(site)?.context("the repository is missing")?;
+    let repository = Repository::open(site)?.context("the backup repository is missing")?;
     let own = own_backups(site, &repository, order)?;
     if let Some(newest) = own.last().filter(|_| order.keep.is_some()) {
         let expired = expired(&own, order, is_over_quota, now);
@@ -110,7 +110,8 @@ fn cut_log(site: &Site, repository: &Repository) -> Result<()> {
     Ok(())
 }
 
-/// Deletes the log of these backups, except for generations that reach into the minimum retention.
+/// Deletes the archived logs of these backups, except logs that extend into the store's minimum
+/// retention period.
 fn discard_log(site: &Site, backups: &[Snapshot], order: &Order, now: Timestamp) -> Result<()> {
     for backup in backups {
         let log = Log::after(site, &backup.record)?;

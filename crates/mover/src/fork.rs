@@ -1,8 +1,8 @@
-//! Detects that a leader does not continue the archived log (ADR 39).
+//! Detects that the leader's history has diverged (forked) from the archived log (ADR 39).
 //!
-//! Invariants within one generation of a log: each backup is an ancestor of the marks that follow
-//! it, and a name that a mark covers never gets another content. An ordinary failover keeps both,
-//! even if it drops the end of the log.
+//! Invariants between two forks: every recovery point descends from the backups before it, and a
+//! segment that a recovery point needs never changes. An ordinary failover preserves both, even if
+//! it drops the end of the log.
 
 use anyhow::Result;
 use backlot_standard::backup::RotateLogOutput;
@@ -10,18 +10,19 @@ use backlot_standard::backup::RotateLogOutput;
 use crate::log::{Log, Mark, Segments};
 use crate::member::Member;
 
-/// The end of an archived log. It is read before the leader is asked, so a leader that continues it
-/// is never behind.
+/// The latest state of an archived log. Read it before querying the leader, so that a healthy
+/// leader never appears to be behind the archive.
 pub(crate) struct End {
     pub mark: Option<Mark>,
-    /// What the leader's history must contain.
+    /// Positions in the engine's history that the leader must have in order to continue this log.
     pub lineages: Vec<String>,
-    /// The marked segment and those after it.
+    /// The log segments from the latest recovery point onwards.
     segments: Segments,
 }
 
 impl End {
-    /// `known` is an earlier mark, which shortens the listing.
+    /// Reads the end of the archived log. Pass an earlier recovery point as `known` to list fewer
+    /// objects.
     pub fn read(log: &Log, known: Option<&Mark>) -> Result<Self> {
         let mark = log.marks(known.map_or(0, |it| it.time))?.pop();
         let mut lineages = log.lineages_of_backups()?;
@@ -41,7 +42,8 @@ impl End {
         newest_segment(self.segments.keys(), segment).is_some_and(|it| **it > *segment)
     }
 
-    /// Whether the leader, which has just ended a segment, has another history than the log.
+    /// Whether the leader's history has diverged from the archived log. Call this after
+    /// `rotate-log`.
     pub fn is_abandoned(
         &self,
         log: &Log,
@@ -66,7 +68,7 @@ impl End {
     }
 }
 
-/// Whether the store has an intact copy of a spooled segment with another content.
+/// Whether a member's log segment differs from an intact archived segment of the same name.
 pub(crate) fn differs(log: &Log, member: &dyn Member, name: &str) -> Result<bool> {
     let stored = log.segments(name)?.get(name).map(|it| log.try_read(it));
     match stored.transpose()?.flatten() {
@@ -75,8 +77,8 @@ pub(crate) fn differs(log: &Log, member: &dyn Member, name: &str) -> Result<bool
     }
 }
 
-/// The greatest name with the length of `example`. Other names are files such as a timeline's
-/// history.
+/// Returns the segment name that sorts last. Names with a different length than `example` are
+/// ignored, because they are other files, such as timeline histories.
 pub(crate) fn newest_segment<'a>(
     names: impl IntoIterator<Item = &'a String>,
     example: &str,

@@ -104,7 +104,8 @@ pub trait Surroundings: Sync {
     fn pause(&self, time: Duration);
 }
 
-/// Takes a backup from the first member that succeeds, or a backup set from all working members.
+/// Takes a backup. With `Scope::Cluster`, tries members until one succeeds. With `Scope::Member`,
+/// combines data from all available members.
 pub fn back_up(cluster: &Cluster, order: &Order, environment: &impl Surroundings) -> Outcome {
     let sources = set::ShareSources::default();
     retry_on_members(cluster, environment, |site, member| {
@@ -137,7 +138,8 @@ pub fn restore(cluster: &Cluster, choice: &Choice, environment: &impl Surroundin
     })
 }
 
-/// Waits for the archiver if the requested time is very recent.
+/// Finds the backup and log to restore. Waits for the archiver if the requested time is very
+/// recent.
 fn find_when_archived(
     site: &Site,
     choice: &Choice,

@@ -25,7 +25,7 @@ use crate::Site;
 use crate::repository::Record;
 use crate::store::Store;
 
-/// One generation of a cluster's log.
+/// A cluster's archived log. A new generation of the log starts whenever the history diverges.
 pub struct Log {
     store: Store,
     directory: String,
@@ -70,16 +70,17 @@ impl Log {
         )
     }
 
-    /// The generation that continues a backup.
+    /// Opens the archived log that can be replayed on top of `backup`.
     pub(crate) fn after(site: &Site, backup: &Record) -> Result<Self> {
         Self::open(site, &backup.cluster_uid, backup.log_generation)
     }
 
-    /// Closes this generation of the site's cluster, and returns the next.
+    /// Starts and returns a new generation of the log, after the cluster's history has diverged.
     pub(crate) fn start_next(&self, site: &Site) -> Result<Self> {
         let next = Self::open(site, &site.uid, self.generation.saturating_add(1))?;
         next.write("start", &[])?;
-        tracing::warn!(log = %next.store, "the history has forked; the log needs a new backup");
+        tracing::warn!(log = %next.store, "the database's history has forked, for example in a forced recovery; log archiving \
+             needs a new backup");
         Ok(next)
     }
 
@@ -139,7 +140,7 @@ impl Log {
         )
     }
 
-    /// Lists the marks at or after `from` (Unix seconds), oldest first.
+    /// Lists the recovery points at or after `from` (Unix seconds), oldest first.
     ///
     /// # Errors
     /// Fails if the store cannot be listed.
@@ -156,7 +157,8 @@ impl Log {
         Ok(objects.into_iter().filter_map(read).collect())
     }
 
-    /// Stores a mark, with a lineage that every later leader must have.
+    /// Stores a recovery point. `lineage` is a position that every later leader's history must
+    /// contain.
     ///
     /// # Errors
     /// Fails if the quota is exhausted, or the object cannot be written and read back.
@@ -164,7 +166,8 @@ impl Log {
         self.write(&mark.object(), lineage.unwrap_or_default().as_bytes())
     }
 
-    /// Stores the lineage of a backup whose log starts at `first`.
+    /// Stores a backup's position in the engine's history (`lineage`), to detect divergence later.
+    /// `first` is the first log segment that the backup needs.
     pub(crate) fn add_backup(&self, first: &str, lineage: &str, finished: Timestamp) -> Result<()> {
         let object = format!("backups/{first}={:012}", finished.as_second());
         self.write(&object, lineage.as_bytes())
@@ -174,8 +177,8 @@ impl Log {
         self.lineage(&mark.object())
     }
 
-    /// The lineages of the latest backup and of the most advanced one. They differ only after a
-    /// fork.
+    /// Returns the history positions of the most recent backup and of the backup furthest along the
+    /// log. They differ only if the history has diverged.
     pub(crate) fn lineages_of_backups(&self) -> Result<Vec<String>> {
         let objects = self.store.below("backups").list()?;
         let latest = objects.iter().max_by_key(|it| it.0.rsplit('=').next());
@@ -187,7 +190,8 @@ impl Log {
         Ok(lineages)
     }
 
-    /// A damaged object has no lineage, so that it does not block archiving.
+    /// Reads the history position stored in `object`. A damaged object is treated as having none,
+    /// so that it does not block archiving.
     fn lineage(&self, object: &str) -> Result<Option<String>> {
         let text = self
             .try_read(object)?
@@ -195,7 +199,7 @@ impl Log {
         Ok(text.filter(|it| is_segment_name(it)))
     }
 
-    /// Whether a mover wrote this mark, and it is undamaged.
+    /// Whether the stored recovery point is undamaged and was written with this log's key.
     ///
     /// # Errors
     /// Fails if the object is missing or the store cannot be read.
@@ -211,7 +215,7 @@ impl Log {
         Ok(self.try_read(object)?.is_some() || self.try_read(object)?.is_some())
     }
 
-    /// Removes a mark.
+    /// Deletes a recovery point from the archive.
     ///
     /// # Errors
     /// Fails if the store rejects the deletion.
@@ -219,7 +223,7 @@ impl Log {
         self.store.remove(&mark.object())
     }
 
-    /// Deletes the segments before `first`, and the marks that refer to them.
+    /// Deletes the segments before `first`, and the recovery points that refer to them.
     ///
     /// # Errors
     /// Fails if the store cannot be listed or rejects a deletion.
@@ -237,7 +241,7 @@ impl Log {
         Ok(())
     }
 
-    /// Removes all segments and marks.
+    /// Deletes all segments and recovery points of this log.
     pub(crate) fn clear(&self) -> Result<()> {
         // `~` sorts after every valid name.
         self.cut("~")

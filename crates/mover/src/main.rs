@@ -34,7 +34,7 @@ impl Surroundings for Pod {
         let keyring: Keyring = read(job::KEYS)?;
         let keys = keyring
             .get(&cluster.uid)
-            .context("the job has no keys for this cluster")?;
+            .context("the backup or restore job has no TLS keys for this database")?;
         let store = self
             .store()?
             .with_quota(cluster.directory(), self.quota.clone());

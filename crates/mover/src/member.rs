@@ -403,7 +403,7 @@ impl Stream for Download {
         let report = self
             .report
             .as_ref()
-            .context("the backup stream ended without the verb's report")?;
+            .context("the backup stream ended without a result from the image's backup command")?;
         output(&BASE64.decode(report)?)
     }
 }

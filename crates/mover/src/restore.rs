@@ -17,12 +17,13 @@ use crate::member::{Input, Member};
 use crate::repository::{Depth, Reader, Repository, Snapshot};
 use crate::{Site, search};
 
-/// Maximum number of shares that are sent concurrently.
+/// Maximum number of streams of a multi-member backup that are restored concurrently.
 const MAX_CONCURRENT_SHARES: usize = 4;
 
 /// The backup and the log range selected for a restore.
 pub struct Found {
-    /// `None` if the data is already on the bootstrap member's volume.
+    /// The backup to restore, and its repository. `None` if the data is already on the bootstrap
+    /// member's volume.
     backup: Option<(Repository, Snapshot)>,
     /// Parameters common to all calls of the `restore` verb.
     params: Value,
@@ -93,8 +94,8 @@ fn after_volume(site: &Site, volume: &Volume, choice: &Choice) -> Result<Found> 
     })
 }
 
-/// Sends the data and returns what was restored. Shares are distributed over all members; all other
-/// parts go to `first`.
+/// Sends the data and returns what was restored. The data streams of a multi-member backup are
+/// distributed over all members; all other parts go to `first`.
 ///
 /// # Errors
 /// Fails if the data cannot be read or a call of the `restore` verb fails.
@@ -150,7 +151,8 @@ impl Found {
         member.call(Verb::Restore, &params, Some(input))
     }
 
-    /// Sends the shares, one at a time per member. No call is still running when this returns.
+    /// Sends the data streams of a multi-member backup, one at a time per member. No call is still
+    /// running when this returns.
     fn send_shares(&self, site: &Site, reader: &Reader<'_>, snapshot: &Snapshot) -> Result<()> {
         let shares = snapshot.record.shares.len();
         let all: Vec<_> = (0..shares).zip(site.members.iter().cycle()).collect();
@@ -165,8 +167,10 @@ impl Found {
                 }
                 let mut ends = calls.into_iter().map(std::thread::ScopedJoinHandle::join);
                 ends.try_for_each(|end| {
-                    end.map_err(|_| anyhow!("the thread that sends a share panicked"))?
-                        .map(drop)
+                    end.map_err(|_| {
+                        anyhow!("the thread that sends one member's part of the backup panicked")
+                    })?
+                    .map(drop)
                 })
             })?;
         }
@@ -174,7 +178,7 @@ impl Found {
     }
 }
 
-/// Names and objects of the segments between a backup and a mark.
+/// Returns the names and object paths of the log segments between a backup and a recovery point.
 fn segments(
     log: &Log,
     first: Option<&String>,

@@ -21,7 +21,7 @@ pub(crate) struct Refused(pub String);
 #[derive(Debug, thiserror::Error)]
 #[error(
     "spec.restoreFrom.targetTime: the log after {backup} is archived until {reach}, not until \
-     {time}"
+     {time}, so that time cannot be restored. Wait for log archiving or use an earlier time"
 )]
 pub(crate) struct NotArchivedYet {
     backup: String,
@@ -58,7 +58,7 @@ pub(crate) fn permitted(site: &Site, choice: &Choice) -> Result<(Repository, Vec
     Ok((repository, own))
 }
 
-/// Returns the backup to restore, and the mark up to which the log is replayed.
+/// Returns the backup to restore, and the recovery point up to which the log is replayed.
 pub(crate) fn select<'a>(
     site: &Site,
     (repository, all): (&Repository, &'a [Snapshot]),
@@ -130,8 +130,8 @@ pub(crate) fn select<'a>(
     bail!(Refused(problems.join("; ")))
 }
 
-/// Returns the log that continues a backup, unless the request is for a state after a fork has
-/// closed that log.
+/// Returns the archived log to replay after a backup, unless the database's history diverged from
+/// that log before the requested state.
 fn log_for(site: &Site, backup: &Record, choice: &Choice) -> Result<Log> {
     let log = Log::after(site, backup)?;
     if log.generation < Log::of(site, &backup.cluster_uid)?.generation {
@@ -150,7 +150,7 @@ fn log_for(site: &Site, backup: &Record, choice: &Choice) -> Result<Log> {
 /// Whether to replay the log of `base` instead of restoring a later backup that has no log and
 /// ended at `finished`.
 ///
-/// Archiving may have been off then, as in a mirror. A time in such a period gets that backup.
+/// If archiving was disabled at the target time, as in a mirror, the later backup is restored.
 fn is_archived_past(
     log: &Log,
     base: &Record,
@@ -182,8 +182,8 @@ fn suggest_earlier<'a>(
     Ok(None)
 }
 
-/// Returns the log and the mark up to which it is replayed on a volume snapshot. The engine would
-/// notice a gap only after it has modified the volume.
+/// Returns the log and the recovery point up to which it is replayed on a volume snapshot. The
+/// engine would notice a gap only after it has modified the volume.
 pub(crate) fn end_after_volume(
     site: &Site,
     volume: &Volume,
@@ -202,7 +202,8 @@ pub(crate) fn end_after_volume(
     });
     let base = base.ok_or_else(|| {
         Refused(format!(
-            "spec.restoreFrom.targetTime: the log does not reach back to {name}; remove the field"
+            "spec.restoreFrom.targetTime: the archived log does not reach back to volume snapshot \
+             {name}; remove the field"
         ))
     })?;
     let log = log_for(site, base, choice)?;
@@ -284,8 +285,8 @@ fn choose<'a>(all: &'a [Snapshot], choice: &Choice) -> Result<&'a Snapshot, Refu
     Ok(snapshot)
 }
 
-/// Returns the first authentic mark that covers `time`, or else the newest; `None` if no mark
-/// follows the backup.
+/// Returns the first intact recovery point that covers `time`, or else the newest. Returns `None`
+/// if there is none after the backup.
 fn end_of_log(
     log: &Log,
     backup: &str,
@@ -300,8 +301,9 @@ fn end_of_log(
         };
         ensure!(
             log.is_authentic(last)?,
-            "the newest mark of the log is damaged. A running source writes another within a minute; \
-             otherwise set spec.restoreFrom.targetTime to {}",
+            "the newest mark of the log is damaged, so the latest recoverable time is unknown. A \
+             running source Database writes another within a minute; otherwise set \
+             spec.restoreFrom.targetTime to {}",
             reach(earlier)
         );
         return Ok(Some(last.clone()));

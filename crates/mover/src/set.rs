@@ -1,4 +1,5 @@
-//! Backup sets, which several members provide (SPEC §5.6): `begin`, one share per member, `commit`.
+//! Multi-member backups, or backup sets (SPEC §5.6). After a `begin` call, each member streams its
+//! share of the data, and a `commit` call completes the backup.
 //!
 //! Invariant: a set is complete only if every share was read to its end and reported the expected
 //! number, and the engine accepted the commit.
@@ -21,14 +22,15 @@ use crate::repository::Repository;
 /// Largest stream of `begin` and `commit`, in bytes: it is held in memory.
 const MAX_BUFFERED_BYTES: u64 = 64 << 20;
 
-/// Chooses the members that provide shares. A member that failed is skipped while others remain.
+/// Chooses the members that stream the data of a multi-member backup. A member that failed is
+/// skipped while others remain.
 #[derive(Default)]
 pub(crate) struct ShareSources {
     failed: RefCell<BTreeSet<String>>,
 }
 
 impl ShareSources {
-    /// Uploads a complete backup set.
+    /// Uploads all streams of a multi-member backup.
     pub(crate) fn draft(
         &self,
         repository: &Repository,
@@ -67,7 +69,8 @@ fn draft(repository: &Repository, members: &[Arc<dyn Member>], order: &Order) ->
     for (share, part) in draft.parts[1..].iter().enumerate() {
         if part.output["share"] != share {
             let error = anyhow!(
-                "{} returned the wrong share; expected share {share}",
+                "{} returned the wrong share (its part of a multi-member backup); expected share \
+                 {share}",
                 members[share].name()
             );
             return Err(error.context(StreamFailed(share + 1)));
@@ -86,14 +89,14 @@ fn begin(first: &dyn Member, method: &str, members: usize) -> Result<(Vec<u8>, S
         first,
         &json!({"method": method, "part": "begin", "members": members}),
     )?;
-    let parsed: SetOutput =
-        serde_json::from_value(output).context("cannot parse the output of `begin`")?;
+    let parsed: SetOutput = serde_json::from_value(output)
+        .context("cannot parse the output of the backup's `begin` step")?;
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
     let is_valid_name = parsed.set.len() <= 512 && parsed.set.bytes().all(is_plain);
     let is_valid = !head.is_empty() && (1..=members).contains(&parsed.shares) && is_valid_name;
     ensure!(
         is_valid,
-        "{} returned an invalid `begin` part for the backup set (SPEC §5.6)",
+        "{} returned an invalid `begin` part for a multi-member backup (SPEC §5.6)",
         first.name()
     );
     Ok((head, parsed))

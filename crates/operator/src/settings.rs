@@ -7,7 +7,7 @@ use backlot_core::model::platform::Platform;
 use backlot_core::model::snapshot::ExposurePolicy;
 use clap::Parser;
 
-/// One operator for every database.
+/// Kubernetes operator that manages Backlot Databases.
 #[derive(Clone, Debug, Parser)]
 #[command(name = "backlot-operator", version)]
 pub struct Settings {

@@ -133,7 +133,8 @@ pub enum UsernameError {
     /// The image reserves the name.
     #[error("`{0}` is reserved by this database type. Choose another name")]
     Reserved(String),
-    /// The name has the suffix of a twin login.
+    /// The name ends in `_a` or `_b`, which are reserved for the two logins used in password
+    /// rotation.
     #[error(
         "`{0}` ends in _a or _b, which are reserved for password rotation. Choose another name"
     )]
@@ -173,7 +174,7 @@ impl Accounts {
     /// Checks that `name` can be used as an account's username.
     ///
     /// # Errors
-    /// The name is not a valid identifier, is reserved, or has the suffix of a twin login.
+    /// The name is not a valid identifier, is reserved, or has the reserved suffix `_a` or `_b`.
     pub fn check_username(&self, name: &str) -> Result<(), UsernameError> {
         let is_twin = matches!(name.rsplit_once('_'), Some((_, "a" | "b")));
         if !is_identifier(name) {

@@ -21,7 +21,7 @@ pub const PARAMS_HEADER: &str = "backlot-params";
 pub const REPORT_TRAILER: &str = "backlot-report";
 /// Maximum size of a log segment, in bytes. A mover buffers a whole segment in memory.
 pub const MAX_SEGMENT_BYTES: usize = 64 << 20;
-/// Maximum number of shares in a backup set.
+/// Maximum number of data streams (shares) in a multi-member backup.
 pub const MAX_SHARES: usize = 64;
 
 /// How an image's data is backed up and restored (SPEC.md §5.6).
@@ -140,20 +140,21 @@ pub struct BackupOutput {
     /// are not needed. Set only if the spool exists.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub log_from: Option<String>,
-    /// Replaces `backup.segmentNames.rollover` where that depends on the cluster.
+    /// Overrides the manifest's `backup.segmentNames.rollover`, if the value differs between
+    /// clusters.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub segment_rollover: Option<u64>,
-    /// With `logFrom`: identifies the end of the backup in the engine's history, for `rotate-log`.
-    /// Since 0.12.
+    /// Position of the backup's end in the engine's history. Set together with `logFrom`. It is
+    /// passed to `rotate-log` to detect a diverged history. Since 0.12.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lineage: Option<String>,
 }
 
-/// Output of `backup` with the part `begin`.
+/// Output of the `backup` call that starts a multi-member backup (the part `begin`).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct SetOutput {
-    /// Number of shares into which the data is split.
+    /// Number of streams (shares) into which the backup's data is split.
     pub shares: usize,
     /// Opaque value passed to the `share` and `commit` calls: at most 512 letters, digits and
     /// `-._`.
@@ -171,11 +172,12 @@ pub struct RotateLogOutput {
     /// Identifies the start of the leader's timeline in the engine's history. Since 0.12.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lineage: Option<String>,
-    /// Names in the spool that do not sort before this one belong to the leader's timeline. Since
-    /// 0.12.
+    /// Log files whose names sort at or after this value belong to the leader's current timeline.
+    /// Since 0.12.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timeline_from: Option<String>,
-    /// Whether the leader's history lacks one of `params.lineages`. Since 0.12.
+    /// Whether the leader has diverged from the archived log: its history lacks a position listed
+    /// in `params.lineages`. Since 0.12.
     #[serde(default, skip_serializing_if = "is_default")]
     pub diverged: bool,
 }
@@ -219,17 +221,19 @@ pub struct LogTail {
 pub struct ArchiveReport {
     /// When the backups in the store were last read.
     pub checked_at: Option<i64>,
-    /// End of the newest backup with a log that the store had then.
+    /// Completion time of the newest backup that has an archived log, as of `checkedAt`.
     pub newest_backup: Option<i64>,
-    /// Approximate disk space that the log after that backup needs in a restore.
+    /// Approximate disk space needed to restore the log archived since the newest backup, in bytes.
     pub log_bytes: u64,
-    /// End of the oldest backup whose log reaches the newest backup without a gap.
+    /// Earliest recoverable time: the end of the oldest backup whose log continues to the newest
+    /// backup without a gap.
     pub recoverable_from: Option<i64>,
     /// Why the present state cannot be restored from the newest backup.
     pub problem: Option<ArchiveProblem>,
     /// The cluster is stopping, and the archiver collects the segments that the shutdown writes.
     pub draining: bool,
-    /// Set by the agent: it is about to exit, and the archiver has not confirmed those segments.
+    /// Whether the agent is about to exit without confirmation that its final log segments were
+    /// archived. Set by the agent.
     pub drain_failed: bool,
 }
 
@@ -237,9 +241,9 @@ pub struct ArchiveReport {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ArchiveProblem {
-    /// End of that backup. A later backup resolves the problem.
+    /// Completion time of the affected backup. A later backup resolves the problem.
     pub backup_finished: i64,
-    /// The last time before a gap in the log.
+    /// The latest recoverable time before a gap in the archived log.
     pub recoverable_to: Option<i64>,
     /// Names the damaged object.
     pub message: String,
@@ -249,7 +253,7 @@ pub struct ArchiveProblem {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum LogState {
-    /// No mover has reported progress yet.
+    /// The log archiver has not reported progress yet.
     New,
     /// The archive lags by at most a few minutes.
     Current,

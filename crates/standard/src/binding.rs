@@ -111,10 +111,12 @@ pub struct Binding {
 pub struct Discovery {
     /// The kind of member address that the engine announces.
     pub by: AddressKind,
-    /// With `advertised`: name of the port on which the engine announces those addresses.
+    /// Name of the port on which the engine announces the members' external addresses. Applies if
+    /// `by` is `advertised`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub port: Option<String>,
-    /// With `advertised`: whether the engine announces those addresses only to TLS clients.
+    /// Whether the engine announces the members' external addresses only to TLS clients. Applies if
+    /// `by` is `advertised`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub needs_tls: bool,
 }

@@ -15,7 +15,8 @@ pub enum BlockReason {
     WaitingForFounding,
     /// The engine requires new members to start one at a time.
     WaitingForAdmission,
-    /// The data cannot follow the leader, and is kept until it is safe to replace it.
+    /// The member cannot replicate from the leader with its current data. The data is kept until it
+    /// is safe to replace it.
     WaitingForRebuild,
     /// The configuration does not list this member.
     NotAMember,

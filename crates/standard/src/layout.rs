@@ -16,8 +16,8 @@ pub const KUBERNETES_CA: &str = "kubernetes-ca.crt";
 pub const CREDENTIALS_DIR: &str = "/backlot/credentials";
 /// tmpfs of the member: rendered files, secrets, scratch directories, sockets of the engine.
 pub const RUN_DIR: &str = "/run/db";
-/// Name of the agent's directory at the root of the first volume: identity stamp, last view,
-/// operation journal.
+/// Name of the agent's directory at the root of the first volume: it holds the volume's identity,
+/// the last configuration and the operation journal.
 pub const STATE_DIR: &str = ".backlot";
 /// The image's manifest.
 pub const MANIFEST: &str = "/db/manifest.yaml";
@@ -43,13 +43,13 @@ pub fn agent_protocol(namespace: &str) -> Vec<u8> {
 }
 
 /// Environment variables that the pod template gives the agent; everything else comes with the
-/// cluster view.
+/// configuration from the operator.
 pub mod env {
     /// The member's name (pod name), e.g. `orders-0`.
     pub const MEMBER: &str = "BACKLOT_MEMBER";
     /// Name of the Database, for the log.
     pub const DATABASE: &str = "BACKLOT_DATABASE";
-    /// The cluster's UID: a view or peer of another cluster is refused.
+    /// The cluster's UID. The agent rejects configuration and peers with a different UID.
     pub const CLUSTER_UID: &str = "BACKLOT_CLUSTER_UID";
     /// The pod's namespace (downward API). Unlike keys and volumes, it is not copied by a namespace
     /// restore.

@@ -175,8 +175,8 @@ impl Link {
 pub struct LinkView {
     /// The part that is passed to verbs.
     pub link: Link,
-    /// Increases whenever a link of this cluster begins or ends. Agents reject a view with a lower
-    /// serial, or with the same serial and a lower link epoch.
+    /// Increases whenever a link of this cluster begins or ends. Agents reject a configuration with
+    /// a lower serial, or with the same serial and a lower link epoch.
     pub serial: u64,
     /// The most recently requested replacement of the data.
     pub seed: Option<Seed>,
@@ -229,7 +229,8 @@ pub struct LinkOutput {
     pub empty: Option<bool>,
     /// The final data position of a fenced cluster: 1 to 200 letters, digits and `-._:/`.
     pub token: Option<String>,
-    /// Whether the mirror has all data up to the request's token.
+    /// Whether the mirror has all data up to the former writer's final position (`link.token` in
+    /// the request).
     pub reached: Option<bool>,
     /// The replication state.
     pub flow: Option<ReplicationState>,
@@ -251,7 +252,7 @@ pub struct LinkReport {
     pub serial: u64,
     /// Whether `link` is stored on the member's volume and applied to its running engine.
     pub applied: bool,
-    /// The last seed that the member completed.
+    /// The last request to replace its data (`link-seed`) that the member completed.
     pub seeded: Option<Seed>,
     /// The output of `link-status` for `link`.
     pub output: LinkOutput,

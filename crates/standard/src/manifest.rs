@@ -361,11 +361,11 @@ pub enum Protocol {
 pub enum PortPurpose {
     /// Application traffic. The port is included in the Services.
     Client,
-    /// Members of the same cluster.
+    /// Traffic between members of the same cluster.
     Peer,
-    /// Administrators.
+    /// Administrative traffic.
     Admin,
-    /// Prometheus.
+    /// Prometheus metrics scraping.
     Metrics,
 }
 

@@ -20,8 +20,9 @@ pub struct OperationRequest {
     pub id: String,
     /// Epoch of the operator's leadership. The agent returns HTTP 409 if it has seen a newer epoch.
     pub operator_epoch: u64,
-    /// Generation of the view on which the operator based the request. The agent returns HTTP 409
-    /// if its own view is older, so that the verb never sees an outdated member list.
+    /// Generation of the configuration (cluster view) on which the operator based the request. The
+    /// agent returns HTTP 409 if its own view is older, so that the verb never sees an outdated
+    /// member list.
     pub view_generation: u64,
     /// The action to perform.
     pub act: OperationAction,

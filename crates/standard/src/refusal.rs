@@ -43,7 +43,7 @@ pub enum UnexpectedOutcome {
     },
 }
 
-/// For each kind of refusal, texts of which one appears in the output of the image's test clients.
+/// Expected error texts for each kind of refusal. A refused test client must print one of them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Refusals(BTreeMap<Refusal, Vec<String>>);
 
@@ -76,8 +76,8 @@ impl Refusals {
     }
 }
 
-/// Whether a workload's output counts at least one record as `missing`, which needs a server's
-/// answer.
+/// Whether a workload's output counts at least one record as `missing`. That proves that the server
+/// responded.
 pub fn reports_missing_records(output: &str) -> bool {
     let mut counts = output.split(r#""missing":"#).skip(1);
     counts.any(|it| matches!(it.trim_start().chars().next(), Some('1'..='9')))

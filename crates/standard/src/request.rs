@@ -60,7 +60,7 @@ pub struct Request {
     /// The durability level that the user chose.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub durability: Option<DurabilityLevel>,
-    /// The desired TLS stage.
+    /// The desired TLS stage, from plaintext only to TLS only.
     #[serde(default)]
     pub tls: Stage,
     /// The desired state of all accounts.

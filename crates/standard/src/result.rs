@@ -210,7 +210,7 @@ pub enum FileOwner {
     /// The agent rewrites the file at every start.
     #[default]
     Standard,
-    /// Written when the verb renders it, rewritten by the engine afterwards.
+    /// The agent writes the file whenever `render` returns it. The engine may modify it afterwards.
     Engine,
 }
 
@@ -291,7 +291,7 @@ pub enum Role {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Position {
-    /// Monotonic within one history.
+    /// Replication offset. It never decreases while `history` stays the same.
     pub offset: u64,
     /// Opaque name of the history; offsets of different histories are not comparable.
     #[serde(default)]

@@ -36,10 +36,10 @@ pub struct MemberStatus {
     pub incarnation: Option<String>,
     /// The member's current IP address.
     pub address: String,
-    /// Generation of the agent's current view. Absent until the first view arrives.
+    /// Generation of the configuration (cluster view) last accepted from the operator, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub view_generation: Option<u64>,
-    /// `digest` of the agent's current view. Absent until the first view arrives.
+    /// Digest of the configuration (cluster view) last accepted from the operator, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub view_digest: Option<String>,
     /// Highest operator epoch that the agent has seen. Requests with a lower epoch are rejected.
@@ -62,8 +62,8 @@ pub struct MemberStatus {
     pub health: Option<HealthOutput>,
     /// The applied and pending configuration.
     pub config: ConfigStatus,
-    /// Volumes that are nearly full, by name: the highest mark reached, in percent. The marks are
-    /// 80, 90, 95 and the view's `autoGrowPercent`.
+    /// Volumes that are nearly full, by name, with the highest usage threshold reached in percent.
+    /// The thresholds are 80, 90, 95 and the configured `autoGrowPercent`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub nearly_full: BTreeMap<String, u8>,
     /// File system size of each nearly full volume, in bytes. The operator uses it to recognize a
@@ -79,7 +79,7 @@ pub struct MemberStatus {
     /// The archiver's latest report. Since 0.12.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub archive: Option<crate::backup::ArchiveReport>,
-    /// Link status, if the member's view contains a link.
+    /// Status of the replication link, if one is configured.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub link: Option<crate::link::LinkReport>,
     /// Why the member cannot proceed, if it is blocked.
@@ -169,7 +169,7 @@ pub struct EngineStatus {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum EnginePhase {
-    /// No view has arrived yet, or the start is blocked (see `blocked`).
+    /// The operator has not sent a configuration yet, or the start is blocked (see `blocked`).
     Waiting,
     /// `prepare`, `found` or `clone` is running.
     Preparing,
@@ -206,7 +206,8 @@ pub struct EngineExit {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ConfigStatus {
-    /// Generation of the view whose settings were last applied, at a start or by `reconfigure`.
+    /// Generation of the configuration whose settings were last applied, at a start or by
+    /// `reconfigure`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub applied_generation: Option<u64>,
     /// Keys whose desired value takes effect only after a restart. `durability`, `tls` and
@@ -233,7 +234,7 @@ pub struct ConfigStatus {
     /// The result of the last `account` call.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub accounts: Option<AppliedAccounts>,
-    /// The result of applying the view's rotation step.
+    /// The result of applying the current step of a secret rotation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rotation: Option<AppliedRotation>,
     /// Why the last `render` or `reconfigure` failed, or why the desired settings are not in use.

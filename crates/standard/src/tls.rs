@@ -26,7 +26,8 @@ pub struct Tls {
     /// Additional binding keys.
     #[serde(default)]
     pub extra: BTreeMap<String, String>,
-    /// Stages that need a restart when the engine moves to them from the preceding stage, or back.
+    /// TLS stages that need a restart when the engine moves to them from the preceding stage, or
+    /// back.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub restarts: Vec<Stage>,
     /// Files that the engine reads only at startup. The engine is restarted when they change.
@@ -52,7 +53,7 @@ pub enum File {
 }
 
 impl Tls {
-    /// Returns the number of restarts needed to move between two stages, in either direction.
+    /// Returns the number of restarts needed to move between two TLS stages, in either direction.
     pub fn restarts_between(&self, one: Stage, other: Stage) -> usize {
         // An engine that started without TLS has read no file.
         let needs_restart = |it: &Stage| {
@@ -67,7 +68,7 @@ impl Tls {
             .count()
     }
 
-    /// Returns the stage closest to `desired` that an engine can reach from `started` without a
+    /// Returns the TLS stage closest to `desired` that an engine can reach from `started` without a
     /// restart.
     pub fn closest_stage_without_restart(&self, started: Stage, desired: Stage) -> Stage {
         let all = [
@@ -104,7 +105,7 @@ pub enum Stage {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct TlsView {
-    /// The desired stage of every member.
+    /// The desired TLS stage of every member, from plaintext only to TLS only.
     pub stage: Stage,
     /// Digest of the TLS files.
     pub digest: String,
@@ -123,9 +124,9 @@ pub struct TlsView {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct AppliedTls {
-    /// The stage.
+    /// The TLS stage in effect, from plaintext only to TLS only.
     pub stage: Stage,
-    /// [`TlsView::digest`].
+    /// Digest of the TLS files in use. See [`TlsView::digest`].
     pub digest: String,
     /// SHA-256 of the certificate that the engine serves. Absent if TLS is disabled.
     #[serde(default, skip_serializing_if = "Option::is_none")]

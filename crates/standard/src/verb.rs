@@ -117,7 +117,7 @@ pub enum RunsOn {
 /// How a verb is run: defaults of the standard, overridden by `manifest.verbs.<verb>`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct VerbRule {
-    /// The lane in which the verb runs.
+    /// The execution queue (lane) in which the verb runs.
     pub lane: Lane,
     /// The engine state that the verb requires.
     pub engine: EngineState,
@@ -133,7 +133,7 @@ pub struct VerbRule {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct VerbOverride {
-    /// The lane in which the verb runs.
+    /// The execution queue (lane) in which the verb runs.
     pub lane: Option<Lane>,
     /// The engine state that the verb requires.
     pub engine: Option<EngineState>,

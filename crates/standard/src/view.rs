@@ -21,19 +21,19 @@ use crate::tls::TlsView;
 pub struct ClusterView {
     /// Version of the standard that the operator implements.
     pub standard: String,
-    /// Sequence number of the view. An agent rejects a view that is older than its current one.
+    /// Sequence number of this configuration. An agent rejects a lower number than its current one.
     pub generation: u64,
-    /// Epoch of the operator's leadership; a view of an older epoch is refused.
+    /// Epoch of the operator's leadership. An agent rejects configuration from an older epoch.
     pub operator_epoch: u64,
-    /// Digest of the view's content, independent of generation and epoch. Members report it, so
-    /// that a new operator does not resend an unchanged view.
+    /// Digest of this configuration, excluding generation and epoch. Members report it, so that a
+    /// new operator does not resend an unchanged configuration.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub digest: String,
     /// Identity of the cluster.
     pub cluster_uid: String,
     /// Name of the Database.
     pub cluster_name: String,
-    /// Namespace of the Database. An agent in another namespace refuses the view.
+    /// Namespace of the Database. An agent in another namespace rejects this configuration.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub namespace: Option<String>,
     /// How long a volume or an engine may hang before other members take over; 30 when absent.
@@ -71,7 +71,8 @@ pub struct ClusterView {
     /// The encrypted keys and passwords for `tls`, `accounts` and `link`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sealed: Option<Sealed>,
-    /// Key of the copy of the cluster's Secret on retained volumes. Agents only store it.
+    /// Encryption key for the recovery copy of the cluster's Secret, which is kept with retained
+    /// volumes. Agents only store the key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recovery_key: Option<String>,
     /// The rotation step that members must apply and confirm.
@@ -118,7 +119,8 @@ pub struct ComponentView {
     pub resources: Resources,
 }
 
-/// A view as it is sent and stored. The signature covers the exact bytes of `payload`.
+/// A cluster's signed configuration, as sent to agents and stored on their volumes. The signature
+/// covers the exact bytes of `payload`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct SignedView {

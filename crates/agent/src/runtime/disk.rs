@@ -18,7 +18,7 @@ use serde::de::DeserializeOwned;
 pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let directory = path
         .parent()
-        .ok_or_else(|| io::Error::other("the path has no directory"))?;
+        .ok_or_else(|| io::Error::other("the path has no parent directory"))?;
     let temporary = temporary_path(path);
     let written = write_new(&temporary, bytes, 0o600).and_then(|file| file.sync_all());
     if let Err(error) = written.and_then(|()| std::fs::rename(&temporary, path)) {

@@ -76,7 +76,7 @@ fn read_or_create(state: &Path, name: &MemberName) -> io::Result<Volume> {
     };
     let root = state
         .parent()
-        .ok_or_else(|| io::Error::other("the volume has no path"))?;
+        .ok_or_else(|| io::Error::other("cannot determine the volume's mount path"))?;
     match std::fs::read(state.join(STAMP)) {
         Ok(bytes) if is_copy(&bytes) => snapshot_source::move_to_source(state, cluster_uid, STAMP)?,
         Ok(bytes) => return Ok(read(&bytes, cluster_uid, member)),
@@ -107,7 +107,7 @@ fn read(bytes: &[u8], cluster_uid: &str, member: &str) -> Volume {
     match serde_json::from_slice::<Stamp>(bytes) {
         Ok(stamp) => Volume::stamped(stamp, cluster_uid, member),
         Err(error) => Volume::Foreign {
-            message: format!("the volume's identity stamp cannot be read: {error}"),
+            message: format!("the volume's identity stamp file cannot be read: {error}"),
         },
     }
 }

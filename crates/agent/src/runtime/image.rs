@@ -49,7 +49,8 @@ enum ManifestProblem {
     Symlink,
     #[error("must be a file of at most {MANIFEST_BYTES} bytes")]
     WrongTypeOrSize,
-    /// The parser's error is not kept, because it may quote the file's content.
+    /// The manifest cannot be parsed. The parser's error is redacted, because it may quote the
+    /// file.
     #[error("{redacted}")]
     Malformed { redacted: String },
     #[error("{}", .errors.iter().map(ToString::to_string).collect::<Vec<_>>().join("; "))]
@@ -133,7 +134,7 @@ mod tests {
 
     const CANARY: &str = "canary: 7, expected 8";
 
-    /// The error of a manifest that is the fixture's with a change.
+    /// Returns the error for the fixture manifest with `from` replaced by `to`.
     fn error_of(from: &str, to: &str) -> String {
         let root = tempfile::tempdir().unwrap();
         let paths = Paths::below(root.path().to_owned());

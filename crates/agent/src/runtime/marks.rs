@@ -12,7 +12,7 @@ use crate::runtime::{Runtime, disk, snapshot_source};
 
 /// Marker: an engine has been started on this volume.
 pub const STARTED: &str = "started";
-/// Marker: the `found` verb has completed on this volume.
+/// Marker file: the bootstrap verb `found` has completed on this volume.
 pub const FOUNDED: &str = "founded";
 /// Marker: a complete backup was restored onto this volume.
 pub const RESTORED: &str = "restored";

@@ -118,11 +118,11 @@ pub struct Runtime {
     pub journal_writes: tokio::sync::Mutex<()>,
     /// Serializes writes of [`State::last_good`].
     pub last_good_writes: tokio::sync::Mutex<()>,
-    /// Serializes view updates.
+    /// Serializes cluster view updates.
     pub view_writes: tokio::sync::Mutex<()>,
     /// Secrets on tmpfs.
     pub secrets: RefCell<secrets::Secrets>,
-    /// The verbs' lanes.
+    /// Locks that limit which verbs can run concurrently.
     pub lanes: lanes::Lanes,
     /// Connection to the supervisor.
     pub supervisor: SupervisorLink,
@@ -130,9 +130,9 @@ pub struct Runtime {
     pub changed: watch::Sender<u64>,
     /// Triggers an immediate poll.
     pub poll_now: Notify,
-    /// Last published report.
+    /// The member status that was last published.
     pub published: RefCell<Option<status::Published>>,
-    /// Number of the next call.
+    /// Sequence number of the next verb call.
     pub next_call: Cell<u64>,
     /// Queue of incoming election messages.
     pub inbox: mpsc::Sender<Envelope>,
@@ -160,7 +160,7 @@ impl Runtime {
         result
     }
 
-    /// Waits until the election's order differs from `order`.
+    /// Waits until the election's role assignment differs from `order`.
     pub async fn order_changed(&self, order: Option<&Order>) {
         self.until(|state| state.election.as_ref() != order).await;
     }
@@ -364,8 +364,8 @@ fn read_own<T: Default + DeserializeOwned>(ours: bool, directory: &Path, name: &
     ours.then(read).flatten().unwrap_or_default()
 }
 
-/// Claims the volume and loads its view. A copy from another namespace or Kubernetes cluster gets
-/// no view, so nothing starts until the operator has sent the new addresses.
+/// Claims the volume and loads its cluster view. A copy from another namespace or Kubernetes
+/// cluster gets no view, so nothing starts until the operator has sent the new addresses.
 fn open_volume(
     directory: &Path,
     is_volume: bool,

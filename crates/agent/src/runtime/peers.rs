@@ -41,7 +41,7 @@ const QUEUE_CAPACITY: usize = 8;
 pub struct Envelope {
     /// The sender.
     pub from: MemberId,
-    /// The sender's current address, which may be newer than the address in the view.
+    /// The sender's current address, which may be newer than the address in the cluster view.
     pub address: Option<IpAddr>,
     /// The payload.
     pub message: Message,
@@ -156,7 +156,9 @@ impl Link {
                 .find(|(id, _)| *id == self.to)
                 .map(|(_, member)| member.clone())
         };
-        let member = member.ok_or_else(|| io::Error::other("the member is not in the view"))?;
+        let member = member.ok_or_else(|| {
+            io::Error::other("the member is not listed in the operator's configuration")
+        })?;
         let reported = self.addresses.borrow().get(&self.to).copied();
         connect(&self.runtime, &member, reported).await
     }
@@ -177,7 +179,7 @@ pub async fn confirms(runtime: &Runtime, member: &Member, path: &str) -> bool {
 }
 
 /// Connects to the first address that authenticates as the member: the one that it reported, the
-/// one in the view, or its DNS name.
+/// one in the cluster view, or its DNS name.
 async fn connect(
     runtime: &Runtime,
     member: &Member,
@@ -213,8 +215,8 @@ async fn connect_to(
     Ok(sender)
 }
 
-/// Fails if the connection is unusable. An older agent rejects message types that it does not know;
-/// that loses only this message, and must not discard the ones queued behind it.
+/// Sends one election message. Fails only if the connection is unusable. An older agent may reject
+/// an unknown message type, which must not discard the messages queued behind it.
 async fn post_over(connection: &mut SendRequest<Full<Bytes>>, message: Bytes) -> io::Result<()> {
     let request = Request::post(PATH)
         .header(hyper::header::HOST, "member")
@@ -226,7 +228,7 @@ async fn post_over(connection: &mut SendRequest<Full<Bytes>>, message: Bytes) ->
     if status.is_success() || status.is_client_error() && status != StatusCode::FORBIDDEN {
         Ok(())
     } else {
-        Err(io::Error::other("the member rejected the message"))
+        Err(io::Error::other("the member rejected the election message"))
     }
 }
 

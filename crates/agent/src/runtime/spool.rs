@@ -16,9 +16,9 @@ use crate::log;
 use crate::runtime::state::State;
 use crate::runtime::{Runtime, disk};
 
-/// The agent's own file in the spool.
+/// Name of the file in the log spool directory that records archiving progress.
 const RECORD: &str = ".backlot.json";
-/// Exists while the image has not spooled a finished segment.
+/// Marker file that exists while a finished log segment is missing from the spool directory.
 const INCOMPLETE: &str = "/run/db/spool-incomplete";
 /// Age of the last confirmation at which archiving counts as behind. A mover confirms every minute,
 /// so this allows three misses.
@@ -26,9 +26,10 @@ const BEHIND_SECONDS: i64 = 240;
 const INTERVAL: Duration = Duration::from_secs(10);
 /// How long a terminating agent waits for the archiver.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(20);
-/// How long the agent keeps running after that timeout, so that the operator can read the failure.
+/// How long the agent keeps running after [`DRAIN_TIMEOUT`], so that the operator can read the
+/// failure.
 const REPORT_TIME: Duration = Duration::from_secs(5);
-/// How long a request for the log's tail is held open.
+/// Timeout of the archiver's long poll for the final log segments of a terminating member.
 const LONG_POLL: Duration = Duration::from_secs(20);
 /// Maximum number of segments in one listing.
 const MAX_LISTED: usize = 4096;
@@ -68,7 +69,7 @@ pub fn directory(runtime: &Runtime) -> Option<PathBuf> {
     is_own.then(|| runtime.settings.paths.at(path))
 }
 
-/// Whether log archiving is enabled; `None` without a view.
+/// Whether log archiving is enabled; `None` without a cluster view.
 fn is_enabled(state: &State) -> Option<bool> {
     Some(state.view.as_ref()?.view.log_archive)
 }
@@ -107,7 +108,7 @@ pub async fn make(runtime: &Runtime) -> bool {
     if let Err(error) = disk::run_blocking(make).await {
         log::event(
             log::Level::Error,
-            "cannot create the log spool",
+            "cannot create the spool directory for log archiving",
             &[("error", &error)],
         );
     }
@@ -175,8 +176,8 @@ pub async fn confirm(runtime: &Runtime, directory: PathBuf, until: i64) -> io::R
     Ok(())
 }
 
-/// Returns the tail of the log as soon as the exit waits for the archiver, or `None` after
-/// [`LONG_POLL`].
+/// Waits until this member is terminating and needs its final log segments archived. Returns `None`
+/// if that does not happen within [`LONG_POLL`].
 pub async fn wait_for_tail(runtime: &Runtime) -> Option<LogTail> {
     let _ = tokio::time::timeout(LONG_POLL, runtime.until(|state| state.log_tail.is_some())).await;
     runtime.state.borrow().log_tail
@@ -205,7 +206,7 @@ pub async fn wait_until_drained(runtime: &Runtime) {
     if tokio::time::timeout(DRAIN_TIMEOUT, drained).await.is_err() {
         log::event(
             log::Level::Error,
-            "the archiver did not confirm the last log segments",
+            "the archiver did not confirm that it uploaded the last log segments",
             &[],
         );
         // A follower has no writes that the leader's segments lack.

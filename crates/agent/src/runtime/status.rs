@@ -216,7 +216,8 @@ fn brief(report: &OperationReport) -> OperationReport {
     if size > OUTPUT_BYTES {
         report.result.output = None;
         report.result.warnings.push(format!(
-            "the output has {size} bytes; read it by the operation's id"
+            "the output has {size} bytes and is omitted from the status; read it by the \
+             operation's id"
         ));
     }
     report

@@ -18,17 +18,17 @@ use crate::runtime::{MemberName, disk};
 /// File name in the agent's state directory.
 pub const FILE: &str = "view.json";
 
-/// A verified view with its signed original.
+/// A verified cluster view with its signed original.
 #[derive(Clone, Debug)]
 pub struct VerifiedView {
-    /// The parsed view.
+    /// The parsed cluster view.
     pub view: ClusterView,
     /// The signed form, which is stored and forwarded.
     pub signed: SignedView,
 }
 
-/// Checks that `signed` may replace the current view. `seen_epoch` is the highest operator epoch
-/// seen.
+/// Checks that `signed` may replace the current cluster view. `seen_epoch` is the highest operator
+/// epoch seen.
 ///
 /// # Errors
 ///
@@ -46,19 +46,21 @@ pub fn accept(
     Ok(new)
 }
 
-/// Reads the stored view. Verifies its signature again, because the engine can write to the volume.
+/// Reads the stored cluster view. Verifies its signature again, because the engine can write to the
+/// volume.
 pub fn load(state: &Path, ca_keys: &[Vec<u8>], cluster_uid: &str) -> Option<VerifiedView> {
     let signed = disk::read_json(&state.join(FILE))?;
     verify(signed, ca_keys, cluster_uid)
         .inspect_err(|error| {
-            let message = "the stored view is invalid; waiting for the operator to send a view";
+            let message =
+                "the stored configuration is invalid; waiting for the operator to send it again";
             log::event(Level::Warn, message, &[("error", error)]);
         })
         .ok()
 }
 
-/// The namespace of the stored view, if it is not this member's. The signature is not checked,
-/// because the answer permits nothing and the keys may have changed.
+/// Returns the namespace in the stored cluster view if it differs from this member's. Skips the
+/// signature check, because the result grants no access and the keys may have changed.
 pub fn copied_from(state: &Path, member: &MemberName) -> Option<String> {
     let signed: SignedView = disk::read_json(&state.join(FILE))?;
     let view: ClusterView = serde_json::from_str(&signed.payload).ok()?;
@@ -66,9 +68,9 @@ pub fn copied_from(state: &Path, member: &MemberName) -> Option<String> {
     view.namespace
 }
 
-/// Removes a view that was stored in another Kubernetes cluster, because its addresses are those of
-/// the original members. Returns false if the stored view must not be used: it could not be
-/// removed, or the cluster is unknown.
+/// Removes a cluster view that was stored in another Kubernetes cluster, because its addresses are
+/// those of the original members. Returns false if the stored view must not be used: it could not
+/// be removed, or the cluster is unknown.
 pub fn discard_if_moved(state: &Path, identity: &Path) -> bool {
     let Ok(current) = std::fs::read(identity.join(KUBERNETES_CA)) else {
         return !state.join(KUBERNETES_CA).exists();
@@ -82,7 +84,7 @@ pub fn discard_if_moved(state: &Path, identity: &Path) -> bool {
         _ => {}
     }
     if let Err(error) = disk::replace(&state.join(KUBERNETES_CA), &current) {
-        let message = "cannot record the Kubernetes cluster on the volume";
+        let message = "cannot save the Kubernetes cluster's CA on the volume";
         log::event(Level::Warn, message, &[("error", &error)]);
     }
     true

@@ -18,7 +18,7 @@ use crate::protocol::{Ended, Running};
 
 /// Maximum output retained for `lastExit.outputTail`.
 const TAIL_BYTES: usize = 2048;
-/// Longer lines are split into several log records.
+/// Maximum bytes of engine output per log record. Longer lines are split.
 const LINE_BYTES: usize = 3072;
 /// Maximum buffered output. Above this size the engine's pipe is not read, so a slow log reader
 /// applies backpressure to the engine.

@@ -244,7 +244,8 @@ fn read(member: &dyn Member, params: &Value) -> Result<(Vec<u8>, Value)> {
     Ok((bytes, stream.output()?))
 }
 
-/// Begins a backup set for `members` members. Returns `None` if the method does not use sets.
+/// Begins a backup split across `members` members. Returns `None` if the method uses a single
+/// stream.
 fn begin_set(
     kit: &Kit,
     member: &dyn Member,

@@ -19,7 +19,8 @@ use crate::kit::Kit;
 use crate::processes::{self, Killer};
 use crate::world::NAMESPACE;
 
-/// Bootstrap attempts until a call is killed. A fast call may finish before it is detected.
+/// Maximum attempts to kill a `found` call during bootstrap. A fast call may finish before it is
+/// detected.
 const MAX_BOOTSTRAP_ATTEMPTS: usize = 10;
 /// How long to observe a member to confirm that it causes no damage.
 pub const OBSERVATION_PERIOD: Duration = Duration::from_secs(20);
@@ -291,8 +292,8 @@ pub fn roll(kit: &mut Kit) -> Result<()> {
     kit.verify()
 }
 
-/// Checks that a removed member causes no damage when it returns with its old volume and view, as
-/// after a node outage.
+/// Checks that a removed member causes no damage when it returns with its old volume and
+/// configuration, as after a node outage.
 ///
 /// # Errors
 ///
@@ -325,7 +326,7 @@ pub fn forgotten_member(kit: &mut Kit) -> Result<()> {
     kit.verify()
 }
 
-/// One member fewer, or two where the number must be odd.
+/// Returns the member count to scale down to: one fewer, or two fewer if the count must be odd.
 fn shrunk(kit: &Kit) -> u32 {
     let is_odd = bound(&kit.claims).is_some_and(|component| component.members.odd);
     let fewer = three(&kit.claims) - if is_odd { 2 } else { 1 };

@@ -302,7 +302,7 @@ pub fn unknown_fields(kit: &mut Kit) -> Result<()> {
     Ok(())
 }
 
-/// Returns the reason to skip the live setting check, if any.
+/// Returns the reason to skip the check of settings that apply without a restart, if any.
 pub fn no_live(claims: &Claims) -> Option<&'static str> {
     claims
         .manifest
@@ -311,7 +311,7 @@ pub fn no_live(claims: &Claims) -> Option<&'static str> {
         .then_some("no setting with `apply: live` has an `example`")
 }
 
-/// Returns the reason to skip the restart setting checks, if any.
+/// Returns the reason to skip the checks of settings that require a restart, if any.
 pub fn no_restart(claims: &Claims) -> Option<&'static str> {
     claims
         .manifest

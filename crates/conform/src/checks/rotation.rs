@@ -1,4 +1,4 @@
-//! Rotation of the type's own secrets (SPEC §5.11).
+//! Checks the rotation of the secrets that the image's manifest declares (SPEC §5.11).
 
 use anyhow::Result;
 use backlot_standard::refusal::Refusal;

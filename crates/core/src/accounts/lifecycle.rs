@@ -18,7 +18,7 @@ use crate::records::origin;
 /// full list to every member.
 const MAX_ACCOUNTS: usize = 100;
 
-/// Advances an account's ledger entry, and returns the outcome for its `Ready` condition.
+/// Updates an account's stored state (`Entry`), and returns the outcome for its `Ready` condition.
 /// `is_bound` is true if the binding Secret matches the entry.
 pub(super) fn advance(
     facts: &Facts<'_>,
@@ -74,8 +74,8 @@ pub(super) fn advance(
         Some(until) if is_requested => Err(refuse(
             Reason::RotationPending,
             format!(
-                "the previous password is valid until {until}, and an account has at most two. \
-                 Shorten spec.rotation.overlap to rotate sooner"
+                "the previous password is valid until {until}, and an account has at most two \
+                 passwords. Shorten spec.rotation.overlap to rotate sooner"
             ),
         )),
         Some(until) => Ok(format!(
@@ -85,8 +85,8 @@ pub(super) fn advance(
     }
 }
 
-/// Ends an expired overlap, and adds a new password if one is due. Returns whether a requested
-/// rotation must still wait.
+/// Removes the old password once its overlap period has expired, and adds a new password if a
+/// rotation is due. Returns whether a requested rotation must still wait.
 fn rotate(
     facts: &Facts<'_>,
     (schedule, user_password): (&Schedule, &Result<Option<String>, Refusal>),
@@ -213,7 +213,8 @@ fn validate_spec(
     Schedule::read(rotation).map_err(|error| refused(error.to_string()))
 }
 
-/// Checks that a writable member and all other running members have applied the entry.
+/// Checks that a writable member and all other running members have applied the account's current
+/// settings and passwords.
 ///
 /// An unreachable member receives the entry when it returns. A confirmation stays valid when a
 /// member must apply the entry again after a restart or a failover.
@@ -266,7 +267,7 @@ fn confirmed(snapshot: &Snapshot, username: &str, entry: &mut Entry) -> Result<(
         }
         _ if snapshot.database.spec.paused => "the Database is paused".to_owned(),
         Some((member, Some(error))) => format!("{member} failed: {error}"),
-        Some((member, None)) => format!("{member} has not confirmed it yet"),
+        Some((member, None)) => format!("{member} has not confirmed the change yet"),
         None if rotates => {
             "no member accepts writes. The old password stays valid meanwhile".to_owned()
         }

@@ -63,7 +63,7 @@ pub struct Step {
     pub finalizers: Vec<DatabaseAccount>,
     /// Accounts whose status must be updated.
     pub statuses: Vec<DatabaseAccount>,
-    /// Names of the DatabaseAccounts whose ledger entry this step changes.
+    /// Names of the DatabaseAccounts whose state in the cluster Secret this reconcile changes.
     pub changed_entries: Vec<String>,
     /// When to reconcile again if no event arrives.
     pub due: Option<Timestamp>,
@@ -207,7 +207,7 @@ fn binding(facts: &Facts<'_>, account: &DatabaseAccount, entry: &Entry) -> Optio
     Some(binding)
 }
 
-/// The patch that a binding needs, if any.
+/// Returns the patch that brings an account's binding Secret up to date, if one is needed.
 fn binding_patch(facts: &Facts<'_>, live: &Secret, binding: Object) -> Option<Object> {
     let live = serde_json::to_value(live).ok()?;
     let binding = build::without_leftovers(binding, facts.desired?, &live);

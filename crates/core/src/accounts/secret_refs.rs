@@ -108,7 +108,8 @@ pub(super) fn password(
     })
 }
 
-/// Plans the copies of a binding. Returns the reason why the first outdated copy is pending.
+/// Plans copying a binding Secret to other namespaces. If a copy is not up to date yet, returns the
+/// reason.
 pub(super) fn copy(
     facts: &Facts<'_>,
     account: &DatabaseAccount,

@@ -71,8 +71,8 @@ pub fn desired_archivers(
         .collect()
 }
 
-/// Keeps a running archiver while members of a stopping cluster are in their grace period. Its
-/// replacement might start too late for their last segments.
+/// Postpones replacing a log archiver pod while members are shutting down. A new pod might start
+/// too late to archive their last log segments.
 pub fn defer_replacement(
     desired: &mut [Mover],
     archivers: &[Shared<Pod>],

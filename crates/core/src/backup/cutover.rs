@@ -25,7 +25,7 @@ use crate::planning::plan::{Plan, Succession, Target, Write};
 use crate::records::origin::{PROTECTED, pending_switch};
 use crate::records::staging;
 
-/// Whether a staged cluster is verified, stopped and intact.
+/// Whether the restored cluster is ready to replace the current one: verified, stopped and intact.
 pub(crate) fn can_switch_to(staged: &Counterpart) -> bool {
     let available = staged.database.find_condition("Available");
     let mut claims = staged.claims.iter();
@@ -37,8 +37,8 @@ pub(crate) fn can_switch_to(staged: &Counterpart) -> bool {
         && claims.all(|it| it.metadata.deletion_timestamp.is_none())
 }
 
-/// Whether the target of a staging Database is taking over its cluster. Its deletion must then
-/// wait.
+/// Whether this is a staging Database whose restored data is being transferred to the restore's
+/// target. The staging Database must not be deleted during the transfer.
 pub(crate) fn is_being_taken_over(snapshot: &Snapshot) -> bool {
     let target = snapshot
         .objects
@@ -51,23 +51,28 @@ pub(crate) fn is_being_taken_over(snapshot: &Snapshot) -> bool {
     switch.is_some_and(|it| Some(&it.cluster_uid) == snapshot.database.metadata.uid.as_ref())
 }
 
-/// Reports a pod of the old cluster that a switch would wait for indefinitely.
+/// Reports an old pod that cannot be stopped and would block an in-place restore indefinitely.
 pub(crate) fn unstoppable_pod(snapshot: &Snapshot, cluster_uid: &str) -> Option<Activity> {
     let all = snapshot.objects.pods.iter();
-    all.filter(|pod| belongs_to(*pod, cluster_uid)).find_map(|pod| {
-        let name = pod.name_any();
-        let has_no_status = snapshot.agents.get(&name).is_none_or(|it| it.known().is_none());
-        let unreachable = (has_no_status && pods::has_stale_status(pod)).then(|| {
-            let message = format!(
-                "the node of pod {name} is unreachable. If it is lost, make sure that it stays off, and delete its Node object"
-            );
-            stuck(Reason::PodTerminating, message)
-        });
-        pods::stuck_terminating(pod, snapshot.now).or(unreachable)
-    })
+    all.filter(|pod| belongs_to(*pod, cluster_uid))
+        .find_map(|pod| {
+            let name = pod.name_any();
+            let has_no_status = snapshot
+                .agents
+                .get(&name)
+                .is_none_or(|it| it.known().is_none());
+            let unreachable = (has_no_status && pods::has_stale_status(pod)).then(|| {
+                let message = format!(
+                    "the node of pod {name} is unreachable. If the node is lost, make sure that it \
+                 stays off, and delete its Node object"
+                );
+                stuck(Reason::PodTerminating, message)
+            });
+            pods::stuck_terminating(pod, snapshot.now).or(unreachable)
+        })
 }
 
-/// The next step of a switch.
+/// The next step of switching a Database to its restored data.
 enum Phase<'a> {
     TransferSecret(&'a Counterpart),
     TransferClaims(&'a Counterpart),
@@ -90,7 +95,7 @@ fn phase<'a>(snapshot: &'a Snapshot, restore: &InPlace) -> Phase<'a> {
     }
 }
 
-/// Plans one reconcile of a switch.
+/// Plans one reconcile of the last phase of an in-place restore: switching to the restored data.
 pub(crate) fn plan(snapshot: &Snapshot, restore: &InPlace) -> Plan {
     let mut plan = Plan::untouched(snapshot);
     let activity = match phase(snapshot, restore) {
@@ -132,7 +137,10 @@ fn transfer_secret(
     let name = names::cluster_secret(&database);
     let secret = snapshot.objects.secret.as_ref();
     if snapshot.database.spec.paused {
-        return paused(Reason::Paused, "spec.paused is set: the restore waits");
+        return paused(
+            Reason::Paused,
+            "spec.paused is set: the restore waits until the Database is unpaused",
+        );
     }
     if !secret.is_some_and(|secret| belongs_to(secret, &restore.replaces)) {
         let message = format!(
@@ -146,7 +154,7 @@ fn transfer_secret(
     {
         return working(Reason::Restoring, final_archive::WAITING);
     }
-    let why = "the Database is restored in place";
+    let why = "the Database is being restored in place";
     if let Some(remaining) = deletion::stop_pods(snapshot, &restore.replaces, why, plan) {
         return unstoppable_pod(snapshot, &restore.replaces)
             .unwrap_or_else(|| working(Reason::Restoring, remaining));
@@ -158,10 +166,13 @@ fn transfer_secret(
         old: restore.replaces.clone(),
         new: restore.cluster_uid.clone(),
     }));
-    working(Reason::Restoring, "saving a copy of the old keys")
+    working(
+        Reason::Restoring,
+        "saving a copy of the old keys from the cluster Secret",
+    )
 }
 
-/// Applies the end of a switch to the status.
+/// Updates the Database's status when the switch to the restored data ends.
 pub(crate) fn status(
     snapshot: &Snapshot,
     restore: &InPlace,

@@ -112,11 +112,13 @@ pub(super) fn advance(facts: &Facts<'_>, subject: Subject<'_>, step: &mut Step) 
             _,
         )) => State::Failed(refuse(
             Reason::BackupFailed,
-            "the mover reported the outcome of a different task",
+            "the mover (backup pod) reported the outcome of a different task",
         )),
         Some(JobState::Running) => State::Open(
             Reason::Running,
-            "the mover is running; it retries an unreachable store for several minutes".to_owned(),
+            "the mover is running the backup; this pod retries an unreachable store for several \
+             minutes"
+                .to_owned(),
         ),
         Some(JobState::Waiting(_)) | None => {
             start_mover(facts, subject, backup, &status, step).unwrap_or_else(State::Failed)
@@ -216,7 +218,7 @@ fn start_mover(
         // The store is recorded in the status before any data is written to it.
         return Ok(State::Open(
             Reason::Starting,
-            "the mover is starting".to_owned(),
+            "the mover is starting; this pod runs the backup".to_owned(),
         ));
     } else {
         let names = members.iter().map(|member| &member.member);
@@ -242,7 +244,7 @@ fn start_mover(
             _ => {
                 return Ok(State::Open(
                     Reason::Starting,
-                    "the mover is starting".to_owned(),
+                    "the mover is starting; this pod runs the backup".to_owned(),
                 ));
             }
         }

@@ -35,7 +35,7 @@ const START_TIMEOUT: i64 = 300;
 /// Seconds for which the staging Database may be degraded.
 const DEGRADED_TIMEOUT: i64 = 1800;
 
-/// Advances the operations. Returns whether backups must wait.
+/// Advances the Database's in-place restore operations. Returns whether backups must wait.
 pub(super) fn advance(facts: &Facts<'_>, subject: Option<Subject<'_>>, step: &mut Step) -> bool {
     let database = facts.snapshot.map(|snapshot| &snapshot.database);
     let is_switching = database.and_then(origin::pending_switch).is_some();
@@ -106,8 +106,8 @@ fn has_started(operation: &DatabaseOperation) -> bool {
     complete.is_some_and(|it| it.reason == Reason::Restoring)
 }
 
-/// The state of an operation that needs no staging Database, because it has switched or cannot
-/// continue.
+/// Returns the progress of an in-place restore that no longer needs its temporary Database, because
+/// it has switched to the restored data or cannot continue.
 fn settled(facts: &Facts<'_>, operation: &DatabaseOperation) -> Option<OperationProgress> {
     let database = facts.snapshot.map(|snapshot| &snapshot.database);
     let switch = database.and_then(origin::in_place);
@@ -234,7 +234,8 @@ fn stage(
     ))
 }
 
-/// Reports the progress of the staging Database, and requests the switch when it is ready.
+/// Reports the progress of restoring into the staging Database. Requests the switch to the restored
+/// data once that Database is ready.
 fn track_staging(
     facts: &Facts<'_>,
     subject: Subject<'_>,
@@ -280,8 +281,8 @@ fn track_staging(
         ));
     }
     if is_backing_up(facts) {
-        let message =
-            "the switch waits for a running backup; delete the DatabaseBackup to switch now";
+        let message = "the switch to the restored data waits for a running backup; delete the \
+             DatabaseBackup to switch now";
         return Ok(Waits(Reason::Restoring, message.to_owned()));
     }
     write_status(subject, step, |status| {
@@ -299,7 +300,7 @@ fn track_staging(
     ))
 }
 
-/// Whether the staged cluster has the version and the passwords that the Database has now.
+/// Whether the restored cluster has the same version and passwords as the Database it replaces.
 fn is_compatible(subject: Subject<'_>, staged: &Counterpart) -> bool {
     let desired = subject.desired;
     let secrets = subject
@@ -317,14 +318,16 @@ fn is_compatible(subject: Subject<'_>, staged: &Counterpart) -> bool {
         && secrets.is_some_and(|(old, new)| keys.all(|key| entry(old, &key) == entry(new, &key)))
 }
 
-/// A running backup may be the last one of the data that is replaced.
+/// Whether a backup is in progress. It may be the last backup of the data that the restore
+/// replaces.
 fn is_backing_up(facts: &Facts<'_>) -> bool {
     let is_unfinished = facts.backups.iter().any(|backup| is_unfinished(backup));
     let job = facts.mover.and_then(mover::job_of);
     is_unfinished && job.is_some_and(|job| job.starts_with("backup-"))
 }
 
-/// A Database with the target's spec that has no backups and no access from outside.
+/// Builds the temporary Database for an in-place restore. It has the target's spec, without backups
+/// or external access.
 fn staging_database(
     subject: Subject<'_>,
     operation: &DatabaseOperation,
@@ -382,7 +385,8 @@ fn check_preconditions(subject: Subject<'_>, restore: &Restore) -> Result<(), Re
     let why = if *replaces != desired.cluster_uid {
         "spec.restore.clusterUid is not the Database's status.clusterUid; another restore may have come first"
     } else if staging::target(&snapshot.database).is_some() {
-        "spec.databaseName is the staging Database of another restore; name its target"
+        "spec.databaseName is the staging Database of another restore; name the Database that is \
+         being restored instead"
     } else if LinkRecord::from_snapshot(snapshot).is_some_and(|it| !it.has_ended()) {
         "the Database is linked; end the link first, or restore into a new Database"
     } else if validation.held.is_some() {

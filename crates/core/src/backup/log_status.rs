@@ -16,7 +16,8 @@ pub(super) fn time(unix_seconds: i64) -> Option<Time> {
     Timestamp::from_second(unix_seconds).ok().map(Time)
 }
 
-/// The archiver's latest report, preferably from the leader: every successful round reaches it.
+/// Returns the log archiver's latest report. Prefers the leader's copy, which is updated after
+/// every successful archiving run.
 pub(super) fn archive_report(subject: Subject<'_>) -> Option<&ArchiveReport> {
     let reporting = subject
         .members()
@@ -28,7 +29,7 @@ pub(super) fn archive_report(subject: Subject<'_>) -> Option<&ArchiveReport> {
         .as_ref()
 }
 
-/// When each backup with a log finished.
+/// Returns the completion times of the backups that can be a base for point-in-time recovery.
 fn log_bases(facts: &Facts<'_>, subject: Subject<'_>) -> Vec<Time> {
     let backups = subject
         .own_backups(facts)
@@ -56,7 +57,7 @@ pub(super) fn log_start(facts: &Facts<'_>, subject: Subject<'_>) -> Option<Time>
     oldest.max(checked)
 }
 
-/// Damage that the archiver found, unless a later backup has resolved it.
+/// Returns the damage found in the log archive, unless a later backup has made it irrelevant.
 pub(super) fn archive_problem(facts: &Facts<'_>, subject: Subject<'_>) -> Option<ArchiveProblem> {
     let newest = log_bases(facts, subject).into_iter().max();
     let report = archive_report(subject)?;
@@ -67,8 +68,7 @@ pub(super) fn archive_problem(facts: &Facts<'_>, subject: Subject<'_>) -> Option
     damage.or_else(|| missing_backup(facts, subject, report))
 }
 
-/// Reports the newest DatabaseBackup with a log if the archiver did not find it after it was
-/// complete.
+/// Reports a problem if the archiver could not find the newest completed base backup in the store.
 fn missing_backup(
     facts: &Facts<'_>,
     subject: Subject<'_>,
@@ -107,7 +107,8 @@ pub(super) fn log(subject: Subject<'_>) -> Option<LogState> {
         .filter(|_| subject.archives())
 }
 
-/// Whether all members spool their log, but no known base backup connects to it without a gap.
+/// Whether point-in-time recovery lacks a base backup: all members queue their log for archiving,
+/// but no known backup is followed by a continuous log.
 pub(super) fn lacks_base(facts: &Facts<'_>, subject: Subject<'_>) -> bool {
     let starts: Option<Vec<_>> = subject
         .members()

@@ -212,7 +212,7 @@ pub fn step(facts: &Facts<'_>) -> Step {
 }
 
 /// Plans for a Database whose desired state is known. Store backups and volume snapshots never wait
-/// for each other, so each kind has its own facts.
+/// for each other, so they are planned separately.
 fn plan_database(
     [facts, snapshot_facts]: [&Facts<'_>; 2],
     snapshot: &Snapshot,

@@ -65,7 +65,7 @@ pub(super) enum JobState {
     Ended(Outcome, Timestamp),
 }
 
-/// The job of a mover's pod.
+/// Returns the name of the job that a mover pod runs.
 pub(super) fn job_of(pod: &Pod) -> Option<&str> {
     label(pod, labels::JOB)
 }
@@ -96,7 +96,7 @@ pub(super) fn of_pod(pod: &Pod, now: Timestamp, start_error: Option<&str>) -> Jo
     let outcome = reported.unwrap_or_else(|| {
         let why = status.reason.or(ended.reason).unwrap_or_default();
         Outcome::Failed(format!(
-            "the mover {} was terminated: {why}",
+            "the data mover pod {} was terminated: {why}",
             pod.name_any()
         ))
     });
@@ -152,7 +152,8 @@ pub(super) fn request_job(
     }
 }
 
-/// Describes a Database's cluster for a job, with the given members and the Database's repository.
+/// Builds the description of a Database that a backup or restore job receives, including the given
+/// members and the backup repository.
 pub(super) fn cluster<'a>(
     database: &Database,
     members: impl IntoIterator<Item = &'a String>,

@@ -75,7 +75,8 @@ pub fn listing_pod(
     complete(json!({"metadata": metadata, "spec": spec}), platform)
 }
 
-/// Movers run in the operator's namespace, so no setting of a Database applies to them.
+/// Applies the installation's pod defaults to a mover pod. Database settings do not apply, because
+/// movers run in the operator's namespace.
 fn complete(body: Value, platform: &Platform) -> Value {
     platform.complete_pod(PodDraft {
         body,
@@ -88,8 +89,8 @@ fn complete(body: Value, platform: &Platform) -> Value {
     })
 }
 
-/// `namespace` is the tenant that the mover works for. It is empty for probes and listings, which
-/// contact no member.
+/// Builds the spec of a mover pod. `namespace` is the tenant that the mover works for. It is empty
+/// for probes and listings, which contact no member.
 fn spec(store: &BackupStore, namespace: &str, task: &Task, job: Value, image: &str) -> Value {
     // Names of stores and namespaces have no dots, so these names are unambiguous.
     let tenant = if store.spec.per_namespace_credentials && !namespace.is_empty() {

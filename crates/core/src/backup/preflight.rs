@@ -76,8 +76,8 @@ fn restore_bytes(facts: &Facts<'_>, subject: Subject<'_>) -> Option<(u64, u64)> 
     Some((newest.bytes, report.map_or(0, |it| it.log_bytes)))
 }
 
-/// Whether the log takes half of the space that a restore has for it, so that a new backup should
-/// shorten it.
+/// Whether the log since the last backup would use half of the disk space available for it during a
+/// restore. A new backup is then needed.
 pub(super) fn is_log_too_long(facts: &Facts<'_>, subject: Subject<'_>) -> bool {
     let sizes = restore_bytes(facts, subject).zip(max_backup_bytes(subject));
     // The lower limit prevents continuous backups of a nearly full volume.

@@ -15,13 +15,14 @@ use crate::model::reason::{Refusal, refuse};
 use crate::model::snapshot::label;
 
 const INTERVAL_SECONDS: i64 = 3600;
-/// Interval after a check that found a problem.
+/// Seconds until a backup's presence in the store is checked again after a problem was found.
 const RETRY_SECONDS: i64 = 300;
-/// A check that takes longer fails, so that it cannot hold a slot forever.
+/// Timeout for checking that a backup exists, so that a hung check cannot block other jobs.
 const TIMEOUT_SECONDS: i64 = 900;
 const JOB_PREFIX: &str = "check-";
 
-/// Starts a check if one is due, and records its result in `status`.
+/// Starts a check that the newest backup is still in the store, if due. Records the result in
+/// `status`.
 pub(super) fn advance(
     facts: &Facts<'_>,
     subject: Subject<'_>,
@@ -55,7 +56,7 @@ pub(super) fn advance(
         Some(JobState::Ended(Outcome::Damaged(why), _)) => (BackupCheckResult::Damaged, Some(why)),
         Some(JobState::Ended(Outcome::Failed(why), _)) => (BackupCheckResult::Failed, Some(why)),
         Some(_) if is_overdue => {
-            let why = "the mover pod did not finish in 15 minutes".to_owned();
+            let why = "the pod that checks the backup did not finish in 15 minutes".to_owned();
             (BackupCheckResult::Failed, Some(why))
         }
         None if facts.mover_start_error.is_some()
@@ -82,7 +83,7 @@ pub(super) fn advance(
     });
 }
 
-/// Fails if the last check could not confirm the newest backup.
+/// Fails if the last check could not confirm that the newest backup is still in the store.
 pub(super) fn verdict(facts: &Facts<'_>, subject: Subject<'_>) -> Result<(), Refusal> {
     let Some(check) = last_check(facts, subject) else {
         return Ok(());
@@ -106,7 +107,7 @@ pub(super) fn is_damaged(facts: &Facts<'_>, subject: Subject<'_>) -> bool {
     last_check(facts, subject).is_some_and(|it| it.result == BackupCheckResult::Damaged)
 }
 
-/// The last check, if it is of the newest backup.
+/// Returns the result of the last backup presence check, if it covered the newest backup.
 pub(super) fn last_check<'a>(facts: &Facts<'a>, subject: Subject<'a>) -> Option<&'a BackupCheck> {
     let status = subject.database().status.as_ref()?.backup.as_ref()?;
     let check = status.last_check.as_ref()?;

@@ -28,8 +28,8 @@ use crate::records::{bootstrap_record, staging};
 
 /// Seconds before the second attempt. The delay doubles with each further attempt.
 const RETRY_SECONDS: i64 = 30;
-/// Attempts after which a restore has failed. Their pauses give the archiver time to store a recent
-/// log.
+/// Maximum number of restore attempts. The delays between attempts give the archiver time to upload
+/// recent log segments.
 const MAX_ATTEMPTS: u32 = 5;
 
 /// Advances a restore. Returns whether backups have to wait for it.
@@ -112,7 +112,8 @@ pub(super) fn advance(
     !has_data || subject.is_closed() || step.job.is_some() && state.is_ok()
 }
 
-/// Counts the attempt that failed at this time, once. Returns the state of the restore after it.
+/// Records a failed restore attempt, unless it was already counted. Returns the resulting state of
+/// the restore.
 fn count_failure(status: &mut DatabaseStatus, at: Timestamp, why: &str) -> Refusal {
     let failures = &mut status.backup.get_or_insert_default().restore_failures;
     let count = failures.as_ref().map_or(1, |it| {
@@ -147,8 +148,8 @@ fn is_backing_off(facts: &Facts<'_>, status: &DatabaseStatus) -> bool {
     })
 }
 
-/// Members that can receive the data now, and whether it has arrived. `is_sent`: the mover has
-/// reported success.
+/// Returns the members that can receive the backup data now, and whether the data has arrived.
+/// `is_sent` is true if the restore pod has reported success.
 fn recipients(subject: Subject<'_>, is_sent: bool) -> (Vec<&MemberStatus>, bool) {
     let manifest = &subject.desired.manifest;
     if manifest.restores_running() {

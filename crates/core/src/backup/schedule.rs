@@ -24,7 +24,8 @@ const RETRY_SECONDS: i64 = 300;
 pub(super) const GRACE_SECONDS: i64 = 3600;
 /// Number of failed scheduled DatabaseBackups to retain.
 const FAILURES_KEPT: usize = 3;
-/// Minimum seconds between a backup and one that damage triggers. The cause may persist.
+/// Minimum seconds between the previous backup and an extra backup triggered by damage. Prevents a
+/// backup loop if the cause persists.
 const REPAIR_PAUSE: i64 = 120;
 
 /// Returns the first scheduled time after `then`. Fails if the schedule is invalid.
@@ -147,7 +148,7 @@ fn needs_repair(facts: &Facts<'_>, subject: Subject<'_>) -> bool {
     problem.is_some_and(|it| it.backup_finished <= facts.now.as_second() - REPAIR_PAUSE)
 }
 
-/// Whether a link has replaced the data since the newest backup began.
+/// Whether replication from a linked Database has replaced the data since the newest backup began.
 pub(super) fn has_other_data(facts: &Facts<'_>, subject: Subject<'_>) -> bool {
     let status = subject.database().status.as_ref();
     let seeded = status.and_then(|it| it.link.as_ref()?.last_seed_time.as_ref());

@@ -131,7 +131,10 @@ fn record_result(
         it.status == "True" || has_reason(it, &[Reason::RestoreFailed, Reason::VerificationFailed])
     };
     let summary = observed.and_then(|status| status.summary.as_deref());
-    let timeout_message = format!("not restored within a day: {}", summary.unwrap_or_default());
+    let timeout_message = format!(
+        "the backup under verification was not restored within a day: {}",
+        summary.unwrap_or_default()
+    );
     // An exceeded quota does not show that the backup is bad.
     let is_over_quota = observed
         .and_then(|it| find(&it.conditions, "Ready"))

@@ -58,7 +58,7 @@ fn check_supported(subject: Subject<'_>) -> Result<(), Refusal> {
         .ok_or_else(refusal)
 }
 
-/// Backups of this cluster, the oldest first.
+/// Returns this cluster's volume snapshot backups, oldest first.
 fn own<'a>(facts: &Facts<'a>, subject: Subject<'_>) -> Vec<&'a Shared<DatabaseBackup>> {
     let uid = Some(&subject.desired.cluster_uid);
     let is_own = |it: &&Shared<DatabaseBackup>| {
@@ -357,7 +357,10 @@ fn track_snapshot(
         actions.push(BackupAction::DeleteVolumeSnapshot(snapshot.clone()));
     }
     Ok(match status.error {
-        _ if has_changed => State::Open(Reason::Waiting, "the leader has changed".to_owned()),
+        _ if has_changed => State::Open(
+            Reason::Waiting,
+            "the leader has changed during the volume snapshot".to_owned(),
+        ),
         Some(error) => State::Open(Reason::Waiting, error.message),
         None => State::Open(
             Reason::Running,
@@ -468,7 +471,7 @@ pub(super) fn chosen(
     let (min_size, sizes) = (size(snapshot), desired.components.iter());
     let why = if content.engine != desired.manifest.engine {
         format!(
-            "the snapshot is of {}, not of {}",
+            "the snapshot was taken from engine {}, but this Database uses {}",
             content.engine, desired.manifest.engine
         )
     } else if sizes.map(|it| it.storage_bytes).min() < Some(min_size) {

@@ -122,8 +122,8 @@ pub fn plan_towards(snapshot: &Snapshot, desired: &Desired) -> Plan {
     plan
 }
 
-/// Plans a reconcile of a paused or stopped Database. Member records do not change, and members
-/// keep their current view, including its settings.
+/// Plans a reconcile of a paused or stopped Database. The member list in the status and the
+/// configuration sent to members do not change.
 fn plan_paused_or_stopped(
     snapshot: &Snapshot,
     desired: &Desired,

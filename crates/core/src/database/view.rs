@@ -1,4 +1,5 @@
-//! Builds the cluster view for the agents from stored records and observed pod addresses.
+//! Builds the cluster view, which is the configuration that the operator sends to every agent, from
+//! persisted state and observed pod addresses.
 
 use std::collections::BTreeMap;
 
@@ -20,8 +21,8 @@ use crate::records::link_record::LinkRecord;
 use crate::records::origin;
 use crate::security::{credentials, escrow};
 
-/// Builds the cluster view with `generation` 0; the caller assigns the generation. The content
-/// changes only when information that members need changes.
+/// Builds the agents' configuration with `generation` 0; the caller assigns the generation. The
+/// content changes only when information that members need changes.
 pub fn view(
     snapshot: &Snapshot,
     desired: &Desired,

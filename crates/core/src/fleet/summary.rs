@@ -23,7 +23,7 @@ const MAX_KEYS: usize = 64;
 /// Maximum number of conditions, and of zones, in an entry.
 const MAX_ITEMS: usize = 16;
 
-/// Builds the entry for a Database.
+/// Builds the summary of a Database for fleet listings.
 pub fn of(site: &str, database: &Database) -> FleetDatabase {
     let none = DatabaseStatus::default();
     let spec = &database.spec;
@@ -98,7 +98,7 @@ pub fn of(site: &str, database: &Database) -> FleetDatabase {
     entry
 }
 
-/// Builds the entry for a Database of which only the metadata can be parsed.
+/// Builds the fleet summary for a Database of which only the metadata can be parsed.
 pub fn unreadable(site: &str, metadata: &ObjectMeta) -> FleetDatabase {
     let summary = "the hub cannot parse this Database; check whether the site runs a newer Backlot"
         .to_owned();

@@ -20,7 +20,7 @@ use crate::records::origin;
 
 /// How long a Database must be blocked before it is stalled: the cause may be transient.
 const STALL_DELAY: SignedDuration = SignedDuration::from_mins(1);
-/// Reasons of `Degraded` that block a Database, in addition to [`NEEDS_A_PERSON`].
+/// Reasons of `Degraded` that block a Database, in addition to [`NEEDS_INTERVENTION`].
 const BLOCKING: [Reason; 5] = [
     Reason::CertificateNotIssued,
     Reason::NameConflict,
@@ -54,7 +54,8 @@ const LINK_FAILURES: [Reason; 14] = [
     Reason::Unsupported,
 ];
 
-/// Health by the primary condition, where `failures` are the reasons that need an intervention.
+/// Derives an object's health from its primary condition. `failures` lists the reasons that require
+/// manual intervention.
 fn by_reason<'a>(primary: &'a Condition, failures: &[Reason]) -> Health<'a> {
     if primary.status == "True" {
         Health::Current

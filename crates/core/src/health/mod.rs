@@ -16,7 +16,8 @@ pub use crate::model::conditions::{
 };
 use crate::model::reason::truncate;
 
-/// The controller that made a write. Each has its own condition, so none clears that of another.
+/// The controller that made a Kubernetes API write. Each controller reports rejected writes in its
+/// own condition, so it cannot clear another controller's error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Source {
     /// The main controller of the object's kind.

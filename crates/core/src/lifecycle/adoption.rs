@@ -33,7 +33,7 @@ use crate::records::{origin, staging};
 #[derive(Clone)]
 pub(crate) struct Identity {
     pub(crate) cluster_uid: String,
-    /// The bootstrap record, if the status has no cluster UID.
+    /// The state recovered from the cluster Secret. Set only if the status has no cluster UID.
     pub(crate) adopted: Option<BootstrapRecord>,
 }
 
@@ -202,8 +202,8 @@ pub(crate) fn has_older_volume(snapshot: &Snapshot, manifest: &Manifest, member:
         .any(|claim| created_at(&claim.metadata) < database)
 }
 
-/// Returns a group's record from the status. On the first reconcile, reconstructs it from the
-/// bootstrap record and the existing volumes.
+/// Returns a group's stored status. On the first reconcile, reconstructs it from the cluster Secret
+/// and the existing volumes.
 pub(crate) fn stored_group(
     snapshot: &Snapshot,
     desired: &Desired,
@@ -316,7 +316,7 @@ fn retained_members(
     members
 }
 
-/// Ordinals of a group's members that have a first volume.
+/// Returns the ordinals of the members for which the first declared volume exists.
 fn ordinals_with_volume<'a>(
     snapshot: &'a Snapshot,
     desired: &'a Desired,

@@ -1,4 +1,4 @@
-//! Builds the groups of a Database from its records and its desired state.
+//! Builds the member groups of a Database from its stored status and its desired state.
 
 use backlot_api::database::GroupStatus;
 
@@ -8,7 +8,7 @@ use crate::planning::cluster::Group;
 use crate::planning::desired::{Desired, DesiredComponent};
 use crate::planning::revision;
 
-/// Returns every group that has or should have members, and the next record of each.
+/// Returns every group that has or should have members, and the status to update for each group.
 pub(crate) fn groups<'a>(
     snapshot: &'a Snapshot,
     desired: &'a Desired,

@@ -100,8 +100,8 @@ pub(crate) fn cluster_secret(
     }
 }
 
-/// The credentials that a staging Database shares with its target. Accounts and links stay with the
-/// target.
+/// Returns the credentials that an in-place restore copies from the target Database to the
+/// temporary staging Database. Account and link credentials are not copied.
 fn inherited_credentials(snapshot: &Snapshot) -> BTreeMap<String, Vec<u8>> {
     let all = staging::target_secret(snapshot).map(staging::credentials);
     let mut entries = all.unwrap_or_default();
@@ -134,7 +134,7 @@ pub(crate) fn unreadable(secret: Option<&Secret>) -> Option<Activity> {
     Some(stuck(Reason::SecretUnreadable, message))
 }
 
-/// Whether a member's pod still runs an image that has no such credential.
+/// Whether any member still runs an image that does not declare the given credential.
 fn is_new_credential(snapshot: &Snapshot, next: &[GroupStatus], credential: &str) -> bool {
     let mut pods = snapshot.objects.pods.iter();
     pods.any(|pod| {
@@ -336,7 +336,7 @@ fn pod(group: &Group<'_>, next: &GroupStatus, member: &MemberRecord, plan: &mut 
     } else if member_defaults::needs_new_pod(group, member, pod) && may_delete_pod {
         plan.writes.push(Write::Delete {
             target: Target::of(Kind::Pod, pod),
-            why: "the pod never started and the installation has changed",
+            why: "the pod never started and the operator's configuration has changed",
         });
     } else if group.has_lost_node(name) == Some(true) {
         // `change::replacing` reports the lost node.
@@ -470,7 +470,7 @@ pub(crate) fn remove_member(group: &Group<'_>, member: &MemberRecord, plan: &mut
             }),
             DeletionPolicy::Delete if pod.is_none() => plan.writes.push(Write::Delete {
                 target,
-                why: "the member left and deletionPolicy is Delete",
+                why: "the member left the cluster and deletionPolicy is Delete",
             }),
             DeletionPolicy::Delete => {}
         }
@@ -486,8 +486,8 @@ pub(crate) fn remove_member(group: &Group<'_>, member: &MemberRecord, plan: &mut
     pod.is_none() && claims.is_empty()
 }
 
-/// Deletes pods of this cluster that have no member record, such as pods that an operator replica
-/// created after losing its leadership.
+/// Deletes pods of this cluster that are not listed as members in the status, such as pods that an
+/// operator replica created after losing its leadership.
 pub(crate) fn delete_stray_pods(
     snapshot: &Snapshot,
     desired: &Desired,
@@ -506,7 +506,7 @@ pub(crate) fn delete_stray_pods(
         if !is_known(&pod.name_any()) {
             plan.writes.push(Write::Delete {
                 target: Target::of(Kind::Pod, pod),
-                why: "no member of this name is recorded",
+                why: "no member of this name is recorded in the Database's status",
             });
         }
     }

@@ -151,7 +151,7 @@ pub(crate) fn preview(snapshot: &Snapshot, before: Option<&Desired>, desired: &D
     preview
 }
 
-/// The messages of the risks in the status that this plan triggers.
+/// Returns the image's warnings from the status that apply to the planned change.
 fn triggered_risks(snapshot: &Snapshot, preview: &Preview) -> Vec<String> {
     let Some(status) = &snapshot.database.status else {
         return vec![];

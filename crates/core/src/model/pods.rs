@@ -14,7 +14,7 @@ use crate::model::snapshot::label;
 pub const ENGINE_CONTAINER: &str = "engine";
 /// Name of the main container of mover and masking pods.
 pub const MOVER_CONTAINER: &str = "mover";
-/// Number of the first revision of a group, also that of pods without a label.
+/// Number of a group's first pod revision. Also assumed for pods without a revision label.
 const FIRST_REVISION: u32 = 1;
 /// Revision label of a pod during an in-place resize. It never equals a desired revision.
 pub const BETWEEN_REVISIONS: u32 = 0;
@@ -146,7 +146,8 @@ pub fn startup_problem(pod: &Pod) -> Option<String> {
     Some(format!("{reason}: {message}{}", hint.unwrap_or_default()))
 }
 
-/// The kubelet skips a missing pull Secret, so a pod's status shows only the registry's response.
+/// Returns a hint to check the pod's image pull Secrets. The kubelet skips a missing Secret, so the
+/// pod's status shows only the registry's error.
 fn pull_secret_hint(pod: &Pod) -> Option<String> {
     let secrets = pod.spec.as_ref()?.image_pull_secrets.as_ref()?;
     let names: Vec<_> = secrets.iter().map(|secret| &*secret.name).collect();
@@ -170,7 +171,8 @@ pub(crate) fn persistent_startup_problem(pod: &Pod, now: Timestamp) -> Option<St
     reported.or_else(|| ignored_by_scheduler(pod, now))
 }
 
-/// A scheduler that does not run, or a scheduling gate, leaves a pod pending without an error.
+/// Reports a pod that stays pending without an error, because its scheduler is not running or it
+/// has a scheduling gate.
 fn ignored_by_scheduler(pod: &Pod, now: Timestamp) -> Option<String> {
     let age = now.as_second() - pod.creation_timestamp()?.0.as_second();
     let scheduler = pod.spec.as_ref()?.scheduler_name.as_ref()?;

@@ -84,9 +84,9 @@ pub enum ImageFacts {
 /// An inspected image.
 #[derive(Clone, Debug, PartialEq)]
 pub struct UsableImage {
-    /// The version as the class names it.
+    /// The name of the version in the DatabaseClass.
     pub class_version: String,
-    /// Reference with digest.
+    /// The image reference, pinned by digest.
     pub pinned: String,
     /// The image's manifest.
     pub manifest: Shared<Manifest>,
@@ -284,9 +284,9 @@ pub struct Answers {
     pub memberships: BTreeMap<String, Observed<MembershipOutput>>,
     /// By subject member: whether the member may be disrupted, and why not.
     pub disruptions: BTreeMap<String, Observed<CanDisruptOutput>>,
-    /// By member: `Unknown` with the reason when its next pod is refused.
+    /// Results of pod dry runs, by member name. `Unknown` holds the reason for a rejection.
     pub pods: BTreeMap<String, Observed<()>>,
-    /// By name: `Absent` when there is no such claim.
+    /// Results of volume claim lookups, by claim name. `Absent` if the claim does not exist.
     pub claims: BTreeMap<String, Observed<()>>,
     /// By volume: `Absent` if the volume's node is permanently lost.
     pub volume_nodes: BTreeMap<String, Observed<()>>,

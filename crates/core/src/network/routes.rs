@@ -1,5 +1,6 @@
 //! The EndpointSlices that route clients to the leader and the followers. Every operator replica
-//! writes them. Each slice records a lineage and an epoch, and no write may decrease that pair.
+//! writes them. Each slice records a lineage (a counter of volume rollbacks) and the leader's
+//! election term, and no write may decrease that pair.
 
 use backlot_api::database::GroupStatus;
 use backlot_api::labels::{LEADER_SERVICE_IP, READ_SERVICE_IP, ROUTE_EPOCH};
@@ -59,8 +60,8 @@ pub fn routes(snapshot: &Snapshot, desired: &Desired) -> Vec<Write> {
     writes.chain(deletions).collect()
 }
 
-/// Whether [`routes`] withdraws a member that still has its address, and has no new leader to
-/// publish.
+/// Whether [`routes`] would remove a member whose pod still has its address from an EndpointSlice,
+/// while no new leader is known yet.
 ///
 /// That is the first sign of a leader change. kube-proxy applies at most one change per
 /// `minSyncPeriod` (1 s by default), so publishing it at once would delay the route to the next
@@ -112,7 +113,8 @@ fn current_route(live: Option<&EndpointSlice>) -> String {
     route.unwrap_or("0.0").to_owned()
 }
 
-/// Lineage and term of a route.
+/// Parses the `<lineage>.<term>` version of an EndpointSlice. The lineage counts volume rollbacks,
+/// and the term identifies the leader's election.
 fn parse_route(route: &str) -> (u64, u64) {
     let (lineage, term) = route.split_once('.').unwrap_or_default();
     (lineage.parse().unwrap_or(0), term.parse().unwrap_or(0))
@@ -155,7 +157,7 @@ fn valid_endpoints(snapshot: &Snapshot, live: Option<&EndpointSlice>) -> Vec<End
         .collect()
 }
 
-/// The endpoints that stay in the write route while no member reports that it is the leader.
+/// The endpoints that stay in the write Service while no member reports that it is the leader.
 fn remaining(snapshot: &Snapshot, live: Option<&EndpointSlice>) -> Vec<Endpoint> {
     let mut endpoints = valid_endpoints(snapshot, live);
     endpoints.retain(|endpoint| {
@@ -260,8 +262,8 @@ fn has_address(snapshot: &Snapshot, member: &str, address: &str) -> bool {
     pod.is_some_and(|pod| pods::addresses(pod).any(|it| it == address))
 }
 
-/// Routed followers whose agents are unreachable. They stay in the route while their pods are
-/// ready.
+/// Returns the followers in the EndpointSlice whose agents are unreachable. They keep receiving
+/// traffic while their pods are ready.
 fn unreachable_followers(snapshot: &Snapshot, live: Option<&EndpointSlice>) -> Vec<Endpoint> {
     let is_ready = |name: &str| snapshot.objects.pod(name).is_some_and(pods::is_ready);
     let is_unreachable =
@@ -307,7 +309,7 @@ fn family_of(address: &str) -> &'static str {
     }
 }
 
-/// The same members with their addresses of one family. Members without one are omitted.
+/// Maps the endpoints to their addresses in one IP family. Omits members without such an address.
 fn in_family(snapshot: &Snapshot, endpoints: &[Endpoint], family: &str) -> Vec<Endpoint> {
     let translate = |endpoint: &Endpoint| {
         let pod = snapshot.objects.pod(&endpoint.member)?;
@@ -386,7 +388,7 @@ fn write(
     }
     let delete = Write::Delete {
         target: Target::of(Kind::Slice, live),
-        why: "its address family is immutable and must change",
+        why: "the EndpointSlice's address family is immutable and must change",
     };
     vec![delete, Write::Create(object)]
 }

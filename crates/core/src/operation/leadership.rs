@@ -166,7 +166,7 @@ pub(super) fn recover_quorum(
     step.status.surviving_members = survivors.iter().map(|it| (*it).to_owned()).collect();
     Waits(
         Reason::Recovering,
-        format!("{names} will elect a leader without the others"),
+        format!("{names} will elect a leader without the lost members"),
     )
 }
 
@@ -232,8 +232,8 @@ fn force_leader(
     )
 }
 
-/// The newest term, if this is the outage that the operation names and a regular election has had
-/// its chance.
+/// Returns the election term that a forced quorum recovery supersedes. Requires that the operation
+/// refers to the current outage and that a regular election has had time to succeed.
 fn term_to_replace(
     group: &Group<'_>,
     recovery: &RecoverQuorum,

@@ -1,4 +1,4 @@
-//! Rebuilds a member by adding a change to its group's record, which `lifecycle::change::moving`
+//! Rebuilds a member by adding a change to its group's status, which `lifecycle::change::moving`
 //! performs.
 
 use backlot_api::Reason;

@@ -29,7 +29,8 @@ pub(crate) struct Group<'a> {
     pub(crate) snapshot: &'a Snapshot,
     pub(crate) desired: &'a Desired,
     pub(crate) component: &'a DesiredComponent,
-    /// The record from status or, in the first reconcile, the record recovered from volumes.
+    /// The group's stored status. In the first reconcile, it is reconstructed from existing
+    /// volumes.
     pub(crate) record: GroupStatus,
     /// Number of the desired revision.
     pub(crate) revision: u32,

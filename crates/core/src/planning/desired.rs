@@ -23,7 +23,8 @@ use crate::records::bootstrap_record::BootstrapRecord;
 pub struct Desired {
     /// Name of the Database.
     pub name: String,
-    /// The name that members are named after. It differs from `name` only for a staging Database.
+    /// Prefix of member names. It differs from `name` only for the temporary Database of an
+    /// in-place restore.
     pub cluster_name: String,
     /// Namespace of the Database.
     pub namespace: String,
@@ -35,7 +36,7 @@ pub struct Desired {
     pub cluster_uid: String,
     /// Cluster name that is passed to the engine.
     pub engine_name: String,
-    /// Version as the class names it.
+    /// The name of the version in the DatabaseClass.
     pub class_version: String,
     /// Image, pinned by digest.
     pub image: String,
@@ -75,7 +76,7 @@ pub struct Desired {
     pub access_mode: AccessMode,
     /// Whether volumes are retained or deleted.
     pub deletion_policy: DeletionPolicy,
-    /// The user paused the Database: the operator changes nothing but routes.
+    /// Whether the user has paused the Database. The operator then only updates client routing.
     pub paused: bool,
     /// Whether a pending plan for a different image is waiting for user action.
     pub is_superseded: bool,
@@ -83,7 +84,7 @@ pub struct Desired {
     pub stopped: bool,
     /// Time of the latest request to restart all members.
     pub restart_request_time: Option<Time>,
-    /// The bootstrap record of retained volumes that are being adopted.
+    /// The persisted state of an earlier cluster whose retained volumes this Database adopts.
     pub adopted: Option<BootstrapRecord>,
     /// Explanations of the spec or class changes that are not applied.
     pub unapplied_changes: Vec<Activity>,
@@ -117,7 +118,7 @@ pub struct DesiredComponent {
 pub struct DesiredTls {
     /// The target mode.
     pub mode: TlsMode,
-    /// The stage that was last sent to members.
+    /// The TLS rollout stage (`Disabled` to `Required`) that was last sent to members.
     pub stage: Stage,
     /// Validity period of a certificate.
     pub duration: SignedDuration,
@@ -168,8 +169,9 @@ pub struct Growth {
 }
 
 impl Desired {
-    /// Returns the component that bootstraps the engine cluster of `component`: the last component
-    /// with members in its join chain, or `component` itself (SPEC §9.11).
+    /// Returns the component that bootstraps the engine cluster of `component` (SPEC §9.11).
+    /// Follows which component joins which, and returns the last one that has members, or
+    /// `component` itself.
     pub fn root<'a>(&'a self, component: &'a str) -> &'a str {
         root(&self.manifest, component, |name| {
             let mut components = self.components.iter();
@@ -196,8 +198,8 @@ impl Desired {
     }
 }
 
-/// Returns the component that bootstraps the engine cluster of `component`: the last component with
-/// members in its join chain, or `component` itself.
+/// Returns the component that bootstraps the engine cluster of `component`. Follows which component
+/// joins which, and returns the last one that has members, or `component` itself.
 pub(crate) fn root<'a>(
     manifest: &'a Manifest,
     component: &'a str,

@@ -11,8 +11,8 @@ use crate::planning::cluster::Group;
 use crate::planning::plan::Plan;
 use crate::planning::volume_locality;
 
-/// Whether a pod has never started and was created with other defaults or another operator image,
-/// which may be the cause.
+/// Whether to recreate a pod that has never started, because its outdated pod defaults or operator
+/// image may be what prevents it from starting.
 pub(crate) fn needs_new_pod(group: &Group<'_>, member: &MemberRecord, pod: &Pod) -> bool {
     if pods::has_started(pod) || group.may_be_needed(member) {
         return false;

@@ -17,7 +17,7 @@ use crate::records::keyring;
 pub struct Plan {
     /// Queries to run first. If there are any, planning is repeated with their results.
     pub questions: Vec<Question>,
-    /// Group records for status. They are written before any of the actions below.
+    /// The new status of each group. It is written before any of the actions below.
     pub groups: Vec<GroupStatus>,
     /// Current activities for status. The first is shown to users.
     pub activities: Vec<Activity>,
@@ -33,7 +33,7 @@ pub struct Plan {
     pub events: Vec<Event>,
     /// Writes to the Kubernetes API, in order.
     pub writes: Vec<Write>,
-    /// The cluster view to send to members, without its generation.
+    /// The configuration to send to the members' agents. Its generation is assigned later.
     pub view: Option<ClusterView>,
     /// Operations on members.
     pub operations: Vec<Operation>,
@@ -58,7 +58,7 @@ impl Plan {
         }
     }
 
-    /// Returns a plan that preserves the group records and has no actions.
+    /// Returns a plan that preserves the status of all groups and has no actions.
     pub(crate) fn untouched(snapshot: &Snapshot) -> Self {
         let status = snapshot.database.status.as_ref();
         Self {
@@ -87,13 +87,15 @@ pub enum Write {
     Succession(Succession),
     /// Create a missing object.
     Create(Object),
-    /// Merge patch of a managed object that differs, guarded by its UID and resourceVersion.
+    /// Updates a managed object with a JSON merge patch. Fails if the object's UID or
+    /// resourceVersion has changed.
     Apply(Object),
-    /// Merge patch of metadata or one field, guarded by UID and resourceVersion.
+    /// Applies a JSON merge patch to an object's metadata or to one other field. Fails if the
+    /// object's UID or resourceVersion has changed.
     Patch {
         /// The object.
         target: Target,
-        /// The merge patch, without the guards.
+        /// The merge patch, without the UID and resourceVersion preconditions.
         patch: Value,
     },
     /// Resize the engine container of a running pod in place, guarded by the pod's UID.
@@ -103,7 +105,7 @@ pub enum Write {
         /// The container's `resources`.
         resources: Value,
     },
-    /// Delete, after a fresh read that still shows this UID.
+    /// Deletes an object, after reading it again to confirm that its UID has not changed.
     Delete {
         /// The object.
         target: Target,
@@ -118,7 +120,7 @@ pub enum Write {
 pub struct Succession {
     /// Name of the Secret.
     pub name: String,
-    /// Name of the copy.
+    /// Name of the Secret that preserves the old cluster's entries.
     pub copy: String,
     /// Name of the staging Database's Secret, which has the new cluster's keys.
     pub staged: String,
@@ -142,7 +144,7 @@ pub struct Target {
 }
 
 impl Target {
-    /// The target for an observed object.
+    /// Identifies an observed object as the target of a write.
     pub fn of<K: kube::Resource>(kind: build::Kind, object: &K) -> Self {
         let meta = object.meta();
         Self {
@@ -154,7 +156,8 @@ impl Target {
     }
 }
 
-/// An operation on a member. The view generation and epoch are filled in when it is sent.
+/// An operation on a member. The configuration generation and the operator's leadership epoch are
+/// filled in when it is sent.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Operation {
     /// The member that receives the request.

@@ -58,7 +58,7 @@ pub struct BootstrapGroup {
     /// leadership on its own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leader: Option<String>,
-    /// The epoch of that leader.
+    /// The election epoch of `leader`.
     #[serde(default)]
     pub epoch: u64,
     /// Duration of the leader's lease, if members elect the leader.

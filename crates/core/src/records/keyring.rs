@@ -22,7 +22,7 @@ use crate::model::snapshot::entry;
 pub struct Keyring {
     /// The CA that currently signs.
     pub authority: CertificateAuthority,
-    /// The announced CA that will sign next.
+    /// The new CA during a rotation. It is in the trust bundle, but does not sign certificates yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<CertificateAuthority>,
     /// When all members and the binding were first observed to trust `next`.
@@ -42,8 +42,8 @@ pub struct Keyring {
     /// certificate.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_spent: bool,
-    /// The stage that was last sent to members. It is used when a Database has lost its status or
-    /// adopts retained volumes.
+    /// The TLS rollout stage (`Disabled` to `Required`) that was last sent to members. It is used
+    /// when a Database has lost its status or adopts retained volumes.
     pub stage: Stage,
 }
 
@@ -101,14 +101,14 @@ pub enum Step {
     Switch,
     /// Remove the previous CA from the trust bundle.
     Retire,
-    /// Record a new TLS stage without changing any key.
+    /// Record a new TLS rollout stage (`Disabled` to `Required`) without changing any key.
     Note,
 }
 
-/// A keyring step with all of its inputs except randomness.
+/// A certificate renewal or CA rotation step, with all of its inputs except randomness.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyringUpdate {
-    /// The step.
+    /// The certificate renewal or CA rotation step to perform.
     pub step: Step,
     /// The observed keyring.
     pub keyring: Option<Keyring>,
@@ -116,7 +116,7 @@ pub struct KeyringUpdate {
     pub terms: CertificateTerms,
     /// `spec.tls.rotation.requestId`.
     pub request_id: Option<String>,
-    /// The stage in status.
+    /// The TLS rollout stage (`Disabled` to `Required`) in the Database's status.
     pub stage: Stage,
     /// `spec.tls.issuerRef`.
     pub issuer: Option<IssuerRef>,
@@ -246,7 +246,7 @@ impl Keyring {
             .unwrap_or_else(|| after(self.issued.since, self.issued.duration))
     }
 
-    /// The announced CA or, if there is none, the current CA.
+    /// Returns the incoming CA during a rotation, and otherwise the current CA.
     pub(crate) fn newest(&self) -> &CertificateAuthority {
         self.next.as_ref().unwrap_or(&self.authority)
     }
@@ -284,7 +284,7 @@ impl Keyring {
         ])
     }
 
-    /// Builds the TLS section of the cluster view.
+    /// Builds the TLS section of the agents' configuration.
     pub fn view(&self, stage: Stage) -> TlsView {
         let trusted: BTreeSet<_> = self.authorities().map(|it| &it.peer.fingerprint).collect();
         let authorities = gates::hash(&json!(trusted));

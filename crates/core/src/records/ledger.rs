@@ -27,24 +27,26 @@ pub(crate) struct Entry {
     /// Name of the DatabaseAccount.
     pub(crate) account: String,
     pub(crate) grants: Vec<Grant>,
-    /// The password of the binding.
+    /// The password that is published in the account's binding Secret.
     pub(crate) current: Option<Password>,
     /// A new password that the engine has not confirmed yet.
     pub(crate) next: Option<Password>,
     /// The former password, which clients may still use.
     pub(crate) previous: Option<Password>,
-    /// When the binding was first observed to have `current`. The overlap cannot end before that.
+    /// When the binding Secret was first observed to contain `current`. The previous password stays
+    /// valid at least until then.
     pub(crate) since: Option<Timestamp>,
     /// The rotation request that the newest password was generated for.
     pub(crate) request_id: Option<String>,
     pub(crate) drop: bool,
-    /// The digest and the cluster's UID, once members have confirmed the entry as it is.
+    /// The account's digest and the cluster UID, set once members have confirmed that they applied
+    /// the account.
     pub(crate) confirmed: Option<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Password {
-    /// `a` or `b`.
+    /// Which of the account's two password slots holds this password: `a` or `b`.
     pub(crate) slot: char,
     pub(crate) value: String,
 }
@@ -78,7 +80,7 @@ impl Ledger {
         self.0.is_empty()
     }
 
-    /// Builds the accounts section of the cluster view.
+    /// Builds the accounts section of the agents' configuration.
     pub(crate) fn accounts(&self) -> Vec<Account> {
         let account = |(username, entry): (&String, &Entry)| Account {
             username: username.clone(),

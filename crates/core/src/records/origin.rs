@@ -82,7 +82,8 @@ pub(crate) fn has_post_bootstrap_work(database: &Database, manifest: &Manifest) 
     unfinished(database).is_some_and(|from| from.mask_name.is_some() || manifest.restores_running())
 }
 
-/// Whether clients get neither a route nor a binding.
+/// Whether a restore blocks client access, so that Services have no endpoints and no binding Secret
+/// is published.
 pub(crate) fn is_closed(database: &Database, manifest: &Manifest) -> bool {
     is_loading(database) || has_post_bootstrap_work(database, manifest)
 }

@@ -31,8 +31,8 @@ fn read(object: &impl Conditions) -> Option<Receipt> {
     serde_json::from_str(annotation(object, RECEIPT)?).ok()
 }
 
-/// The receipt of the object that this one is a restored copy of. A copy under another name is a
-/// new request.
+/// If this object was restored from a namespace backup, returns the original object's progress from
+/// the receipt annotation. A copy under another name counts as a new request.
 fn original(object: &impl Conditions) -> Option<Receipt> {
     read(object)
         .filter(|it| it.name == object.name_any() && Some(&it.uid) != object.meta().uid.as_ref())
@@ -56,8 +56,8 @@ pub fn awaits_status(object: &impl Conditions) -> bool {
     !is_finished(object) && original(object).is_some()
 }
 
-/// Returns a restored object with the final status from its receipt. An object that was in progress
-/// at the time of the namespace backup is marked as failed.
+/// Returns a restored object with the final status from its receipt annotation. An object that was
+/// in progress at the time of the namespace backup is marked as failed.
 pub fn with_restored_status<K>(object: &K, now: Timestamp) -> Option<K>
 where
     K: Conditions + Serialize + DeserializeOwned,
@@ -76,7 +76,8 @@ where
         // copy.
         fields.remove("clusterUid");
     }
-    let message = "this request was in progress when its namespace was backed up, and is not repeated. Create another one if it is still needed";
+    let message = "this request was in progress when its namespace was backed up, and is not repeated after \
+         the namespace was restored. Create another one if it is still needed";
     let interrupted = [("Complete", "False"), ("Failed", "True")].map(|(kind, status)| {
         json!({"type": kind, "status": status, "reason": Reason::Interrupted, "message": message, "lastTransitionTime": Time(now)})
     });
@@ -88,7 +89,7 @@ where
     Some(restored)
 }
 
-/// The merge patch that brings the receipt of a started object up to date.
+/// Returns the merge patch that saves a started object's progress in its receipt annotation.
 pub fn patch<K: Conditions + Serialize>(object: &K) -> Option<Value> {
     if object.find_condition("Complete").is_none() || original(object).is_some() {
         return None;

@@ -53,13 +53,14 @@ pub(crate) fn archiving_target(snapshot: &Snapshot) -> Option<&Database> {
     (is_pair(&snapshot.database, owner) && from.mask_name.is_none()).then_some(owner)
 }
 
-/// The staging Database of the snapshot's Database.
+/// Returns the temporary Database into which an in-place restore of this Database loads its data.
 pub(crate) fn of(snapshot: &Snapshot) -> Option<&Counterpart> {
     let counterpart = snapshot.objects.counterpart.as_ref();
     counterpart.filter(|it| target(&it.database).is_some())
 }
 
-/// Whether a Database is the target of an in-place restore that has not switched yet.
+/// Whether a Database is the target of an in-place restore that has not switched to the restored
+/// data yet.
 pub(crate) fn is_announced(database: &Database) -> bool {
     let backup = database.status.as_ref().and_then(|it| it.backup.as_ref());
     backup.is_some_and(|it| it.staging_database.is_some())
@@ -79,7 +80,7 @@ pub(crate) fn reserves(snapshot: &Snapshot, member: &str) -> bool {
     })
 }
 
-/// The Secret of the target, if the snapshot is of a staging Database.
+/// For the temporary Database of an in-place restore, returns the target Database's cluster Secret.
 pub(crate) fn target_secret(snapshot: &Snapshot) -> Option<&Secret> {
     target(&snapshot.database)?;
     snapshot.objects.counterpart.as_ref()?.secret.as_deref()

@@ -20,7 +20,7 @@ use crate::planning::build;
 use crate::records::{bootstrap_record, staging};
 use crate::security::credentials;
 
-/// Name of the only reader, directory and file of the sealed content.
+/// Placeholder for the recipient, directory and file names that the encryption format requires.
 const NAME: &str = "secret";
 
 /// The value of the annotation [`labels::ESCROW`].
@@ -29,27 +29,29 @@ const NAME: &str = "secret";
 pub struct Escrow {
     /// When the copy was written. The newest copy among a cluster's volumes is the valid one.
     pub written: Timestamp,
-    /// Names of the claims of the members at that time.
+    /// Names of the members' volume claims when the Secret was copied.
     pub claims: Vec<String>,
-    /// The image that the members ran.
+    /// The image that the members ran when the Secret was copied.
     pub image: String,
     sealed: Sealed,
 }
 
 impl Escrow {
-    /// The copy on a volume.
+    /// Reads the encrypted copy of the cluster Secret from a volume's annotation.
     pub fn of(volume: &PersistentVolume) -> Option<Self> {
         serde_json::from_str(annotation(volume, labels::ESCROW)?).ok()
     }
 
-    /// Decrypts the Secret with the `recoveryKey` of a cluster view.
+    /// Decrypts the Secret with the `recoveryKey` from the configuration that agents store on the
+    /// volume.
     pub fn open(&self, key: &str) -> Option<Secret> {
         let files = self.sealed.open(NAME, key.as_bytes())?;
         serde_json::from_str(files.get(NAME)?.get(NAME)?).ok()
     }
 }
 
-/// The key for the cluster view. It changes when the agents' CA is rotated.
+/// Returns the key that encrypts the copy of the cluster Secret. Agents receive the key in their
+/// configuration. It changes when the agents' CA is rotated.
 pub(crate) fn key(secret: &Secret) -> Option<String> {
     derive_key(secret, "")
 }
@@ -60,8 +62,8 @@ fn derive_key(secret: &Secret, prefix: &str) -> Option<String> {
     Some(format!("{:x}", hash.finalize()))
 }
 
-/// The annotations that update a volume's copy; `None` if the copy is current or the Secret must
-/// not be copied.
+/// The annotations that update a volume's encrypted copy of the cluster Secret; `None` if the copy
+/// is current or the Secret must not be copied.
 pub(crate) fn annotations(
     snapshot: &Snapshot,
     volume: &PersistentVolume,

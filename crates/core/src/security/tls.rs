@@ -1,5 +1,5 @@
-//! Plans engine TLS: the stage to send to members, and the next step for their [`Keyring`]
-//! (docs/concepts/tls.md, ADR 21).
+//! Plans engine TLS: the rollout stage (`Disabled` to `Required`) to send to members, and the next
+//! step for their [`Keyring`] (docs/concepts/tls.md, ADR 21).
 //!
 //! Invariant: the stages of any two members are always compatible.
 
@@ -25,7 +25,7 @@ const CA_ROTATION_INTERVAL: SignedDuration = SignedDuration::from_hours(24 * 182
 /// Minimum certificate lifetime for scheduling renewals, regardless of what an issuer returns.
 const MIN_LIFETIME: SignedDuration = SignedDuration::from_mins(1);
 
-/// The stage at which a mode is reached.
+/// Returns the final TLS rollout stage for the given TLS mode.
 pub(crate) fn goal(mode: TlsMode) -> Stage {
     match mode {
         TlsMode::Required => Stage::Required,
@@ -47,8 +47,8 @@ pub(crate) fn is_mode_applied(snapshot: &Snapshot, tls: &DesiredTls) -> bool {
     tls.stage == goal(tls.mode) && (is_applied || !is_bootstrapped)
 }
 
-/// The next stage towards `goal`. Accepting more kinds of connections is always safe. Every other
-/// transition requires all members to have confirmed the current stage.
+/// Returns the next TLS rollout stage towards `goal`. Accepting more kinds of connections is always
+/// safe. Every other transition requires all members to have confirmed the current stage.
 fn next_stage(stage: Stage, goal: Stage, is_confirmed: bool) -> Stage {
     match stage {
         _ if stage == goal => stage,
@@ -63,7 +63,7 @@ fn next_stage(stage: Stage, goal: Stage, is_confirmed: bool) -> Stage {
 }
 
 /// The TLS state that each member reports. Members that have neither joined nor reported are
-/// omitted, because they start with the latest view.
+/// omitted, because they start with the latest configuration.
 fn reports<'a>(
     snapshot: &'a Snapshot,
     groups: &'a [GroupStatus],
@@ -85,8 +85,8 @@ fn all_images_support_tls(snapshot: &Snapshot, groups: &[GroupStatus]) -> bool {
         .all(|it| it.manifest.tls.is_some())
 }
 
-/// Plans the TLS stage and keyring updates. Returns whether a view can be sent to members, which is
-/// false while required keys are missing.
+/// Plans the TLS rollout and certificate updates. Returns whether the configuration can be sent to
+/// members, which is false while required keys are missing.
 pub(crate) fn advance(
     snapshot: &Snapshot,
     desired: &Desired,

@@ -105,7 +105,7 @@ fn no_member_is_replaced_if_two_of_three_nodes_are_lost() {
         let expected = "True VolumeLost: the node with orders-0's volume is gone, with its data";
         assert!(degraded.starts_with(expected), "{shape:?}: {degraded}");
         if matches!(shape, Shape::Quorum | Shape::Elected) {
-            let missing = "also lost: orders-1; too few are left";
+            let missing = "other members' volumes are also lost: orders-1; too few copies of the data are left";
             assert!(degraded.contains(missing), "{shape:?}: {degraded}");
         }
         world.stranded.clear();

@@ -144,7 +144,7 @@ fn rotation_proceeds_in_steps_and_the_old_password_expires_after_the_overlap() {
     assert!(
         fixture
             .message()
-            .ends_with("step Trust: orders-1 has not confirmed it"),
+            .ends_with("step Trust: orders-1 has not confirmed the new credentials"),
         "{}",
         fixture.message()
     );

@@ -70,7 +70,7 @@ fn scale_down_waits_while_remaining_members_are_unhealthy() {
                 "True ScaleDownBlocked: cannot remove orders-2: orders-1 must be healthy first"
             }
             Shape::Leaderless | Shape::Parts => {
-                "True ScaleDownBlocked: cannot remove orders-1: it must be running to hand over its data and roles"
+                "True ScaleDownBlocked: cannot remove orders-1: the member must be running to hand over its data and roles"
             }
         };
         assert_eq!(world.condition("Degraded"), why, "{shape:?}");

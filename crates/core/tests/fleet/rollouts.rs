@@ -117,7 +117,11 @@ fn pauses_and_maintenance_windows_block_updates() {
     );
     assert_settles(&mut world, "Paused", 0);
     world.order(&RolloutCommand::Resume);
-    assert_settles(&mut world, "the window opens at 2026-01-05T02:00:00Z", 0);
+    assert_settles(
+        &mut world,
+        "the maintenance window opens at 2026-01-05T02:00:00Z",
+        0,
+    );
     world.run(160);
     assert_settles(&mut world, "spec.canaries.labelSelector", 0);
     world.patch(&at(5), &json!({"metadata": {"labels": {"tier": "test"}}}));

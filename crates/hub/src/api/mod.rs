@@ -35,7 +35,8 @@ pub fn app(hub: &Arc<Hub>) -> Router {
     let read_only = async || {
         Failure::new(
             StatusCode::METHOD_NOT_ALLOWED,
-            "the view is read-only: edit the Database at its site, or create a DatabaseRollout",
+            "the hub's fleet API is read-only: edit the Database at its site, or create a \
+             DatabaseRollout",
         )
     };
     discovery::routes()

@@ -31,7 +31,7 @@ use crate::failure::Failure;
 
 const MEMORY_LIMIT: &str = "/spec/resources/limits/memory";
 
-/// Asks for the address of a new Database, then lists the classes of that site.
+/// Asks for the site, namespace and name of a new Database, then lists the classes of that site.
 pub(super) async fn choose(caller: Caller, Query(values): Query<FormValues>) -> Page {
     let fields = [
         ("site", "Site"),

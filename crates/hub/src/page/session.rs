@@ -34,7 +34,8 @@ const COOKIE_NAME: &str = "__Host-backlot";
 const LIFETIME: Duration = Duration::from_hours(12);
 const MAX_SESSIONS: usize = 1024;
 const MAX_SESSIONS_PER_USER: usize = 8;
-/// Prevents unauthenticated clients from flooding the API server through the hub.
+/// Maximum concurrent token validations. Prevents unauthenticated clients from flooding the API
+/// server through the hub.
 const MAX_CONCURRENT_REVIEWS: usize = 8;
 
 pub(super) struct Sessions {

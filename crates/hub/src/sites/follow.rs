@@ -1,5 +1,5 @@
-//! Synchronizes one site's Databases into the view with a watch. A periodic heartbeat request
-//! detects a broken connection, which would otherwise look like an idle watch.
+//! Synchronizes one site's Databases into the hub's cache with a watch. A periodic heartbeat
+//! request detects a broken connection, which would otherwise look like an idle watch.
 //!
 //! Invariant: sizes are bounded per response, per entry, per namespace and per site.
 
@@ -28,7 +28,8 @@ use crate::context::Hub;
 
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(5);
-/// Kubernetes stores objects of up to 1.5 MiB, so a page of this size fits the response limit.
+/// Number of Databases per list request. Kubernetes stores objects of up to 1.5 MiB, so a page of
+/// this size fits the response limit.
 const PAGE_SIZE: u32 = 10;
 const MAX_RESPONSE_BYTES: usize = 16 << 20;
 /// Maximum JSON size of one site's entries, enough for about 10,000 typical entries.

@@ -19,7 +19,8 @@ use tokio::sync::Notify;
 
 use crate::settings::Settings;
 
-/// Tokens must be long, because authentication attempts are not rate-limited.
+/// Minimum length of a site's tunnel token. Tokens must be long, because authentication attempts
+/// are not rate-limited.
 const MIN_TOKEN_LENGTH: usize = 32;
 
 /// How the hub connects to a site. It contains credentials and therefore does not implement

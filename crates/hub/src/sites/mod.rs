@@ -1,5 +1,5 @@
 //! Connections to sites. `inventory` discovers the sites, `credentials` or a [`tunnel`] provides a
-//! client for each, and `follow` synchronizes its Databases into the view.
+//! client for each, and `follow` synchronizes its Databases into the hub's cache.
 //!
 //! Invariant: each site has an independent task, which is restarted when the site's configuration
 //! changes.
@@ -146,6 +146,6 @@ impl Sites {
         let followed = timeout(lifetime, follow::follow(&self.hub, site, client, listed_at)).await;
         followed
             .ok()
-            .context("the plugin's credentials expire too soon")?
+            .context("the authentication plugin's credentials expire too soon")?
     }
 }

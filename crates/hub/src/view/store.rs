@@ -15,7 +15,7 @@ use tokio::sync::watch;
 /// Maximum number of changes by which a watcher may fall behind.
 const JOURNAL_CAPACITY: usize = 4096;
 
-/// An object of the view.
+/// An object in the hub's in-memory cache of the fleet.
 pub trait Entry:
     Resource<DynamicType = ()> + Clone + PartialEq + Serialize + Send + Sync + 'static
 {

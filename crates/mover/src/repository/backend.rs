@@ -24,7 +24,8 @@ const QUARANTINE: &str = "damaged";
 
 pub(super) struct Backend {
     pub store: Store,
-    /// While set, snapshots are dropped instead of written.
+    /// While set, restic snapshot files are discarded, so that an upload does not become a backup
+    /// before it is verified.
     pub is_drafting: AtomicBool,
     /// While set, damaged packs are listed too.
     pub is_salvaging: AtomicBool,
@@ -71,7 +72,10 @@ impl Backend {
     fn record_failure<T>(&self, result: Result<T>) -> RusticResult<T> {
         result.map_err(|error| {
             lock(&self.failure).get_or_insert(error);
-            RusticError::new(ErrorKind::Backend, "the store has failed")
+            RusticError::new(
+                ErrorKind::Backend,
+                "a request to the backup store has failed",
+            )
         })
     }
 
@@ -120,8 +124,8 @@ impl Backend {
         }
     }
 
-    /// Reads the repository's configuration. The spare is preferred, because only its name is a
-    /// checksum.
+    /// Reads the repository's configuration. Prefers the copy in `spare/`, which can be verified
+    /// because its name is its checksum.
     pub(super) fn config(&self) -> Result<Option<Bytes>> {
         let spares = self.store.below(SPARE).below(CONFIG);
         for id in list(&spares)?.keys() {
@@ -136,7 +140,9 @@ impl Backend {
 
     /// Writes each copy of the configuration, keys and snapshots that is missing or damaged.
     pub(super) fn synchronize_spares(&self) -> Result<()> {
-        let config = self.config()?.context("the file `config` is missing")?;
+        let config = self
+            .config()?
+            .context("the file `config` is missing from the backup repository")?;
         let spare = format!("{SPARE}/{CONFIG}/{}", checksum(&config));
         let mut copies = vec![(spare, config.clone()), (CONFIG.to_owned(), config)];
         for kind in [FileType::Key, FileType::Snapshot] {
@@ -169,7 +175,7 @@ impl Backend {
         Ok(())
     }
 
-    /// Deletes a file with its spare or its quarantine marker.
+    /// Deletes a file with its redundant copy or its quarantine marker.
     pub(super) fn delete(&self, kind: FileType, id: &Id) -> Result<()> {
         if has_spare(kind) {
             self.store.below(SPARE).remove(&path(kind, id))?;
@@ -232,7 +238,8 @@ fn read_intact(store: &Store, path: &str, id: &Id) -> Result<Option<Bytes>> {
     ensure_repeatable(store, path, content.as_ref()).map(|()| None)
 }
 
-/// Distinguishes stored content from an error in one transfer.
+/// Reads an object again and fails if the content differs, so that a transfer error is not mistaken
+/// for corruption.
 fn ensure_repeatable(store: &Store, path: &str, content: Option<&Bytes>) -> Result<()> {
     ensure!(
         store.read_if_exists(path)?.as_ref() == content,

@@ -53,11 +53,11 @@ pub struct Record {
     pub engine: String,
     /// Version of the engine.
     pub version: String,
-    /// Name of the method.
+    /// Name of the backup method in the image's manifest.
     pub method: String,
     /// SHA-256 of the stream.
     pub sha256: String,
-    /// SHA-256 of each share of a set.
+    /// SHA-256 of each member's stream in a multi-member backup.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub shares: Vec<String>,
     /// UID of the namespace that owns the backup.
@@ -69,7 +69,8 @@ pub struct Record {
     /// How the engine numbers its log segments.
     #[serde(default)]
     pub segment_names: Option<SegmentNames>,
-    /// The generation of the cluster's log that continues the backup.
+    /// Number of the archived log to replay after this backup. It increases when the history
+    /// diverges.
     #[serde(default)]
     pub log_generation: u32,
     /// The times, sizes and log position of the backup.
@@ -176,7 +177,7 @@ impl Repository {
         })
     }
 
-    /// Opens the repository with the site's current credentials, without the slow key derivation.
+    /// Opens the repository with the current store credentials, without the slow key derivation.
     pub(crate) fn reopen(&self, site: &Site) -> Result<Self> {
         let backend = Backend::new(&site.store)?;
         let open = backend.closed()?.open(&self.credentials);
@@ -229,8 +230,9 @@ impl Repository {
         Ok(all)
     }
 
-    /// Uploads the streams and the metadata `about`, without writing a snapshot. For a backup set,
-    /// the first stream is that of `begin` and the others are the shares.
+    /// Uploads the streams and the metadata `about`, without writing a snapshot. In a multi-member
+    /// backup, the first stream comes from the `begin` call and the others contain the members'
+    /// data.
     ///
     /// # Errors
     /// Fails if a stream or its verb fails, the store is unavailable, or the quota is exhausted.
@@ -254,7 +256,9 @@ impl Repository {
         let parts = results.parts()?;
         let bytes = parts.iter().map(|part| part.bytes).sum();
         let summary = file.summary.as_ref();
-        let summary = summary.context("the snapshot has no summary")?;
+        let summary = summary.context(
+            "the new restic snapshot has no size summary, so the upload cannot be verified",
+        )?;
         let is_complete = summary.total_bytes_processed == bytes + metadata_bytes;
         ensure!(is_complete, "the backup was not uploaded completely");
         Ok(Draft {
@@ -265,8 +269,8 @@ impl Repository {
         })
     }
 
-    /// Turns a draft into a backup if all its packs are intact. Damaged packs are quarantined, so
-    /// that the next draft uploads their data again.
+    /// Commits uploaded data as a backup if all its restic packs are intact. Damaged packs are
+    /// quarantined, so that the next attempt uploads their data again.
     ///
     /// # Errors
     /// Fails if a pack is damaged or missing, or the store is unavailable.
@@ -284,7 +288,8 @@ impl Repository {
         self.backend.quarantine()?;
         if !is_intact {
             bail!(
-                "packs in {}/data were damaged or missing when read back; check the store",
+                "restic pack files in {}/data were damaged or missing when read back; check the \
+                 store",
                 self.backend.store
             );
         }

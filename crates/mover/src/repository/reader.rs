@@ -48,7 +48,8 @@ impl<'a> Reader<'a> {
         Ok(reader)
     }
 
-    /// Writes the first stream of a backup, or the given share, to `into`.
+    /// Writes the first stream of a backup, or one member's stream of a multi-member backup, to
+    /// `into`.
     ///
     /// # Errors
     /// Fails on an IO error, or if the data differs from what the member sent. A difference may be
@@ -86,7 +87,10 @@ impl<'a> Reader<'a> {
         let backend = &self.repository.backend;
         let describe = |pack: Option<Id>| {
             let cause = pack.map_or(
-                format!("a pack in {}/data is missing or damaged", backend.store),
+                format!(
+                    "a restic pack file in {}/data is missing or damaged",
+                    backend.store
+                ),
                 |pack| {
                     format!(
                         "{}/{} is damaged",
@@ -140,13 +144,15 @@ impl<'a> Reader<'a> {
             .find_map(|index| Some(*index.get_index_entry(blob).ok()?.pack))
     }
 
-    /// Returns `None` only if the tree is proven to be lost, because callers then delete its data.
+    /// Lists the files of a restic tree. Returns `None` only if the tree is proven to be lost,
+    /// because callers then delete its data.
     fn files(&self, tree: TreeId) -> Result<Option<Vec<Node>>> {
         let found = self.first_readable(|index| index.get_tree(&tree))?;
         if let (None, Some(pack)) = (&found, self.pack_of(&tree)) {
             ensure!(
                 !self.repository.backend.is_intact(FileType::Pack, &pack)?,
-                "a read of pack {pack} returned wrong data; check the store and the network"
+                "a read of restic pack file {pack} returned wrong data; check the store and the \
+                 network"
             );
         }
         Ok(found.map(|tree| tree.nodes))

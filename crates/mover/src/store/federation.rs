@@ -44,8 +44,8 @@ impl Federation {
         }
     }
 
-    /// `object_store` does not retry credential requests, and one failure would abort a long
-    /// backup.
+    /// Requests an access token, with retries. `object_store` does not retry credential requests,
+    /// and one failure would abort a long backup.
     async fn exchange_with_retries(&self) -> Result<Grant> {
         for seconds in [1, 2, 4, 8] {
             if let Ok(grant) = self.exchange().await {

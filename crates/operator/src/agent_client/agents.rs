@@ -65,7 +65,7 @@ pub trait Agents: Send + Sync + 'static {
     /// Whether every member has reported since this process started watching the Database, or the
     /// initial timeout has expired. Until then, a missing report does not indicate a failure.
     fn has_initial_reports(&self, key: &Key) -> bool;
-    /// Sends a cluster view to a member.
+    /// Sends the cluster view (membership and desired configuration) to a member.
     ///
     /// # Errors
     ///
@@ -111,9 +111,10 @@ struct Cluster {
 struct Member {
     peer: Peer,
     calls: Calls,
-    /// Calls for DatabaseObjects. They can be numerous and slow, and must not delay views.
+    /// Calls for DatabaseObjects. They can be numerous and slow, and must not delay configuration
+    /// updates.
     object_calls: Calls,
-    /// The last report over the open watch; `None` before the first.
+    /// The member's latest status from the open watch; `None` until the first one arrives.
     status: Arc<Mutex<Option<Observed<MemberStatus>>>>,
     task: JoinHandle<()>,
 }
@@ -319,7 +320,7 @@ impl Agents for NetworkAgents {
     }
 }
 
-/// `address:7443`, bracketed for IPv6.
+/// Formats an agent's endpoint as `address:7443`, with brackets around an IPv6 address.
 pub fn endpoint(address: &str) -> String {
     let port = layout::AGENT_PORT;
     if address.contains(':') {

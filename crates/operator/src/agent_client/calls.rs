@@ -24,7 +24,7 @@ enum LateCall {
     Completed { at: Instant, response: Response },
 }
 
-/// Late calls by request key.
+/// Calls that exceeded [`RESPONSE_WAIT`], by request key.
 type Late = HashMap<String, LateCall>;
 
 /// The calls to one member that exceeded [`RESPONSE_WAIT`].

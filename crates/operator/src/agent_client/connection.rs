@@ -358,7 +358,9 @@ impl Peer {
         }
         loop {
             let line = match timeout(WATCH_IDLE_TIMEOUT, next_line(&mut stream)).await {
-                Err(_) => return lost("no report within the idle timeout".into()),
+                Err(_) => {
+                    return lost("the agent sent no status report within the idle timeout".into());
+                }
                 Ok(Err(error)) => return lost(error.to_string()),
                 Ok(Ok(line)) => line,
             };
@@ -377,7 +379,7 @@ enum WatchError {
     Status(String),
     #[error(transparent)]
     Io(std::io::Error),
-    #[error("a line is too long")]
+    #[error("a line in the agent's status stream is too long")]
     LineTooLong,
     #[error("the agent closed the watch")]
     Closed,

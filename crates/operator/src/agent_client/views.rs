@@ -1,5 +1,6 @@
-//! Assigns generations and digests to cluster views. A view is sent only when needed, so that an
-//! operator restart does not cause a write to every member's volume.
+//! Assigns generations and digests to cluster views, the configuration that members receive. A view
+//! is sent only when needed, so that an operator restart does not cause a write to every member's
+//! volume.
 //!
 //! Generations are kept in memory only. They increase across restarts and leader changes because
 //! their upper 32 bits are the operator epoch, and a process never reuses one. A new generation is
@@ -16,21 +17,22 @@ use backlot_standard::status::{EnginePhase, MemberStatus};
 use backlot_standard::view::{ClusterView, ComponentView};
 use sha2::{Digest, Sha256};
 
-/// The latest view of one Database, and the members that rejected it.
+/// The latest member configuration (cluster view) of one Database, and the members that rejected
+/// it.
 #[derive(Default)]
 pub(crate) struct Views {
     digest: String,
     number: u64,
     components: BTreeMap<String, ComponentView>,
     durability: Option<DurabilityLevel>,
-    /// Whether some members may not have applied the settings of the current view yet.
+    /// Whether some members may not have applied the latest engine settings yet.
     are_settings_new: bool,
-    /// The error message of each member that rejected its last view.
+    /// The error message of each member that rejected the last configuration sent to it.
     refused: BTreeMap<String, String>,
 }
 
-/// Digest of a view's content. It excludes addresses: members resolve each other by name, so a new
-/// pod IP does not require a new view.
+/// Digest of a `ClusterView`, the configuration sent to members. It excludes addresses: members
+/// resolve each other by name, so a new pod IP does not require a new view.
 fn digest(view: &ClusterView) -> String {
     let mut content = view.clone();
     (content.generation, content.operator_epoch) = (0, 0);
@@ -52,8 +54,8 @@ pub(crate) fn known(snapshot: &Snapshot) -> impl Iterator<Item = (&String, &Memb
 }
 
 impl Views {
-    /// Sets the view's digest and generation. Draws a new generation from `numbers` if the content
-    /// or the operator epoch has changed.
+    /// Sets the digest and generation of a `ClusterView`. Draws a new generation from `numbers` if
+    /// the content or the operator epoch has changed.
     pub(crate) fn number(&mut self, mut view: ClusterView, numbers: &AtomicU64) -> ClusterView {
         let digest = digest(&view);
         if self.digest != digest || self.number >> 32 != view.operator_epoch {
@@ -72,8 +74,8 @@ impl Views {
         view
     }
 
-    /// Reports members that reject the view, fail to apply its settings, or are still applying
-    /// them.
+    /// Reports members that rejected their configuration, failed to apply it, or are still applying
+    /// it.
     pub(crate) fn activity(&mut self, snapshot: &Snapshot, view: &ClusterView) -> Option<Activity> {
         let has_view = |member: &Observed<MemberStatus>| {
             let status = member.known();
@@ -114,7 +116,7 @@ impl Views {
         })
     }
 
-    /// Records that a member accepted its view, or the message with which it rejected it.
+    /// Records whether a member accepted its configuration, and the error message if it did not.
     pub(crate) fn record_response(&mut self, member: &str, refusal: Option<String>) {
         match refusal {
             Some(message) => drop(self.refused.insert(member.to_owned(), message)),
@@ -128,9 +130,9 @@ fn holds(status: &MemberStatus, view: &ClusterView) -> bool {
         || status.view_digest.as_ref() == Some(&view.digest)
 }
 
-/// The generation under which all reachable members store the view, or `None` if the view must be
-/// sent. With `has_operations`, the generation must be from this operator's epoch, so that members
-/// reject a previous operator that is still running.
+/// The generation under which all reachable members have stored this configuration, or `None` if it
+/// must be sent. With `has_operations`, the generation must be from this operator's epoch, so that
+/// members reject a previous operator that is still running.
 pub(crate) fn stored_generation(
     snapshot: &Snapshot,
     view: &ClusterView,

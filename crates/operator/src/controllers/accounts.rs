@@ -1,7 +1,7 @@
 //! Reconciles the DatabaseAccounts of each Database, as planned by `backlot_core::accounts`.
 //!
-//! The Database controller reads the resulting ledger from the cluster's Secret and sends it to the
-//! members.
+//! The Database controller reads the resulting list of accounts from the cluster's Secret and sends
+//! it to the members.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,7 +37,7 @@ const CACHE_RETRY_DELAY: Duration = Duration::from_secs(10);
 pub struct AccountController<A>(pub Arc<Operator<A>>);
 
 impl<A: Agents> AccountController<A> {
-    /// Writes the Secrets of a step. Returns each failure with the name of its Secret.
+    /// Writes the planned account Secrets. Returns each failure with the name of its Secret.
     async fn write_secrets(
         &self,
         database: &Database,
@@ -62,7 +62,7 @@ impl<A: Agents> AccountController<A> {
         failures
     }
 
-    /// Writes the finalizers or the status of one DatabaseAccount, if the step changes them.
+    /// Writes the finalizers or the status of one DatabaseAccount, if the plan changes them.
     async fn write_account(&self, stored: &DatabaseAccount, step: &Step) -> kube::Result<()> {
         let (client, key) = (&self.0.client, Key::of(stored));
         let is_this = |it: &&DatabaseAccount| it.name_any() == key.name;

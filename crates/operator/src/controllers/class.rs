@@ -38,7 +38,7 @@ use crate::security::pki;
 
 /// Name of the Secret with the TLS keys for inspections, in the operator's namespace.
 const IDENTITY: &str = "backlot-inspection";
-/// Name in inspection certificates.
+/// Placeholder for the cluster UID in the certificates of image inspection pods.
 const UID: &str = "inspection";
 /// Poll interval while an inspection is running.
 const POLL_INTERVAL: Duration = Duration::from_millis(700);
@@ -340,8 +340,8 @@ async fn fetch_manifest(
     Ok(outcome)
 }
 
-/// The reference that members run: the class's own digest, or else the one that the kubelet
-/// reports.
+/// Returns the image reference pinned to a digest: the class's own digest, or else the one that the
+/// kubelet reports.
 ///
 /// A node that holds the same image from several repositories may report any of their digests.
 fn pin(image: &str, image_id: &str) -> String {

@@ -50,7 +50,7 @@ impl<A: Agents> Controller for ObjectController<A> {
 }
 
 impl<A: Agents> ObjectController<A> {
-    /// Takes the next step, and returns the time until the next reconcile.
+    /// Reconciles one DatabaseObject, and returns the time until the next reconcile.
     async fn advance(&self, key: &Key, epoch: u64) -> Result<Option<Duration>, Box<kube::Error>> {
         let (operator, caches) = (&self.0, &self.0.caches);
         let Some(object) = caches.database_objects.get(key) else {

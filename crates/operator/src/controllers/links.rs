@@ -1,7 +1,7 @@
 //! Reconciles the link of each Database, as planned by `backlot_core::link::site`.
 //!
-//! The Database controller reads the resulting record from the cluster's Secret and sends it to the
-//! members.
+//! The Database controller reads the resulting link state from the cluster's Secret and sends it to
+//! the members.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -61,7 +61,7 @@ impl<A: Agents> Controller for LinkController<A> {
 }
 
 impl<A: Agents> LinkController<A> {
-    /// Takes the next step, and returns the time until the next reconcile.
+    /// Reconciles one Database's replication link, and returns the time until the next reconcile.
     async fn advance(&self, key: &Key, epoch: u64) -> kube::Result<Option<Duration>> {
         let (operator, caches) = (&self.0, &self.0.caches);
         let name = names::cluster_secret(&key.name);

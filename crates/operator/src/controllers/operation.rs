@@ -30,7 +30,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Poll interval while each reconcile queries the API server for a precondition, which a user may
 /// take an hour to meet.
 const QUERY_POLL_INTERVAL: Duration = Duration::from_secs(5);
-/// Maximum number of query rounds for one step.
+/// Maximum number of times that one reconcile runs queries and plans again with their results.
 const MAX_QUERY_ROUNDS: usize = 3;
 
 /// Whether this controller has work to do for an operation. The backup controller handles restores.
@@ -132,7 +132,7 @@ impl<A: Agents> Controller for OperationController<A> {
 }
 
 impl<A: Agents> OperationController<A> {
-    /// Takes the next step, and returns the time until the next reconcile.
+    /// Reconciles one DatabaseOperation, and returns the time until the next reconcile.
     async fn advance(&self, key: &Key, epoch: u64) -> Result<Option<Duration>, Box<kube::Error>> {
         let operator = &self.operator;
         let operation = operator.caches.operations.get(key);

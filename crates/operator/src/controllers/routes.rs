@@ -1,6 +1,6 @@
 //! Updates the endpoint slices of databases that have a leader. Every operator replica does this,
 //! so routing does not depend on the operator's leader election. `backlot_core::network::routes`
-//! prevents stale writes: the lineage and epoch on a slice only move forward.
+//! prevents stale writes: a slice never reverts to an earlier leader epoch or data history.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -25,7 +25,7 @@ use crate::runtime::status;
 /// Requeue interval, to detect drift that no watch reported.
 const RESYNC_INTERVAL: Duration = Duration::from_mins(10);
 
-/// Retry delay while a reported rejection cannot be checked yet.
+/// Retry delay while it is unknown whether a rejected EndpointSlice write would now succeed.
 const RECHECK_DELAY: Duration = Duration::from_secs(5);
 
 /// How long the removal of an endpoint waits for a new leader. See [`routes::can_wait_for_leader`].
@@ -34,7 +34,7 @@ const LEADER_WAIT: Duration = Duration::from_millis(1500);
 /// late.
 const LEADER_POLL: Duration = Duration::from_millis(20);
 
-/// The controller of routes.
+/// The controller that points a Database's EndpointSlices at the right members.
 pub struct RouteController<A> {
     operator: Arc<Operator<A>>,
     waiting_since: Mutex<HashMap<Key, Instant>>,

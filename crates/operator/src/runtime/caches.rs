@@ -33,11 +33,11 @@ pub struct Caches {
     pub databases: Arc<Cache<Database>>,
     /// Quotas.
     pub quotas: Arc<Cache<DatabaseQuota>>,
-    /// Classes.
+    /// DatabaseClass objects.
     pub classes: Arc<Cache<DatabaseClass>>,
     /// Pods.
     pub pods: Arc<Cache<Pod>>,
-    /// Claims.
+    /// PersistentVolumeClaims.
     pub claims: Arc<Cache<PersistentVolumeClaim>>,
     /// All persistent volumes, reduced to their reclaim policy, claim and Backlot metadata.
     pub volumes: Arc<Cache<PersistentVolume>>,
@@ -80,7 +80,7 @@ pub struct Caches {
     pub stores: Arc<Cache<BackupStore>>,
     /// Namespaces, for their labels.
     pub namespaces: Arc<Cache<Namespace>>,
-    /// Pods of movers, in the operator's own namespace.
+    /// Backup, restore and log archiver pods, in the operator's own namespace.
     pub movers: Arc<Cache<Pod>>,
 }
 
@@ -424,7 +424,8 @@ fn strip_containers(containers: Vec<ContainerStatus>) -> Vec<ContainerStatus> {
     containers.into_iter().map(slim).collect()
 }
 
-/// Keeps a volume's reclaim policy, claim UID and Backlot metadata, except the escrow annotation.
+/// Keeps a volume's reclaim policy, claim UID and Backlot metadata, except the annotation with the
+/// encrypted copy of the cluster's Secret.
 fn strip_volume(volume: &mut PersistentVolume) {
     keep_own_annotations(volume);
     volume

@@ -37,8 +37,8 @@ pub struct Operator<A> {
     pub replace_after: Duration,
     facts: OperatorFacts,
     pub(crate) events: Events,
-    /// Counter for view generations. It is process-wide, so that a recreated Database never reuses
-    /// one.
+    /// Counter for the generations of member configurations. It is process-wide, so that a
+    /// recreated Database never reuses one.
     pub(crate) view_generations: AtomicU64,
     pub(crate) reservations: Reservations,
     memories: Mutex<HashMap<Key, Memory>>,

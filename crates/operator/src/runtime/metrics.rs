@@ -15,7 +15,7 @@ use prometheus_client::registry::Registry;
 /// Labels of the databases gauge.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub struct DatabaseLabels {
-    /// Class.
+    /// Name of the DatabaseClass.
     pub class: String,
     /// Reason of the Ready condition.
     pub reason: String,
@@ -55,13 +55,13 @@ pub struct RequestLabels {
 /// All metrics.
 pub struct Metrics {
     registry: Mutex<Registry>,
-    /// Databases by class and Ready.
+    /// Number of Databases by class and Ready condition.
     pub databases: Family<DatabaseLabels, Gauge>,
     /// Databases by the reason of their Protected condition.
     pub protection: Family<ProtectionLabels, Gauge>,
     /// Databases whose configured backups are not working, by reason.
     pub unprotected: Family<PerDatabaseLabels, Gauge>,
-    /// Unix seconds of `status.backup` of each Database, by field.
+    /// The timestamps in each Database's `status.backup` in Unix seconds, by field name.
     pub backup_times: Family<PerDatabaseLabels, Gauge>,
     /// Databases that cannot accept writes, by reason.
     pub unavailable: Family<PerDatabaseLabels, Gauge>,
@@ -129,7 +129,7 @@ impl Default for Metrics {
         );
         registry.register(
             "leader_epoch",
-            "Epoch while this replica leads, 0 otherwise",
+            "Leader election epoch while this operator replica is the leader, 0 otherwise",
             metrics.epoch.clone(),
         );
         registry.register(

@@ -11,7 +11,8 @@ use jiff::{SignedDuration, Timestamp};
 
 use crate::runtime::caches::Caches;
 
-/// Time after a link decision during which member reports bypass rate limiting.
+/// Time after a change of a replication link's state during which member reports bypass rate
+/// limiting.
 const LINK_DECISION_WINDOW: SignedDuration = SignedDuration::from_secs(30);
 
 /// The work queues of all controllers.
@@ -79,8 +80,9 @@ impl Queues {
     }
 }
 
-/// Edited Databases come first, because a user is waiting. Serving Databases come next, then those
-/// being created, then those not yet started. In a large batch, the first ones thus finish early.
+/// Returns a Database's queue priority. Edited Databases come first, because a user is waiting.
+/// Serving Databases come next, then those being created, then those not yet started. In a large
+/// batch, the first ones thus finish early.
 fn priority(database: Option<&Database>) -> Priority {
     let Some(database) = database else {
         return Priority::Normal;

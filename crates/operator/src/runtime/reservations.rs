@@ -15,12 +15,12 @@ use backlot_kubeio::cache::Key;
 
 use crate::runtime::caches::Caches;
 
-/// The latest reserved footprint of each Database in a namespace with quotas.
+/// The latest reserved resource usage of each Database in a namespace with quotas.
 #[derive(Default)]
 pub(crate) struct Reservations(Mutex<HashMap<Key, Footprint>>);
 
 impl Reservations {
-    /// Adds the quotas to `snapshot`, and reserves the footprint of the spec that validation
+    /// Adds the quotas to `snapshot`, and reserves the resource usage of the spec that validation
     /// accepts.
     pub(crate) fn reserve(&self, caches: &Caches, key: &Key, snapshot: &mut Snapshot) {
         let quotas = caches.quotas.in_namespace(&key.namespace);

@@ -42,7 +42,7 @@ enum CertificateError {
     Pem(nom::Err<PEMError>),
     #[error("the certificate cannot be parsed ({0})")]
     X509(nom::Err<X509Error>),
-    #[error("the certificate is for another key")]
+    #[error("the certificate is for another key than the one in the request")]
     WrongKey,
     #[error("the certificate lacks the name {0}")]
     MissingName(String),
@@ -55,7 +55,7 @@ const ISSUE_TIMEOUT: SignedDuration = SignedDuration::from_secs(30);
 /// Age at which a failed request is recreated. cert-manager never retries a failed request.
 const RETRY_DELAY: SignedDuration = SignedDuration::from_mins(10);
 
-/// A request for one key and one set of terms.
+/// A cert-manager `CertificateRequest` for one private key and the desired certificate properties.
 pub(crate) struct Request<'a> {
     api: Api<DynamicObject>,
     name: String,

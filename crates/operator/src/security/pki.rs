@@ -109,8 +109,8 @@ fn keys(
     Ok(entries)
 }
 
-/// Generates the entries that `order` requests, and returns only those. `present` contains the
-/// Secret's existing entries.
+/// Generates the keys, certificates and passwords that `order` requests, and returns only those.
+/// `present` contains the Secret's existing entries.
 ///
 /// # Errors
 ///
@@ -202,7 +202,7 @@ pub fn mover_keys(
     })
 }
 
-/// Signs a view with the cluster's CA key.
+/// Signs the members' serialized configuration with the cluster's CA key.
 ///
 /// # Errors
 ///

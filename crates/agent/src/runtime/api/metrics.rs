@@ -95,7 +95,7 @@ impl Runtime {
             ),
             (
                 "view_generation",
-                "Generation of the current cluster view.",
+                "Generation of the configuration last received from the operator.",
                 generation,
             ),
             (

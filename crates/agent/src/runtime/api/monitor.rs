@@ -1,5 +1,5 @@
-//! The metrics port. Serves agent and engine metrics to the one client certificate that the view
-//! pins (ADR 22).
+//! The metrics port. Serves agent and engine metrics to the one client certificate that the cluster
+//! view pins (ADR 22).
 //!
 //! Invariant: this port shares no limits with the API, so flooding it cannot lock out the operator
 //! or other members.
@@ -47,7 +47,7 @@ fn monitor(runtime: &Runtime) -> Option<String> {
     runtime.state.borrow().view.as_ref()?.view.monitor.clone()
 }
 
-/// Serves metrics once a view names a monitoring certificate.
+/// Serves metrics once a cluster view names a monitoring certificate.
 pub async fn serve(runtime: Rc<Runtime>) {
     let mut changed = runtime.changed.subscribe();
     while monitor(&runtime).is_none() {
@@ -117,7 +117,11 @@ async fn handle_connection(
 async fn answer(runtime: &Runtime, known: &str, path: &str) -> Response<Either<Body, Incoming>> {
     let own = match path {
         _ if monitor(runtime).as_deref() != Some(known) => {
-            let mut refusal = error(StatusCode::FORBIDDEN, "this certificate was replaced");
+            let mut refusal = error(
+                StatusCode::FORBIDDEN,
+                "the client certificate was replaced; reconnect with the current metrics \
+                 certificate",
+            );
             refusal
                 .headers_mut()
                 .insert(CONNECTION, hyper::header::HeaderValue::from_static("close"));

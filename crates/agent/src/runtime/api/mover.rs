@@ -60,7 +60,12 @@ pub async fn answer(runtime: Rc<Runtime>, request: Request<Incoming>) -> Respons
             Ok(json(StatusCode::OK, &()))
         }
         (None, Some(rest)) => log(&runtime, rest, request).await,
-        _ => return error(StatusCode::FORBIDDEN, "not allowed for a mover"),
+        _ => {
+            return error(
+                StatusCode::FORBIDDEN,
+                "this request is not allowed for a backup or restore pod",
+            );
+        }
     };
     answered.unwrap_or_else(|problem| match problem.kind() {
         io::ErrorKind::NotFound => error(StatusCode::NOT_FOUND, &problem.to_string()),
@@ -116,14 +121,18 @@ fn refusal(runtime: &Runtime, verb: Verb) -> Option<(StatusCode, &'static str)> 
     let state = runtime.state.borrow();
     let image = runtime.image.as_ref().ok().filter(|image| image.has(verb));
     let Some(manifest) = image.map(|image| &image.manifest) else {
-        return Some((StatusCode::NOT_FOUND, "the image has no such verb"));
+        return Some((
+            StatusCode::NOT_FOUND,
+            "the image has no such verb in /db/verbs",
+        ));
     };
     let leads = || fresh(state.role.as_ref(), manifest).is_some_and(|role| role.writable);
     let (is_allowed, why) = match verb {
         Verb::Backup | Verb::Verify => (state.is_ready(manifest), "the engine is not ready"),
         Verb::RotateLog => (
             state.is_running() && state.log.is_some() && leads(),
-            "this member is not the leader, or has no spool",
+            "cannot rotate the log: this member is not the leader, or has no spool directory for \
+             log archiving",
         ),
         Verb::Restore if manifest.restores_running() => (
             state.view.as_ref().is_some_and(|held| held.view.restoring)
@@ -135,7 +144,12 @@ fn refusal(runtime: &Runtime, verb: Verb) -> Option<(StatusCode, &'static str)> 
             awaits_restore(&state, &runtime.member.id),
             "only the bootstrap member of a new cluster can restore a backup, and only once",
         ),
-        _ => return Some((StatusCode::FORBIDDEN, "not allowed for a mover")),
+        _ => {
+            return Some((
+                StatusCode::FORBIDDEN,
+                "this request is not allowed for a backup or restore pod",
+            ));
+        }
     };
     (!is_allowed).then_some((StatusCode::CONFLICT, why))
 }
@@ -230,8 +244,8 @@ async fn restore(runtime: &Runtime, call: &Call, mut body: Incoming) -> io::Resu
     Ok(outcome)
 }
 
-/// Records the state of the single restore attempt that a volume created from a snapshot allows.
-/// Does nothing on other volumes.
+/// Records that a restore has used the data of a volume created from a snapshot. Such a volume
+/// allows only one attempt. Does nothing on other volumes.
 async fn record_snapshot_use(runtime: &Runtime, how: String) -> io::Result<()> {
     let (state, cluster) = (&runtime.state_directory, &runtime.member.cluster_uid);
     let (directory, used) = (

@@ -32,9 +32,9 @@ const OPERATION_WAIT: Duration = Duration::from_secs(2);
 /// Status changes within this interval are sent together. They are sent sooner while clients wait
 /// for an election or a link switchover.
 const COALESCE: Duration = Duration::from_millis(200);
-/// A watcher gets a line at least this often.
+/// Maximum interval between two messages on a status watch.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_mins(1);
-/// Timeout for persisting a view. After the timeout, the view is used anyway.
+/// Timeout for persisting a cluster view. After the timeout, the view is used anyway.
 const DISK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Authorizes and handles one request.
@@ -99,7 +99,7 @@ fn readyz(runtime: &Runtime) -> Response<Body> {
     if !state.stalled_volumes.is_empty() && !state.group_peers(&runtime.member.id).is_empty() {
         return text(
             StatusCode::SERVICE_UNAVAILABLE,
-            "a volume does not complete writes",
+            "a volume does not complete writes; its storage is unresponsive",
         );
     }
     if ready {
@@ -167,7 +167,8 @@ fn watch(runtime: &Rc<Runtime>, query: &str) -> Response<Body> {
     response
 }
 
-/// The facts that move the leader's Service: the term, and whether the engine is writable.
+/// Returns the values that determine where the leader's Service routes: the election term, and
+/// whether the engine is writable.
 fn route_of(state: &State) -> (Option<u64>, bool) {
     let writable = state.role.as_ref().is_some_and(|it| it.value.writable);
     (state.register.as_ref().map(|it| it.term), writable)
@@ -182,7 +183,10 @@ fn line(value: &impl Serialize) -> Bytes {
 fn get_view(runtime: &Runtime) -> Response<Body> {
     match &runtime.state.borrow().view {
         Some(held) => json(StatusCode::OK, &held.signed),
-        None => error(StatusCode::NOT_FOUND, "no cluster view received yet"),
+        None => error(
+            StatusCode::NOT_FOUND,
+            "no configuration received from the operator yet",
+        ),
     }
 }
 
@@ -231,7 +235,8 @@ async fn put_view(runtime: &Rc<Runtime>, request: Request<Incoming>) -> Response
     }
 }
 
-/// Persists the view and makes it current. The view is used even if the disk is full or hung.
+/// Persists the cluster view and makes it current. The view is used even if the disk is full or
+/// hung.
 async fn install_view(runtime: &Rc<Runtime>, held: VerifiedView) {
     let same = runtime
         .state
@@ -251,7 +256,7 @@ async fn install_view(runtime: &Rc<Runtime>, held: VerifiedView) {
     if let Some(error) = &error {
         log::event(
             Level::Error,
-            "the view cannot be stored; trying again",
+            "the operator's configuration cannot be stored; trying again",
             &[("error", error)],
         );
         save_later(runtime);
@@ -327,7 +332,7 @@ async fn post_election_message(
     if !is_sender {
         return error(
             StatusCode::FORBIDDEN,
-            "the client certificate does not match the sender",
+            "the client certificate does not match the sender of the election message",
         );
     }
     // A full queue drops the message. Elections tolerate message loss.

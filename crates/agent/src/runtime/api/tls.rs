@@ -45,7 +45,7 @@ pub struct Identity {
     pub config: Arc<ServerConfig>,
     /// Configuration for connections to other members.
     pub client: Arc<ClientConfig>,
-    /// Ed25519 public keys of the CA certificates, for the signatures of views.
+    /// Ed25519 public keys of the CA certificates, for the signatures of cluster views.
     pub ca_keys: Vec<Vec<u8>>,
     /// The contents of `ca.crt`.
     pub ca_bundle: Vec<u8>,

@@ -1,5 +1,6 @@
-//! Leader election in groups that have a lease in the view (ADR 15). Connects `backlot_election` to
-//! the disk (`file`), the network (`runtime::peers`) and the engine (`orders`).
+//! Leader election in groups that have a lease in the cluster view (ADR 15). Connects
+//! `backlot_election` to the disk (`file`), the network (`runtime::peers`) and the engine
+//! (`orders`).
 //!
 //! Invariants: state is persisted before messages that depend on it are sent. The supervisor kills
 //! the engine when the lease expires, regardless of what the runtime is doing.
@@ -38,10 +39,10 @@ const LOCK_RETRY: Duration = Duration::from_millis(500);
 /// How long the previous leader has to start its engine before other members that have just started
 /// stand for election.
 const COLD_START: Millis = 15_000;
-/// A heartbeat that is this late shows that an agent lacks CPU time. Without a CPU limit it takes
-/// twice as much.
+/// Heartbeat delay above which the agent is considered starved of CPU. The threshold doubles if the
+/// member has no CPU limit.
 const STARVED: Millis = 200;
-/// The minimum lease during CPU starvation, and how long it is kept afterwards.
+/// Minimum duration of the leader lease while the agent is starved of CPU.
 const STARVED_LEASE: Millis = 10_000;
 const STARVED_HOLD: Millis = 120_000;
 /// Maximum sleep, so that time during which the machine was suspended is noticed.
@@ -99,7 +100,8 @@ pub async fn run(runtime: Rc<Runtime>, inbox: mpsc::Receiver<Envelope>) {
     restart_runtime("restarting the runtime to reload the election state");
 }
 
-/// Waits for a forced recovery and stores its state. Nothing else may replace a lost state.
+/// Waits for a forced recovery and persists the resulting election state. This is the only way to
+/// replace corrupt or missing election state.
 async fn replace_lost_state(
     runtime: &Runtime,
     own: MemberId,
@@ -114,7 +116,7 @@ async fn replace_lost_state(
     disk::run_blocking(move || Ok(StateFile::create(&directory, &stored).map(drop))).await?
 }
 
-/// This member's voter id and the lease duration. `None` if the view appoints the leader.
+/// This member's voter id and the lease duration. `None` if the cluster view appoints the leader.
 fn electorate_of(runtime: &Runtime) -> Option<(MemberId, Millis)> {
     let state = runtime.state.borrow();
     let (Some(member), Some(group)) = state.own(&runtime.member.id) else {
@@ -143,12 +145,13 @@ struct Elector {
     peers: Peers,
     view: View,
     engine: Engine,
-    /// The engine's start count that was last reported to the participant.
+    /// The engine's start count that was last reported to the election state machine.
     starts: u32,
     deadline: Option<Millis>,
     /// Since when this leader's engine has reported that it is not ready.
     unfit_since: Option<Millis>,
-    /// Until when this member requests [`STARVED_LEASE`].
+    /// Time until which this member requests the longer [`STARVED_LEASE`] because of CPU
+    /// starvation.
     starved_until: Millis,
 }
 
@@ -225,7 +228,7 @@ impl Elector {
         }
     }
 
-    /// Notices when this leader sends a heartbeat late, or receives the answer late.
+    /// Detects CPU starvation on the leader from late heartbeats or late acknowledgements.
     fn detect_starvation(&mut self, input: &Input) {
         let state = self.runtime.state.borrow();
         let Some(register) = state.register.as_ref().filter(|_| state.leads) else {
@@ -286,6 +289,8 @@ impl Elector {
         Ok(())
     }
 
+    /// Passes one input to the election state machine. Persists any state change, then updates the
+    /// fencing deadline, sends the resulting messages and publishes the desired role.
     async fn step(&mut self, input: Input) -> Result<(), StateError> {
         let effects = self.participant.step(input, now_ms());
         if effects.store {
@@ -299,7 +304,7 @@ impl Elector {
         Ok(())
     }
 
-    /// Replaces the participant by one that starts from `stored`.
+    /// Persists `stored` and restarts the election state machine from that state.
     async fn restart_with(&mut self, stored: Stored) -> Result<(), StateError> {
         self.file.write(&stored).await?;
         self.durable = stored.clone();
@@ -308,8 +313,8 @@ impl Elector {
         Ok(())
     }
 
-    /// Writes the participant's state. Leases are kept alive meanwhile, until the volume is found
-    /// to be stalled.
+    /// Writes the election state to disk. Keeps leases alive during the write, unless the volume
+    /// stalls.
     async fn store(&mut self) -> Result<(), StateError> {
         let mut write = std::pin::pin!(self.file.write(self.participant.stored()));
         let period = Duration::from_millis(KEEPALIVE_INTERVAL);
@@ -354,8 +359,8 @@ impl Elector {
         let (reason, message) = if self.participant.is_history_replaced() {
             (
                 BlockReason::HistoryReplaced,
-                "a recovery has replaced this member's data, so it cannot vote or lead. Bring the last \
-                 leader back, or create an Operation with spec.recoverQuorum.member",
+                "a recovery has replaced this member's data, so it cannot vote or lead. Bring the \
+                 last leader back, or create a DatabaseOperation with spec.recoverQuorum.member",
             )
         } else if self.participant.awaits_rebuild() {
             (
@@ -439,7 +444,7 @@ impl Elector {
             && self.participant.stored().register.is_none()
     }
 
-    /// The desired election configuration according to the current view.
+    /// The desired election configuration according to the current cluster view.
     fn desired(&self) -> Option<View> {
         let state = self.runtime.state.borrow();
         let (_, group) = state.own(&self.runtime.member.id);
@@ -465,7 +470,8 @@ impl Elector {
         is_due
     }
 
-    /// The next input for the participant: a request, or a change of the view or engine.
+    /// Returns the next election input: a switchover or recovery request, or a change of the
+    /// cluster view or the engine's status.
     fn next_input(&mut self) -> Option<Input> {
         let request = self.runtime.state.borrow_mut().request.take();
         if request.is_some() {

@@ -40,8 +40,8 @@ pub enum RoleChangeError {
         /// The cause.
         error: CallError,
     },
-    /// The session could not be saved before a promotion.
-    #[error("cannot record the promotion in the session file")]
+    /// The state of the current engine run could not be saved before a promotion.
+    #[error("cannot save the engine's promotion to leader in the agent's session file")]
     SessionNotSaved,
     /// The role could not be read after the change.
     #[error(transparent)]
@@ -51,7 +51,7 @@ pub enum RoleChangeError {
     WatchClosed(#[from] RecvError),
 }
 
-/// Applies election orders until the process exits.
+/// Applies the roles that the election assigns to the engine, until the process exits.
 pub async fn run(runtime: Rc<Runtime>) {
     let Ok(image) = runtime.image.as_ref().cloned() else {
         return;
@@ -104,8 +104,8 @@ fn is_alive(runtime: &Runtime, state: &State) -> bool {
     state.engine.running.is_some() || runtime.supervisor.is_starting()
 }
 
-/// The engine's state for the election. `number` identifies the current order, and `before` is the
-/// previous report.
+/// Returns the engine's status for the election. `number` is the sequence number of the current
+/// role assignment, and `before` is the previous status.
 pub fn report(runtime: &Runtime, number: u64, before: &Engine) -> Engine {
     let Ok(image) = &runtime.image else {
         return Engine::default();
@@ -155,8 +155,8 @@ fn lacks_data(state: &State, image: &Image) -> bool {
     lacks && state.engine.running.is_none()
 }
 
-/// Holds the lifecycle lane during a verb. That prevents an engine restart, so what the verb has
-/// read stays valid.
+/// Performs one step of a role change: calls a verb or stops the engine. Holds the lifecycle lock
+/// during the verb, so that the engine cannot restart and invalidate the verb's result.
 async fn execute(
     runtime: &Rc<Runtime>,
     image: &Image,
@@ -231,7 +231,8 @@ async fn execute(
     answered.map_err(RoleChangeError::Poll)
 }
 
-/// Takes the role from the output of the verb that changed it, or else calls `role` (SPEC §5.4).
+/// Updates the engine's observed role from the output of the verb that changed the role. Falls back
+/// to calling the `role` verb (SPEC §5.4).
 async fn refresh_role(runtime: &Runtime, starts: u32, outcome: &Outcome) -> Result<(), CallError> {
     let Ok(role) = outcome.output::<RoleOutput>() else {
         return polls::poll_role(runtime, starts).await;
@@ -265,7 +266,8 @@ async fn call_with_retries(
     outcome
 }
 
-/// Calls the verb that applies the order. Sets the acknowledgement rule before a promotion.
+/// Calls the verb that applies the role assignment. Sets the acknowledgement rule before a
+/// promotion.
 async fn call_for_order(
     runtime: &Rc<Runtime>,
     image: &Image,
@@ -303,7 +305,7 @@ fn names(runtime: &Runtime, acks: &Acks) -> Vec<String> {
         .collect()
 }
 
-/// Calls a verb and cancels it when the order is superseded.
+/// Calls a verb and cancels it when the role assignment is superseded.
 async fn call_under(runtime: &Runtime, order: &Order, verb: Verb, params: &Value) -> Outcome {
     let mut call = Call::own(verb, &runtime.session_name(), 1, CallReason::Restart);
     call.params = params.as_object().cloned().unwrap_or_default();
@@ -318,8 +320,8 @@ async fn call_under(runtime: &Runtime, order: &Order, verb: Verb, params: &Value
     }
 }
 
-/// Resolves when the order is superseded. Adds a grace period if only the acknowledgement rule has
-/// changed.
+/// Resolves when the role assignment is superseded. Adds a grace period if only the acknowledgement
+/// rule has changed.
 async fn superseded(runtime: &Runtime, order: &Order) {
     runtime.order_changed(Some(order)).await;
     let term = |order: &Order| match order {
@@ -338,8 +340,8 @@ async fn superseded(runtime: &Runtime, order: &Order) {
     let _ = tokio::time::timeout(ACKS_GRACE, deposed).await;
 }
 
-/// Calls `pre-stop` in advance during a planned link switchover. The leader accepts writes until it
-/// is stopped.
+/// Calls `pre-stop` early during a planned link switchover, while the leader still accepts writes.
+/// This shortens the engine stop that follows.
 async fn shorten_stop(runtime: &Runtime, image: &Image, order: &Order) {
     let is_planned = runtime
         .state

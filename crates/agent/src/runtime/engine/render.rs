@@ -29,7 +29,7 @@ pub enum RenderError {
     ForbiddenPath {
         /// The path.
         path: String,
-        /// Whether volumes would be allowed.
+        /// Whether this file may also be placed on a volume.
         volumes: bool,
     },
     /// A file whose fields contradict each other or do not parse.

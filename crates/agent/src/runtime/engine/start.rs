@@ -1,4 +1,4 @@
-//! Starting and stopping the engine, and the verbs that belong to it.
+//! Starts and stops the engine, and calls related verbs such as `prepare` and `post-start`.
 
 use std::time::Duration;
 
@@ -29,18 +29,19 @@ const KILL_SECONDS: u64 = 10;
 /// Stop reason: `post-start` failed, and the engine falls back to other settings.
 pub const OTHER_SETTINGS: &str = "restarting with different settings";
 /// Stop reason: the engine is unresponsive.
-pub const HUNG: &str = "health checks reported hung three times";
+pub const HUNG: &str = "health checks reported the engine as hung three times";
 /// Maximum duration of each stop step for a hung engine, which is unlikely to exit cleanly.
 const HUNG_SECONDS: u32 = 5;
 /// Default delay before a pending `clone` is called again.
 const CLONE_SECONDS: u64 = 2;
-/// An engine gets several starts to repair its data itself.
+/// Number of starts that may fail on corrupt data before the agent stops retrying. The engine may
+/// repair its data during these starts.
 const CORRUPT_STARTS: u32 = 3;
 
 /// Why the engine was not started.
 #[derive(Debug, thiserror::Error)]
 enum StartError {
-    #[error("no cluster view received yet")]
+    #[error("no configuration received from the operator yet")]
     NoView,
     #[error(transparent)]
     Call(#[from] CallError),
@@ -86,8 +87,8 @@ impl Runtime {
         self.finish_step(Verb::Prepare, state.map(Some));
     }
 
-    /// Whether to give up on the data. A single member keeps trying, because no other member can
-    /// rebuild it.
+    /// Whether to stop retrying engine starts because the data is corrupt. Always false for a
+    /// group's only member, because no other member can rebuild it.
     fn fails_on_corrupt_data(&self) -> bool {
         let state = self.state.borrow();
         state.engine.corrupt_starts >= CORRUPT_STARTS
@@ -167,7 +168,8 @@ impl Runtime {
         let written = disk::run_blocking(move || disk::replace(&path, &bytes?)).await;
         if let Err(error) = written {
             // If the agent restarts before the engine follows, the data is cloned again.
-            let message = "cannot store the term of the clone's source";
+            let message = "cannot save the election term of the cloned data; an agent restart may repeat \
+                 the clone";
             log::event(Level::Warn, message, &[("error", &error)]);
         }
     }

@@ -1,4 +1,4 @@
-//! The runtime's connection to the supervisor, and persistence of the engine's session.
+//! The runtime's connection to the supervisor. Also persists the state of the current engine run.
 //!
 //! Invariant: an unresponsive supervisor cannot enforce the fencing deadline, so the runtime then
 //! kills the engine itself.
@@ -387,7 +387,8 @@ impl Runtime {
         waiting.await.unwrap_or(Err(SpawnError::NoResponse))
     }
 
-    /// Updates the session and saves it on tmpfs, where it survives a runtime restart.
+    /// Updates the state of the current engine run and saves it on tmpfs, to survive a runtime
+    /// restart.
     pub fn update_session(&self, change: impl FnOnce(&mut Session)) {
         self.store_session(change);
     }
@@ -406,7 +407,7 @@ impl Runtime {
         if let Err(error) = &written {
             log::event(
                 Level::Warn,
-                "cannot save the engine's session",
+                "cannot save the running engine's state to the session file",
                 &[("error", error)],
             );
         }
@@ -414,7 +415,8 @@ impl Runtime {
     }
 }
 
-/// Loads the saved session if it belongs to the running engine. Otherwise returns an empty session.
+/// Loads the saved state of the current engine run. Returns empty state if none was saved for this
+/// run.
 pub fn load_session(directory: &Path, hello: &Hello) -> Session {
     let current = |session: &Session| {
         session.boot_id == hello.boot_id

@@ -1,4 +1,4 @@
-//! Derives the tunnel's routes from the view and the election.
+//! Derives the tunnel's routes from the cluster view and the election.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use crate::runtime::Runtime;
 /// Delay before retrying a failed bind.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
 
-/// Starts the tunnel once a view requires it, and keeps its routes up to date.
+/// Starts the tunnel once a cluster view requires it, and keeps its routes up to date.
 pub async fn run(runtime: Rc<Runtime>) {
     let Some((_, link)) = runtime
         .image
@@ -41,7 +41,8 @@ pub async fn run(runtime: Rc<Runtime>) {
         tunnel_error.clone(),
     ) {
         runtime.update(|state| {
-            state.link.tunnel_error = Some(format!("the tunnel cannot listen: {error}"));
+            state.link.tunnel_error =
+                Some(format!("the replication tunnel cannot listen: {error}"));
         });
         tokio::time::sleep(RETRY_DELAY).await;
     }

@@ -15,7 +15,7 @@ use crate::runtime::verb::directory::CallError;
 use crate::runtime::verb::request::Call;
 use crate::runtime::{Runtime, disk, spool};
 
-/// Why an attempt to seed failed.
+/// Why copying a link's initial data failed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum SeedError {
     #[error(transparent)]
@@ -27,7 +27,7 @@ pub(super) enum SeedError {
 }
 
 impl Runtime {
-    /// The seed that is pending on this member, if any.
+    /// Returns the pending request to copy a link's initial data to this member, if any.
     pub fn pending_seed(&self) -> Option<Seed> {
         let state = self.state.borrow();
         state
@@ -36,7 +36,7 @@ impl Runtime {
             .filter(|it| it.is_for(&self.member.id) && state.link.seeded.as_ref() != Some(it))
     }
 
-    /// Makes one attempt to seed while the engine is stopped.
+    /// Makes one attempt to copy a link's initial data while the engine is stopped.
     pub async fn seed_stopped(&self) {
         self.update(|state| state.engine.preparing = true);
         spool::interrupt(self).await;
@@ -55,7 +55,7 @@ impl Runtime {
         });
     }
 
-    /// Makes one attempt to run the pending seed.
+    /// Makes one attempt to replace this member's data with the link's initial data.
     pub(super) async fn seed(&self) -> Result<(), SeedError> {
         let Some(seed) = self.pending_seed() else {
             return Ok(());

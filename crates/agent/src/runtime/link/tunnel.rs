@@ -43,7 +43,7 @@ const BUFFER_BYTES: usize = 16 << 10;
 #[derive(Clone, Default, PartialEq)]
 pub(super) struct Routes {
     pub(super) view: LinkView,
-    /// The seed of this end's key.
+    /// The Ed25519 seed of the local database's private key for the link.
     pub(super) key: String,
     pub(super) cluster_uid: String,
     /// Numeric id of this member.
@@ -208,15 +208,14 @@ impl Tunnel {
         }
         if !routes.view.link.serves {
             return Err(Error::other(
-                "the peer sends no data: it is not the writer, or has no grant",
+                "the peer sends no data: it is not the writer, or no LinkGrant allows it to send",
             ));
         }
         let target = hello.member.or(routes.leader);
         if target == Some(routes.own) {
-            let port = self
-                .engine_ports
-                .get(hello.port)
-                .ok_or_else(|| Error::other("the peer's image has no such port"))?;
+            let port = self.engine_ports.get(hello.port).ok_or_else(|| {
+                Error::other("the linked Database's image does not declare the requested port")
+            })?;
             let socket = TcpSocket::new_v4()?;
             socket.bind((FROM_PEER, 0).into())?;
             let engine = socket.connect((Ipv4Addr::LOCALHOST, *port).into());
@@ -227,7 +226,9 @@ impl Tunnel {
         let name = target
             .and_then(|it| routes.members.get(&it))
             .filter(|_| !hello.forwarded);
-        let name = name.ok_or_else(|| Error::other("the peer has no leader, or no such member"))?;
+        let name = name.ok_or_else(|| {
+            Error::other("the linked Database has no leader, or does not have the requested member")
+        })?;
         let onward = Hello {
             cluster: hello.cluster.clone(),
             forwarded: true,
@@ -260,7 +261,9 @@ impl Tunnel {
 
 async fn dial_any(routes: &Routes, hello: &Hello) -> io::Result<Box<dyn Stream>> {
     if routes.view.addresses.is_empty() {
-        return Err(Error::other("the peer's endpoint has no address yet"));
+        return Err(Error::other(
+            "the linked Database's replication endpoint has no address yet",
+        ));
     }
     // Spread connections across the peer's endpoints.
     let mut addresses: Vec<_> = routes.view.addresses.iter().collect();

@@ -87,7 +87,7 @@ impl State {
         })
     }
 
-    /// The last answer of `health`, corrected by the agent's own observations.
+    /// Returns the latest `health` output, adjusted for a stalled volume or an overloaded engine.
     pub fn reported_health(&self, manifest: &Manifest) -> Option<HealthOutput> {
         let answer = fresh(self.health.as_ref(), manifest);
         if let Some(stall) = self.volume_stall().filter(|_| self.is_running()) {

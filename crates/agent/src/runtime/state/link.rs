@@ -16,7 +16,7 @@ pub const SEEDED: &str = "seeded.json";
 pub struct LinkState {
     /// The latest result of the link verbs.
     pub answer: Option<LinkResult>,
-    /// The last seed that was done on this volume.
+    /// The last initial data copy for a link that completed on this volume.
     pub seeded: Option<Seed>,
     /// Whether the data was replaced and the election state must still be reset.
     pub resets_election: bool,
@@ -37,7 +37,7 @@ impl LinkState {
 /// The inputs of the link verbs. A result is stale once any of them changes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LinkInputs {
-    /// The link.
+    /// The link configuration that is passed to the verbs.
     pub link: Link,
     /// The engine's start count.
     pub starts: u32,
@@ -57,12 +57,12 @@ pub struct LinkResult {
 }
 
 impl State {
-    /// The link in the current view.
+    /// The link in the current cluster view.
     pub fn link_view(&self) -> Option<&LinkView> {
         self.view.as_ref()?.view.link.as_ref()
     }
 
-    /// The seed that is under way in the cluster.
+    /// Returns the link's initial data copy that is in progress, if any.
     pub fn seed(&self) -> Option<&Seed> {
         self.link_view()
             .filter(|it| it.link.role == LinkRole::Seeding)?

@@ -36,12 +36,12 @@ pub use hangs::Symptom;
 pub use link::{LinkInputs, LinkResult, LinkState, SEEDED};
 
 /// Stop reason: the engine must give up its role. Does not count as a crash.
-pub const DEPOSED: &str = "the engine must give up its role";
+pub const DEPOSED: &str = "the engine must give up its role as leader";
 
-/// How long after its latest order an election has priority over other work.
+/// How long an election has priority over other work after it last assigned a role to the engine.
 const ELECTION: Duration = Duration::from_secs(10);
 
-/// Time after an order during which a follow-up order is likely.
+/// Period after a role assignment in which the election is likely to issue another.
 const NEXT_ORDER: Duration = Duration::from_millis(500);
 
 /// File in the state directory that stores [`State::last_good`].
@@ -59,13 +59,13 @@ pub const COPIED_IN: &str = "copied-in.json";
 pub struct State {
     /// The current cluster view.
     pub view: Option<VerifiedView>,
-    /// Whether the current view has yet to be written to the volume.
+    /// Whether the current cluster view has yet to be written to the volume.
     pub view_unsaved: bool,
     /// The highest operator epoch seen.
     pub seen_epoch: u64,
     /// The role that the election has ordered. `None` if the agents hold no elections.
     pub election: Option<ElectionOrder>,
-    /// When the election's order last changed.
+    /// When the election last changed the engine's desired role.
     pub ordered_at: Option<Instant>,
     /// When a verb that sets the engine's role last returned.
     pub role_set_at: Option<Instant>,
@@ -75,7 +75,8 @@ pub struct State {
     pub usage: BTreeMap<String, Usage>,
     /// Volumes whose write probe is overdue, by name.
     pub stalled_volumes: BTreeSet<String>,
-    /// A pending request to lead without an election, in a term after this one.
+    /// A pending request to become the leader without an election. The new term must exceed this
+    /// value.
     pub force_after_term: Option<u64>,
     /// Memory limit in bytes after an in-place resize, capped at the desired size; 0 if not
     /// resized.
@@ -84,7 +85,7 @@ pub struct State {
     pub archive: Option<backlot_standard::backup::ArchiveReport>,
     /// Unix seconds at which the container was terminated, if this member was the leader then.
     pub led_until: Option<i64>,
-    /// Set while the exit waits for the archiver.
+    /// Set while a terminating agent waits for its final log segments to be archived.
     pub log_tail: Option<backlot_standard::backup::LogTail>,
     /// Status of the log spool, if there is a spool.
     pub log: Option<LogStatus>,
@@ -98,13 +99,13 @@ pub struct State {
     pub promises: Option<DurabilityLevel>,
     /// Term of the leader from which the data was cloned.
     pub copied_in: Option<u64>,
-    /// The link.
+    /// This member's progress in a cross-cluster link.
     pub link: LinkState,
-    /// The volume.
+    /// The ownership state of the member's volume.
     pub volume: Volume,
     /// Cached marker files of the volume.
     pub history: VolumeHistory,
-    /// The engine.
+    /// The state of the engine's process.
     pub engine: Engine,
     /// The result of `prepare` since the engine last exited.
     pub data: Option<DataState>,
@@ -122,7 +123,7 @@ pub struct State {
     pub blocked: Option<Blocked>,
     /// Why the election lets this member neither lead nor follow.
     pub election_blocked: Option<Blocked>,
-    /// Pending lifecycle orders, oldest first.
+    /// Pending operations that start or stop the engine, oldest first.
     pub orders: VecDeque<PendingOrder>,
     /// Why `post-start` rejected the data as foreign.
     pub rejected: Option<String>,
@@ -190,7 +191,8 @@ pub struct Engine {
     pub hung_polls: u32,
     /// When the first of the consecutive `hung` reports arrived.
     pub hung_since: Option<Instant>,
-    /// What all recent polls have found, and since when.
+    /// The problem (busy, stuck or unresponsive) that consecutive health polls found, and when it
+    /// began.
     pub symptom: Option<(Symptom, Instant)>,
     /// When this member last agreed to take over from a hanging peer.
     pub takeover_agreed_at: Option<Instant>,
@@ -198,7 +200,8 @@ pub struct Engine {
     pub silent_polls: u32,
     /// Polls in a row in which a follower was not ready.
     pub unready_polls: u32,
-    /// A handover waits for this member's position, so the next poll skips `health`.
+    /// Whether a switchover is waiting for this member's replication position. If so, the next poll
+    /// skips `health`.
     pub position_requested: bool,
     /// Consecutive unplanned exits.
     pub crashes: u32,
@@ -212,14 +215,14 @@ pub struct Engine {
     pub last_exit: Option<EngineExit>,
 }
 
-/// An order of the operator that changes whether the engine runs.
+/// A requested operation that starts or stops the engine and has not finished yet.
 #[derive(Clone, Debug)]
 pub struct PendingOrder {
     /// Operation id.
     pub id: String,
     /// The requested action.
     pub order: Order,
-    /// Whether the engine has been stopped since the order arrived.
+    /// Whether the engine has been stopped since the operation arrived.
     pub stopped: bool,
 }
 
@@ -259,17 +262,17 @@ pub struct Session {
     pub tls: Option<AppliedTls>,
     /// The latest result of `account`.
     pub accounts: Option<AppliedAccounts>,
-    /// Only a restart ends the access that `account` has revoked.
+    /// Whether the engine must restart to end access that the `account` verb has revoked.
     pub accounts_need_restart: bool,
     /// Whether a database object has changed since the accounts were applied.
     pub are_accounts_stale: bool,
-    /// The step of a rotation that was tried last.
+    /// The credential rotation step that was last attempted.
     pub rotation: Option<AppliedRotation>,
     /// The durability in effect.
     pub durability: Option<DurabilityLevel>,
-    /// Generation of the view whose settings are in effect.
+    /// Generation of the cluster view whose settings are in effect.
     pub applied_generation: u64,
-    /// Keys that wait for a restart.
+    /// Names of the settings that take effect only after a restart.
     pub pending_restart: Vec<String>,
     /// The group membership that was last sent to the engine.
     pub members: String,
@@ -277,13 +280,14 @@ pub struct Session {
     pub promoted: bool,
     /// The leader that the engine was last configured to follow.
     pub followed: Option<String>,
-    /// The election order that may be in effect on the engine.
+    /// The elected role that was last sent to the engine. It may be only partly applied.
     pub under: ElectionOrder,
-    /// Whether the order in `under` has been fully applied.
+    /// Whether the engine has fully applied the role that was last sent to it (`under`).
     pub is_done: bool,
-    /// The mode in which the engine may lead under that order.
+    /// The leader mode (writing, mirroring or fenced) that was last sent to the engine.
     pub lead: LeaderMode,
-    /// Whether the engine leads in that mode. The acknowledgement rule may have changed since.
+    /// Whether the engine has become the leader in the mode `lead`. The required acknowledgements
+    /// may have changed since.
     pub has_led: bool,
     /// Term of a leader that the engine cannot follow with its current data.
     pub too_far_behind: Option<u64>,
@@ -298,7 +302,7 @@ pub struct Usage {
     pub size: u64,
     /// Total size in bytes, which changes only when the volume is expanded.
     pub whole: u64,
-    /// The highest mark reached, in percent: 80, 90, 95 or the auto-grow threshold.
+    /// The highest usage threshold reached, in percent: 80, 90, 95 or the auto-grow threshold.
     pub step: Option<u8>,
 }
 
@@ -314,7 +318,7 @@ pub struct Counters {
 }
 
 impl Session {
-    /// Records that the verb for an election order has succeeded.
+    /// Records that the verb that changes the engine's role has succeeded.
     pub fn finish(&mut self, verb: Verb) {
         self.is_done = true;
         self.has_led = matches!(verb, Verb::Promote | Verb::Acks | Verb::LinkFollow);
@@ -326,7 +330,7 @@ impl Session {
         }
     }
 
-    /// Records that an election order may be in effect from now on.
+    /// Records that a role change has begun, so the engine may have the new role from now on.
     pub fn begin(&mut self, order: &ElectionOrder, lead: LeaderMode) {
         self.has_led &= self.lead == lead && matches!(self.under, ElectionOrder::Lead { .. });
         self.lead = lead;
@@ -335,7 +339,7 @@ impl Session {
 }
 
 impl State {
-    /// This member's entry and its group.
+    /// Returns the entries of this member and its group in the cluster view.
     pub fn own(&self, member: &str) -> (Option<&Member>, Option<&GroupView>) {
         let Some(held) = &self.view else {
             return (None, None);
@@ -389,14 +393,14 @@ impl State {
         })
     }
 
-    /// The desired settings of this member according to the view.
+    /// The desired settings of this member according to the cluster view.
     pub fn desired(&self, member: &str, manifest: &Manifest) -> Values {
         self.view.as_ref().map_or_else(Values::new, |held| {
             config::desired_settings(&held.view, member, manifest)
         })
     }
 
-    /// The settings that the engine should use now, and the generation of their view.
+    /// The settings that the engine should use now, and the generation of their cluster view.
     pub fn settings(&self, member: &str, manifest: &Manifest) -> (Values, u64) {
         let generation = self.view.as_ref().map_or(0, |held| held.view.generation);
         self.last_good
@@ -424,13 +428,13 @@ impl State {
         health.is_some_and(|cluster| !matches!(cluster, ClusterHealth::Ok | ClusterHealth::Unknown))
     }
 
-    /// Whether the election has issued an order recently.
+    /// Whether the election has recently assigned a role to the engine.
     pub fn is_electing(&self) -> bool {
         self.ordered_at.is_some_and(|at| at.elapsed() < ELECTION)
     }
 
-    /// Whether an election order is pending or very recent. A new leader's first order is soon
-    /// followed by a second that sets the acknowledgement rule.
+    /// Whether a role change is pending or very recent. A promotion is soon followed by a second
+    /// change that sets the required acknowledgements.
     pub fn is_changing_role(&self) -> bool {
         let (session, order) = (&self.session, self.election.as_ref());
         let is_due = !session.is_done

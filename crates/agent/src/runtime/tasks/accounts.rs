@@ -23,7 +23,7 @@ use crate::runtime::verb::secrets;
 /// engine.
 const RESYNC_INTERVAL: Duration = Duration::from_mins(5);
 
-/// Reconciles the engine's accounts with the view until the process exits.
+/// Reconciles the engine's accounts with the cluster view until the process exits.
 pub async fn run(runtime: Rc<Runtime>) {
     let Some(image) = runtime
         .image
@@ -64,7 +64,7 @@ fn is_applied(state: &State, desired: &AppliedAccounts) -> bool {
     !state.session.are_accounts_stale && state.session.accounts.as_ref() == Some(desired)
 }
 
-/// The desired accounts, or `None` if the verb cannot be called now.
+/// Returns the desired accounts, or `None` if the `account` verb cannot be called now.
 fn desired(state: &State, image: &Image) -> Option<AppliedAccounts> {
     if !state.is_running() || state.terminating || state.is_changing_role() {
         return None;

@@ -114,7 +114,7 @@ fn next_step(runtime: &Runtime) -> Step {
     decide(&facts)
 }
 
-/// Whether the engine has started since the order was accepted, possibly under an earlier runtime.
+/// Whether the engine has started since operation `id` was accepted, even across a runtime restart.
 fn started_since(runtime: &Runtime, state: &State, id: &str) -> bool {
     let journal = runtime.journal.borrow();
     journal.get(id).is_some_and(|entry| {
@@ -292,7 +292,7 @@ async fn refuse_order(runtime: &Rc<Runtime>, blocked: Blocked) {
     runtime.update(|state| drop(state.orders.pop_front()));
 }
 
-/// Runs the verb of the order once.
+/// Calls the verb of the pending lifecycle operation once.
 async fn run_order(runtime: &Rc<Runtime>, verb: Verb) {
     let Some((id, order)) = front(runtime) else {
         return;

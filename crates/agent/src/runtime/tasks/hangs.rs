@@ -18,16 +18,16 @@ use crate::runtime::Runtime;
 use crate::runtime::peers;
 use crate::runtime::state::Symptom;
 
-/// Where an agent answers whether its member could replace another one.
+/// HTTP path at which an agent reports whether its member can take over from a hanging peer.
 pub const PATH: &str = "/v1/can-take-over";
 /// After this many hang timeouts without one answer, a busy engine is assumed to be in an endless
 /// loop.
 const BUSY_TIMEOUTS: u32 = 30;
-/// No other member can take over from a single one, so its work gets this many hang timeouts to
-/// finish.
+/// Number of hang timeouts before the stuck engine of a group's only member is killed. The wait is
+/// long because no other member can take over.
 const SINGLE_MEMBER_TIMEOUTS: u32 = 10;
-/// How often the engine's threads are sampled. It is busy if at most one sample finds all of them
-/// idle.
+/// Number of times that the engine's threads are sampled. The engine counts as busy if at most one
+/// sample finds all threads idle.
 const SAMPLES: u32 = 6;
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(40);
 
@@ -88,8 +88,8 @@ pub async fn assess(runtime: &Runtime, starts: u32, health: Option<&HealthOutput
     kill_engine(runtime, why);
 }
 
-/// When a new symptom began. The image's estimate is limited, so that a single report never causes
-/// a kill.
+/// Estimates when the engine became stuck. The duration that `health` reports is capped, so that a
+/// single report never causes the engine to be killed.
 fn onset(health: Option<&HealthOutput>, hang_timeout: Duration) -> Instant {
     let seconds = health.and_then(|it| it.stuck_seconds).unwrap_or(0);
     let age = Duration::from_secs(seconds.into()).min(hang_timeout / 2);
@@ -124,8 +124,8 @@ pub async fn peers_can_take_over(runtime: &Runtime) -> bool {
     answers.into_iter().filter(|confirmed| *confirmed).count() * 2 > members.len() + 1
 }
 
-/// Answers a peer's [`peers_can_take_over`]. If the engine elects its own leader, an agreement
-/// starts frequent polls.
+/// Responds to a hanging peer that asks whether this member can take over. If it can, and the
+/// engine elects its own leader, starts frequent polls to observe that election.
 pub fn agree_to_take_over(runtime: &Runtime) -> bool {
     let mut state = runtime.state.borrow_mut();
     let agrees = state.can_take_over();

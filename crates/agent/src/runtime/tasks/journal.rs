@@ -42,7 +42,7 @@ pub struct Entry {
     /// When the operation was accepted, in Unix seconds.
     #[serde(default)]
     pub since: i64,
-    /// Calls that ended in *unknown*.
+    /// Number of verb calls whose outcome is unknown.
     #[serde(default)]
     pub unknowns: u32,
     /// The container run in which the operation was accepted.

@@ -1,5 +1,6 @@
 //! The runtime's background tasks, including the engine lifecycle (`driver`), operations and their
-//! journal, health polls, reactions to view changes (`reactions`) and resource usage (`usage`).
+//! journal, health polls, reactions to cluster view changes (`reactions`) and resource usage
+//! (`usage`).
 
 pub mod accounts;
 pub mod driver;

@@ -255,7 +255,10 @@ async fn drive(runtime: Rc<Runtime>, id: String) {
     loop {
         if !wait_for_engine(&runtime, &id).await {
             amend(&runtime, &id, |report| {
-                let message = format!("the engine did not run within {} s", ENGINE_WAIT.as_secs());
+                let message = format!(
+                    "the engine did not start within {} s",
+                    ENGINE_WAIT.as_secs()
+                );
                 fail(report, Exit::EngineState, "EngineNotRunning", message);
             })
             .await;
@@ -310,7 +313,10 @@ pub async fn attempt(runtime: &Rc<Runtime>, id: &str, bootstrapping: bool) -> Ve
     };
     entry.report.attempts += 1;
     if let Err(error) = write(runtime, entry.clone()).await {
-        let message = format!("the attempt cannot be journaled, so it was not begun: {error}");
+        let message = format!(
+            "the operation was not started because its attempt cannot be journaled on disk: \
+             {error}"
+        );
         amend(runtime, id, |report| {
             fail(report, Exit::Failed, "JournalUnwritable", message);
         })
@@ -381,7 +387,8 @@ async fn record_outcome(runtime: &Rc<Runtime>, entry: Entry) {
         let fields: [(&str, &dyn std::fmt::Display); 2] = [("operation", &id), ("error", &error)];
         log::event(
             log::Level::Error,
-            "the outcome cannot be journaled, it is kept in memory only",
+            "cannot write the operation's result to the journal on disk; it is kept in memory \
+             only",
             &fields,
         );
     }

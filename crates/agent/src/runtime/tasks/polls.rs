@@ -24,7 +24,7 @@ use crate::runtime::verb::secrets;
 const STARTING_MS: (u64, u64) = (250, 1000);
 /// Poll interval while operations are running.
 const CHANGING: Duration = Duration::from_secs(1);
-/// Poll interval while an election waits for this member's position.
+/// Poll interval while an election waits for this member's replication position.
 const ELECTING: Duration = Duration::from_millis(250);
 /// Maximum poll interval for an unhealthy engine with agent elections, where writes may be blocked
 /// until the problem is detected.
@@ -91,8 +91,8 @@ pub async fn run(runtime: Rc<Runtime>) {
     }
 }
 
-/// Postpones a poll while a verb changes the role. Writes wait for the engine, which has a lower
-/// priority than polls.
+/// Postpones a poll while a verb changes the engine's role. A poll would take CPU time from the
+/// engine while client writes are waiting for the change.
 async fn yield_to_role_change(runtime: &Runtime) {
     let end = Instant::now() + CHANGING;
     while runtime.lanes.is_occupied(Lane::Election) && Instant::now() < end {
@@ -135,7 +135,8 @@ fn pause(runtime: &Runtime, image: &Image, starting: &mut u64, took: Duration) -
     }
 }
 
-/// Interval of polls that count towards a restart or a repeated `follow`.
+/// Poll interval for an unhealthy engine. Consecutive unhealthy polls lead to a restart or to
+/// another `follow` call.
 fn unhealthy_interval(image: &Image) -> Duration {
     let settled = Duration::from_secs(u64::from(image.manifest.poll.seconds));
     if image.manifest.elections == Elections::Agent {

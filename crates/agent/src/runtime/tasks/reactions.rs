@@ -1,5 +1,5 @@
-//! Applies view changes to the running engine: leader (`elections: agent`), settings, durability
-//! and TLS.
+//! Applies cluster view changes to the running engine: leader (`elections: agent`), settings,
+//! durability and TLS.
 //!
 //! Invariant: these tasks are level-triggered. They compare the applied state with the view and
 //! retry until both match.
@@ -29,7 +29,7 @@ use crate::runtime::verb::request::Call;
 /// The pending-restart key for a durability change on an image without `reconfigure`.
 const DURABILITY: &str = "durability";
 
-/// Applies the leader that the view appoints.
+/// Applies the leader that the cluster view appoints.
 pub async fn lead(runtime: Rc<Runtime>) {
     let Ok(image) = runtime.image.as_ref().cloned() else {
         return;
@@ -199,9 +199,9 @@ enum ReconfigureError {
 }
 
 struct Change {
-    /// Generation of the current view.
+    /// Generation of the current cluster view.
     view: u64,
-    /// Generation of the view from which the settings come.
+    /// Generation of the cluster view from which the settings come.
     generation: u64,
     desired: Values,
     durability: Option<DurabilityLevel>,

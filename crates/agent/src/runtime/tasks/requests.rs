@@ -78,7 +78,7 @@ async fn switch_over(runtime: &Rc<Runtime>, subject: Option<&str>) -> Result<(),
         drop(runtime.call(&call).await);
     }
     let is_done = |state: &State| !state.leads;
-    let why = "the next leader must have all data first";
+    let why = "the switchover is waiting for the next leader to replicate all data";
     submit(runtime, Input::Switchover { to }, is_done, why).await
 }
 
@@ -127,7 +127,8 @@ async fn force_leadership(runtime: &Runtime, term: u64) -> Result<(), Refusal> {
         return Ok(());
     }
     let message = format!(
-        "{member} has not become the leader. If the Database still has none, create a new Operation"
+        "{member} has not become the leader. If the Database still has none, create a new \
+         DatabaseOperation"
     );
     Err((Exit::Failed, "NotTheLeader", message))
 }
@@ -137,7 +138,7 @@ fn voter(runtime: &Runtime, name: &str) -> Result<MemberId, Refusal> {
     let mut known = state.electorate(&runtime.member.id).into_iter();
     let found = known.find(|(_, member)| member.id == name);
     found.map(|(id, _)| id).ok_or_else(|| {
-        let message = format!("no member {name} is known here");
+        let message = format!("no member {name} is known to this agent");
         (Exit::Invalid, "NoSuchMember", message)
     })
 }

@@ -29,7 +29,7 @@ struct PendingStep {
     starts: u32,
 }
 
-/// Applies each rotation step in the view until the process exits.
+/// Applies each rotation step in the cluster view until the process exits.
 pub async fn run(runtime: Rc<Runtime>) {
     let (mut changed, mut done, mut failures) = (runtime.changed.subscribe(), None, 0);
     loop {
@@ -61,7 +61,8 @@ pub async fn run(runtime: Rc<Runtime>) {
     }
 }
 
-/// `None` when there is no step, or its verb cannot be called now.
+/// Returns the credential rotation step to apply. `None` if there is none or it cannot be applied
+/// now.
 fn pending_step(runtime: &Runtime) -> Option<PendingStep> {
     let state = runtime.state.borrow();
     let view = state.view.as_ref()?.view.rotation.clone()?;

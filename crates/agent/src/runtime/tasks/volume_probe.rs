@@ -17,7 +17,8 @@ use crate::runtime::{Runtime, disk};
 
 const RETRY: Duration = Duration::from_secs(2);
 
-/// When a probe runs, and what happens how long after it has blocked.
+/// Timing of the volume probe: its interval, and how long a write may block before the stall is
+/// reported and before the engine is killed.
 ///
 /// If all volumes stall together, every member must have reported its stall before the first one
 /// asks its peers to take over. No engine is killed then.
@@ -28,8 +29,9 @@ struct Schedule {
 }
 
 impl Schedule {
-    /// An engine that holds its own elections is killed earlier. A blocked process keeps its
-    /// connections open, so its peers need a whole election timeout to notice the kill.
+    /// Derives the probe's timing from the hang timeout. An engine that holds its own elections is
+    /// killed earlier: a blocked process keeps its connections open, so its peers need a whole
+    /// election timeout to notice the kill.
     fn new(hang_timeout: Duration, elections: Elections) -> Self {
         let (interval, report_after, kill_after) = if elections == Elections::Engine {
             (hang_timeout / 10, hang_timeout / 4, hang_timeout * 2 / 5)
@@ -86,7 +88,7 @@ async fn watch(runtime: Rc<Runtime>, volume: String, target: Target, elections: 
         if runtime.state.borrow().stalled_volumes.contains(&volume) {
             log::event(
                 Level::Info,
-                "the volume completes writes again",
+                "the storage has recovered: the volume completes writes again",
                 &[("volume", &volume)],
             );
             runtime.update(|state| state.stalled_volumes.remove(&volume));
@@ -99,7 +101,7 @@ async fn escalate(runtime: &Runtime, volume: &str, schedule: Schedule) {
     sleep(schedule.report_after).await;
     log::event(
         Level::Error,
-        "the volume does not complete writes",
+        "the volume does not complete writes; its storage is unresponsive",
         &[("volume", &volume)],
     );
     runtime.update(|state| state.stalled_volumes.insert(volume.to_owned()));
@@ -136,7 +138,8 @@ async fn wait_until_writable(target: &Target) {
     }
 }
 
-/// A full volume has not failed: the engine can still serve reads and free space.
+/// Whether `error` indicates failed storage. A full volume does not count, because the engine can
+/// still serve reads and free space.
 fn is_storage_failure(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(EIO | EROFS | ESTALE | ENOTCONN))
 }

@@ -23,7 +23,7 @@ use crate::runtime::{Runtime, base_env};
 const GRACE: Duration = Duration::from_secs(10);
 
 impl Runtime {
-    /// Waits for the verb's lane, runs the verb and returns its outcome.
+    /// Waits for conflicting verb calls to finish, runs the verb and returns its outcome.
     pub async fn call(&self, call: &Call) -> Outcome {
         self.call_with(call, None).await
     }
@@ -121,7 +121,7 @@ impl Runtime {
         // The verb would otherwise confirm passwords that it never received.
         if matches!(verb, Verb::Account | Verb::LinkApply) && !secrets.are_from(sealed) {
             return Err(io::Error::other(
-                "this member cannot decrypt the view's secrets",
+                "cannot decrypt the credentials received from the operator",
             ));
         }
         Ok(())
@@ -130,7 +130,9 @@ impl Runtime {
     fn request(&self, call: &Call, timeout: u32) -> io::Result<Request> {
         let state = self.state.borrow();
         let (Some(held), Ok(image)) = (&state.view, &self.image) else {
-            return Err(io::Error::other("no cluster view received yet"));
+            return Err(io::Error::other(
+                "no configuration received from the operator yet",
+            ));
         };
         let context = RequestContext {
             view: &held.view,
@@ -153,8 +155,9 @@ impl Runtime {
                 .is_some()
                 .then_some(&state.session.applied),
         };
-        request::build(call, timeout, &context)
-            .ok_or_else(|| io::Error::other("this member is not in the cluster view"))
+        request::build(call, timeout, &context).ok_or_else(|| {
+            io::Error::other("this member is not listed in the operator's configuration")
+        })
     }
 
     async fn run_call(

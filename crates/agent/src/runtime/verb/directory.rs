@@ -20,7 +20,8 @@ use crate::paths::Paths;
 use crate::process;
 use crate::verb_process::{CallEnd, Killed, RESULT_BYTES};
 
-/// Largest file that a verb of the observe lane may write: it has nothing to write but its result.
+/// Maximum size of a file written by an observing verb such as `health`, which only writes its
+/// result.
 const OBSERVE_FILE_BYTES: u64 = 16 << 20;
 /// Maximum length of an image's message in a report.
 const MESSAGE_BYTES: usize = 2048;
@@ -57,7 +58,7 @@ pub struct Outcome {
     pub exit: Exit,
     /// The result.
     pub result: VerbResult,
-    /// Files that the verb wrote, until this is dropped.
+    /// Directory with the files that the verb wrote. It is deleted when the outcome is dropped.
     pub scratch: Option<CallDirectory>,
 }
 
@@ -309,9 +310,9 @@ fn read_outcome(verb: Verb, timeout: u32, end: Option<CallEnd>, result_file: &Pa
 enum ResultFileError {
     #[error("the result has {bytes} bytes, at most {RESULT_BYTES} are allowed")]
     TooLarge { bytes: u64 },
-    #[error("the result is not a file")]
+    #[error("the verb's result is not a file")]
     NotAFile,
-    #[error("the result cannot be read: {0}")]
+    #[error("the verb's result cannot be read: {0}")]
     Unreadable(io::Error),
     #[error("the result violates the standard: {0}")]
     Invalid(serde_json::Error),

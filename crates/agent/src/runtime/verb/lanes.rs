@@ -5,7 +5,7 @@
 use backlot_standard::verb::Lane;
 use tokio::sync::{Mutex, MutexGuard, Notify};
 
-/// The lock and cancellation signal of each lane.
+/// The lock and cancellation signal of each lane, a class of verbs that run one at a time.
 #[derive(Debug, Default)]
 pub struct Lanes {
     observe: LaneState,
@@ -22,7 +22,7 @@ struct LaneState {
 }
 
 impl Lanes {
-    /// Acquires the lane. Entering `election` cancels the call in `data`.
+    /// Acquires the lock for the verbs of `lane`. An election verb cancels any running data verb.
     pub async fn enter(&self, lane: Lane) -> MutexGuard<'_, ()> {
         if lane == Lane::Election {
             self.cancel(Lane::Data);
@@ -30,23 +30,24 @@ impl Lanes {
         self.state(lane).occupied.lock().await
     }
 
-    /// Cancels the call in the lane, and blocks new calls until the guard is dropped.
+    /// Cancels the verb call that holds the lock `lane`, and blocks new calls until the guard is
+    /// dropped.
     pub async fn clear(&self, lane: Lane) -> MutexGuard<'_, ()> {
         self.cancel(lane);
         self.state(lane).occupied.lock().await
     }
 
-    /// Whether a call is running in this lane.
+    /// Whether a verb call holds the lock `lane`.
     pub fn is_occupied(&self, lane: Lane) -> bool {
         self.state(lane).occupied.try_lock().is_err()
     }
 
-    /// Resolves when the call in this lane is cancelled.
+    /// Resolves when the verb call that holds the lock `lane` is cancelled.
     pub async fn cancelled(&self, lane: Lane) {
         self.state(lane).cancel.notified().await;
     }
 
-    /// Cancels the call in this lane, if any.
+    /// Cancels the verb call that holds the lock `lane`, if any.
     pub fn cancel(&self, lane: Lane) {
         self.state(lane).cancel.notify_waiters();
     }

@@ -1,5 +1,5 @@
-//! Builds a verb's request from the view, without I/O. `backlot_standard::environment` converts the
-//! request to variables and plain files.
+//! Builds a verb's request from the cluster view, without I/O. `backlot_standard::environment`
+//! converts the request to variables and plain files.
 
 use std::collections::BTreeMap;
 
@@ -20,15 +20,15 @@ use serde_json::{Map, Value};
 pub struct Call {
     /// The verb.
     pub verb: Verb,
-    /// Stays the same when the call is repeated.
+    /// Identifier of the operation. It stays the same when the call is retried.
     pub operation_id: String,
-    /// 1 for the first call with this id.
+    /// Attempt number within the operation, starting at 1.
     pub attempt: u32,
     /// The reason for the call.
     pub reason: CallReason,
     /// The member acted on.
     pub subject: Option<String>,
-    /// A peer to work through.
+    /// Another member that the verb contacts to perform the operation.
     pub via: Option<String>,
     /// The verb's parameters.
     pub params: Map<String, Value>,
@@ -75,11 +75,11 @@ pub struct RequestContext<'a> {
     pub memory_limit: u64,
     /// The settings in effect.
     pub applied: Option<&'a BTreeMap<String, String>>,
-    /// The stage of TLS in which the engine was started, while it runs.
+    /// How strictly the engine enforced TLS when it started. `None` if the engine is not running.
     pub started: Option<Stage>,
 }
 
-/// Builds the request. Returns `None` if this member is not in the view.
+/// Builds the request. Returns `None` if this member is not in the cluster view.
 pub fn build(call: &Call, deadline_seconds: u32, context: &RequestContext<'_>) -> Option<Request> {
     let view = context.view;
     let own = view.member(context.member)?;
@@ -148,7 +148,7 @@ pub fn build(call: &Call, deadline_seconds: u32, context: &RequestContext<'_>) -
     })
 }
 
-/// The member's intended role, from the election's order or else from the view.
+/// Returns the member's desired role from the election, or else from the cluster view.
 fn intent(context: &RequestContext<'_>, group: &GroupView) -> Intent {
     let (leader, epoch) = match context.election {
         None if group.lease_milliseconds.is_none() => (leader_of(context, group), group.epoch),
@@ -172,7 +172,7 @@ fn intent(context: &RequestContext<'_>, group: &GroupView) -> Intent {
     }
 }
 
-/// The leader in the view. The bootstrap member leads until the view names a leader.
+/// The leader in the cluster view. The bootstrap member leads until the view names a leader.
 fn leader_of(context: &RequestContext<'_>, group: &GroupView) -> Option<String> {
     let bootstrap_member = || {
         group

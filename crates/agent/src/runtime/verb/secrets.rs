@@ -25,7 +25,8 @@ const MIN_FRAGMENT_BYTES: usize = 4;
 #[derive(Debug, Default)]
 pub struct Secrets {
     copied: Option<BTreeMap<(String, String), FileState>>,
-    /// The sealed part that was opened last, and whether its certificate had expired.
+    /// The encrypted secrets that were last decrypted, and whether their TLS certificate had
+    /// expired.
     opened: Option<(Sealed, bool)>,
 }
 
@@ -64,8 +65,8 @@ impl Secrets {
         Ok(())
     }
 
-    /// Decrypts a view's sealed secrets into `to`, with the private key in the file `key`. If
-    /// `member` cannot decrypt them, the existing files stay in use.
+    /// Decrypts a cluster view's sealed secrets into `to`, with the private key in the file `key`.
+    /// If `member` cannot decrypt them, the existing files stay in use.
     ///
     /// # Errors
     ///
@@ -86,7 +87,7 @@ impl Secrets {
         let Some(mut files) = sealed.open(member, &std::fs::read(key)?) else {
             log::event(
                 Level::Error,
-                "this member cannot decrypt the view's secrets",
+                "cannot decrypt the credentials received from the operator",
                 &[],
             );
             return Ok(());
@@ -164,8 +165,7 @@ fn make_directory(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Every `<name>/<version>` below `directory`; names that begin with a dot belong to the
-/// projection.
+/// Lists the `<name>/<version>` secret files below `directory`. Skips the kubelet's own dot files.
 fn scan(directory: &Path) -> io::Result<BTreeMap<(String, String), FileState>> {
     let mut found = BTreeMap::new();
     for (name, path) in visible(directory)? {

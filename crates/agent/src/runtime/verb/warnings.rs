@@ -14,8 +14,8 @@ use crate::runtime::verb::directory::{Outcome, shorten};
 use crate::runtime::verb::secrets;
 
 const MAX_PER_VERB: usize = 8;
-/// The next call of a verb may run on another member, or never. This outlasts a daily backup
-/// schedule.
+/// How long a verb's warnings are retained. They must expire because the verb may never run on this
+/// member again. Longer than the interval between daily backups.
 const RETENTION: Duration = Duration::from_hours(25);
 
 /// The latest warnings of each verb, and when they were reported.

@@ -40,7 +40,8 @@ fn verify_replication(pair: &mut Pair) -> Result<()> {
     at_each_end(pair, Pair::write_through)
 }
 
-/// At each end, kills a member and then replaces all pods, which changes their addresses.
+/// In each linked Database, kills a member and then replaces all pods, which changes their
+/// addresses.
 ///
 /// # Errors
 ///
@@ -61,7 +62,8 @@ pub fn lost_members(pair: &mut Pair) -> Result<()> {
     })
 }
 
-/// Checks that each end scales up and down without treating the other end's members as its own.
+/// Checks that each linked Database scales up and down without treating the other's members as its
+/// own.
 ///
 /// # Errors
 ///

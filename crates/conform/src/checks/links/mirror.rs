@@ -77,7 +77,7 @@ fn switch(pair: &mut Pair) -> Result<()> {
     verify_replication(pair)
 }
 
-/// Checks that both ends have all records, new records replicate, and everything is Ready.
+/// Checks that both Databases have all records, new records replicate, and everything is Ready.
 fn verify_replication(pair: &mut Pair) -> Result<()> {
     pair.wait_replicating()?;
     pair.wait_arrived()?;
@@ -151,7 +151,8 @@ fn write_unreplicated(pair: &mut Pair) -> Result<()> {
         .write(pair.writer.records + UNREPLICATED_RECORDS)
 }
 
-/// Kills the leader at each end (any member if there is no leader), then the replication worker.
+/// Kills the leader of each linked Database (any member if there is no leader), then the
+/// replication worker.
 ///
 /// # Errors
 ///

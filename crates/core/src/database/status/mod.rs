@@ -349,7 +349,8 @@ fn client_access_blocker(
     origin::is_closed(database, &desired.manifest).then_some(activity)
 }
 
-/// Returns progress that the plan has no activity for: initial creation or a recovering member.
+/// Returns progress to report that is not part of the plan: initial creation or a recovering
+/// member.
 fn unplanned_work(is_new: bool, recovering: Option<&str>) -> Option<Activity> {
     let recovery = |member| working(Reason::MembersRecovering, format!("{member} is recovering"));
     is_new.then(creating).or_else(|| recovering.map(recovery))

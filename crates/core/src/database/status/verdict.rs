@@ -245,8 +245,8 @@ impl Activities<'_> {
     }
 }
 
-/// If the Database `is_running` as specified, only blocked writes make it unready. Backups and
-/// restores rely on that reason.
+/// Computes the `Ready` condition. If `is_running` is true, the condition is false only when writes
+/// are blocked. Backups and restores rely on the reason reported in that case.
 pub(super) fn ready(
     is_running: bool,
     counts: &str,
@@ -363,7 +363,7 @@ pub(super) fn is_spec_refused(refusals: &[Refusal]) -> bool {
         .any(|refusal| refusal.reason != Reason::ImageNotInspected)
 }
 
-/// Updates the verdicts for a refused spec and returns the summary. Availability and work in
+/// Updates the conditions for a refused spec and returns the summary. Availability and work in
 /// progress under the last accepted spec are still reported.
 pub(super) fn refused(refusals: &[Refusal], verdicts: &mut Vec<Verdict>) -> String {
     let reason = refusals

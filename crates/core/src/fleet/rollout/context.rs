@@ -128,7 +128,8 @@ impl<'a> Context<'a> {
             .is_some_and(|it| Values::desired(self.spec, target).are_in(it))
     }
 
-    /// Whether `spec.selector.versionBelow` holds, or the version is not known yet.
+    /// Whether the Database's version is lower than `spec.selector.versionBelow`, or is not known
+    /// yet.
     pub fn may_be_below(&self, database: &FleetDatabase) -> bool {
         let below = self
             .spec

@@ -56,7 +56,11 @@ pub(super) fn evaluate(context: &Context<'_>, target: &mut Target, may_edit: boo
         Phase::Refused | Phase::Pending => evaluate_pending(context, target, database),
         // The dry run read a generation that the watch has not delivered yet.
         Phase::Updating if database.metadata.generation < target.generation => {
-            mark_in_progress(context, target, "the site reports an outdated spec");
+            mark_in_progress(
+                context,
+                target,
+                "the site reports an outdated spec for this database",
+            );
         }
         Phase::Updating if context.has_desired_values(target) => {
             evaluate_updating(context, target, database);

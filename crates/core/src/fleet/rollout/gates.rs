@@ -118,7 +118,7 @@ fn window_is_closed(context: &Context<'_>, status: &DatabaseRolloutStatus) -> Op
     has_remaining_targets(context, status)?;
     Some(paused(
         Reason::WaitingForMaintenanceWindow,
-        format!("the window opens at {opens}"),
+        format!("the maintenance window opens at {opens}"),
     ))
 }
 

@@ -107,7 +107,7 @@ pub(super) fn may_be_canary(context: &Context<'_>, target: &Target) -> bool {
         .is_none_or(|it| has_labels(it, &context.spec.canaries.label_selector))
 }
 
-/// The limits that a target counts against.
+/// Returns the concurrency limits that apply to updating this Database.
 fn limits(context: &Context<'_>, target: &Target) -> Vec<(Scope, usize)> {
     let max = context.spec.max_concurrent;
     let address = &target.address;

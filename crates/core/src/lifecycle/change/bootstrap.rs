@@ -51,7 +51,8 @@ pub(super) fn advance(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan
     Progress::Busy
 }
 
-/// Admits the members of a joining component once the component that it joins is bootstrapped.
+/// Allows a component's members to start once the component whose cluster they join is
+/// bootstrapped.
 fn join_root_component(
     group: &Group<'_>,
     next: &mut GroupStatus,

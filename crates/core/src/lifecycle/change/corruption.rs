@@ -1,7 +1,7 @@
-//! Orders the rebuild of a member whose data is corrupt. `moving` carries it out and keeps the old
-//! claims.
+//! Requests the rebuild of a member whose data is corrupt. `moving` carries it out and keeps the
+//! old claims.
 //!
-//! Invariant: the order exists only while the member itself reports unreadable data and all other
+//! Invariant: the request exists only while the member itself reports unreadable data and all other
 //! members are healthy and hold a full copy.
 
 use backlot_api::database::{Change, ChangeKind, GroupStatus, MemberRecord};

@@ -77,9 +77,9 @@ pub(super) fn admit(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan) 
     }
 }
 
-/// Admits members with empty volumes alongside a bootstrap member that cannot create the cluster
-/// alone. Their volume identities are recorded, because from then on the engine may rely on the
-/// writes that these volumes acknowledge.
+/// Allows members with empty volumes to start together with a bootstrap member that cannot create
+/// the cluster alone. Their volume identities are recorded, because from then on the engine may
+/// rely on the writes that these volumes acknowledge.
 pub(super) fn admit_with_bootstrap_member(
     group: &Group<'_>,
     next: &mut GroupStatus,
@@ -144,7 +144,8 @@ fn start_joins(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan) {
             continue;
         }
         let Some(place) = group.executor_for(Verb::Join, name) else {
-            let message = format!("{name} is waiting for an existing member to join through");
+            let message =
+                format!("{name} cannot join yet: no existing member is available to add it");
             plan.activities.push(working(Reason::JoinPending, message));
             if is_one_at_a_time {
                 return;
@@ -167,7 +168,7 @@ fn start_joins(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan) {
     }
 }
 
-/// Continues a recorded join.
+/// Continues adding a member whose join is already recorded in the status.
 fn continue_join(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan, change: &Change) {
     let name = &change.member;
     let member = group
@@ -211,7 +212,7 @@ fn continue_join(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan, cha
         return;
     }
     let Some(place) = group.executor_for(Verb::Join, name) else {
-        let message = format!("{name} is waiting for an existing member to join through");
+        let message = format!("{name} cannot join yet: no existing member is available to add it");
         plan.activities.push(working(Reason::JoinPending, message));
         return;
     };
@@ -255,7 +256,8 @@ fn catch_up(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan, change: 
     }
 }
 
-/// Whether the executor is running the operation, or is unreachable and might be running it.
+/// Whether the member assigned to the operation is running it, or is unreachable and might be
+/// running it.
 pub(super) fn is_in_progress(group: &Group<'_>, change: &Change) -> bool {
     let (Some(executor), Some(id)) = (&change.executor, &change.operation) else {
         return false;

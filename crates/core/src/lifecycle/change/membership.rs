@@ -121,7 +121,7 @@ pub(super) fn why_unproven(
         ));
     }
     let join = group.change(ChangeKind::Join, &member.name)?;
-    is_in_progress(group, join).then(|| "its join is still in progress".to_owned())
+    is_in_progress(group, join).then(|| "the member's join is still in progress".to_owned())
 }
 
 /// Returns a message if the remaining voters in the engine's list would have no quorum. A voter

@@ -40,19 +40,19 @@ pub(crate) use turns::{
 pub use upgrading::point_of_no_return;
 pub(crate) use upgrading::{has_passed_point_of_no_return, record_upgrade};
 
-/// Whether a stage allows later stages to run.
+/// Whether a planning step allows the later steps to run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Progress {
-    /// The stage has no work.
+    /// The planning step has nothing to do.
     Settled,
-    /// The stage is in progress or waiting, so later stages must wait.
+    /// The planning step is in progress or waiting, so later steps must wait.
     Busy,
 }
 
-/// Moves a group towards the desired state by updating its next record and the plan.
+/// A planning step. Moves a group towards the desired state by updating its status and the plan.
 type Stage = fn(&Group<'_>, &mut GroupStatus, &mut Plan) -> Progress;
 
-/// Stages that change the engine's membership, in order of priority.
+/// Planning steps that change the engine's membership, in order of priority.
 const MEMBERSHIP: &[Stage] = &[
     bootstrap::advance,
     leading::lead,
@@ -61,10 +61,10 @@ const MEMBERSHIP: &[Stage] = &[
     rebalancing::rebalance,
     moving::advance,
 ];
-/// Stages that disrupt remaining members. They run only after membership changes, because those may
-/// be required to make the other members healthy.
+/// Planning steps that disrupt remaining members. They run only after membership changes, because
+/// those may be required to make the other members healthy.
 const DISRUPTIONS: &[Stage] = &[resizing::resize, restarting::restart];
-/// Stages that require all members of all groups to be in the desired state.
+/// Planning steps that require all members of all groups to be in the desired state.
 const LAST: &[Stage] = &[upgrading::finish];
 
 /// Plans the next step for every group. At most one group of an engine cluster changes its

@@ -26,7 +26,7 @@ use crate::planning::plan::{Event, Plan};
 /// Usage, in percent, at which a replacement's smaller volume is too full to complete the move.
 const TOO_FULL_PERCENT: u8 = 90;
 
-/// Why no member of the group can be moved.
+/// Returns the reason why no member of the group can be moved to new volumes, if any.
 pub(crate) fn move_blocker(group: &Group<'_>) -> Option<String> {
     let (manifest, declared) = (&group.desired.manifest, &group.component.declared);
     let has = |verb| group.desired.has(verb);
@@ -52,7 +52,9 @@ pub(crate) fn move_blocker(group: &Group<'_>) -> Option<String> {
         && (!has_leader || manifest.membership.quorum && !has(Verb::Forget))
         && !declared.stateless
     {
-        Some(format!("a member of {engine} cannot hand over its data"))
+        Some(format!(
+            "a member of {engine} cannot hand over its data to other members"
+        ))
     } else {
         None
     }
@@ -71,8 +73,8 @@ pub(crate) fn group_move_blocker(group: &Group<'_>) -> Option<String> {
     are_voters.then(why).or_else(|| move_blocker(group))
 }
 
-/// Cancels moves that are no longer needed and starts requested rebuilds. Runs even while other
-/// changes are blocked.
+/// Cancels moves to new volumes that are no longer needed and starts requested rebuilds. Runs even
+/// while other changes are blocked.
 pub(super) fn review(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan) {
     for member in group.record.members.iter().filter(|member| stays(member)) {
         let why = misplacement(group, member);
@@ -175,13 +177,13 @@ fn unhealthy_removal_blocker(group: &Group<'_>, member: &MemberRecord) -> Option
         .iter()
         .filter(|it| it.name != member.name);
     if !others.any(|it| it.state == MemberState::Joined && !group.has_lost_volume(it)) {
-        return Some("no other member has its data. Restore a backup".to_owned());
+        return Some("no other member has this member's data. Restore a backup".to_owned());
     }
     if group.is_leader(&member.name) {
-        return Some("it is the leader and may have unreplicated writes".to_owned());
+        return Some("the member is the leader and may have unreplicated writes".to_owned());
     }
     if image.has(Verb::Rebalance) && !image.has(Verb::Forget) && !group.is_running(&member.name) {
-        return Some("it must be running to hand over its data".to_owned());
+        return Some("the member must be running to hand over its data".to_owned());
     }
     let mut joins = group
         .changes(ChangeKind::Join)
@@ -192,7 +194,8 @@ fn unhealthy_removal_blocker(group: &Group<'_>, member: &MemberRecord) -> Option
     join.or_else(|| removal::removal_blocker(group, member))
 }
 
-/// Continues the current move or starts the next one. Returns `Busy` while any member must move.
+/// Continues moving a member to new volumes, or starts the next move. Returns `Busy` while any
+/// member still needs new volumes.
 pub(super) fn advance(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan) -> Progress {
     if let Some(change) = next
         .changes

@@ -120,7 +120,7 @@ pub(super) fn mark(group: &Group<'_>, next: &mut GroupStatus, candidate: &Member
 pub(super) fn removal_blocker(group: &Group<'_>, member: &MemberRecord) -> Option<String> {
     let is_counted = group.desired.manifest.membership.quorum;
     if is_counted && removing_verb(group, member).is_none() {
-        return Some("its image cannot remove a member".to_owned());
+        return Some("the engine's image cannot remove a member".to_owned());
     }
     first_reason_to_stay(group, std::slice::from_ref(member)).map(|(_, why)| why)
 }
@@ -152,7 +152,7 @@ fn first_reason_to_stay(
     }
     let mut joined = candidates.iter().filter(is_joined);
     let stuck = joined.find(|candidate| !can_hand_over(group, candidate))?;
-    let why = "it must be running to hand over its data and roles".to_owned();
+    let why = "the member must be running to hand over its data and roles".to_owned();
     Some((stuck.name.clone(), why))
 }
 
@@ -249,7 +249,7 @@ pub(super) fn remove(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan)
         } else {
             plan.activities.push(working(
                 Reason::Leaving,
-                format!("{} left and is being cleaned up", member.name),
+                format!("{} left the cluster and is being cleaned up", member.name),
             ));
             if objects::remove_member(group, member, plan) {
                 next.members.retain(|known| known.name != member.name);
@@ -280,7 +280,7 @@ enum Step {
     Query(Vec<Question>),
     /// The removal must wait.
     Wait(Activity),
-    /// Run this verb, with this round number.
+    /// Run this verb to remove the member. The number counts repeated attempts.
     Call(Verb, u32),
     /// The removal is confirmed.
     HasLeft,
@@ -342,12 +342,15 @@ fn next_step(group: &Group<'_>, member: &MemberRecord) -> Step {
         (true, None) => Step::HasLeft,
         (true, Some(first)) if !is_listed(first) => Step::Wait(working(
             Reason::Leaving,
-            format!("{name} left; waiting for the other members to confirm it"),
+            format!(
+                "{name} left the cluster; waiting for the other members to confirm the removal"
+            ),
         )),
         // A peer with stale state added the member back. Remove it again with a new operation ID.
         (true, Some(_)) if round < MAX_ROUNDS => Step::Call(verb, round + 1),
         (true, Some(_)) => stays(&format!(
-            "it was removed {} times, and the engine still lists it. See the engine's own log",
+            "the member was removed {} times, and the engine still lists it. See the engine's own \
+             log",
             round + 1
         )),
     }
@@ -378,7 +381,7 @@ fn apply_step(
             });
             plan.activities.push(working(
                 Reason::Leaving,
-                format!("{name} left; deleting its pod"),
+                format!("{name} left the cluster; deleting its pod"),
             ));
         }
     }

@@ -85,8 +85,8 @@ pub(super) fn repair(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan)
     }
 }
 
-/// Whether a member's engine cannot start before a restore, which may fail until it gets more
-/// memory.
+/// Whether a member's engine is waiting for a restore. The restore may keep failing until the pod
+/// gets more memory.
 fn awaits_restore(group: &Group<'_>, member: &MemberRecord) -> bool {
     origin::is_loading(&group.snapshot.database)
         && !group.desired.manifest.restores_running()

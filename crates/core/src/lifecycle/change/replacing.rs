@@ -78,9 +78,9 @@ pub(crate) fn prove_loss(
 /// Why the apparent loss of a volume is not confirmed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum UnconfirmedLoss {
-    #[error("the claim exists without its labels")]
+    #[error("the volume claim exists without its labels")]
     ClaimUnlabeled,
-    #[error("checking whether the claim exists")]
+    #[error("checking whether the member's volume claim exists")]
     QueryPending,
     #[error("{0}")]
     QueryFailed(String),
@@ -143,7 +143,7 @@ fn replacement_blocker(
     lost: &MemberRecord,
 ) -> Option<String> {
     if group.image(&lost.name).has(Verb::Rebalance) {
-        return Some("its data is not replicated to every other member".to_owned());
+        return Some("the member's data is not replicated to every other member".to_owned());
     }
     let has_assigned_leader = group.desired.manifest.elections == Elections::Agent
         && group.component.declared.leader != Leadership::None
@@ -153,7 +153,7 @@ fn replacement_blocker(
     }
     let pod = group.snapshot.objects.pod(&lost.name);
     if pod.is_some_and(pods::has_node) || group.status(&lost.name).is_some() {
-        return Some("its pod still exists".to_owned());
+        return Some("the member's pod still exists".to_owned());
     }
     let is_elected = group.record.lease_milliseconds.is_some();
     if is_elected && !may_vote(group, &lost.name) && group.acting_leader().is_some() {
@@ -172,8 +172,11 @@ fn replacement_blocker(
         let also_lost = members.filter(|it| it.name != lost.name && group.has_lost_volume(it));
         let also_lost: Vec<_> = also_lost.map(|member| member.name.as_str()).collect();
         return Some(match &also_lost[..] {
-            [] => "too few other members have its data".to_owned(),
-            _ => format!("also lost: {}; too few are left", also_lost.join(", ")),
+            [] => "too few other members have a copy of this member's data".to_owned(),
+            _ => format!(
+                "other members' volumes are also lost: {}; too few copies of the data are left",
+                also_lost.join(", ")
+            ),
         });
     }
     if let Some(other) = others().find(|member| !is_healthy(member)) {

@@ -141,7 +141,8 @@ fn continue_resize(group: &Group<'_>, plan: &mut Plan, change: &Change) -> Optio
     Some(())
 }
 
-/// A kubelet reports a container's resources only if it can resize it (by default, from 1.33).
+/// Whether the pod's node does not support in-place resize. Only a kubelet that supports it (by
+/// default from Kubernetes 1.33) reports container resources in the pod status.
 fn lacks_in_place_resize(pod: &Pod) -> bool {
     pod.status
         .iter()

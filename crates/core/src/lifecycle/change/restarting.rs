@@ -262,8 +262,9 @@ fn check_restart_allowed(context: &RestartContext<'_>) -> Result<(), Obstacle> {
     may_disrupt(context.group, &context.member.name)
 }
 
-/// Whether the member is an unready stretch member of a link. It neither votes nor serves clients,
-/// so restarting it is safe, and all members may be unready until they restart (SPEC.md §5.13).
+/// Whether the member is unready and belongs to a linked Database's cluster (a Stretch link). It
+/// neither votes nor serves clients, so restarting it is safe, and all members may be unready until
+/// they restart (SPEC.md §5.13).
 fn is_idle_stretch_member(context: &RestartContext<'_>) -> bool {
     let is_stretch_member = LinkRecord::from_snapshot(context.group.snapshot)
         .is_some_and(|it| it.role() == LinkRole::Guest);
@@ -360,8 +361,7 @@ fn check_not_moving(context: &RestartContext<'_>) -> Result<(), Obstacle> {
     }
 }
 
-/// The first member is the canary for new settings. If its engine rejects them, no other member
-/// restarts.
+/// Blocks further restarts if a member's engine has rejected the new settings.
 fn settings_were_refused(context: &RestartContext<'_>) -> Option<Activity> {
     let members = &context.group.record.members;
     let refused = members.iter().find_map(|member| {
@@ -375,7 +375,8 @@ fn settings_were_refused(context: &RestartContext<'_>) -> Option<Activity> {
     ))
 }
 
-/// The restart order is known only after every member has reported which settings need a restart.
+/// Blocks restarts until every member has reported which settings need a restart. The restart order
+/// depends on these reports.
 fn settings_are_being_applied(context: &RestartContext<'_>) -> Option<Activity> {
     let group = context.group;
     let running = group
@@ -409,7 +410,8 @@ fn claim_is_terminating(context: &RestartContext<'_>) -> Option<Activity> {
     is_deleted.then(|| restart_pending(context, &why))
 }
 
-/// A newer image may require a new credential, without which its engine does not start.
+/// Blocks the restart while a credential that the new image requires is missing, because the engine
+/// would not start.
 fn credential_is_missing(context: &RestartContext<'_>) -> Option<Activity> {
     let group = context.group;
     let secret = group.snapshot.objects.secret.as_ref();
@@ -489,7 +491,7 @@ fn may_disrupt(group: &Group<'_>, name: &str) -> Result<(), Obstacle> {
         Some(Observed::Known(answer)) if answer.allowed.iter().any(|known| known == name) => Ok(()),
         Some(Observed::Known(_) | Observed::Absent) => Err(Obstacle::Wait(working(
             Reason::RestartPending,
-            message("the engine does not allow its restart now"),
+            message("the engine reports that the member cannot be restarted safely yet"),
         ))),
         Some(Observed::Unknown(why)) => {
             Err(Obstacle::Wait(stuck(Reason::RestartPending, message(why))))

@@ -16,7 +16,7 @@ use crate::planning::desired::Desired;
 use crate::planning::revision::{differences, is_resize};
 
 /// Returns the revision number that a member runs. For a member that others may depend on, the
-/// pod's label takes precedence over the record.
+/// pod's label takes precedence over the revision in the status.
 fn running_revision(group: &Group<'_>, member: &MemberRecord) -> u32 {
     let pod = group.snapshot.objects.pod(&member.name);
     pod.filter(|_| group.may_be_needed(member))

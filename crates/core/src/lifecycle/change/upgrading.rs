@@ -32,7 +32,8 @@ pub fn point_of_no_return(range: &UpgradeRange, to: &str) -> Option<String> {
     Some(format!("{when}: {}", range.why.trim_end_matches('.')))
 }
 
-/// The engine version of a member's pod, or of its record when it has none.
+/// Returns the engine version of the member's pod. Falls back to the revision recorded in the
+/// status.
 fn version<'a>(group: &'a Group<'_>, member: &MemberRecord) -> Option<&'a str> {
     let number = group.snapshot.objects.pod(&member.name).map(pods::revision);
     let runs = group.revisions.iter().find(|it| Some(it.number) == number);
@@ -92,7 +93,8 @@ pub(crate) fn record_upgrade(groups: &[Group<'_>], next: &mut [GroupStatus], pla
     }
 }
 
-/// Whether the point of no return has been passed, according to the record or the running members.
+/// Whether the upgrade can no longer be rolled back, according to the status or the running
+/// members.
 pub(crate) fn has_passed_point_of_no_return(snapshot: &Snapshot, upgrade: &UpgradeRecord) -> bool {
     let groups = snapshot
         .database

@@ -1,4 +1,5 @@
-//! Delays a stop or a deletion until the archiver has stored the log and is waiting for its end.
+//! Delays stopping or deleting a Database until the log archiver has caught up and is ready for the
+//! final log segment.
 //!
 //! From then on, each terminating agent keeps running until the archiver has taken the last segment
 //! that its engine wrote. Invariant: an unreachable store delays the pods' deletion by at most
@@ -84,7 +85,8 @@ pub(crate) fn has_drain_failed(snapshot: &Snapshot) -> bool {
     members.any(|member| member.archive.as_ref().is_some_and(|it| it.drain_failed))
 }
 
-/// Whether no backup leads to the end of the log, as after a gap or a fork.
+/// Whether the log archive has a problem, such as a gap or a fork, that prevents recovery to the
+/// latest point in time.
 fn has_problem(snapshot: &Snapshot) -> bool {
     let mut members = snapshot.agents.values().filter_map(|agent| agent.known());
     members.any(|member| {

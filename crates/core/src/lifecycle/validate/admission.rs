@@ -29,7 +29,7 @@ pub struct HeldPlan {
     pub is_edit: bool,
 }
 
-/// Returns the spec without the fields that are never part of a plan.
+/// Returns the spec without the fields that are excluded from change previews and approval.
 fn plan_fields(spec: &DatabaseSpec) -> DatabaseSpec {
     let mut components = spec.components.clone();
     components.sort_by(|a, b| a.name.cmp(&b.name));

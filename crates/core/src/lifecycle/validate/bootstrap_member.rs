@@ -39,7 +39,8 @@ pub(super) fn is_unchanged(draft: &Draft<'_>) -> Vec<Refusal> {
     )]
 }
 
-/// Returns the bootstrap component from the records, or else from the last accepted spec.
+/// Returns the component that bootstrapped the cluster, from persisted state or else from the last
+/// accepted spec.
 fn original_component<'a>(draft: &'a Draft<'_>) -> Option<&'a str> {
     let manifest = &draft.image.manifest;
     let bound = manifest.bound_component();

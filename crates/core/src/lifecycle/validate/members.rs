@@ -86,7 +86,7 @@ fn number_is_allowed(engine: &str, part: &ComponentDraft<'_>) -> Option<Refusal>
     Some(refuse(Reason::InvalidMemberCount, message))
 }
 
-/// Refuses a lease for an engine whose leader the agents do not elect.
+/// Rejects a leader lease setting unless the agents run the engine's leader elections.
 pub(super) fn lease_applies(draft: &Draft<'_>) -> Vec<Refusal> {
     let manifest = &draft.image.manifest;
     let agents_elect =

@@ -138,8 +138,8 @@ fn label_problem(key: &str, value: &str, allow: &Allow) -> Option<&'static str> 
     key_problem(key, is_reserved(key), allow).or((!is_label(value)).then_some(INVALID_ENTRY))
 }
 
-/// Every annotation is restricted here: third-party controllers expose Services, clone volumes and
-/// copy Secrets because of annotations in domains that no list could cover.
+/// Validates `spec.inheritedMetadata`. All annotations are restricted, because third-party
+/// controllers can expose Services, clone volumes or copy Secrets based on arbitrary annotations.
 pub(super) fn inherited_metadata_is_allowed(draft: &Draft<'_>) -> Vec<Refusal> {
     let inherited = &draft.spec.inherited_metadata;
     let allow = &draft.snapshot.operator.platform.allow;

@@ -51,7 +51,7 @@ pub(super) fn are_known_and_valid(draft: &Draft<'_>) -> Vec<Refusal> {
     draft.parts.iter().flat_map(check).collect()
 }
 
-/// Refuses changes to the immutable settings in the bootstrap record.
+/// Rejects changes to settings that are immutable after the cluster is bootstrapped.
 pub(super) fn immutable_are_unchanged(draft: &Draft<'_>) -> Vec<Refusal> {
     draft
         .bootstrap

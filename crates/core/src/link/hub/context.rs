@@ -14,7 +14,8 @@ use crate::model::snapshot::Observed;
 /// Age at which a site's status is ignored. Sites renew their status every minute.
 const MAX_STATUS_AGE: SignedDuration = SignedDuration::from_mins(3);
 
-/// Upper bound on the number of epochs that a hub can have lost.
+/// Maximum amount by which a site's epoch may exceed the hub's, as after the hub has lost its
+/// state.
 const MAX_EPOCH_GAP: u64 = 1_000_000;
 
 /// The reason and message that explain why a link cannot proceed.
@@ -68,7 +69,8 @@ impl<'a> Context<'a> {
         (reason, format!("{}: {message}", self.link.spec.at(side)))
     }
 
-    /// Returns the side's LocalDatabaseLink if it belongs to this link and has a plausible epoch.
+    /// Returns the LocalDatabaseLink of the source or target, if it belongs to this link and has a
+    /// plausible epoch.
     pub(super) fn local_link(&self, side: Side) -> Result<&'a LocalDatabaseLink, Blocker> {
         match &self.local_links[side.index()] {
             Observed::Known(local_link)
@@ -77,7 +79,8 @@ impl<'a> Context<'a> {
                 Err(self.blocker(
                     side,
                     Reason::EpochMismatch,
-                    "the LocalDatabaseLink has an epoch that the hub cannot have issued",
+                    "the LocalDatabaseLink has an epoch (configuration version) that the hub \
+                     cannot have issued",
                 ))
             }
             Observed::Known(local_link)
@@ -105,7 +108,8 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// Returns the side's status for any epoch, if it is recent and comes from the pinned Database.
+    /// Returns the status of the link's source or target, if it is recent and comes from the
+    /// Database that was originally linked. The status may describe an older epoch.
     pub(super) fn reported(&self, side: Side) -> Result<&'a LocalDatabaseLinkStatus, Blocker> {
         let is_fresh = |it: &&LocalDatabaseLinkStatus| {
             it.last_heartbeat_time
@@ -142,7 +146,8 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// Like [`Self::reported`], but also requires the status to describe the current decision.
+    /// Like [`Self::reported`], but also requires the status to describe the hub's current choice
+    /// of writer.
     pub(super) fn current(&self, side: Side) -> Result<&'a LocalDatabaseLinkStatus, Blocker> {
         let (status, epoch) = (self.reported(side)?, self.decision.epoch);
         if status.epoch == Some(epoch) && self.local_link(side)?.spec.decision == self.decision {
@@ -154,7 +159,7 @@ impl<'a> Context<'a> {
         Err(self.blocker(
             side,
             Reason::WaitingForSite,
-            format!("the site has not applied epoch {epoch} yet"),
+            format!("the site has not applied epoch {epoch} of the link's configuration yet"),
         ))
     }
 
@@ -177,7 +182,8 @@ impl<'a> Context<'a> {
         self.blocker(side, reason, message)
     }
 
-    /// Checks that both sides have applied the decision and use the same replication mechanism.
+    /// Checks that both linked Databases have applied their assigned roles and use the same
+    /// replication mechanism.
     pub(super) fn check_compatible(&self) -> Result<(), Blocker> {
         let [source, target] = [self.applied(Side::Source)?, self.applied(Side::Target)?]
             .map(|it| it.mechanism.as_deref().unwrap_or_default());
@@ -191,7 +197,8 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// Returns the mirror's status if both sides have applied the decision and data is replicating.
+    /// Returns the mirror's status if both linked Databases have applied their assigned roles and
+    /// data is replicating.
     pub(super) fn replicating_mirror(&self) -> Result<&'a LocalDatabaseLinkStatus, Blocker> {
         let side = self.decision.writer.other();
         if let Some(status) = self
@@ -219,8 +226,8 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// Checks that both sides have applied the decision and data replicates in both directions. The
-    /// source of a Stretch may omit its replication state.
+    /// Checks that both linked Databases have applied their assigned roles and data replicates in
+    /// both directions. The source of a Stretch may omit its replication state.
     pub(super) fn check_bidirectional(&self) -> Result<(), Blocker> {
         // Stretch members may be unready because they are disconnected. Report that cause first.
         if let Ok(status) = self.current(Side::Target)
@@ -246,7 +253,7 @@ impl<'a> Context<'a> {
         Ok(())
     }
 
-    /// Returns the highest lag among the sides that receive data.
+    /// Returns the highest replication lag among the linked Databases that receive data.
     pub(super) fn lag(&self) -> Option<&'a Lag> {
         let receives =
             |it: &Side| *it != self.decision.writer || self.decision.phase == Phase::Joined;
@@ -280,7 +287,7 @@ impl<'a> Context<'a> {
             return Err(self.blocker(
                 side,
                 Reason::NotGranted,
-                "a switchover requires send and receive in the LinkGrant",
+                "a switchover requires the send and receive permissions in the LinkGrant",
             ));
         }
         if lag.seconds.map_or(lag.amount == Some(0), |it| {
@@ -303,8 +310,8 @@ impl<'a> Context<'a> {
         self.current(self.decision.writer).ok()?.token.as_ref()
     }
 
-    /// Whether the side holds a decision unknown to the hub, which means the hub's state is
-    /// outdated.
+    /// Whether the source or target has a role assignment that the hub does not know, which means
+    /// that the hub's state is outdated.
     pub(super) fn is_ahead(&self, side: Side) -> bool {
         self.local_link(side).is_ok_and(|it| {
             let (at_site, own) = (&it.spec.decision, &self.decision);
@@ -318,7 +325,8 @@ impl<'a> Context<'a> {
         Side::BOTH.into_iter().find(|it| self.is_ahead(*it))
     }
 
-    /// The recent status of a side that keeps its role because its deletion is not confirmed.
+    /// Returns the recent status of the source or target if deleting its LocalDatabaseLink is
+    /// blocked until a user confirms the promotion to an independent writer.
     pub(super) fn awaiting_promotion(&self, side: Side) -> Option<&'a LocalDatabaseLinkStatus> {
         self.reported(side)
             .err()

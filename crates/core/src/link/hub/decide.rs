@@ -23,7 +23,8 @@ const FORCED_EPOCH_INCREMENT: u64 = 10;
 /// How long a confirmation token stays valid while its request cannot be carried out.
 const TOKEN_TIMEOUT: SignedDuration = SignedDuration::from_mins(1);
 
-/// Makes the next decision if one is due, and pins both identities once the link has started.
+/// Advances the link's state machine. Once the link has started, records the identities of both
+/// Databases so that neither can be substituted.
 pub(super) fn decide(context: &mut Context<'_>) {
     expire_pending_token(context);
     advance(context);
@@ -36,8 +37,9 @@ pub(super) fn decide(context: &mut Context<'_>) {
     }
 }
 
-/// Expires a token whose request stays blocked. A confirmation refers to the data at the time it
-/// was given, so it must not take effect later, when a site returns or the spec changes.
+/// Expires the confirmation token of a forced failover or reseed that stays blocked. A confirmation
+/// refers to the data at the time it was given, so it must not take effect later, when a site
+/// returns or the spec changes.
 fn expire_pending_token(context: &mut Context<'_>) {
     let spec = &context.link.spec;
     let has_confirmation = context.is_confirmed(spec.force_failover.as_ref())
@@ -197,7 +199,8 @@ pub(super) fn check_reseed(context: &Context<'_>) -> Result<(), Blocker> {
         return Err(context.blocker(
             writer.other(),
             Reason::ReseedRefused,
-            "the Database is not a mirror, or spec.writer names it",
+            "the Database is not a mirror, or spec.writer names it as the writer; only a mirror \
+             can be reseeded",
         ));
     }
     context.applied(writer)?;

@@ -101,7 +101,8 @@ pub fn step(
     }
 }
 
-/// Returns the decision that may be sent to `side` now. `held` is the decision that it already has.
+/// Returns the role assignment that the hub may send to the source or target now. `held` is the
+/// assignment that its site already has.
 fn decision_for(context: &Context<'_>, side: Side, held: Option<&Decision>) -> Option<Decision> {
     let (mut decision, other) = (context.decision.clone(), side.other());
     let names_side_as_writer = |it: &Decision| it.writer == side;
@@ -128,7 +129,8 @@ fn decision_for(context: &Context<'_>, side: Side, held: Option<&Decision>) -> O
     Some(decision)
 }
 
-/// Returns the desired LocalDatabaseLink of a side, if it needs to be written now.
+/// Returns the desired LocalDatabaseLink for the link's source or target, if it needs to be written
+/// now.
 fn local_link(context: &Context<'_>, side: Side) -> Option<LocalDatabaseLink> {
     let link = context.link;
     let existing = match &context.local_links[side.index()] {

@@ -11,7 +11,7 @@ use super::decide::{check_forced_failover, check_reseed};
 use crate::database::status::{conditions, verdict};
 use crate::fleet::summary::sanitize_line;
 
-/// Time that the sites are given to apply a decision.
+/// Time that the sites are given to apply a role change from the hub.
 const APPLY_GRACE_PERIOD: SignedDuration = SignedDuration::from_secs(30);
 /// Expected upper bound on the duration of a healthy switchover.
 const EXPECTED_SWITCHOVER_DURATION: SignedDuration = SignedDuration::from_secs(10);
@@ -26,11 +26,11 @@ pub(super) fn status(context: &Context<'_>) -> DatabaseLinkStatus {
     let (safe, explanation) = match topology {
         Topology::Mirror => (
             Reason::SingleWriter,
-            "at most one side accepts writes to the replicated data",
+            "at most one of the linked Databases accepts writes to the replicated data",
         ),
         Topology::Stretch | Topology::Peer => (
             Reason::MultipleWriters,
-            "both sides accept writes in this topology",
+            "both linked Databases accept writes in this topology",
         ),
     };
     let risk = match risk {
@@ -124,7 +124,8 @@ fn check_requests(context: &Context<'_>) -> Result<(), Blocker> {
         check_forced_failover(context)?;
     }
     if let Some(side) = context.ahead() {
-        let message = "the site has a newer decision than the hub, which waits until both sites agree; until then, only deleting a LinkGrant stops replication";
+        let message = "the site has a newer link configuration than the hub, which waits until both sites \
+             agree; until then, only deleting a LinkGrant stops replication";
         return Err(with_failover_hint(
             context,
             context.blocker(side, Reason::HubOutdated, message),
@@ -204,7 +205,7 @@ fn ready(context: &Context<'_>) -> Result<String, Blocker> {
             context.check_switchover().map_err(or_force)?;
             not_ready(
                 Reason::SwitchingOver,
-                format!("{from} is about to be fenced"),
+                format!("{from} is about to be fenced, which stops client writes"),
             )
         }
         Phase::Mirroring => context
@@ -239,7 +240,7 @@ fn progress(context: &Context<'_>) -> String {
     }
 }
 
-/// Returns a warning if the side that is not the writer may also accept writes.
+/// Returns a warning if both linked Databases may be accepting writes although only one should.
 fn split_brain(context: &Context<'_>) -> Option<String> {
     let (phase, other) = (context.decision.phase, context.decision.writer.other());
     let writes = |role: Option<LinkRole>| role.is_none_or(LinkRole::accepts_writes);

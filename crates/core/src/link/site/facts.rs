@@ -73,7 +73,7 @@ pub struct LinkedDatabase {
     pub elects: bool,
     /// The reason why a link cannot start now, if any.
     pub not_ready_reason: Option<&'static str>,
-    /// The link record in the cluster Secret.
+    /// The link state that is stored in the cluster Secret.
     pub record: Option<LinkRecord>,
     /// Whether the cluster Secret contains a link record that cannot be parsed.
     pub is_record_unreadable: bool,
@@ -229,7 +229,7 @@ impl LinkedDatabase {
     }
 
     /// Whether every member has applied `link`. An unreachable member counts as unconfirmed,
-    /// because it may return with an older view.
+    /// because it may return with an older configuration.
     pub(super) fn has_confirmed(&self, link: &Link) -> bool {
         !self.members.is_empty() && self.members.iter().all(|it| it.output_for(link).is_some())
     }
@@ -248,7 +248,7 @@ impl LinkedDatabase {
         flags.min().filter(|_| self.has_confirmed(link))
     }
 
-    /// Returns a member that has not completed `seed` yet.
+    /// Returns a member that has not completed the initial data copy (`seed`) yet.
     pub(super) fn unseeded(&self, seed: &Seed) -> Option<&Member> {
         self.members.iter().find(|it| {
             seed.is_for(&it.name)
@@ -267,8 +267,8 @@ impl LinkedDatabase {
             .any(|it| !it.link.role.is_independent())
     }
 
-    /// Returns the serial for a link that starts or ends at `at`. It is derived from the clock, so
-    /// it exceeds the members' serials even if the record was lost.
+    /// Returns the sequence number for the configuration of a link that starts or ends at `at`. The
+    /// number is derived from the clock, so it increases even if the stored link state was lost.
     pub(super) fn serial(&self, at: Timestamp) -> u64 {
         let recorded = self.record.as_ref().map_or(0, |it| it.view.serial + 1);
         recorded.max(at.as_millisecond().unsigned_abs())
@@ -289,8 +289,8 @@ impl<'a> Facts<'a> {
         self.grant.filter(|it| it.peer == spec.peer)
     }
 
-    /// Sets the record's local endpoint if `is_open`, and the peer's addresses if this side
-    /// connects to the peer.
+    /// Updates the link's stored connection settings. Exposes the LinkGrant's endpoint only if
+    /// `is_open`. Stores the peer's addresses if this Database initiates the connection.
     pub(super) fn connect(&self, end: &LinkedDatabase, record: &mut LinkRecord, is_open: bool) {
         let granted = self
             .grant_for(&record.spec)

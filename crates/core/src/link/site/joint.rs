@@ -11,7 +11,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use super::facts::{Facts, LinkedDatabase};
 use crate::records::link_record::{JOIN_SERIAL_INCREMENT, LinkRecord};
 
-/// Returns the record advanced by one step.
+/// Computes the next stored state of a Stretch or Peer link.
 pub(super) fn advance(facts: &Facts<'_>, end: &LinkedDatabase, mut next: LinkRecord) -> LinkRecord {
     let (phase, is_stretch_target) = (next.spec.decision.phase, next.spec.is_seeded());
     if is_stretch_target && phase != Phase::Proposed {
@@ -51,8 +51,8 @@ pub(super) fn advance(facts: &Facts<'_>, end: &LinkedDatabase, mut next: LinkRec
     next
 }
 
-/// Catches up a record that was restored from a backup with members that report a later state. The
-/// reports are trusted only if no other member accepts writes or has data.
+/// Updates stored link state that is older than what members report, as after a restore of the
+/// cluster Secret. The reports are trusted only if no other member accepts writes or has data.
 fn recover_from_reports(end: &LinkedDatabase, record: &mut LinkRecord) {
     let view = &mut record.view;
     let is_later = |it: &&LinkReport| {

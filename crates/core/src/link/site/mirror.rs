@@ -11,7 +11,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use super::facts::{Facts, LinkedDatabase};
 use crate::records::link_record::{JOIN_SERIAL_INCREMENT, LinkRecord};
 
-/// Returns the record advanced by one step.
+/// Computes the next stored state of a Mirror link.
 pub(super) fn advance(facts: &Facts<'_>, end: &LinkedDatabase, mut next: LinkRecord) -> LinkRecord {
     recover_from_reports(end, &mut next);
     let (grant, decision) = (facts.grant_for(&next.spec), next.spec.decision.clone());
@@ -51,8 +51,8 @@ pub(super) fn advance(facts: &Facts<'_>, end: &LinkedDatabase, mut next: LinkRec
     next
 }
 
-/// Marks the record as joined if a member reports having joined. Such a record was restored from a
-/// backup and its role cannot be trusted, so the Database is fenced.
+/// Repairs stored link state that was restored from a backup. If a member reports having joined the
+/// link, marks the link as joined and blocks writes, because the stored role may be outdated.
 fn recover_from_reports(end: &LinkedDatabase, record: &mut LinkRecord) {
     let (mut reports, view) = (
         end.members.iter().filter_map(|it| it.report.as_ref()),

@@ -21,7 +21,7 @@ pub use facts::{Facts, LinkedDatabase, Member, select_grant};
 /// The next write to perform.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Step {
-    /// Stores this record in the cluster Secret.
+    /// Stores the given link state in the cluster Secret.
     StoreRecord(Box<LinkRecord>),
     /// Updates the status of the LocalDatabaseLink.
     UpdateStatus(Box<LocalDatabaseLinkStatus>),
@@ -45,7 +45,8 @@ pub fn step(facts: &Facts<'_>) -> Step {
         }
         (Some(end), Some(record), _) => Ok(role::advance(facts, end, record)),
         (Some(end), ..) if end.is_record_unreadable => {
-            let message = "the link record in the cluster Secret cannot be read; see the Database's status for the next step";
+            let message = "the replication link's state in the cluster Secret cannot be read; see the \
+                 Database's status for the next step";
             return status_step(facts, Err((Reason::SecretUnreadable, message.to_owned())));
         }
         _ => new_record(facts),
@@ -86,7 +87,7 @@ fn status_step(facts: &Facts<'_>, own: Result<LinkRecord, Refusal>) -> Step {
     }
 }
 
-/// Validates a new link and creates its record.
+/// Validates a new link and builds its initial state for the cluster Secret.
 fn new_record(facts: &Facts<'_>) -> Result<LinkRecord, Refusal> {
     let (spec, refuse) = (&facts.local_link.spec, |reason, message: &str| {
         Err((reason, message.to_owned()))

@@ -138,7 +138,9 @@ fn check_spec(facts: &Facts<'_>, end: &LinkedDatabase, record: &LinkRecord) -> R
         return Err((
             Reason::EpochMismatch,
             format!(
-                "epoch {received} of the LocalDatabaseLink cannot replace the recorded epoch {recorded}, which stays in effect"
+                "epoch {received} of the LocalDatabaseLink cannot replace the recorded epoch \
+                 {recorded}, which stays in effect. The epoch is the version of the link's \
+                 configuration"
             ),
         ));
     }

@@ -1,4 +1,4 @@
-//! Link record transitions that are common to all topologies.
+//! State transitions of a link that are common to all topologies.
 
 use backlot_api::link::{LinkRole, Phase, Topology};
 use jiff::Timestamp;
@@ -7,7 +7,7 @@ use super::facts::{Facts, LinkedDatabase};
 use super::{joint, mirror};
 use crate::records::link_record::LinkRecord;
 
-/// Returns the record advanced by one step.
+/// Computes the next link state to store in the cluster Secret.
 pub(super) fn advance(facts: &Facts<'_>, end: &LinkedDatabase, stored: &LinkRecord) -> LinkRecord {
     let mut next = stored.clone();
     accept(facts, &mut next);
@@ -17,7 +17,7 @@ pub(super) fn advance(facts: &Facts<'_>, end: &LinkedDatabase, stored: &LinkReco
     }
 }
 
-/// Returns the next record after the LocalDatabaseLink was deleted at time `at`.
+/// Returns the link state to store after the LocalDatabaseLink was deleted at time `at`.
 pub(super) fn release(facts: &Facts<'_>, end: &LinkedDatabase, at: Timestamp) -> LinkRecord {
     let may_seed = |record: &LinkRecord| {
         let seed = record
@@ -55,8 +55,8 @@ pub(super) fn release(facts: &Facts<'_>, end: &LinkedDatabase, at: Timestamp) ->
     }
 }
 
-/// Copies the mutable fields of the LocalDatabaseLink to the record, unless the decision is stale.
-/// Pins the first identity of the peer.
+/// Copies the mutable fields of the LocalDatabaseLink to the stored link state, unless they are
+/// outdated. The peer's identity is stored once and never replaced.
 fn accept(facts: &Facts<'_>, record: &mut LinkRecord) {
     let (received, recorded) = (&facts.local_link.spec, &mut record.spec);
     let Some(keys) = &mut record.keys else { return };

@@ -51,8 +51,8 @@ impl Platform {
         }
     }
 
-    /// What an object of this kind inherits. The Database's `own` entries override the
-    /// installation's.
+    /// Returns the labels and annotations that an object of this kind inherits. The Database's
+    /// `own` entries override the installation's.
     pub(crate) fn metadata(&self, kind: &str, own: &InheritedMetadata) -> Metadata {
         let mut metadata = self.inherited_metadata.for_kind(kind);
         if kind == "Pod" {
@@ -68,7 +68,7 @@ impl Platform {
         metadata
     }
 
-    /// What a pod inherits: everything except the keys in `overrides`.
+    /// Returns the labels and annotations that a pod inherits, excluding the keys in `overrides`.
     pub(crate) fn pod_metadata(&self, own: &InheritedMetadata, overrides: &Metadata) -> Metadata {
         let mut metadata = self.metadata("Pod", own);
         metadata

@@ -45,8 +45,8 @@ struct Resources {
     limits: BTreeMap<String, Value>,
 }
 
-/// Without a request, a member has the lowest CPU weight on its node, and its own backup can starve
-/// it.
+/// Default CPU request of a member. Without a request, a member has the lowest CPU weight on its
+/// node, and its own backup can starve it.
 const MEMBER_CPU_REQUEST: &str = "50m";
 
 /// What a pod is for, which determines the defaults it receives.
@@ -79,7 +79,8 @@ pub(crate) struct PodDraft<'a> {
 }
 
 impl Platform {
-    /// Turns a draft into the pod to create.
+    /// Builds the final pod by adding security contexts, scheduling settings and defaults to
+    /// `draft`.
     pub(crate) fn complete_pod(&self, mut draft: PodDraft<'_>) -> Value {
         let mut pod = draft.body.take();
         self.set_pod_metadata(&mut pod["metadata"], &draft);
@@ -223,7 +224,8 @@ fn set_if_absent(object: &mut Value, key: &str, value: &str) {
     }
 }
 
-/// In Helm values an empty name means that none is configured.
+/// Sets a name field of a pod spec unless it is already set. Ignores an empty name, which means
+/// "not configured" in Helm values.
 fn set_name_if_absent(spec: &mut Value, field: &str, name: &str) {
     if !name.is_empty() {
         set_if_absent(spec, field, name);

@@ -44,7 +44,7 @@ pub(super) fn orphans(snapshot: &Snapshot) -> impl Iterator<Item = Write> {
     orphans.map(|it| removal(it))
 }
 
-/// The route of this name, if routes are known.
+/// Returns the `TLSRoute` with this name, if it exists and the routes have been read.
 fn live<'a>(snapshot: &'a Snapshot, name: &str) -> Option<&'a TlsRoute> {
     named(snapshot.objects.tls_routes.as_ref()?, name)
 }

@@ -1,6 +1,6 @@
-//! Services and external access to them (docs/how-to/networking/expose.md, ADR 22). The Database's main Service is
-//! exposed, so that one write redirects both internal and external clients after a failover.
-//! external-dns manages the DNS records.
+//! Services and external access to them (docs/how-to/networking/expose.md, ADR 22). The Database's
+//! main Service is exposed, so that one write redirects both internal and external clients after a
+//! failover. external-dns manages the DNS records.
 //!
 //! Invariant: no Service is exposed before the TLS mode is applied, and no client traffic reaches
 //! members before a restore has finished.

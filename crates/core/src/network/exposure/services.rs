@@ -93,7 +93,7 @@ pub(crate) fn services(
     );
 }
 
-/// The Service for the peer of a link, while the link is granted.
+/// Builds the Service that a linked Database connects to, while a LinkGrant allows the link.
 fn link_service(snapshot: &Snapshot, desired: &Desired) -> Option<Object> {
     let (endpoint, mut service) = (
         LinkRecord::from_snapshot(snapshot)?.endpoint?,
@@ -134,7 +134,7 @@ fn close(snapshot: &Snapshot, live: &Service) -> Option<Write> {
         let target = Target::of(Kind::Service, live);
         return Some(Write::Delete {
             target,
-            why: "no link is granted",
+            why: "no LinkGrant allows a replication link to this Database",
         });
     }
     gateway::after_removal(snapshot, live, withdraw(live))

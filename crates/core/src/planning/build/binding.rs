@@ -134,7 +134,7 @@ pub(crate) fn without_leftovers(mut binding: Object, desired: &Desired, live: &V
     binding
 }
 
-/// The entries of a binding.
+/// Builds the keys and values of a binding Secret.
 pub(crate) fn binding_entries(
     desired: &Desired,
     login: &Login,
@@ -186,7 +186,8 @@ pub(crate) fn binding_entries(
     Some(entries)
 }
 
-/// The Secret's entries: what the manifest declares, and every value that has a well-known name.
+/// Builds the binding Secret's entries: those that the image's manifest declares, and the values
+/// that have standard key names.
 fn entries(binding: &Binding, values: &[(&str, Option<String>)]) -> BTreeMap<String, ByteString> {
     let mut entries = BTreeMap::from([
         ("type".to_owned(), binding.kind.clone()),

@@ -39,7 +39,7 @@ pub struct MemberPod<'a> {
     pub shard: u32,
     /// The revision that the member runs, which may differ from the desired revision.
     pub revision: &'a Revision,
-    /// The image of that revision.
+    /// The image that `revision` specifies.
     pub image: &'a UsableImage,
     /// The operator's configuration.
     pub operator: &'a OperatorFacts,
@@ -324,8 +324,8 @@ fn volumes(desired: &Desired, component: &DesiredComponent, member: &str) -> Vec
     volumes
 }
 
-/// A short-lived pod that runs an image with the agent, which serves the manifest. `identity` names
-/// the Secret with its keys.
+/// Builds a short-lived pod in which the agent reads an image's manifest and serves it to the
+/// operator. `identity` names the Secret with the agent's keys.
 pub fn inspection_pod(
     name: &str,
     namespace: &str,

@@ -17,8 +17,8 @@ use crate::model::gates;
 use crate::model::snapshot::{Snapshot, annotation, entry};
 pub(crate) use keys::Keys;
 
-/// Increment of the serial when a cluster joins a link. Members then reject both an earlier record
-/// and the record that ends it, whose serial is higher by one.
+/// Amount by which the link's sequence number increases when a cluster joins. It is 2 so that
+/// members reject both the earlier link state and that state's end, which is numbered one higher.
 pub(crate) const JOIN_SERIAL_INCREMENT: u64 = 2;
 
 /// The most recent link of a cluster. The record remains after the link ends, so that members that
@@ -28,9 +28,9 @@ pub(crate) const JOIN_SERIAL_INCREMENT: u64 = 2;
 pub struct LinkRecord {
     /// The latest spec of the LocalDatabaseLink.
     pub spec: LocalDatabaseLinkSpec,
-    /// The link section of the cluster view.
+    /// The link section of the agents' configuration.
     pub view: LinkView,
-    /// The link endpoint, while it is granted.
+    /// The endpoint that the linked Database connects to, while a LinkGrant allows it.
     pub(crate) endpoint: Option<LinkEndpoint>,
     /// Whether all of the cluster's data belongs to the link: the cluster was the writer, or was
     /// observed to be empty while fenced.
@@ -38,19 +38,20 @@ pub struct LinkRecord {
     pub(crate) is_whole: bool,
     pub(crate) is_copy: bool,
     pub(crate) seeded_at: Option<Time>,
-    /// ID of the most recent link in which this cluster's members became stretch members of the
-    /// peer.
+    /// ID of the most recent Stretch link in which this Database's members joined the peer's
+    /// cluster.
     pub(crate) guest_of: Option<String>,
     /// The link's keys; `None` after the link has ended.
     pub(crate) keys: Option<Keys>,
 }
 
 impl LinkRecord {
-    /// Key of the record in the cluster Secret. An in-place restore does not carry the entry over.
+    /// Key of the link state in the cluster Secret. An in-place restore does not carry the entry
+    /// over.
     pub const ENTRY: &str = "link.json";
 
-    /// Reads the record from a cluster Secret. If the Secret was copied from another namespace, the
-    /// link counts as ended, so the copy gets neither the tunnel keys nor the peer's address.
+    /// Reads the link state from a cluster Secret. If the Secret was copied from another namespace,
+    /// the link counts as ended, so the copy gets neither the tunnel keys nor the peer's address.
     pub fn of(secret: Option<&Secret>) -> Option<Self> {
         let secret = secret?;
         let record: Self = serde_json::from_slice(entry(secret, Self::ENTRY)?).ok()?;
@@ -64,19 +65,20 @@ impl LinkRecord {
         Self::of(snapshot.objects.secret.as_deref())
     }
 
-    /// Whether the cluster Secret has an unreadable record, which must not be treated as absent.
+    /// Whether the cluster Secret has link state that cannot be parsed, which must not be treated
+    /// as absent.
     pub(crate) fn is_unreadable(snapshot: &Snapshot) -> bool {
         let secret = snapshot.objects.secret.as_deref();
         secret.is_some_and(|it| entry(it, Self::ENTRY).is_some()) && Self::of(secret).is_none()
     }
 
-    /// Returns the record that replaces this one when the link ends at this site.
+    /// Returns the state to store when the link ends for this Database.
     pub(crate) fn ended(&self) -> Self {
         Self::new(&self.spec, self.view.serial + 1, None)
     }
 
-    /// Creates an initial record that does not affect the cluster yet. Without `keys`, the record
-    /// describes an ended link.
+    /// Creates the initial link state, which does not affect the cluster yet. Without `keys`, the
+    /// state describes an ended link.
     pub(crate) fn new(spec: &LocalDatabaseLinkSpec, serial: u64, keys: Option<Keys>) -> Self {
         let link = Link {
             id: gates::hash(&json!(spec.link_uid)),

@@ -1,6 +1,7 @@
-//! Rotation of the generated credentials in the cluster Secret (docs/how-to/security/rotate-credentials.md, SPEC §5.11). The
-//! operator and agent keys are rotated before the built-in users' passwords, so that new passwords
-//! are never sent under a leaked key.
+//! Rotation of the generated credentials in the cluster Secret
+//! (docs/how-to/security/rotate-credentials.md, SPEC §5.11). The operator and agent keys are
+//! rotated before the built-in users' passwords, so that new passwords are never sent under a
+//! leaked key.
 //!
 //! Invariant: each step is one write of the Secret, made after all members have confirmed the
 //! previous step. Members are therefore at most one step apart, and adjacent steps are compatible.
@@ -41,7 +42,7 @@ struct Rotation<'a> {
     record: Record,
 }
 
-/// Plans the next step, if one is due.
+/// Plans the next step of credential rotation, if one is due.
 pub(crate) fn advance(snapshot: &Snapshot, desired: &Desired, groups: &[GroupStatus]) -> Plan {
     let mut plan = Plan::default();
     let Some(secret) = snapshot.objects.secret.as_deref() else {
@@ -181,8 +182,8 @@ impl Rotation<'_> {
             .collect()
     }
 
-    /// Names of the secrets that can be rotated. A cutover of the binding's password locks clients
-    /// out, so it requires an explicit overlap of zero.
+    /// Names of the secrets that can be rotated. Replacing the application password without an
+    /// overlap period locks clients out, so it requires an explicit overlap of zero.
     fn rotatable(&self) -> Vec<String> {
         let (manifest, overlap) = (&self.desired.manifest, self.desired.rotation.overlap);
         let secrets = manifest.secrets.iter().filter(|it| match it.rotation {
@@ -232,8 +233,9 @@ impl Rotation<'_> {
             let end = after(since, self.desired.rotation.overlap);
             if end > self.snapshot.now {
                 plan.due = Some(end);
-                let message =
-                    format!("the binding has a new password, and the old one works until {end}");
+                let message = format!(
+                    "the binding Secret has a new password, and the old one works until {end}"
+                );
                 if self
                     .desired
                     .rotation
@@ -291,7 +293,7 @@ impl Rotation<'_> {
             let reported = reported.and_then(|it| it.config.rotation.as_ref());
             let cause = match reported.filter(|it| it.digest == view.digest) {
                 Some(reported) => reported.error.as_ref().map(|it| format!("reports: {it}")),
-                None => Some("has not confirmed it".to_owned()),
+                None => Some("has not confirmed the new credentials".to_owned()),
             };
             let Some(cause) = cause else { continue };
             first.get_or_insert(format!("{} {cause}", member.name));
@@ -319,7 +321,7 @@ impl Rotation<'_> {
             .as_ref()
             .and_then(|it| entry(it, "password"));
         (phase == Phase::Use && bound != entry(self.secret, &password_key(name)))
-            .then(|| "the binding has the old password".to_owned())
+            .then(|| "the binding Secret still has the old password".to_owned())
     }
 
     fn step(&self, phase: Phase, plan: &mut Plan) {

@@ -54,7 +54,7 @@ pub(super) enum Phase {
 }
 
 impl Record {
-    /// Key of the record in the cluster Secret.
+    /// Key of the rotation state in the cluster Secret.
     pub const ENTRY: &str = "secret.rotation.json";
 
     pub(super) fn of(secret: &Secret) -> Option<Self> {
@@ -135,8 +135,8 @@ pub(crate) fn highest_serial(snapshot: &Snapshot) -> Option<u64> {
         .max(snapshot.objects.secret.as_deref().and_then(serial))
 }
 
-/// Reports an older copy of the Secret. It reaches neither members nor bindings, because it would
-/// revive revoked credentials.
+/// Reports that the cluster Secret was replaced by an older copy. Such a copy is not passed on to
+/// members or binding Secrets, because it would restore revoked credentials.
 pub(crate) fn outdated(snapshot: &Snapshot) -> Option<Activity> {
     let secret = snapshot.objects.secret.as_deref()?;
     let status = snapshot.database.status.as_ref();

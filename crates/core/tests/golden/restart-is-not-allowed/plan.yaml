@@ -4,7 +4,7 @@ records:
 - orders-1 joined incarnation inc-1 engineId e-1
 - orders-2 joined incarnation inc-2 engineId e-2
 activities:
-- 'Working RestartPending: cannot restart orders-1 yet: the engine does not allow its restart now'
+- 'Working RestartPending: orders-1 waits: the engine reports that the member cannot be restarted safely yet'
 view:
 - 'data-0: founded true, founder orders-0, leader none, 3 of 3, joining [], leaving []'
 - orders-0 joined at `10.0.0.0` incarnation `inc-0`

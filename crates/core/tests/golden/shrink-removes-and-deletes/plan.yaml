@@ -7,7 +7,7 @@ activities:
 - 'Working Leaving: orders-2 left and is being cleaned up'
 writes:
 - apply Secret orders-binding
-- 'delete Claim orders-2 (uid uid-orders-2): the member left and deletionPolicy is Delete'
+- 'delete Claim orders-2 (uid uid-orders-2): the member left the cluster and deletionPolicy is Delete'
 view:
 - 'data-0: founded true, founder orders-0, leader orders-0, 2 of 2, joining [], leaving []'
 - orders-0 joined at `10.0.0.0` incarnation `inc-0`

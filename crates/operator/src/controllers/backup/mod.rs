@@ -47,7 +47,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(3);
 /// The backup and restore controller. Its queue is keyed by Database.
 pub struct BackupController<A> {
     operator: Arc<Operator<A>>,
-    /// The last error from starting a mover, by Database.
+    /// The last error from starting a backup or restore pod, by Database.
     start_errors: Mutex<BTreeMap<Key, String>>,
 }
 
@@ -92,8 +92,8 @@ impl Caches {
         here.filter_map(|it| it.1.map(str::to_owned)).collect()
     }
 
-    /// Calls `decide` with the stores offered to a namespace. Returns `None` if the namespace is
-    /// not in the cache.
+    /// Calls `decide` with the BackupStores that a namespace may use. Returns `None` if the
+    /// namespace is not in the cache.
     fn with_offers<T>(
         &self,
         namespace: &str,
@@ -213,7 +213,7 @@ impl<A: Agents> Controller for BackupController<A> {
                 return Err(error);
             }
             let error = describe(&*error);
-            tracing::warn!(database = %key, error, "write for backups failed");
+            tracing::warn!(database = %key, error, "failed to update a Kubernetes object for backups");
             if matches!(act, BackupAction::StartMover(_)) {
                 trouble = Some(error);
             }
@@ -247,10 +247,11 @@ fn ends_step(act: &BackupAction, error: &anyhow::Error) -> bool {
     }
 }
 
-/// Reconciles all stores, their probes and the log archivers under a single placeholder key.
+/// Reconciles all BackupStores, their connectivity checks and the log archivers under a single
+/// placeholder key.
 pub struct StoreController<A> {
     operator: Arc<Operator<A>>,
-    /// The last error from starting a probe, by pod name.
+    /// The last error from starting a pod that checks a BackupStore, by pod name.
     start_errors: tokio::sync::Mutex<BTreeMap<String, String>>,
 }
 
@@ -264,7 +265,8 @@ impl<A> StoreController<A> {
         }
     }
 
-    /// Reconciles the probe of each store, and removes the probe pods from `pods`.
+    /// Reconciles the pod that checks access to each BackupStore, and removes those pods from
+    /// `pods`.
     async fn probe(&self, pods: &mut Vec<Shared<Pod>>) {
         let mut start_errors = self.start_errors.lock().await;
         let before = std::mem::take(&mut *start_errors);
@@ -441,7 +443,7 @@ fn api<A, K: Object>(operator: &Operator<A>, object: &K) -> Api<K> {
     )
 }
 
-/// Names a write in an error message.
+/// Describes an API write for use in an error message.
 fn action<K: Object>(verb: &str, object: &K) -> String {
     format!("{verb} {} {}", K::kind(&()), Key::of(object))
 }
@@ -484,7 +486,7 @@ async fn delete<A, K: Object>(operator: &Operator<A>, object: &K) -> Result<()> 
     }
 }
 
-/// Creates the pod, then its Secret, which Kubernetes removes with it.
+/// Creates a mover pod, then the pod's Secret, which is garbage-collected with the pod.
 async fn start<A>(operator: &Operator<A>, mover: &Mover) -> Result<()> {
     let facts = operator.facts(0);
     let files = match &mover.work {

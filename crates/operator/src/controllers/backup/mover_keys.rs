@@ -1,4 +1,4 @@
-//! The keys that a mover receives.
+//! The keys that a mover (a backup or restore pod) receives.
 //!
 //! Invariant: a store's password never leaves the operator. A mover receives only the derived
 //! passwords of the repositories that it uses.
@@ -19,7 +19,8 @@ use crate::security::pki;
 /// Minimum length of a store's password, in bytes.
 const MIN_PASSWORD_BYTES: usize = 16;
 
-/// Derives the keys for each cluster of a task. `namespace` contains the store's Secret.
+/// Derives a mover's credentials for each database in its task. `namespace` contains the store's
+/// Secret.
 pub(crate) async fn keyring<A>(
     operator: &Operator<A>,
     mover: &Mover,

@@ -1,4 +1,4 @@
-//! Attributes each write for backups and restores to the object that reports its rejection.
+//! Reports rejected API writes on the DatabaseBackup, DatabaseOperation or Database concerned.
 
 use backlot_api::job::Task;
 use backlot_api::{Database, DatabaseOperation};

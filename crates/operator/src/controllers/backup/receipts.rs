@@ -1,5 +1,5 @@
-//! Writes the receipts of DatabaseOperations and DatabaseBackups, and restores a lost status from
-//! them (`backlot_core::records::receipt`).
+//! Copies the progress of DatabaseOperations and DatabaseBackups into an annotation (the receipt),
+//! and restores a lost status from that annotation. See `backlot_core::records::receipt`.
 
 use std::fmt::Debug;
 
@@ -18,8 +18,8 @@ use crate::controllers::backup::outcomes::restored;
 use crate::runtime::context::Operator;
 use crate::runtime::status;
 
-/// Synchronizes receipt and status. Returns whether the object was written, so that the cached one
-/// is outdated.
+/// Copies the object's progress to its receipt annotation, or restores a lost status from it.
+/// Returns whether the object was written, so that the cached one is outdated.
 ///
 /// A receipt that cannot be written does not block the work itself.
 pub(crate) async fn sync<K>(client: &Client, object: &K) -> kube::Result<bool>
@@ -38,7 +38,7 @@ where
         .patch(&key.name, &PatchParams::default(), &Patch::Merge(patch))
         .await;
     if let Err(error) = &result {
-        tracing::warn!(object = %key, error = describe(error), "failed to write the receipt");
+        tracing::warn!(object = %key, error = describe(error), "failed to record the request's progress in its receipt annotation");
     }
     Ok(result.is_ok_and(|it| it.meta().resource_version != object.meta().resource_version))
 }

@@ -1,5 +1,5 @@
-//! Sends cluster views and operations to members. Failed operations are retried with exponential
-//! backoff.
+//! Sends configuration (cluster views) and operations to members. Failed operations are retried
+//! with exponential backoff.
 
 use backlot_core::model::snapshot::{Observed, Snapshot};
 use backlot_core::planning::plan::Operation;
@@ -26,8 +26,8 @@ pub(crate) fn add_finished<A>(operator: &Operator<A>, key: &Key, snapshot: &mut 
     }
 }
 
-/// Requests an operation that was planned for view generation `view`, unless it is already running
-/// or in backoff.
+/// Requests an operation that was planned for configuration generation `view`, unless it is already
+/// running or in backoff.
 pub(crate) async fn request<A: Agents>(
     operator: &Operator<A>,
     key: &Key,
@@ -70,7 +70,7 @@ pub(crate) async fn request<A: Agents>(
     }
 }
 
-/// Sends the view to every reachable member that has a different generation.
+/// Sends the configuration to every reachable member that has a different generation.
 pub(crate) async fn send_view<A: Agents>(
     operator: &Operator<A>,
     key: &Key,
@@ -88,7 +88,7 @@ pub(crate) async fn send_view<A: Agents>(
             Ok(()) => None,
             Err(CallError::Late) => return,
             Err(error) => {
-                tracing::info!(database = %key, member, %error, "failed to send the view");
+                tracing::info!(database = %key, member, %error, "failed to send the configuration to a member");
                 operator.seen_epoch.raise(error.seen_epoch());
                 error.refusal()
             }
@@ -99,7 +99,8 @@ pub(crate) async fn send_view<A: Agents>(
     Ok(())
 }
 
-/// Signs the view with the cluster's CA key. Returns `None` while the key is missing.
+/// Signs the members' configuration with the cluster's CA key. Returns `None` while the key is
+/// missing.
 fn signed(snapshot: &Snapshot, view: &ClusterView) -> Result<Option<SignedView>, PkiError> {
     let secret = snapshot.objects.secret.as_ref();
     let data = secret.and_then(|secret| secret.data.as_ref());

@@ -402,8 +402,8 @@ impl Writer {
         Ok((live, entries))
     }
 
-    /// Replaces the keys in the cluster's Secret with those of the staged restore, after verifying
-    /// that a copy holds the old keys.
+    /// Replaces the keys in the cluster's Secret with those of the temporary Database of an
+    /// in-place restore, after verifying that a copy holds the old keys.
     async fn replace_cluster_keys(
         &self,
         database: &Database,

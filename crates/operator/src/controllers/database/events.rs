@@ -34,7 +34,8 @@ fn volume_usage_warning(before: &Database, database: &Database) -> Option<EventC
     (nearly_full(before) != Some(full)).then(|| event_content(true, Reason::VolumeNearlyFull, full))
 }
 
-/// Events for new warnings from the image, and for the risks of a leader that has lost its role.
+/// Returns events for the image's new warnings and, after a leader change, for the consequences
+/// that the former leader had warned about.
 fn image_warnings(before: &Database, database: &Database) -> Vec<EventContent> {
     let (Some(old), Some(new)) = (&before.status, &database.status) else {
         return vec![];

@@ -15,8 +15,8 @@ use kube::{Client, ResourceExt as _};
 const DEFAULT_SCHEDULER: &str = "default-scheduler";
 const CORDON_TAINT: &str = "node.kubernetes.io/unschedulable";
 
-/// Why `next` could not succeed the pod of the same name, with the remedy. `None` if no reason is
-/// known.
+/// Explains why the replacement pod `next` would not start, and how to fix that. `None` if no
+/// reason is known.
 ///
 /// Nodes are checked only for local volumes. For other volumes an autoscaler may add a suitable
 /// node.
@@ -58,7 +58,7 @@ pub(crate) async fn blocker(
                 reason = placement_conflict(&pods, &node, next).await;
             }
             let name = node.name_any();
-            reasons.push(reason.map(|it| format!("its volume is on node {name}, {it}")));
+            reasons.push(reason.map(|it| format!("the member's volume is on node {name}, {it}")));
         }
         if !reasons.is_empty() && reasons.iter().all(Option::is_some) {
             return Ok(reasons.pop().flatten());
@@ -67,7 +67,8 @@ pub(crate) async fn blocker(
     Ok(None)
 }
 
-/// Kubernetes has no list of schedulers, so a scheduled pod is the only evidence that one exists.
+/// Whether the scheduler has scheduled any pod. Kubernetes has no list of schedulers, so a
+/// scheduled pod is the only evidence that one exists.
 async fn has_scheduled_a_pod(
     client: &Client,
     in_namespace: &Api<Pod>,
@@ -82,7 +83,8 @@ async fn has_scheduled_a_pod(
     Ok(!pods?.items.is_empty())
 }
 
-/// The next pod has an image that its node may have to pull, and none of its pull Secrets exists.
+/// Reports a problem if the replacement pod may need an image pull and none of its pull Secrets
+/// exists.
 async fn missing_pull_secrets(
     client: &Client,
     namespace: &str,
@@ -105,7 +107,8 @@ async fn missing_pull_secrets(
         }
     }
     Ok(Some(format!(
-        "its next pod has a new image, and namespace {namespace} has no pull Secret {}. Create the Secret",
+        "the member's replacement pod has a new image, and namespace {namespace} has no pull \
+         Secret {}. Create the Secret",
         names.join(" or ")
     )))
 }
@@ -119,7 +122,8 @@ fn images(spec: &PodSpec) -> impl Iterator<Item = &String> {
     containers.filter_map(|container| container.image.as_ref())
 }
 
-/// The next pod requests more CPU or memory than the running one, and more than the node has left.
+/// Reports a problem if the replacement pod requests more CPU or memory than the running one, and
+/// more than the node has left.
 async fn lack_of_capacity(
     client: &Client,
     node: &Node,
@@ -170,7 +174,8 @@ fn thousandths(amount: &Quantity) -> Option<u128> {
     quantity::millis(&amount.0.as_str().into()).map(u128::from)
 }
 
-/// The node's labels or taints exclude the pod, also after admission, which may add tolerations.
+/// Reports a problem if the node's labels or taints exclude the pod. Takes into account tolerations
+/// that admission adds.
 async fn placement_conflict(pods: &Api<Pod>, node: &Node, pod: &Pod) -> Option<String> {
     let reason = excluding_label_or_taint(node, pod.spec.as_ref()?)?;
     // A dry run under the name of the running pod returns a conflict instead of the object.
@@ -204,8 +209,8 @@ fn excluding_label_or_taint(node: &Node, pod: &PodSpec) -> Option<String> {
     Some(match &*taint.key {
         CORDON_TAINT => "which is cordoned. Uncordon the node".to_owned(),
         key => format!(
-            "and its next pod does not tolerate the taint {key}. Remove the taint, or add it to \
-             spec.placement.tolerations"
+            "and its replacement pod does not tolerate the taint {key}. Remove the taint, or add \
+             it to spec.placement.tolerations"
         ),
     })
 }

@@ -219,7 +219,7 @@ async fn dry_run(client: &Client, namespace: &str, body: &str) -> Observed<()> {
     }
     if code == 429 || code >= 500 {
         return Observed::Unknown(format!(
-            "cannot check whether Kubernetes admits its next pod: {why}"
+            "cannot check whether Kubernetes admits the member's replacement pod: {why}"
         ));
     }
     Observed::Unknown(format!("Kubernetes refuses its next pod: {why}"))

@@ -20,7 +20,8 @@ use crate::runtime::context::Operator;
 const MAX_LOST_IMAGES: usize = 8;
 
 impl Caches {
-    /// The other Database of an in-place restore.
+    /// During an in-place restore, returns the temporary Database for the original one, and vice
+    /// versa.
     fn counterpart(&self, database: &Database) -> Option<Counterpart> {
         let key = |name| Key {
             name,
@@ -138,8 +139,8 @@ impl<A: Agents> Operator<A> {
     }
 
     /// Queues images without a DatabaseImage for inspection. A user who can write Secrets can put
-    /// any image into the cluster's record, so an image must be in the status or in one of the
-    /// class's repositories.
+    /// any image into the state saved in the cluster's Secret, so an image must be in the status or
+    /// in one of the class's repositories.
     fn record_lost_images(&self, database: &Database, images: impl Iterator<Item = String>) {
         let own = RecordedImages::of(database, None).images;
         let class = self.caches.class_of(database);
@@ -160,7 +161,8 @@ impl<A: Agents> Operator<A> {
     }
 }
 
-/// How to reach the members. Only pods of the Secret's own cluster are members.
+/// Returns the members' addresses and the TLS Secret. Ignores pods whose cluster UID differs from
+/// the Secret's.
 fn access(objects: &Objects) -> Option<Access> {
     let secret = objects.secret.clone()?;
     let cluster_uid = label(&secret, labels::CLUSTER_UID)?.to_owned();

@@ -34,9 +34,9 @@ use crate::security::pki::PkiError;
 
 /// Maximum number of planning steps that are combined into one status write.
 const MAX_STEPS: usize = 4;
-/// Requeue interval for a Database that has not settled.
+/// Requeue interval for a Database that has not reached its desired state.
 const UNSETTLED_INTERVAL: Duration = Duration::from_secs(5);
-/// Requeue interval for a settled Database, to detect drift that no watch reported.
+/// Requeue interval for a Database in its desired state, to detect drift that no watch reported.
 const RESYNC_INTERVAL: Duration = Duration::from_mins(10);
 /// Retry delay while caches sync or the members' initial reports are pending.
 const SYNC_RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -50,7 +50,7 @@ pub enum ReconcileError {
     /// A write failed.
     #[error(transparent)]
     Apply(#[from] ApplyError),
-    /// A view could not be signed.
+    /// The members' configuration could not be signed.
     #[error("view: {0}")]
     Sign(#[from] PkiError),
 }
@@ -72,7 +72,8 @@ impl<A: Agents> Controller for DatabaseController<A> {
 ///
 /// # Errors
 ///
-/// Fails if the status or another object cannot be written, or the view cannot be signed.
+/// Fails if the status or another object cannot be written, or the members' configuration cannot be
+/// signed.
 pub async fn reconcile<A: Agents>(
     operator: &Operator<A>,
     key: &Key,
@@ -218,8 +219,8 @@ struct Decision {
     is_final: bool,
 }
 
-/// Plans until the group records stop changing, at most [`MAX_STEPS`] times. This is a faster
-/// equivalent of writing each status and reconciling again. Leaves the status to write in
+/// Plans until the status of the member groups stops changing, at most [`MAX_STEPS`] times. This is
+/// a faster equivalent of writing each status and reconciling again. Leaves the status to write in
 /// `snapshot.database`.
 async fn decide<A: Agents>(operator: &Operator<A>, key: &Key, snapshot: &mut Snapshot) -> Decision {
     let before = snapshot.database.status.clone().unwrap_or_default();
@@ -311,8 +312,8 @@ async fn write<A: Agents>(
     (outcome, first_error.map_or(Ok(()), Err))
 }
 
-/// Sends the view to members that need it, then requests the plan's operations. Returns a requeue
-/// delay if there was anything to send.
+/// Sends the configuration to members that need it, then requests the plan's operations. Returns a
+/// requeue delay if there was anything to send.
 async fn send_to_members<A: Agents>(
     operator: &Operator<A>,
     key: &Key,

@@ -1,4 +1,4 @@
-//! Persists a plan before it is applied. A plan becomes [`Recorded`] when its records are written
+//! Persists a plan before it is applied. A plan becomes [`Recorded`] when its decisions are written
 //! to the Database's status, and only a recorded plan can be applied. If the operator crashes in
 //! between, its successor finds the decision in the status.
 
@@ -10,7 +10,7 @@ use kube::api::{Api, PostParams};
 
 use crate::runtime::caches::is_equal_for_planning;
 
-/// A plan whose records are stored.
+/// A plan whose decisions are saved in the Database's status, so that it is safe to apply.
 pub(crate) struct Recorded {
     plan: Plan,
     database: Database,
