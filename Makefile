@@ -30,8 +30,9 @@ clean-fleet: ## Remove the clusters of demo-fleet
 check: ## Run the lints and the unit tests that your changes can affect
 	cargo xtask check
 
-test: docs ## What CI runs: the documentation build, lints, all unit tests and short tests with real engines on local clusters (needs root)
+test: ## What CI runs: the documentation build, lints, all unit tests and short tests with real engines on local clusters (needs root)
 	@CLUSTER=local dev/preflight rust cluster images tests
+	$(MAKE) docs
 	cargo xtask test
 
 qualify: ## Run the long tests that have no current result; ONLY="filter ..." and BUDGET=90m limit the run (needs root)

@@ -15,6 +15,7 @@ pub mod image;
 pub mod link;
 pub mod marks;
 mod peers;
+mod role_error;
 mod snapshot_source;
 pub mod spool;
 pub mod state;

@@ -59,7 +59,7 @@ async fn a_lowered_quota_only_rejects_growth() {
     world.steps(5).await;
     let message = world.condition(NAME, "Ready").2;
     for fragment in [
-        "spec.members: 5 in all",
+        "spec.members: a total of 5",
         "spec.resources.limits.memory",
         "spec.storage: a total of 5Gi refused: DatabaseQuota team allows 1Gi",
     ] {

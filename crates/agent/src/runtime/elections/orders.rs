@@ -12,11 +12,11 @@ use backlot_standard::request::CallReason;
 use backlot_standard::result::{DataState, Exit, RoleOutput};
 use backlot_standard::verb::{Lane, Verb};
 use serde_json::{Value, json};
-use tokio::sync::watch::error::RecvError;
 
 use crate::log::{self, Level};
 use crate::runtime::Runtime;
 use crate::runtime::image::Image;
+use crate::runtime::role_error::RoleChangeError;
 use crate::runtime::state::{DEPOSED, Observed, State, fresh};
 use crate::runtime::tasks::polls;
 use crate::runtime::verb::directory::{CallError, Outcome};
@@ -28,28 +28,6 @@ const MAX_BACKOFF: Duration = Duration::from_secs(2);
 const FENCE_RETRY_TIMEOUT: Duration = Duration::from_secs(4);
 /// Grace period for a leader's running verb when only the acknowledgement rule has changed.
 const ACKS_GRACE: Duration = Duration::from_secs(1);
-
-/// Why a change of the engine's role failed.
-#[derive(Debug, thiserror::Error)]
-pub enum RoleChangeError {
-    /// The verb that changes the role failed.
-    #[error("{}: {error}", .verb.name())]
-    Verb {
-        /// The verb.
-        verb: Verb,
-        /// The cause.
-        error: CallError,
-    },
-    /// The state of the current engine run could not be saved before a promotion.
-    #[error("cannot save the engine's promotion to leader in the agent's session file")]
-    SessionNotSaved,
-    /// The role could not be read after the change.
-    #[error(transparent)]
-    Poll(CallError),
-    /// The channel that announces state changes was closed.
-    #[error(transparent)]
-    WatchClosed(#[from] RecvError),
-}
 
 /// Applies the roles that the election assigns to the engine, until the process exits.
 pub async fn run(runtime: Rc<Runtime>) {

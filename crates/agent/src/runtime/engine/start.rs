@@ -14,6 +14,7 @@ use tokio::time::timeout;
 
 use crate::log::{self, Level};
 use crate::protocol::ToSupervisor;
+use crate::runtime::engine::OTHER_SETTINGS;
 use crate::runtime::engine::render::{self, RenderError};
 use crate::runtime::engine::supervisor_link::SpawnError;
 use crate::runtime::image::Image;
@@ -26,8 +27,6 @@ use crate::runtime::{Runtime, base_env, disk};
 
 /// Time for the kernel to end a killed engine.
 const KILL_SECONDS: u64 = 10;
-/// Stop reason: `post-start` failed, and the engine falls back to other settings.
-pub const OTHER_SETTINGS: &str = "restarting with different settings";
 /// Stop reason: the engine is unresponsive.
 pub const HUNG: &str = "health checks reported the engine as hung three times";
 /// Maximum duration of each stop step for a hung engine, which is unlikely to exit cleanly.

@@ -28,7 +28,7 @@ use crate::process;
 use crate::protocol::{Ended, Hello, Lines, Running, ToRuntime, ToSupervisor, encode};
 use crate::runtime::Runtime;
 use crate::runtime::disk;
-use crate::runtime::engine::start::OTHER_SETTINGS;
+use crate::runtime::engine::OTHER_SETTINGS;
 use crate::runtime::state::{DEPOSED, Session};
 use crate::runtime::verb::secrets;
 

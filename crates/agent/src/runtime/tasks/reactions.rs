@@ -20,8 +20,8 @@ use backlot_standard::verb::Verb;
 
 use crate::log::{self, Level};
 use crate::runtime::Runtime;
-use crate::runtime::elections::orders::RoleChangeError;
 use crate::runtime::image::Image;
+use crate::runtime::role_error::RoleChangeError;
 use crate::runtime::state::fresh;
 use crate::runtime::verb::directory::CallError;
 use crate::runtime::verb::request::Call;

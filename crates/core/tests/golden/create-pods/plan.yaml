@@ -1,5 +1,5 @@
 records:
-- 'data-0: founded false, founder none, leader none in epoch 0'
+- 'data-0: bootstrapped false, bootstrap member none, leader none in epoch 0'
 - orders-0 new incarnation - engineId -
 - orders-1 new incarnation - engineId -
 - orders-2 new incarnation - engineId -
@@ -10,7 +10,7 @@ writes:
 - create Pod orders-1
 - create Pod orders-2
 view:
-- 'data-0: founded false, founder none, leader none, 0 of 3, joining ["orders-0", "orders-1", "orders-2"], leaving []'
+- 'data-0: bootstrapped false, bootstrap member none, leader none, 0 of 3, joining ["orders-0", "orders-1", "orders-2"], leaving []'
 - orders-0 new at `` incarnation ``
 - orders-1 new at `` incarnation ``
 - orders-2 new at `` incarnation ``

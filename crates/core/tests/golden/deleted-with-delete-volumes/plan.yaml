@@ -1,5 +1,5 @@
 records:
-- 'data-0: founded true, founder {"member":"orders-0","incarnation":"inc-0"}, leader none in epoch 0'
+- 'data-0: bootstrapped true, bootstrap member {"member":"orders-0","incarnation":"inc-0"}, leader none in epoch 0'
 - orders-0 joined incarnation inc-0 engineId e-0
 activities:
 - 'Working Deleting: deleting 2 volumes once no longer in use'

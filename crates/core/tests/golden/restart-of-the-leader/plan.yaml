@@ -1,13 +1,13 @@
 records:
-- 'data-0: founded true, founder {"member":"orders-0","incarnation":"inc-0"}, leader none in epoch 0'
+- 'data-0: bootstrapped true, bootstrap member {"member":"orders-0","incarnation":"inc-0"}, leader none in epoch 0'
 - orders-0 joined incarnation inc-0 engineId e-0
 - orders-1 joined incarnation inc-1 engineId e-1
 - orders-2 joined incarnation inc-2 engineId e-2
-- 'Restart orders-0: asks orders-0 for restart/orders-0/boot-0/1'
+- 'Restart orders-0: executor orders-0, operation restart/orders-0/boot-0/1'
 activities:
 - 'Working Restarting: restarting orders-0 for max-connections; 1 of 3 members left'
 view:
-- 'data-0: founded true, founder orders-0, leader none, 3 of 3, joining [], leaving []'
+- 'data-0: bootstrapped true, bootstrap member orders-0, leader none, 3 of 3, joining [], leaving []'
 - orders-0 joined at `10.0.0.0` incarnation `inc-0`
 - orders-1 joined at `10.0.0.1` incarnation `inc-1`
 - orders-2 joined at `10.0.0.2` incarnation `inc-2`

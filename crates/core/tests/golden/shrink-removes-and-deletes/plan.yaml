@@ -1,15 +1,15 @@
 records:
-- 'data-0: founded true, founder {"member":"orders-0","incarnation":"inc-0"}, leader orders-0 in epoch 1'
+- 'data-0: bootstrapped true, bootstrap member {"member":"orders-0","incarnation":"inc-0"}, leader orders-0 in epoch 1'
 - orders-0 joined incarnation inc-0 engineId e-0
 - orders-1 joined incarnation inc-1 engineId e-1
 - orders-2 left incarnation inc-2 engineId e-2
 activities:
-- 'Working Leaving: orders-2 left and is being cleaned up'
+- 'Working Leaving: orders-2 left the cluster and is being cleaned up'
 writes:
 - apply Secret orders-binding
 - 'delete Claim orders-2 (uid uid-orders-2): the member left the cluster and deletionPolicy is Delete'
 view:
-- 'data-0: founded true, founder orders-0, leader orders-0, 2 of 2, joining [], leaving []'
+- 'data-0: bootstrapped true, bootstrap member orders-0, leader orders-0, 2 of 2, joining [], leaving []'
 - orders-0 joined at `10.0.0.0` incarnation `inc-0`
 - orders-1 joined at `10.0.0.1` incarnation `inc-1`
 - orders-2 left at `` incarnation `inc-2`
