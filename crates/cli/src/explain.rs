@@ -205,7 +205,7 @@ mod tests {
         });
         assert_eq!(
             capabilities(&serde_json::from_value(manifest).unwrap()),
-            "\nMore cpu needs no restart.\nUpgrade from 1.0. Point of no return: none.\nTask compact: Gives room back.\n"
+            "\nIncreasing cpu needs no restart.\nUpgrade from 1.0. Point of no return: none.\nTask compact: Gives room back.\n"
         );
     }
 

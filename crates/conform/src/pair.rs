@@ -286,7 +286,8 @@ impl Pair {
     /// Fails if verification, writing or the wait fails.
     pub fn write_through(&mut self) -> Result<()> {
         let name = self.writer.name;
-        (self.writer.write_more()).with_context(|| format!("on the writer {name}"))?;
+        (self.writer.write_more())
+            .with_context(|| format!("writing or reading records failed on the writer {name}"))?;
         self.wait_arrived()
     }
 

@@ -117,7 +117,7 @@ pub struct Member {
     pub advertised: Option<String>,
     /// Name of the member's component.
     pub component: String,
-    /// Shard, 0 for components with one group.
+    /// Index of the member's shard. 0 if the component is not sharded.
     pub shard: u32,
     /// Ordinal of the member in its group.
     pub ordinal: u32,

@@ -41,7 +41,7 @@ pub struct Tls {
 /// A TLS file that members receive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum File {
-    /// Key and certificate for clients.
+    /// Server certificate and private key that the engine uses for client connections.
     #[serde(rename = "server.pem")]
     Server,
     /// Key and certificate for members.

@@ -162,9 +162,9 @@ pub fn passwords_overlap(kit: &mut Kit) -> Result<()> {
         "the binding has the old password"
     );
     user.expect_access(&old, "write")
-        .context("with the old password, during the overlap")?;
+        .context("login failed with the old password, during the overlap")?;
     user.expect_access(&new, "write")
-        .context("with the new password")?;
+        .context("login failed with the new password")?;
     user.edit(|it| it.spec.rotation.overlap = Some("0s".to_owned()))?;
     user.expect_access(&user.wait_ready("can connect")?, "write")?;
     user.expect_locked_out(&old, "the old password")?;

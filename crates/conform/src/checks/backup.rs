@@ -58,7 +58,7 @@ pub fn killed(kit: &mut Kit) -> Result<()> {
     let mut first = member.backup(&params)?;
     first.read(&mut [0]).map(drop)?;
     read_all_streams(kit, &*member)
-        .context("after aborted backups, and concurrently with another backup")?;
+        .context("a backup failed after aborted backups, and concurrently with another backup")?;
     drop(first);
     kit.write_more()?;
 
@@ -68,7 +68,8 @@ pub fn killed(kit: &mut Kit) -> Result<()> {
     drop(last);
     sleep(DETECTION_DELAY);
     kit.wait_ready(three(&kit.claims))?;
-    read_all_streams(kit, &*member).context("after the member was killed in a backup")?;
+    read_all_streams(kit, &*member)
+        .context("a backup failed after the member was killed in a backup")?;
     complete_backup(kit, &backup)?;
     kit.write_more()
 }
@@ -189,7 +190,9 @@ fn send_broken_streams(
         "`restore` accepts a complete backup",
         kit.timeout,
         || match send_first(streams.len()) {
-            Err(error) if is_final(&error) => Err(error.context("after broken streams")),
+            Err(error) if is_final(&error) => Err(error.context(
+                "`restore` rejected a complete backup after earlier attempts were interrupted",
+            )),
             outcome => Ok(outcome.ok()),
         },
     )
@@ -302,7 +305,8 @@ fn verify_restored(kit: &mut Kit, members: u32, password_of_source: &str) -> Res
         status.is_some_and(|status| is_condition_true(&status.conditions, "Restored"))
     })?;
     kit.wait_ready(members)?;
-    kit.write_more().context("on the restored Database")?;
+    kit.write_more()
+        .context("writing or reading records failed on the restored Database")?;
     let hosts = kit.hosts(&kit.bound_members());
     let log_in = || kit.workload("verify", 1, &hosts, password_of_source, REFUSAL_TIMEOUT);
     if !password_of_source.is_empty() {

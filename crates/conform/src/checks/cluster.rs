@@ -166,7 +166,7 @@ fn serve_without(kit: &mut Kit, victim: &str) -> Result<()> {
     kit.release();
     written
         .and(verified)
-        .with_context(|| format!("while {victim} is down"))?;
+        .with_context(|| format!("the database failed its checks while {victim} is down"))?;
     kit.wait_ready(three(&kit.claims))?;
     kit.verify()
 }
@@ -182,7 +182,7 @@ pub fn swapped_addresses(kit: &mut Kit) -> Result<()> {
     let members = kit.members();
     kit.delete_pods(&members, Some(0))?;
     kit.wait_ready(three(&kit.claims))
-        .context("with new addresses")?;
+        .context("the database failed its checks with new addresses")?;
     kit.verify()?;
     {
         let mut cluster = kit.world.cluster();
@@ -201,7 +201,7 @@ pub fn swapped_addresses(kit: &mut Kit) -> Result<()> {
     kit.world.cluster().faults.scheduling = false;
     deleted?;
     kit.wait_ready(three(&kit.claims))
-        .context("with each other's addresses")?;
+        .context("the database failed its checks with each other's addresses")?;
     kit.verify()
 }
 
@@ -382,7 +382,7 @@ fn membership(kit: &Kit) -> Result<Option<String>> {
 fn watch_stale_member(kit: &mut Kit, before: Option<&str>) -> Result<()> {
     std::thread::sleep(OBSERVATION_PERIOD);
     kit.write_more()
-        .context("after a removed member returned")?;
+        .context("the database failed its checks after a removed member returned")?;
     kit.verify()?;
     let after = membership(kit)?;
     ensure!(

@@ -63,7 +63,8 @@ pub struct State {
     pub view_unsaved: bool,
     /// The highest operator epoch seen.
     pub seen_epoch: u64,
-    /// The role that the election has ordered. `None` if the agents hold no elections.
+    /// The role that leader election assigned to this member.
+    /// `None` if the agents hold no elections.
     pub election: Option<ElectionOrder>,
     /// When the election last changed the engine's desired role.
     pub ordered_at: Option<Instant>,
@@ -181,7 +182,7 @@ pub struct Engine {
     pub stopping: bool,
     /// Whether the last stop needed more than its first signal.
     pub was_forced: bool,
-    /// Whether a verb that precedes the start is running.
+    /// Whether the agent is running an image verb that must finish before the engine starts.
     pub preparing: bool,
     /// Whether the engine crashed and has not been restarted yet.
     pub crashed: bool,

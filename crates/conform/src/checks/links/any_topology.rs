@@ -43,12 +43,16 @@ pub fn target_with_data(pair: &mut Pair) -> Result<()> {
         !has_begun(),
         "`link-status` reports a Database with records as empty"
     );
-    pair.mirror.write_more().context("on the refused target")?;
+    pair.mirror
+        .write_more()
+        .context("the target Database failed a write and read check after its link was refused")?;
     pair.unlink()?;
     pair.wait("the target's LocalDatabaseLink is deleted", || {
         pair.mirror.local_link().is_none()
     })?;
-    pair.mirror.write_more().context("after the refused link")?;
+    pair.mirror
+        .write_more()
+        .context("writing or reading records failed after the refused link")?;
     pair.mirror.delete()?;
     pair.mirror.create_end()?;
     pair.wait_healthy()
@@ -119,6 +123,6 @@ pub(super) fn release(pair: &mut Pair) -> Result<()> {
     })?;
     pair.mirror
         .write_more()
-        .context("on the promoted Database")?;
+        .context("writing or reading records failed on the promoted Database")?;
     pair.wait_healthy()
 }

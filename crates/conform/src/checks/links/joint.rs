@@ -54,7 +54,8 @@ pub fn lost_members(pair: &mut Pair) -> Result<()> {
             pair.is("Ready", "False")
         })?;
         if pair.writer.bound_members().len() >= 3 {
-            pair.write_through().context("while a member is down")?;
+            pair.write_through()
+                .context("replication failed while a member is down")?;
         }
         pair.writer.release();
         pair.writer.delete_pods(&pair.writer.members(), None)?;
@@ -77,7 +78,8 @@ pub fn resized(pair: &mut Pair) -> Result<()> {
         for members in [(before + step).min(max_members(claims)), before] {
             pair.writer.edit(|it| it.spec.members = Some(members))?;
             pair.writer.link_members = members;
-            verify_replication(pair).with_context(|| format!("with {members} members"))?;
+            verify_replication(pair)
+                .with_context(|| format!("replication failed with {members} members"))?;
         }
         Ok(())
     })
@@ -97,7 +99,7 @@ fn write_unreplicated(pair: &mut Pair) -> Result<()> {
     )?;
     pair.writer
         .write(pair.writer.records + UNREPLICATED_RECORDS)
-        .context("on the source that is cut off")
+        .context("writing or reading records failed on the source that is cut off")
 }
 
 /// Checks that withdrawing the grant stops replication and shows in the link's status. The source
@@ -115,11 +117,13 @@ pub fn cut(pair: &mut Pair) -> Result<()> {
         pair.mirror_lacks(pair.writer.records)?
     };
     ensure!(lacks, "records arrive without a grant");
-    pair.writer.wait_end_ready().context("without a grant")?;
+    pair.writer
+        .wait_end_ready()
+        .context("the Database did not become healthy after its LinkGrant was deleted")?;
     pair.writer.grant(true, &[])?;
     pair.wait_replicating()?;
     pair.wait_arrived()
-        .context("for records written while disconnected")?;
+        .context("replication failed for records written while disconnected")?;
     verify_replication(pair)
 }
 
@@ -137,7 +141,8 @@ pub fn unlinked(pair: &mut Pair) -> Result<()> {
     };
     write_unreplicated(pair)?;
     pair.mirror.records = pair.writer.records - UNREPLICATED_RECORDS;
-    restart(&mut pair.writer).context("on the source, started without the target")?;
+    restart(&mut pair.writer)
+        .context("the restart check failed on the source, started without the target")?;
     pair.unlink()?;
     if pair.is_of(Topology::Stretch) {
         pair.mirror.wait_role(LinkRole::Fenced)?;
@@ -147,8 +152,11 @@ pub fn unlinked(pair: &mut Pair) -> Result<()> {
     pair.wait("the target's LocalDatabaseLink is deleted", || {
         pair.mirror.local_link().is_none()
     })?;
-    restart(&mut pair.mirror).context("on the former target, after a restart")?;
-    pair.writer.write_more().context("on the former source")?;
+    restart(&mut pair.mirror)
+        .context("the restart check failed on the former target, after a restart")?;
+    pair.writer
+        .write_more()
+        .context("writing or reading records failed on the former source")?;
     ensure!(
         pair.mirror_lacks(pair.writer.records)?,
         "records arrive without a link"

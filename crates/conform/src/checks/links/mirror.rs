@@ -32,7 +32,7 @@ pub fn seeded(pair: &mut Pair) -> Result<()> {
     pair.wait_healthy()?;
     // Verify before writing more, because the workload rewrites all records.
     pair.wait_arrived()
-        .context("for records written before linking")?;
+        .context("replication failed for records written before linking")?;
     pair.write_through()?;
     pair.mirror_keeps_no_write()?;
     pair.mirror_refuses_writes()
@@ -73,7 +73,9 @@ fn switch(pair: &mut Pair) -> Result<()> {
     })?;
     pair.swap_roles(records);
     pair.wait_replicating()?;
-    pair.writer.verify().context("on the new writer")?;
+    pair.writer
+        .verify()
+        .context("writing or reading records failed on the new writer")?;
     verify_replication(pair)
 }
 
@@ -105,7 +107,7 @@ pub fn switchover_without_data(pair: &mut Pair) -> Result<()> {
     // Established connections may survive an address change, so replace the pods.
     pair.mirror.delete_pods(&pair.mirror.members(), None)?;
     pair.wait_healthy()
-        .context("after a start without the peer")?;
+        .context("the database failed its checks after a start without the peer")?;
     write_unreplicated(pair)?;
     pair.edit(|spec, _| spec.writer = pair.mirror.side())?;
     // Simulate the hub starting the switchover just before it learns of the disconnection.
@@ -135,7 +137,7 @@ pub fn switchover_without_data(pair: &mut Pair) -> Result<()> {
     pair.edit(|spec, _| spec.writer = pair.writer.side())?;
     pair.writer.wait_role(LinkRole::Writer)?;
     pair.writer.grant(true, &[])?;
-    verify_replication(pair).context("after the switchover was cancelled")
+    verify_replication(pair).context("replication failed after the switchover was cancelled")
 }
 
 /// Waits until the mirror has noticed that it is cut off, and writes records that it cannot get.
@@ -165,14 +167,16 @@ pub fn lost_members(pair: &mut Pair) -> Result<()> {
     for victim in leaders.iter().chain(&workers) {
         pair.writer.hold_down(std::slice::from_ref(victim))?;
         if bound.len() >= 3 && !workers.contains(victim) {
-            pair.write_through()
-                .with_context(|| format!("while {victim} is down"))?;
+            pair.write_through().with_context(|| {
+                format!("the database failed its checks while {victim} is down")
+            })?;
         }
         pair.wait("the loss of a member is noticed", || {
             pair.is("Ready", "False")
         })?;
         pair.writer.release();
-        verify_replication(pair).with_context(|| format!("after {victim} was killed"))?;
+        verify_replication(pair)
+            .with_context(|| format!("replication failed after {victim} was killed"))?;
     }
     pair.mirror_refuses_writes()
 }
@@ -200,9 +204,10 @@ pub fn withdrawn_grant(pair: &mut Pair) -> Result<()> {
         pair.mirror_lacks(pair.writer.records)?,
         "records arrive without a grant"
     );
-    pair.wait_healthy().context("without a grant")?;
+    pair.wait_healthy()
+        .context("the Database did not become healthy after its LinkGrant was deleted")?;
     pair.writer.grant(true, &[])?;
-    verify_replication(pair).context("after the grant was restored")
+    verify_replication(pair).context("replication failed after the grant was restored")
 }
 
 /// Forces a failover to a lagging mirror. The former writer must be fenced, and reseeding must
@@ -222,7 +227,9 @@ pub fn forced(pair: &mut Pair) -> Result<()> {
         spec.force_failover = confirmation;
     })?;
     pair.writer.wait_role(LinkRole::Writer)?;
-    pair.writer.write_more().context("on the forced writer")?;
+    pair.writer
+        .write_more()
+        .context("writing or reading records failed on the forced writer")?;
     pair.mirror.wait_role(LinkRole::Fenced)?;
     pair.mirror_refuses_writes()?;
     pair.mirror.grant(true, &[])?;
@@ -236,7 +243,7 @@ pub fn forced(pair: &mut Pair) -> Result<()> {
 
 fn reseed(pair: &mut Pair) -> Result<()> {
     pair.edit(|spec, confirmation| spec.reseed = confirmation)?;
-    verify_replication(pair).context("after spec.reseed")
+    verify_replication(pair).context("replication failed after spec.reseed")
 }
 
 /// Checks that the link's password does not leak during a reseed and a switchover.
@@ -259,7 +266,9 @@ pub fn unlinked(pair: &mut Pair) -> Result<()> {
     pair.mirror.records = pair.writer.records;
     pair.unlink()?;
     pair.mirror.wait_role(LinkRole::Fenced)?;
-    pair.writer.write_more().context("on the former writer")?;
+    pair.writer
+        .write_more()
+        .context("writing or reading records failed on the former writer")?;
     pair.mirror_refuses_writes()?;
     // A Database that is fenced is not Ready, but its members are.
     pair.wait("the fenced members are ready", || {

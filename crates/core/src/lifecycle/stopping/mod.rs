@@ -94,7 +94,11 @@ pub(crate) fn stop(snapshot: &Snapshot, desired: &Desired, plan: &mut Plan) -> A
     overdue.unwrap_or_else(|| {
         working(
             Reason::Stopping,
-            counted(own.count(), "member is left", "members are left"),
+            counted(
+                own.count(),
+                "member has not stopped yet",
+                "members have not stopped yet",
+            ),
         )
     })
 }

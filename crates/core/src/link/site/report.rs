@@ -128,7 +128,7 @@ fn check_spec(facts: &Facts<'_>, end: &LinkedDatabase, record: &LinkRecord) -> R
     if spec.decision.phase == Phase::Ended && record.role() != LinkRole::Seeding {
         return Err((
             Reason::LinkDeleted,
-            "the link is deleted. To make this copy writable, delete this LocalDatabaseLink and confirm the promotion"
+            "the DatabaseLink was deleted. A promotion loses unreplicated writes. To make this copy writable, delete this LocalDatabaseLink and confirm the promotion"
                 .to_owned(),
         ));
     }

@@ -167,8 +167,8 @@ pub(crate) fn unfinished(secret: &Secret, manifest: &Manifest) -> Option<String>
     record.names.into_iter().find(|name| !can_rotate(name))
 }
 
-/// The highest serial number among the copies of the cluster's Secret. It survives the loss of the
-/// status.
+/// The highest serial number of the cluster Secret's recovery copies. It is read from volume
+/// annotations, so it is available even if the Database status is lost.
 fn highest_escrowed_serial(snapshot: &Snapshot) -> Option<u64> {
     let cluster_uid = label(snapshot.objects.secret.as_deref()?, labels::CLUSTER_UID)?;
     let volumes = snapshot.objects.volumes.values();
