@@ -305,7 +305,7 @@ impl Site {
         let present = kubectl.get("databaseclass", class)?.context("no class")?;
         let original = &present["spec"]["versions"][0];
         let versions = json!([original, {"version": PATCHED, "image": image}]);
-        let spec = json!({"defaultVersion": original["version"], "versions": versions});
+        let spec = json!({"defaultVersion": PATCHED, "versions": versions});
         self.helm(&json!({"classes": {class: spec}}))?;
         let inspected =
             format!("--for=jsonpath={{.status.versions[?(@.version=='{PATCHED}')].pinnedImage}}");
