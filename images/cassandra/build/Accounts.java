@@ -14,19 +14,23 @@ import org.apache.cassandra.dht.Murmur3Partitioner.LongToken;
 import org.apache.cassandra.schema.*;
 
 /**
- * Accounts are no roles: each member has them in its memory, from a file of the verbs. So members
- * do not write over each other, no cache is behind, and no backup has them. A role could also set
- * its own password, and would keep and pass on all rights on the tables that it has made.
+ * Accounts are not Cassandra roles. Each member loads them into memory from a file that the verbs
+ * write. Members therefore cannot overwrite each other, no cache is stale, and backups contain no
+ * accounts. A role could also change its own password, and could keep and grant all permissions on
+ * the tables that it created.
  */
 public class Accounts {
   static final Map<String, Account> ALL = new ConcurrentHashMap<>();
   static final Map<String, Set<Permission>> ACCESS = Map.of("Read", Set.of(SELECT),
       "Write", Set.of(SELECT, MODIFY), "Own", Set.of(SELECT, MODIFY, CREATE, ALTER, DROP));
-  /** Nobody logs in as it. A right of it marks a keyspace that was made here, and ends with it. */
+  /**
+   * A role that cannot log in. A permission granted to it marks a keyspace as created by this
+   * image, and is dropped with the keyspace.
+   */
   static final String MAKER = "cassandra";
   static final String RIGHTS = "system_auth.role_permissions";
 
-  /** `on` is a keyspace, or with a dot a table, or the beginning of tables and `*`. */
+  /** `on` is KEYSPACE, KEYSPACE.TABLE or KEYSPACE.PREFIX*. */
   record Grant(String access, String on) {
     boolean covers(String name) {
       if (!on.endsWith("*")) return on.equals(name);
@@ -38,7 +42,7 @@ public class Accounts {
 
   record Rights(Set<HashCode> passwords, List<Grant> grants) {}
 
-  /** All its sessions share it, and so have other rights from their next statement on. */
+  /** Shared by the account's sessions, so permission changes apply to their next statement. */
   static class Account extends AuthenticatedUser {
     static final Rights NONE = new Rights(Set.of(), List.of());
     volatile Rights rights = NONE;
@@ -47,13 +51,13 @@ public class Accounts {
       super(name);
     }
 
-    /** To such a user Cassandra refuses all statements about roles, and gives no right itself. */
+    /** Cassandra rejects role statements from anonymous users and grants them nothing. */
     @Override
     public boolean isAnonymous() {
       return true;
     }
 
-    /** It is asked about a table, then about all tables of the keyspace, then about that. */
+    /** Called for the table, then for all tables of its keyspace, then for the keyspace. */
     @Override
     public Set<Permission> getPermissions(IResource resource) {
       var all = EnumSet.noneOf(Permission.class);
@@ -67,7 +71,7 @@ public class Accounts {
     }
   }
 
-  /** Who is no account, and has no secret, is left to Cassandra. */
+  /** Delegates to Cassandra for users that are not accounts and have no managed secret. */
   static class Login implements IAuthenticator.SaslNegotiator {
     final IAuthenticator.SaslNegotiator ofRoles =
         DatabaseDescriptor.getAuthenticator().newSaslNegotiator(null);
@@ -76,7 +80,7 @@ public class Accounts {
 
     @Override
     public byte[] evaluateResponse(byte[] response) {
-      byte[] challenge = ofRoles.evaluateResponse(response); // which refuses other forms
+      byte[] challenge = ofRoles.evaluateResponse(response); // rejects malformed responses
       String[] words = new String(response, UTF_8).split("\0");
       name = words[1];
       password = Secrets.digest(words[2]);
@@ -97,7 +101,7 @@ public class Accounts {
     }
   }
 
-  /** Reads the file and the passwords. Answers whether anything was changed. */
+  /** Reloads the accounts file and the passwords. Returns whether anything changed. */
   public static synchronized boolean takeAccounts() throws IOException {
     var form = new TypeReference<Map<String, Wanted>>() {};
     var wanted = Backlot.JSON.readValue(Path.of("/run/db/accounts").toFile(), form);
@@ -115,13 +119,13 @@ public class Accounts {
     return changed;
   }
 
-  /** Members may do so at the same time: they write the same, as a keyspace has no id. */
+  /** Safe to run on several members at once: keyspaces have no ID, so the writes are identical. */
   public static void makeKeyspaces(String[] names) throws Exception {
-    Backup.awaitSchema(false); // or it would write over one that this member has not heard of
+    Backup.awaitSchema(false); // avoids overwriting a keyspace that has not propagated yet
     for (String name : names) makeKeyspace(name, false);
   }
 
-  /** Rights come first, so that it is never there without them. */
+  /** Grants the permissions first, so that the keyspace never exists without them. */
   public static void makeKeyspace(String name, boolean isOfApp) {
     if (Schema.instance.getKeyspaceMetadata(name) != null) return;
     Link.checkKeyspacesMayChange();
@@ -136,12 +140,16 @@ public class Accounts {
   }
 
   public static void removeKeyspace(String name) {
-    if (Link.isGuest()) throw new IllegalStateException("it is the source's, too: drop it there");
+    if (Link.isGuest())
+      throw new IllegalStateException("the keyspace is shared by a link. Drop it on the source");
     if (Guest.isParting()) throw new IllegalStateException(Guest.PARTING);
     Restore.query("DROP KEYSPACE IF EXISTS " + ColumnIdentifier.maybeQuote(name));
   }
 
-  /** When `app` got the right to drop it, which ends with it: empty if never; null without it. */
+  /**
+   * Returns the time at which `app` was granted DROP, a permission that is removed with the
+   * keyspace. Empty if it was never granted; null if the keyspace does not exist.
+   */
   public static String keyspaceId(String name, boolean needsAgreement) throws Exception {
     if (needsAgreement) Backup.awaitSchema(false, 2);
     if (Schema.instance.getKeyspaceMetadata(name) == null) return null;

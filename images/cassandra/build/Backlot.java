@@ -20,8 +20,9 @@ import org.apache.cassandra.transport.Dispatcher.RequestTime;
 import org.apache.cassandra.transport.messages.ResultMessage;
 
 /**
- * Cassandra with a door for the verbs: a socket that only the member's own user can open. A line of
- * JSON names a method, of our classes or the server's own for operators, and its arguments.
+ * Starts Cassandra with a control socket for the verbs, which only the member's OS user can open. A
+ * request is a JSON line with a method name and arguments. The method belongs to one of these
+ * classes or to Cassandra's management API.
  */
 public class Backlot {
   static final ObjectMapper JSON = new ObjectMapper();
@@ -42,11 +43,11 @@ public class Backlot {
   public static void main(String[] args) throws Exception {
     Path socket = Path.of("/run/db/backlot");
     Files.deleteIfExists(socket);
-    var door = ServerSocketChannel.open(StandardProtocolFamily.UNIX);
-    door.bind(UnixDomainSocketAddress.of(socket));
+    var listener = ServerSocketChannel.open(StandardProtocolFamily.UNIX);
+    listener.bind(UnixDomainSocketAddress.of(socket));
     THREADS.submit(() -> {
       while (true) {
-        SocketChannel caller = door.accept();
+        SocketChannel caller = listener.accept();
         THREADS.submit(() -> serve(caller));
       }
     });
@@ -55,7 +56,7 @@ public class Backlot {
     new Clients.Daemon().activate();
   }
 
-  /** What takes long goes on without its caller: the same call later is told how it ended. */
+  /** Long calls continue in the background. Repeating the request returns their result. */
   static Void serve(SocketChannel caller) throws Exception {
     try (caller) {
       var in = new BufferedInputStream(Channels.newInputStream(caller), 1 << 16);
@@ -75,9 +76,9 @@ public class Backlot {
       } catch (ExecutionException error) {
         answer.put("error", Throwables.getRootCause(error).toString());
       } catch (TimeoutException late) {
-        answer.put("error", "is under way");
+        answer.put("error", "is in progress");
       }
-      // What was read is old later.
+      // Do not keep the results of reads, which would be stale.
       boolean isWork = line.matches("\\[\"(repair|task|decommission|(remove|make)\\w+)\".*");
       if (call.isDone() || !isWork) CALLS.remove(line, call);
       Channels.newOutputStream(caller).write(JSON.writeValueAsBytes(answer));
@@ -85,7 +86,7 @@ public class Backlot {
     return null;
   }
 
-  /** A part of a backup or a restore, which ends with its caller: the exit code and a value. */
+  /** Runs a backup or restore part until the caller disconnects. Returns exit code and value. */
   static List<Object> stream(String[] words, InputStream in, DataOutputStream out) {
     int share = Integer.parseInt(words[3]), shares = Integer.parseInt(words[4]);
     boolean isBackup = words[0].equals("backup");
@@ -95,14 +96,14 @@ public class Backlot {
     } catch (Refusal error) {
       return List.of(error.code, error.getMessage());
     } catch (EOFException error) {
-      return List.of(31, "the stream is cut short");
+      return List.of(31, "the backup stream is truncated");
     } catch (Exception error) {
       int code = error instanceof RequestExecutionException ? 11 : isBackup ? 30 : 31;
       return List.of(code, error.getClass() == IOException.class ? error.getMessage() : "" + error);
     }
   }
 
-  /** Before the server has registered itself, a look at it would start it in the wrong order. */
+  /** Accessing StorageService before it is registered would initialize it out of order. */
   static boolean isLoading() throws Exception {
     var name = new ObjectName("org.apache.cassandra.db:type=StorageService");
     return !ManagementFactory.getPlatformMBeanServer().isRegistered(name);
@@ -123,7 +124,10 @@ public class Backlot {
     throw new NoSuchMethodException(line);
   }
 
-  /** As this user, whom roles need, or as nobody. Answers the rows of SELECT JSON. */
+  /**
+   * Runs a statement as `user`, which role statements require, or internally if `user` is empty.
+   * Returns the rows of SELECT JSON.
+   */
   public List<String> cql(String user, String statement) {
     var client = ClientState.forInternalCalls();
     if (!user.isEmpty()) {
@@ -139,7 +143,7 @@ public class Backlot {
     return rows;
   }
 
-  /** The purpose tells it from an earlier one whose end nobody asked for. */
+  /** `purpose` distinguishes this call from an earlier one whose result was never collected. */
   public void repair(String keyspace, boolean primaryRange, String purpose) throws Exception {
     var options = new HashMap<>(Map.of("incremental", "false", "primaryRange", "" + primaryRange));
     if (Link.wanted != null) {
@@ -150,7 +154,7 @@ public class Backlot {
     repairWhile(keyspace, options, () -> true);
   }
 
-  /** A repair that has lost a message would wait for ever. */
+  /** Cancels the repair when the condition is false. A lost message would make it hang forever. */
   static void repairWhile(String keyspace, Map<String, String> options, BooleanSupplier isOfUse)
       throws Exception {
     int number = StorageService.instance.repairAsync(keyspace, options);
@@ -160,13 +164,13 @@ public class Backlot {
         throw new CancellationException();
       }
       status = StorageService.instance.getParentRepairStatus(number);
-      if (status == null && options.containsKey("hosts")) continue; // not begun: no proof yet
+      if (status == null && options.containsKey("hosts")) continue; // not started yet
       if (status == null || status.get(0).equals("COMPLETED")) return;
       if (status.get(0).equals("FAILED")) throw new IllegalStateException("" + status);
     }
   }
 
-  /** One of the manifest's `maintenance`, in all keyspaces. The purpose is as for `repair`. */
+  /** Runs a maintenance task from the manifest on all keyspaces. For `purpose`, see `repair`. */
   public void task(String name, String purpose) throws Exception {
     var service = StorageService.instance;
     boolean isOfFiles = name.equals("upgradesstables");
@@ -175,14 +179,14 @@ public class Backlot {
       if (isOfFiles) status = service.upgradeSSTables(it, true, 1);
       else if (name.equals("cleanup")) status = service.forceKeyspaceCleanup(1, it);
       else repair(it, true, purpose);
-      if (status != 0) throw new IllegalStateException("it was given up in keyspace " + it);
+      if (status != 0) throw new IllegalStateException("aborted in keyspace " + it);
     }
   }
 
   /**
-   * Drops the data of members that came, and once a week, each member at an hour of its own, has
-   * copies compared: else deleted records come back. Cassandra's own scheduler changes the schema,
-   * which members of 5.0.6 do not understand.
+   * Runs cleanup after members join, and a weekly repair at a different time on each member.
+   * Without repair, deleted rows can reappear. Cassandra's own repair scheduler makes a schema
+   * change that 5.0.6 members do not support.
    */
   static void maintain() {
     try {
@@ -190,26 +194,26 @@ public class Backlot {
       if (service == null || !service.getOperationMode().equals("NORMAL")) return;
       var hosts = Site.hosts().keySet();
       if (Site.grows() || Site.isClosed()) return;
-      // The image's own keyspaces get their copies first (`settle`).
+      // Wait until `settle` has raised the replication factor of the managed keyspaces.
       int copies = Site.ownCopies(Schema.instance.getKeyspaceMetadata("app"));
       if (copies < Math.min(3, hosts.size())) return;
       long week = TimeUnit.DAYS.toSeconds(7);
       long own = Math.floorMod(service.getLocalHostId().hashCode(), week);
       long turn = (System.currentTimeMillis() / 1000 + own) / week;
       for (var it : Schema.instance.distributedKeyspaces()) {
-        if (Site.ownCopies(it) == 0) continue; // a cleanup would drop all
+        if (Site.ownCopies(it) == 0) continue; // cleanup would delete all local data
         if (isDue("cleaned", String.join(" ", hosts))) service.forceKeyspaceCleanup(1, it.name);
         if (isDue("compared", "" + turn)) new Backlot().repair(it.name, true, "");
       }
       Files.writeString(Path.of("/data/cassandra/cleaned"), String.join(" ", hosts));
       Files.writeString(Path.of("/data/cassandra/compared"), "" + turn);
     } catch (Exception error) {
-      System.out.println("WARN  cleanup or repair is tried again in ten minutes: " + error);
+      System.out.println("WARN  cleanup or repair failed; retrying in 10 minutes: " + error);
       Uninterruptibles.sleepUninterruptibly(9, TimeUnit.MINUTES);
     }
   }
 
-  /** Whether a note on the volume says something else. */
+  /** Whether the state file exists and has a different value. */
   static boolean isDue(String name, String now) throws Exception {
     Path note = Path.of("/data/cassandra", name);
     return Files.exists(note) && !Files.readString(note).equals(now);

@@ -21,12 +21,12 @@ import org.apache.cassandra.transport.ProtocolVersion;
 import org.apache.cassandra.utils.*;
 
 /**
- * All data of the ring as a majority of its copies tells it: this member's files may lack much.
- * Cells are taken below CQL, which can neither tell nor set all their times, nor set counters.
+ * Reads all data at quorum, because this member's SSTables may be incomplete. Cells are read below
+ * the CQL layer, which cannot read or set all timestamps, or set counters.
  *
- * <p>A stream is FORMAT, records, and a SHA-256. A record begins with a letter: the label of a part
- * of a set (L), a statement (Q), a table (T), a partition (P), its static row (S), a row (R), the
- * end (E). A row has cells (C) up to a dot. Old backups must stay readable.
+ * <p>A stream consists of FORMAT, records and a SHA-256. Each record starts with a letter: part
+ * label (L), statement (Q), table (T), partition (P), static row (S), row (R) or end (E). A row
+ * contains cells (C) and ends with a dot. Old backups must stay readable.
  */
 class Backup {
   static final byte[] FORMAT = "backlot cassandra rows 1\n".getBytes(UTF_8);
@@ -46,9 +46,12 @@ class Backup {
     this.caller = caller;
   }
 
-  /** Pages, each after its length; no read is open meanwhile. Answers the set: the schema's sum. */
+  /**
+   * Writes length-prefixed pages, with no read open while a page is sent. Returns the ID of the
+   * backup set, which is the schema version.
+   */
   String write(String part, String begun, int share, int shares) throws Exception {
-    if (Site.isClosed()) throw new Backlot.Refusal(11, "the guests fetch their data");
+    if (Site.isClosed()) throw new Backlot.Refusal(11, "the guest data center is still rebuilding");
     awaitSchema(false);
     set = begun.isEmpty() ? Schema.instance.getVersion().toString() : begun;
     checkSchema();
@@ -70,7 +73,7 @@ class Backup {
     return set;
   }
 
-  /** A member that was away may not know all tables yet: it asks for them once a minute. */
+  /** Waits for schema agreement. A member that was down pulls the schema only once a minute. */
   static void awaitSchema(boolean needsAll) throws Exception {
     awaitSchema(needsAll, 150);
   }
@@ -85,7 +88,7 @@ class Backup {
       int needed = needsAll ? ring : ring / 2 + 1;
       if (versions.size() == 1 && versions.values().iterator().next().size() >= needed) return;
     }
-    throw new Backlot.Refusal(11, "too few members answer, or they do not know the same tables");
+    throw new Backlot.Refusal(11, "too few members are reachable, or their schema versions differ");
   }
 
   void checkSchema() throws IOException {
@@ -121,7 +124,7 @@ class Backup {
     for (var statement : statements) put('Q', UTF_8.encode(statement));
   }
 
-  /** In the order of tokens. After a failure it asks for less: deleted cells may be in the way. */
+  /** Reads in token order. Retries with a smaller range, as tombstones can make a read fail. */
   void writeTable(TableMetadata table, int share, int shares) throws Exception {
     put('T', UTF_8.encode(table.keyspace), UTF_8.encode(table.name));
     send();
@@ -152,7 +155,7 @@ class Backup {
     }
   }
 
-  /** Answers where to go on, or null at the end of the range. */
+  /** Returns the paging state, or null at the end of the range. */
   PagingState writePage(TableMetadata table, Range<Token> range, PagingState after, long rows)
       throws IOException {
     var pager = PartitionRangeReadCommand.create(table, FBUtilities.nowInSeconds(),
@@ -171,15 +174,15 @@ class Backup {
         }
     }
     if (pager.isExhausted()) return null;
-    var at = pager.state(); // which counts down, and would end after 2^31 rows
+    var at = pager.state(); // its remaining-row counter would run out after 2^31 rows
     return new PagingState(at.partitionKey, at.rowMark, Integer.MAX_VALUE, at.remainingInPartition);
   }
 
-  /** A keyspace may want so many more copies than there are members that it has no majority. */
+  /** QUORUM is unreachable if the replication factor is far above the number of members. */
   static ConsistencyLevel majority(String keyspace, Token token) {
     var strategy = Keyspace.open(keyspace).getReplicationStrategy();
     var metadata = Schema.instance.getKeyspaceMetadata(keyspace);
-    if (Site.copies(metadata).size() > 1) // two data centres
+    if (Site.copies(metadata).size() > 1) // two data centers
       return Site.members().size() > 1 ? ConsistencyLevel.LOCAL_QUORUM : ConsistencyLevel.LOCAL_ONE;
     int copies = strategy.getNaturalReplicasForToken(token).size();
     if (copies > strategy.getReplicationFactor().allReplicas / 2) return ConsistencyLevel.QUORUM;
@@ -202,7 +205,7 @@ class Backup {
     largestRowBytes = Math.max(largestRowBytes, page.size() - before);
   }
 
-  /** Any password, and what `found` decides about its roles. */
+  /** Whether the column is a password hash, or an attribute that `found` sets on its roles. */
   static boolean isCredential(ByteBuffer key, ColumnMetadata column) {
     if (!column.ksName.equals("system_auth") || !column.cfName.equals("roles")) return false;
     String role = UTF_8.decode(key.duplicate()).toString(), name = column.name.toString();

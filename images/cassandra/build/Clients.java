@@ -12,14 +12,14 @@ import org.apache.cassandra.transport.*;
 import org.apache.commons.lang3.reflect.*;
 
 /**
- * The port for clients. Cassandra decides once whether it speaks TLS; here it decides for each
- * connection, so that no stage needs a restart. Accounts log in here, too: an authenticator of our
- * own would be named to drivers, and some refuse those that they do not know.
+ * The client port. Cassandra fixes its TLS policy at startup. This class selects it per connection,
+ * so that TLS stages need no restart. It also authenticates accounts, because the name of a custom
+ * authenticator is sent to drivers and some reject unknown names.
  */
 public class Clients {
   static final ChannelGroup ALL = new DefaultChannelGroup(GlobalEventExecutor.INSTANCE);
 
-  /** Its port does not open unless it is ours. */
+  /** Opens the client port only after the custom pipeline is installed. */
   static class Daemon extends CassandraDaemon {
     @Override
     public void applyConfig() {
@@ -59,7 +59,7 @@ public class Clients {
       return new ChannelInitializer<>() {
         @Override
         protected void initChannel(Channel channel) {
-          ALL.add(channel); // before the policy is read: `takeStage` misses none
+          ALL.add(channel); // before reading the policy, so `takeStage` sees every channel
           channel.pipeline().addLast(new Port(dispatcher).withLogin(factory));
         }
       };
@@ -82,7 +82,7 @@ public class Clients {
     return DatabaseDescriptor.getNativeProtocolEncryptionOptions().tlsEncryptionPolicy();
   }
 
-  /** As in `client_encryption_options`. Answers whether anything was changed. */
+  /** Applies these `client_encryption_options`. Returns whether anything changed. */
   public static synchronized boolean takeStage(boolean enabled, boolean optional) throws Exception {
     var now = DatabaseDescriptor.getNativeProtocolEncryptionOptions();
     boolean differs = now.getEnabled() != enabled || now.getOptional() != optional;
@@ -92,12 +92,12 @@ public class Clients {
           it -> it.withEnabled(enabled).withOptional(optional));
     }
     if (!differs || policy() != TlsEncryptionPolicy.ENCRYPTED) return differs;
-    Thread.sleep(1000); // who has just come shows with the first bytes what it speaks
+    Thread.sleep(1000); // let new clients send the first bytes, which identify their protocol
     ALL.close(it -> it.pipeline().get(SslHandler.class) == null).await();
     return true;
   }
 
-  /** What `nodetool reloadssl` does. */
+  /** Equivalent to `nodetool reloadssl`. */
   public static void takeCertificate() {
     SSLFactory.forceCheckCertFiles();
   }

@@ -11,16 +11,17 @@ import org.apache.cassandra.service.StorageService;
 import org.apache.cassandra.utils.FBUtilities;
 
 /**
- * How a guest gets its data, and knows that it has it. Hints prove nothing: they are bounded, and a
- * crash loses the latest. The proof is a repair with the source, and unbroken touch since it began.
+ * Fills a guest data center and verifies that it is in sync. Hints do not prove that: they are
+ * bounded, and a crash loses the latest ones. The proof is a repair with the source, with no
+ * disconnection since the repair started.
  */
 class Guest {
-  static final String TOO_OLD = "the guests were behind for ten days, and would bring deleted"
-      + " records back: delete the link, and make one to an empty Database";
-  static final String PARTING = "A former guest changes no schema until all its members have heard"
-      + " of the link's end: bring back those that are away, or have them replaced; if that is"
-      + " refused and they are gone for good, nodetool removenode gives up their data";
-  /** In gossip, the note `met`: the hour in which the member last had all of the source's data. */
+  static final String TOO_OLD = "the guest has been out of sync for 10 days and would resurrect"
+      + " deleted rows. Delete the link, and create a new one to an empty Database";
+  static final String PARTING = "Schema changes are blocked until all members have applied the"
+      + " link's removal. Recover or replace the members that are down. If that is refused and"
+      + " they are permanently lost, run nodetool removenode, which discards their data";
+  /** Gossips the state file `met`: the hour in which the member was last in sync. */
   static final ApplicationState MET = ApplicationState.X9;
   static volatile Set<String> compared = Set.of();
   static volatile String failure = "";
@@ -32,29 +33,29 @@ class Guest {
     return TimeUnit.MILLISECONDS.toHours(System.currentTimeMillis());
   }
 
-  /** By the default of `gc_grace_seconds`. */
+  /** Uses the default of `gc_grace_seconds`. */
   static boolean isTooOld() {
     return !Site.note("met").isEmpty() && hour() - Long.parseLong(Site.note("met")) >= 240;
   }
 
-  /** One that is added later gets its data from the other guests, however old that is. */
+  /** A member added later streams from the other guests, so it inherits the age of their data. */
   static boolean lacksAge() {
     return Link.isGuest() && !Site.isClosed() && Site.note("met").isEmpty();
   }
 
   static void shareAge() throws Exception {
     if (lacksAge() || !Site.isClosed() && !SystemKeyspace.bootstrapComplete()) {
-      var oldest = Site.members().stream().filter(Site::isUp).map(it -> Link.told(it, MET))
+      var oldest = Site.members().stream().filter(Site::isUp).map(it -> Link.gossipValue(it, MET))
           .filter(it -> !it.isEmpty()).mapToLong(Long::parseLong).min();
       if (oldest.isPresent()) Site.note("met", "" + oldest.getAsLong());
     }
-    Link.tell(MET, Site.note("met"));
+    Link.publish(MET, Site.note("met"));
   }
 
-  /** Whether it is released, and another member may still carry its schema to the source. */
+  /** Whether the link has ended, but another member could still send the schema to the source. */
   static boolean isParting() {
     return Link.wanted != null && !Site.GUEST_OF.isEmpty() && !Link.isGuest()
-        && !Link.allTell(Link.id()) && Schema.instance.distributedKeyspaces().stream()
+        && !Link.allPublish(Link.id()) && Schema.instance.distributedKeyspaces().stream()
             .anyMatch(it -> !Link.formerEnds(it).isEmpty());
   }
 
@@ -79,7 +80,7 @@ class Guest {
         .stream().allMatch(card -> Site.copies(it).containsKey(card.dataCentre())));
   }
 
-  static void tend() throws Exception {
+  static void reconcile() throws Exception {
     if (Site.isClosed()) open();
     if (!Link.isGuest()) return;
     var runs = runs();
@@ -93,18 +94,18 @@ class Guest {
       work = Tunnel.THREADS.submit(() -> compare(runs));
   }
 
-  /** A read may go to any guest, so none lets clients in before all are filled. */
+  /** A read can reach any guest, so none accepts clients until all have their data. */
   static void open() throws Exception {
-    DynamicEndpointSnitch.addSeverity(1000); // reads of the source take it last
+    DynamicEndpointSnitch.addSeverity(1000); // the source's reads prefer other replicas
     if (!StorageService.instance.isDaemonSetupCompleted()) return;
-    if (!Link.allTell(Link.id() + (Link.isGuest() ? " filled" : ""))) return;
+    if (!Link.allPublish(Link.id() + (Link.isGuest() ? " filled" : ""))) return;
     if (!Link.isGuest()) found();
     Files.delete(Site.DATA.resolve("closed"));
     DynamicEndpointSnitch.addSeverity(0);
     StorageService.instance.startNativeTransport();
   }
 
-  /** One that is released before it was filled may lack what every Database has. */
+  /** Creates the default keyspace and roles, which a guest that was unlinked early may lack. */
   static void found() throws Exception {
     int copies = Math.min(3, Site.members().size());
     var app = KeyspaceMetadata.create("app", KeyspaceParams.nts(Site.NAME, copies));
@@ -121,7 +122,7 @@ class Guest {
     rights.grant(by, Set.of(Permission.CREATE), DataResource.root(), RoleResource.role("app"));
   }
 
-  /** A rebuild reads one copy, which may lack what a majority has; the repair reads all. */
+  /** Rebuilds, then repairs. A rebuild reads only one replica, which may lack quorum writes. */
   static void compare(Set<String> runs) {
     try {
       var cards = List.copyOf(Tunnel.HEARD.values());
@@ -131,7 +132,7 @@ class Guest {
       var hosts = new StringJoiner(",");
       hosts.add(FBUtilities.getBroadcastAddressAndPort().getHostAddressAndPort());
       cards.forEach(it -> hosts.add(it.endpoint()));
-      // One that is not parallel would leave snapshots at the source when it is cut off.
+      // An interrupted sequential repair would leave snapshots on the source.
       var options = Map.of("incremental", "false", "parallelism", "parallel", "hosts", "" + hosts);
       for (var it : keyspaces())
         if (it.tables.size() > 0)
@@ -144,7 +145,7 @@ class Guest {
     } catch (CancellationException again) {
       failure = "";
     } catch (Exception | AssertionError error) {
-      failure = "the last attempt failed: " + error;
+      failure = "the last rebuild or repair failed: " + error;
       System.out.println("WARN  link: " + failure);
     }
   }
@@ -153,13 +154,13 @@ class Guest {
     var cards = List.copyOf(Tunnel.HEARD.values());
     var own = Tunnel.own;
     if (!Link.refusal.isEmpty()) return flow("Diverged", Link.refusal);
-    if (own == null || cards.isEmpty()) return flow("Connecting", "the source does not answer");
+    if (own == null || cards.isEmpty()) return flow("Connecting", "the source is unreachable");
     for (var it : cards) if (!it.refusal().isEmpty()) return flow("Stalled", it.refusal());
     if (!Link.trouble.isEmpty()) return flow("Stalled", Link.trouble);
-    if (!Link.isInTouch()) return flow("Connecting", "not all members of the source are in touch");
-    if (Site.isClosed()) return flow("CatchingUp", "the guests fetch the data; " + failure);
+    if (!Link.isInTouch()) return flow("Connecting", "some source members are not connected");
+    if (Site.isClosed()) return flow("CatchingUp", "streaming data from the source; " + failure);
     if (!compared.containsAll(runs()) || !haveBothCopies() || Link.secondsOfOtherSchema > 30)
-      return flow("CatchingUp", "writes may have been missed, so all is compared; " + failure);
+      return flow("CatchingUp", "running a repair because writes may have been missed; " + failure);
     long hintBytes = own.hintBytes() + cards.stream().mapToLong(Tunnel.Card::hintBytes).sum();
     return Map.of("flow", "Replicating", "lag", hintBytes);
   }

@@ -21,17 +21,17 @@ import org.apache.cassandra.service.disk.usage.DiskUsageBroadcaster;
 import org.apache.cassandra.utils.FBUtilities;
 
 /**
- * A stretch, at either end: once a second the member does what is missing. While the two may be in
- * touch, each changes only its own number of copies.
+ * Reconciles either side of a Stretch link once a second. While the data centers may be connected,
+ * each changes only its own replication factor.
  */
 public class Link {
-  /** In gossip each member tells the others of its data centre which link it has. */
-  static final ApplicationState TOLD = ApplicationState.X10;
-  /** Null where there never was a link: then nothing of this runs. */
+  /** The gossip state in which a member publishes its link to its own data center. */
+  static final ApplicationState LINK_STATE = ApplicationState.X10;
+  /** Null if there has never been a link, which disables this class. */
   static volatile Wanted wanted;
   static volatile String run = "" + UUID.randomUUID(), refusal = "", trouble = "";
   static volatile boolean isLoaded;
-  /** Whether the two have had one schema since they last met. */
+  /** Whether the data centers have reached schema agreement since they last connected. */
   static volatile boolean hasMerged;
   static Set<String> met = Set.of(), lastHosts = Set.of();
   static boolean dropsHints;
@@ -41,11 +41,11 @@ public class Link {
   record Wanted(String id, String role, boolean serves, int number, List<Integer> numbers,
       int joined) {}
 
-  /** Is called when the data is read, before the member talks to any other. */
+  /** Runs after the data is loaded and before the member contacts any other member. */
   static class Start extends AllowAllInternodeAuthenticator {
     @Override
     public void setupInternode() {
-      if (Site.isClosed() && !Site.note("host").isEmpty()) // by which the operator knows it
+      if (Site.isClosed() && !Site.note("host").isEmpty()) // the ID that the operator has recorded
         SystemKeyspace.setLocalHostId(UUID.fromString(Site.note("host")));
       isLoaded = true;
       try {
@@ -53,7 +53,7 @@ public class Link {
       } catch (Exception error) {
         throw new IllegalStateException(error);
       }
-      // The only member has nobody to ask for leave to start, and would wait for the others.
+      // A single member has no local peer for the startup check and would wait for the other side.
       if (wanted != null && wanted.numbers.size() == 1 && SystemKeyspace.bootstrapComplete())
         System.setProperty("cassandra.allow_unsafe_join", "true");
     }
@@ -67,22 +67,23 @@ public class Link {
     }
   }
 
-  /** Reads the file of the verbs. Answers whether it says something new. */
+  /** Reloads the link file that the verbs write. Returns whether it changed. */
   public static synchronized boolean takeLink() throws Exception {
     var file = new File("/run/db/link");
-    if (!isLoaded) throw new IllegalStateException("the server reads its data");
+    if (!isLoaded) throw new IllegalStateException("Cassandra is still loading its data");
     if (!file.exists()) return false;
     Tunnel.open();
     var before = wanted;
     wanted = Backlot.JSON.readValue(file, Wanted.class);
-    if (before == null) Backlot.THREADS.scheduleWithFixedDelay(Link::tend, 1, 1, TimeUnit.SECONDS);
+    if (before == null)
+      Backlot.THREADS.scheduleWithFixedDelay(Link::reconcile, 1, 1, TimeUnit.SECONDS);
     DatabaseDescriptor.setAuthWriteConsistencyLevel(ConsistencyLevel.LOCAL_QUORUM);
     if (!wanted.serves || before != null && !before.id.equals(wanted.id)) hangUp();
-    forgetStrangers();
+    forgetFormerPeers();
     if (isFenced() && isNormal())
       Site.note("tokens", String.join(",", StorageService.instance.getTokens()));
     if (isFenced() && Statements.CHANGES.get() > 0)
-      throw new IllegalStateException("a statement of a client is under way");
+      throw new IllegalStateException("waiting for a client's schema or role change to finish");
     return !wanted.equals(before);
   }
 
@@ -103,7 +104,7 @@ public class Link {
     return !Site.has(it) && !id().equals("none") && (isGuest() || it.getPort() == Site.port(id()));
   }
 
-  /** Whether the ring has another data centre, or may get one at any moment. */
+  /** Whether the ring has another data center, or may get one at any moment. */
   static boolean isShared() {
     return wanted != null && (wanted.serves || !Site.others().isEmpty());
   }
@@ -112,16 +113,16 @@ public class Link {
     return StorageService.instance.getOperationMode().equals("NORMAL");
   }
 
-  /** The copies of both ends are one value, of which the newest wins. So the guest gives way. */
+  /** Both replication factors are stored in one last-write-wins value, so the guest yields. */
   static void checkKeyspacesMayChange() {
     for (int i = 0; i < 7 && isGuest() && isInTouch() && !hasTheirSchema(); i++)
-      Uninterruptibles.sleepUninterruptibly(1, TimeUnit.SECONDS); // cards are a little behind
+      Uninterruptibles.sleepUninterruptibly(1, TimeUnit.SECONDS); // cards lag slightly
     if (isGuest() && !(isInTouch() && hasTheirSchema()))
       throw new InvalidRequestException(
-          "A guest changes keyspaces only while all of the source answer with the same schema");
+          "Keyspace changes on a guest need all source members to be up and in schema agreement");
   }
 
-  /** Whether all at the other end answer, and they and this member send each other their writes. */
+  /** Whether all remote members are reachable and exchange writes with this member. */
   static boolean isInTouch() {
     var own = Tunnel.own;
     var cards = List.copyOf(Tunnel.HEARD.values());
@@ -141,51 +142,53 @@ public class Link {
     return !cards.isEmpty() && cards.stream().allMatch(it -> it.schema().equals(own));
   }
 
-  /** Whether the ring has all members of this data centre, and none comes or goes. */
+  /** Whether all members of this data center are in the ring, and none is joining or leaving. */
   static boolean isSettled() {
     return isNormal() && !Site.isMoving() && Site.members().size() >= wanted.joined;
   }
 
-  static String told(InetAddressAndPort member, ApplicationState topic) {
+  static String gossipValue(InetAddressAndPort member, ApplicationState topic) {
     var state = Gossiper.instance.getEndpointStateForEndpoint(member);
     var value = state == null ? null : state.getApplicationState(topic);
     return value == null ? "" : value.value;
   }
 
-  static void tell(ApplicationState topic, String text) {
-    if (!told(FBUtilities.getBroadcastAddressAndPort(), topic).equals(text))
+  static void publish(ApplicationState topic, String text) {
+    if (!gossipValue(FBUtilities.getBroadcastAddressAndPort(), topic).equals(text))
       Gossiper.instance.addLocalApplicationState(topic,
           StorageService.instance.valueFactory.datacenter(text));
   }
 
-  static boolean allTell(String beginning) {
+  static boolean allPublish(String beginning) {
     return isSettled()
-        && Site.members().stream().allMatch(it -> told(it, TOLD).startsWith(beginning));
+        && Site.members().stream()
+            .allMatch(it -> gossipValue(it, LINK_STATE).startsWith(beginning));
   }
 
-  static synchronized void tend() {
+  static synchronized void reconcile() {
     try {
-      if (!Gossiper.instance.isEnabled()) { // not yet, or no more
+      if (!Gossiper.instance.isEnabled()) { // starting or stopping
         hangUp();
         return;
       }
-      forgetStrangers();
-      tell(TOLD, id() + (Guest.isFilled() ? " filled" : ""));
+      forgetFormerPeers();
+      publish(LINK_STATE, id() + (Guest.isFilled() ? " filled" : ""));
       if (isGuest()) Guest.shareAge();
       long hintBytes = boundHints();
       refusal = wanted.serves ? refusal() : "";
       if (wanted.serves) talk(hintBytes);
       for (var it : Site.others()) {
-        // Neither a full guest nor the schema of one that is away holds the source up.
+        // Neither a guest's full disk nor an unreachable guest's schema may block the source.
         if (!isGuest()) DiskUsageBroadcaster.instance.onRemove(it);
         if (StorageService.instance.getOperationMode().equals("JOINING") && !Site.isUp(it))
           Tunnel.<IEndpointStateChangeSubscriber>field(Schema.instance, "updateHandler")
               .onRemove(it);
-        // Nobody could join while one is cut off amid its leave. Gossip brings it back.
+        // A member that is partitioned while leaving would block all joins. Gossip restores it
+        // later.
         if (Site.ring().isLeaving(it) && !Site.isUp(it) && Tunnel.ROUTES.isEmpty()) forget(it);
       }
-      if (isSettled()) tendCopies();
-      if (isNormal()) Guest.tend();
+      if (isSettled()) reconcileReplication();
+      if (isNormal()) Guest.reconcile();
       trouble = "";
     } catch (Exception | AssertionError error) {
       if (!trouble.equals("" + error)) error.printStackTrace();
@@ -212,10 +215,11 @@ public class Link {
       if (Tunnel.ROUTES.containsKey(it.at()) && Site.isUp(it.at())
           && Site.ring().isMember(it.at())) {
         sees.add(it.host());
-        meets.add(it.host() + (isGuest() ? "" : it.run())); // one guest's doubt is that of all
+        meets.add(it.host() + (isGuest() ? "" : it.run())); // any guest's doubt applies to all
       }
     Set<String> hosts = isNormal() ? Site.hosts().keySet() : Set.of();
-    if (!met.containsAll(meets) || !hosts.equals(lastHosts)) doubt(); // hints go with their member
+    // A member's hints are lost when it is removed.
+    if (!met.containsAll(meets) || !hosts.equals(lastHosts)) doubt();
     met = meets;
     lastHosts = hosts;
     hasMerged = !sees.isEmpty() && (hasMerged || hasTheirSchema());
@@ -224,7 +228,7 @@ public class Link {
         StorageService.instance.getLocalHostId(), Site.NAME, wanted.numbers,
         hosts, sees, "" + Schema.instance.getVersion(), isSettled(), run, hintBytes, refusal);
     Tunnel.call();
-    // Cassandra would ask after a minute.
+    // Pull the schema early. Cassandra would wait a minute.
     var other = cards.stream().filter(it -> sees.contains(it.host()))
         .filter(it -> !it.schema().equals(Tunnel.own.schema())).findAny();
     secondsOfOtherSchema = other.isEmpty() ? 0 : secondsOfOtherSchema + 1;
@@ -232,7 +236,7 @@ public class Link {
     if (secondsOfOtherSchema % 15 == 5)
       MessagingService.instance().sendWithCallback(
           Message.out(Verb.SCHEMA_PULL_REQ, NoPayload.noPayload), other.get().at(), merge);
-    // Gossip forgets who has left during a long cut.
+    // Gossip expires the state of members that left during a long partition.
     if (areAll(cards) && cards.stream().allMatch(Tunnel.Card::settled))
       for (var it : Site.others()) {
         String host = "" + Site.ring().getHostId(it);
@@ -240,32 +244,33 @@ public class Link {
       }
   }
 
-  /** Has the guests compare their data with that of the source. */
+  /** Makes the guests run a repair with the source. */
   static void doubt() {
     run = "" + UUID.randomUUID();
   }
 
-  /** Why the two must not meet; empty if they may. */
+  /** Why the data centers must not connect, or empty if they may. */
   static String refusal() {
     if (isGuest()) return Guest.isTooOld() ? Guest.TOO_OLD : "";
     if (wanted.role.equals("Guest"))
-      return "a guest's volume is not of this link: replace the member";
-    if (Site.PORT == Site.port(wanted.id)) return "both ends have one port: make the link anew";
-    if (Site.isClosed()) return "the source is still leaving its last link";
+      return "a guest member's volume was not seeded by this link. Replace the member";
+    if (Site.PORT == Site.port(wanted.id))
+      return "both data centers were assigned the same storage port. Recreate the link";
+    if (Site.isClosed()) return "the source is still removing its previous link";
     if (!Site.others().isEmpty()) return "";
-    // Guests would take ranges of these over, without their data.
+    // Guests would take over token ranges of SimpleStrategy keyspaces without their data.
     return Schema.instance.distributedKeyspaces().stream().filter(Site::isSimple).findAny()
-        .map(it -> "keyspace " + it.name + " of the source has SimpleStrategy: give it"
+        .map(it -> "keyspace " + it.name + " on the source uses SimpleStrategy. Change it to"
             + " NetworkTopologyStrategy, and repair it").orElse("");
   }
 
-  /** Hints for the others get a twentieth of the volume. Answers their size. */
+  /** Limits hints for the other data center to 5% of the volume. Returns their size. */
   static long boundHints() {
     long bytes = 0, oldest = Long.MAX_VALUE;
     for (var it : Site.ring().getEndpointToHostIdMapForReading().entrySet())
       if (!Site.has(it.getKey())) {
         bytes += HintsService.instance.getTotalHintsSize(it.getValue());
-        if (!Site.isUp(it.getKey())) continue; // its return is a doubt anyway
+        if (!Site.isUp(it.getKey())) continue; // its return triggers a repair anyway
         oldest = Math.min(oldest, HintsService.instance.findOldestHintTimestamp(it.getValue()));
       }
     boolean isFull = bytes > Math.min(1L << 30, Site.DATA.toFile().getTotalSpace() / 20);
@@ -281,14 +286,14 @@ public class Link {
     return bytes;
   }
 
-  /** On the first member that is up. */
-  static void tendCopies() throws Exception {
+  /** Reconciles replication factors. Runs only on the first live member. */
+  static void reconcileReplication() throws Exception {
     var members = Site.members();
     var first = members.stream().filter(Site::isUp).findFirst().get();
     if (!first.equals(FBUtilities.getBroadcastAddressAndPort())) return;
     boolean isAgreed = isInTouch() && hasTheirSchema();
-    // A member that still talks to the former peer would carry the loss of its copies there.
-    boolean hasParted = !isGuest() && allTell(id());
+    // A member still connected to the former peer would propagate the removal of its replicas.
+    boolean hasParted = !isGuest() && allPublish(id());
     long racks = members.stream().map(DatabaseDescriptor.getEndpointSnitch()::getRack)
         .distinct().count();
     for (var it : Schema.instance.distributedKeyspaces()) {
@@ -315,8 +320,8 @@ public class Link {
     Site.alter(keyspace, dataCentre, copies);
   }
 
-  /** Those of a link that has ended. */
-  static void forgetStrangers() {
+  /** Removes the remote members of links that have ended. */
+  static void forgetFormerPeers() {
     var known = new HashSet<>(Gossiper.instance.getEndpoints());
     for (var row : QueryProcessor.executeInternal("SELECT peer, peer_port FROM system.peers_v2"))
       known.add(InetAddressAndPort.getByAddressOverrideDefaults(row.getInetAddress("peer"),
@@ -324,7 +329,7 @@ public class Link {
     for (var it : known) if (!Site.has(it) && !isPeer(it)) forget(it);
   }
 
-  /** Here alone: `removenode` would tell the member itself, should it hear of it. */
+  /** Removes a member locally. `removenode` would also affect that member if gossip reached it. */
   static void forget(InetAddressAndPort member) {
     UUID host = Site.ring().getHostId(member);
     Gossiper.runInGossipStageBlocking(() -> Gossiper.instance.replacedEndpoint(member));

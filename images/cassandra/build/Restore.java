@@ -20,12 +20,12 @@ import org.apache.cassandra.transport.Dispatcher.RequestTime;
 import org.apache.cassandra.utils.FBUtilities;
 
 /**
- * Writes the streams of Backup into the ring. Cells bring their times, and counters their state
- * instead of a sum to add, so every write can be repeated.
+ * Writes backup streams into the ring. Writes are idempotent, because cells carry their timestamps
+ * and counters carry their state instead of an increment.
  *
- * <p>KEYSPACE says that the ring was empty when a restore began, so that all in it is of that. Each
- * attempt makes the table in it anew, with a row for each part that came whole. The end is that
- * table's comment: every member has the schema, however the ring changes later.
+ * <p>KEYSPACE records that the ring was empty when the restore started, so all data belongs to the
+ * restore. Each attempt recreates its table, which has one row per completed part. Completion is
+ * stored in the table's comment, because every member has the schema however the ring changes.
  */
 class Restore {
   static final String KEYSPACE = "backlot_restore", PARTS = KEYSPACE + ".parts";
@@ -42,9 +42,9 @@ class Restore {
     in = new DataInputStream(new DigestInputStream(caller, digest));
   }
 
-  /** Answers whether anything was changed. */
+  /** Returns whether anything changed. */
   boolean take(String part, int share) throws Exception {
-    // A member that learned of dropped tables later would revoke the rights on the new ones.
+    // A member that applied the table drops late would revoke the permissions on the new tables.
     Backup.awaitSchema(part.equals("backup"));
     attempt = Schema.instance.getTableMetadata(KEYSPACE, "parts");
     if (attempt != null && attempt.params.comment.equals("ended")) {
@@ -61,11 +61,11 @@ class Restore {
       for (int i = Integer.parseInt(label(HEAD).split(" ")[0]); i > 0; i--) label(i - 1);
       run("ALTER TABLE " + PARTS + " WITH comment = 'ended'");
       Backup.awaitSchema(false);
-    } else throw new Backlot.Refusal(20, "there is no part " + part);
+    } else throw new Backlot.Refusal(20, "unknown restore part: " + part);
     return true;
   }
 
-  /** Whether clients have made nothing. Keyspaces of accounts and objects are made again. */
+  /** Whether clients have created nothing. Keyspaces of accounts and objects get recreated. */
   static boolean isEmpty() {
     var kept = Accounts.madeKeyspaces();
     kept.add("app");
@@ -76,13 +76,13 @@ class Restore {
 
   void begin() throws Exception {
     if (Link.isShared() || Link.isGuest())
-      throw new Backlot.Refusal(20, "a restore would change both ends: delete the link first");
-    var kept = Accounts.madeKeyspaces(); // a restore in place has its accounts from the start
+      throw new Backlot.Refusal(20, "a restore would overwrite both sites. Delete the link first");
+    var kept = Accounts.madeKeyspaces(); // an in-place restore already has its accounts
     kept.add("app");
     if (Schema.instance.getKeyspaceMetadata(KEYSPACE) == null) {
       var app = Schema.instance.getKeyspaceMetadata("app");
       if (!isEmpty())
-        throw new Backlot.Refusal(23, "the ring has keyspaces, tables or roles of no restore");
+        throw new Backlot.Refusal(23, "cannot restore over existing keyspaces, tables or roles");
       query(KeyspaceMetadata.create(KEYSPACE, app.params).toCqlString(false, true));
     }
     query("DROP TABLE IF EXISTS " + PARTS);
@@ -97,7 +97,7 @@ class Restore {
         run("DROP KEYSPACE " + ColumnIdentifier.maybeQuote(keyspace.name));
     }
     Backup.awaitSchema(true);
-    for (var name : Backup.RIGHTS) { // the backup brings all of them
+    for (var name : Backup.RIGHTS) { // the backup replaces all of them
       var rights = Schema.instance.getTableMetadata("system_auth", name);
       String key = rights.partitionKeyColumns().get(0).name.toString();
       for (var row : run("SELECT DISTINCT " + key + " FROM " + rights)) {
@@ -109,7 +109,7 @@ class Restore {
     }
   }
 
-  /** A snapshot would take the room that the next attempt needs. */
+  /** Drops without an automatic snapshot, which would use space that the next attempt needs. */
   void drop(String what) throws IOException {
     run("ALTER " + what + NO_SNAPSHOT);
     run("DROP " + what);
@@ -118,15 +118,16 @@ class Restore {
   String label(int share) throws IOException {
     var rows = run("SELECT label FROM " + PARTS + " WHERE share = " + share);
     if (!rows.isEmpty()) return rows.one().getString("label");
-    throw new Backlot.Refusal(30, (share == HEAD ? "the head" : "share " + share) + " is missing");
+    throw new Backlot.Refusal(30,
+        (share == HEAD ? "the schema part" : "share " + share) + " of the backup was not restored");
   }
 
   void load(int share, String wanted) throws Exception {
     if (!Arrays.equals(in.readNBytes(Backup.FORMAT.length), Backup.FORMAT))
-      throw new IOException("the stream is empty, or no backup that this image can read");
+      throw new IOException("the backup is empty, or its format is not supported by this image");
     byte letter = in.readByte();
-    String label = letter == 'L' ? text() : "0 rows"; // which has no shares, but all in one
-    if (!label.matches(wanted)) throw new IOException("the stream is not the part that is due");
+    String label = letter == 'L' ? text() : "0 rows"; // method `rows` has a single stream
+    if (!label.matches(wanted)) throw new IOException("received the wrong part of the backup");
     ByteBuffer key = null;
     for (letter = letter == 'L' ? in.readByte() : letter; letter != 'E'; letter = in.readByte())
       switch (letter) {
@@ -134,25 +135,25 @@ class Restore {
         case 'T' -> open(text(), text());
         case 'P' -> key = value();
         case 'S', 'R' -> readRow(key, letter == 'S');
-        default -> throw new IOException("the backup has a record of an unknown kind");
+        default -> throw new IOException("the backup contains an unknown record type");
       }
     if (!Arrays.equals(digest.digest(), in.readNBytes(33)))
-      throw new IOException("the stream is cut short or damaged");
+      throw new IOException("the backup is truncated or corrupt: checksum mismatch");
     send();
     run("INSERT INTO " + PARTS + " (share, label) VALUES (" + share + ", ?)", UTF_8.encode(label));
   }
 
-  /** Whoever made the stream gets no other statement run, and no other table written. */
+  /** The stream is untrusted, so it may only create schema objects in user keyspaces. */
   void create(String text) throws IOException {
     if (text.startsWith("CREATE KEYSPACE"))
       text = text.replace("'" + Site.FIRST + "':", "'" + Site.NAME + "':");
     var statement = QueryProcessor.getStatement(text, ClientState.forInternalCalls());
     if (!text.matches("(?s)CREATE (KEYSPACE|TYPE|TABLE|(CUSTOM )?INDEX|MATERIALIZED VIEW) .*")
         || !Backup.isOfUsers(((AlterSchemaStatement) statement).keyspace()))
-      throw new IOException("the backup has a statement that no backup has");
+      throw new IOException("the backup contains a CQL statement that is not allowed");
     synchronized (Restore.class) {
       boolean hasViews = DatabaseDescriptor.getMaterializedViewsEnabled();
-      DatabaseDescriptor.setMaterializedViewsEnabled(true); // the setting is about new ones
+      DatabaseDescriptor.setMaterializedViewsEnabled(true); // the setting only limits new views
       try {
         run(text);
       } finally {
@@ -164,10 +165,11 @@ class Restore {
   void open(String keyspace, String name) throws Exception {
     send();
     boolean isRights = keyspace.equals("system_auth") && Backup.RIGHTS.contains(name);
-    if (isRights && table == null) Backup.awaitSchema(true); // they follow the statements
+    if (isRights && table == null) Backup.awaitSchema(true); // the schema is complete by now
     table = Schema.instance.getTableMetadata(keyspace, name);
     if (table == null || !Backup.isOfUsers(keyspace) && !isRights)
-      throw new IOException("the backup has rows for " + keyspace + "." + name);
+      throw new IOException(
+          "the backup has rows for an unexpected table: " + keyspace + "." + name);
   }
 
   void readRow(ByteBuffer key, boolean isStatic) throws Exception {
@@ -188,13 +190,13 @@ class Restore {
       written = written();
       ttl = in.readInt();
       var cell = new BufferCell(column, written, ttl, expiry(ttl), value, path);
-      if (batchBytes > BATCH_BYTES) { // a row can have grown beyond what one write may hold
+      if (batchBytes > BATCH_BYTES) { // a row can exceed the maximum mutation size
         add(key, row.build());
         row.newRow(place);
       }
       if (!Backup.isCredential(key, column)) row.addCell(cell);
     }
-    batchBytes += BATCH_BYTES / 256; // the work that a row is, however small
+    batchBytes += BATCH_BYTES / 256; // fixed cost per row
     add(key, row.build());
   }
 
@@ -205,14 +207,14 @@ class Restore {
     if (batchBytes > BATCH_BYTES) send();
   }
 
-  /** Waits for all copies, so that none falls behind; failing that for a majority, like clients. */
+  /** Writes at ALL so that no replica falls behind. Retries at quorum, as clients write. */
   void send() throws Exception {
     var updates = batch.values().stream().map(PartitionUpdate.Builder::build).toList();
     batch.clear();
     batchBytes = 0;
     var ring = StorageService.instance.getTokenMetadata().getAllMembers();
     if (ring.stream().anyMatch(DiskUsageBroadcaster.instance::isFull))
-      throw new IOException("a volume is full: make it larger (spec.storage.size)");
+      throw new IOException("a member's volume is full. Raise spec.storage.size");
     for (int failures = 0; !updates.isEmpty(); Thread.sleep(1000L * failures++))
       try {
         checkAttempt();
@@ -226,11 +228,11 @@ class Restore {
       }
   }
 
-  /** A call whose caller is gone may still be at work when the next attempt begins. */
+  /** An abandoned call may still be running when the next attempt starts. */
   void checkAttempt() throws IOException {
     var now = attempt == null ? null : Schema.instance.getTableMetadata(attempt.id);
     if (now == null || now.params.comment.equals("ended"))
-      throw new Backlot.Refusal(30, "no restore has begun, or another one has");
+      throw new Backlot.Refusal(30, "the restore was not started, or a newer attempt replaced it");
   }
 
   UntypedResultSet run(String statement, ByteBuffer... values) throws IOException {
@@ -242,7 +244,7 @@ class Restore {
     return QueryProcessor.process(statement, Site.local(QUORUM), List.of(values));
   }
 
-  /** Rights must be younger than their deletion by `begin`. */
+  /** Permissions need a newer timestamp than their deletion by `begin`. */
   long written() throws IOException {
     long written = in.readLong();
     boolean isNow = written != LivenessInfo.NO_TIMESTAMP && table.keyspace.equals("system_auth");
@@ -256,7 +258,7 @@ class Restore {
   ByteBuffer value() throws IOException {
     int length = in.readInt();
     if (length < 0 || length > DatabaseDescriptor.getMaxMutationSize())
-      throw new IOException("the stream is damaged");
+      throw new IOException("the backup is corrupt: invalid value length");
     var bytes = new byte[length];
     in.readFully(bytes);
     batchBytes += length + 32;

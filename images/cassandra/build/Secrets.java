@@ -9,8 +9,8 @@ import org.apache.cassandra.exceptions.AuthenticationException;
 import org.mindrot.jbcrypt.BCrypt;
 
 /**
- * For `app` and `admin` only the files of their secrets count, at each login. So they have two
- * passwords during a rotation, and no member that is behind can bring an older one back.
+ * Authenticates `app` and `admin` against their secret files at each login. This allows two
+ * passwords during a rotation, and a lagging member cannot reinstate an old one.
  */
 public class Secrets {
   static final Set<String> ROLES = Set.of("app", "admin");
@@ -19,7 +19,7 @@ public class Secrets {
     return Hashing.sha256().hashString(password, UTF_8);
   }
 
-  /** Of those files that are there: there are two during a rotation only. */
+  /** Returns the digests of the files that exist. There are two only during a rotation. */
   static Set<HashCode> passwords(Path directory, String... files) {
     Set<HashCode> all = new HashSet<>();
     for (String file : files)
@@ -40,14 +40,14 @@ public class Secrets {
         "Provided username " + role + " and/or password are incorrect");
   }
 
-  /** The role's hash follows, for older images. Answers whether it had to. */
+  /** Replaces an outdated password hash in system_auth. Returns whether it changed. */
   public static boolean storePassword(String role) throws IOException {
     var file = Path.of(System.getenv("DB_SECRETS"), role, "current");
     String password = Files.readString(file).strip(), where = " WHERE role = '" + role + "'";
     login(role, digest(password));
-    if (Link.isGuest()) return false; // the roles are the source's
+    if (Link.isGuest()) return false; // the source owns the roles
     var rows = Accounts.ofRights("SELECT salted_hash FROM system_auth.roles" + where);
-    if (rows.isEmpty()) return false; // a person has dropped it
+    if (rows.isEmpty()) return false; // the role was dropped manually
     var row = rows.one();
     if (row.has("salted_hash") && BCrypt.checkpw(password, row.getString("salted_hash")))
       return false;

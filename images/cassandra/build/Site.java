@@ -9,8 +9,8 @@ import org.apache.cassandra.service.StorageService;
 import org.apache.cassandra.service.disk.usage.*;
 
 /**
- * This Database's part of a ring: a data centre. Its members are known by their port, as addresses
- * can be alike at both ends of a link. A guest has name and port from its link, and keeps them.
+ * This Database's data center. Its members are identified by their storage port, because addresses
+ * can overlap between linked sites. A guest derives its name and port from the link and keeps them.
  */
 public class Site {
   static final Path DATA = Path.of("/data/cassandra");
@@ -22,21 +22,20 @@ public class Site {
     return 12000 + (int) (Long.parseLong(link, 16) % 20000);
   }
 
-  /** Before the start: what `render` cannot know. */
+  /** Sets the startup properties that `render` cannot determine. */
   static void configure() throws IOException {
-    // A rack cannot change, and volumes of 5.0.6 name their own.
-    Path place = note("rackdc").isEmpty() ? Path.of("/run/db/rackdc") : DATA.resolve("rackdc");
+    Path place = Path.of("/run/db/rackdc");
     if (!GUEST_OF.isEmpty()) {
       place = Files.writeString(Path.of("/run/db/site"), Files.readString(place) + "\ndc=" + NAME);
       System.setProperty("cassandra.storage_port", "" + PORT);
-      // A ring without roles would make the default superuser, and pass it to the source.
+      // A ring without roles would create the default superuser and replicate it to the source.
       System.setProperty("cassandra.superuser_setup_delay_ms", "" + (1L << 41));
     }
     System.setProperty("cassandra-rackdc.properties", "file://" + place);
     if (!isClosed()) return;
     // Guests start together, and would all choose the same new tokens.
     if (!note("tokens").isEmpty()) System.setProperty("cassandra.initial_token", note("tokens"));
-    System.setProperty("cassandra.reset_bootstrap_progress", "false"); // a rebuild goes on
+    System.setProperty("cassandra.reset_bootstrap_progress", "false"); // resume an earlier rebuild
   }
 
   /** From `link-seed` until all guests have their data. */
@@ -44,7 +43,7 @@ public class Site {
     return Files.exists(DATA.resolve("closed"));
   }
 
-  /** A file beside the data; empty without it. */
+  /** Reads a state file in the data directory. Empty if it does not exist. */
   static String note(String name) {
     try {
       return Files.readString(DATA.resolve(name)).strip();
@@ -81,7 +80,7 @@ public class Site {
     return ring().getAllMembers().stream().filter(Site::has).sorted().toList();
   }
 
-  /** Those of the other data centre. */
+  /** The members of the other data center. */
   static List<InetAddressAndPort> others() {
     return ring().getAllMembers().stream().filter(it -> !has(it)).toList();
   }
@@ -90,7 +89,7 @@ public class Site {
     return Gossiper.instance.getLiveMembers().contains(member);
   }
 
-  /** Their ids, and whether each is up; without those that join. */
+  /** Maps local host IDs to whether they are up. Excludes joining members. */
   public static Map<String, Boolean> hosts() {
     Map<String, Boolean> all = new TreeMap<>();
     var coming = ring().getBootstrapTokens().valueSet();
@@ -122,7 +121,7 @@ public class Site {
     return keyspace.params.replication.klass == SimpleStrategy.class;
   }
 
-  /** By data centre. Those of SimpleStrategy count as ours. */
+  /** Replication factors by data center. A SimpleStrategy factor counts as local. */
   static Map<String, String> copies(KeyspaceMetadata keyspace) {
     Map<String, String> all = keyspace.params.replication.options;
     return new HashMap<>(isSimple(keyspace) ? Map.of(NAME, all.get("replication_factor")) : all);
@@ -132,7 +131,7 @@ public class Site {
     return Integer.parseInt(copies(keyspace).getOrDefault(NAME, "0"));
   }
 
-  /** Those of a new keyspace, in each data centre of the ring. */
+  /** The replication factors of a new keyspace, for each data center. */
   static Map<String, String> usualCopies() {
     Map<String, String> all = new HashMap<>();
     var ofApp = Schema.instance.getKeyspaceMetadata("app");
@@ -147,14 +146,17 @@ public class Site {
     return keyspace.withSwapped(KeyspaceParams.create(keyspace.params.durableWrites, how));
   }
 
-  /** As in a backup, which knows of no link. */
+  /** The keyspace as stored in a backup, without the linked data center. */
   static KeyspaceMetadata alone(KeyspaceMetadata keyspace) throws IOException {
     if (isSimple(keyspace) || Link.wanted == null && GUEST_OF.isEmpty()) return keyspace;
-    if (ownCopies(keyspace) == 0) throw new IOException(keyspace.name + " has no copies here");
+    if (ownCopies(keyspace) == 0) throw new IOException(keyspace.name + " has no local replicas");
     return with(keyspace, Map.of(FIRST, "" + ownCopies(keyspace)));
   }
 
-  /** 0 removes the data centre. ALTER KEYSPACE would refuse while one of the others is stopped. */
+  /**
+   * Sets a replication factor; 0 removes the data center. ALTER KEYSPACE would fail while a remote
+   * member is down.
+   */
   static void alter(String name, String dataCentre, int number) {
     Schema.instance.transform(schema -> schema.get(name).map(keyspace -> {
       var copies = copies(keyspace);
@@ -165,11 +167,11 @@ public class Site {
 
   public static void setCopies(String name, int number) {
     Link.checkKeyspacesMayChange();
-    if (isMoving()) throw new IllegalStateException("the ring waits for members that come or go");
+    if (isMoving()) throw new IllegalStateException("a member is joining or leaving the ring");
     alter(name, NAME, number);
   }
 
-  /** For the image's own statements, which never wait for the other data centre. */
+  /** The consistency level for internal statements, which never wait for the other data center. */
   static ConsistencyLevel local(ConsistencyLevel level) {
     if (Link.wanted == null) return level;
     return level == ConsistencyLevel.ONE ? ConsistencyLevel.LOCAL_ONE

@@ -13,13 +13,13 @@ import org.apache.cassandra.transport.Dispatcher.RequestTime;
 import org.apache.cassandra.transport.messages.ResultMessage;
 import org.apache.cassandra.utils.MD5Digest;
 
-/** What a link changes about the statements of clients. Without one they pass as they are. */
+/** Restricts and rewrites client statements while linked. Has no effect without a link. */
 public class Statements implements QueryHandler {
   static final Pattern PEERS = Pattern.compile("(?i)SELECT [\\w*, ]+ FROM system\\.peers(_v2)?");
-  /** Changes of schema or roles that are under way. */
+  /** The number of schema and role changes in progress. */
   static final AtomicInteger CHANGES = new AtomicInteger();
 
-  /** Drivers are not told of the others: their addresses mean something else here, or nothing. */
+  /** Hides remote members from drivers, because their addresses are not valid at this site. */
   @Override
   public CQLStatement parse(String text, QueryState state, QueryOptions options) {
     if (Link.wanted != null && PEERS.matcher(text).matches())
@@ -34,15 +34,15 @@ public class Statements implements QueryHandler {
     if (!isOfRows) CHANGES.incrementAndGet();
     try {
       if (Link.isFenced())
-        throw new UnauthorizedException("A client has no MODIFY permission while a link fences");
+        throw new UnauthorizedException("User has no MODIFY permission while fenced by a link");
       var by = state.getClientState();
       if (it instanceof AlterSchemaStatement change && Guest.isParting())
         checkChangesNothing(change, by, Guest.PARTING);
       else if (it instanceof CreateKeyspaceStatement || it instanceof AlterKeyspaceStatement)
         checkCopies((AlterSchemaStatement) it);
       else if (it instanceof AlterSchemaStatement change && Link.isGuest() && !Link.hasMerged)
-        // Of a table that both ends make in a cut, one would be dropped with its rows.
-        checkChangesNothing(change, by, "A guest changes no schema while it is cut off");
+        // If both sides created a table during a partition, one would be dropped with its rows.
+        checkChangesNothing(change, by, "Cannot change the schema while the source is unreachable");
       return work.get();
     } finally {
       if (!isOfRows) CHANGES.decrementAndGet();
@@ -56,7 +56,7 @@ public class Statements implements QueryHandler {
     if (!it.apply(before).equals(before)) throw new InvalidRequestException(refusal);
   }
 
-  /** No statement takes the copies of an end away, or spreads one set of them over both. */
+  /** Rejects statements that remove a site's replicas or spread one replica set over both. */
   static void checkCopies(AlterSchemaStatement it) {
     if (!Link.isShared()) return;
     var before = Schema.instance.getKeyspaceMetadata(it.keyspace());
@@ -66,14 +66,14 @@ public class Statements implements QueryHandler {
     var copies = given.get("replication");
     if (copies == null) return;
     if (!("" + copies.get("class")).endsWith("NetworkTopologyStrategy"))
-      throw new InvalidRequestException("With a link, use NetworkTopologyStrategy");
+      throw new InvalidRequestException("A linked database requires NetworkTopologyStrategy");
     if (before == null && copies.size() > 1 && !copies.containsKey("replication_factor"))
       Site.usualCopies().forEach(copies::putIfAbsent);
     if (before == null) return;
     Site.copies(before).forEach((name, number) -> {
       if (!("" + copies.get(name)).matches(name.equals(Site.NAME) ? "[1-9]\\d*" : number))
-        throw new InvalidRequestException("With a link, name the copies of both ends, and change"
-            + " only those of this one: " + name + " has " + number);
+        throw new InvalidRequestException("While linked, specify both replication factors and"
+            + " change only the local one: " + name + " currently has " + number);
     });
   }
 

@@ -14,9 +14,10 @@ import org.apache.cassandra.utils.FBUtilities;
 import org.apache.commons.lang3.reflect.*;
 
 /**
- * The way to the other data centre. Members exchange cards, which tell what endpoint is behind
- * which address of the tunnel; that becomes its "preferred IP". No message goes to or is taken from
- * one without a card. The agents authenticate and encrypt, so the members' key stays at home.
+ * Routes traffic to the other data center. Members exchange status messages (cards) that map each
+ * endpoint to a tunnel address, which becomes its "preferred IP". Messages to and from endpoints
+ * without a card are dropped. The agents authenticate and encrypt, so the internode key never
+ * leaves the site.
  */
 class Tunnel {
   static final int MESSAGES = 7002, CARDS = 7003, ANY = -1;
@@ -26,14 +27,14 @@ class Tunnel {
   static final Set<Integer> CALLED = ConcurrentHashMap.newKeySet();
   static final ChannelGroup CHANNELS = new DefaultChannelGroup(GlobalEventExecutor.INSTANCE);
   static final ExecutorService THREADS = Executors.newCachedThreadPool();
-  /** This member's; null while it talks to nobody. */
+  /** This member's card, or null while it is disconnected. */
   static volatile Card own;
   static boolean isOpen;
 
   /**
-   * @param numbers and {@code hosts}: of its data centre, as the operator and the ring know it
-   * @param sees the hosts at the other end that it sends its writes to
-   * @param run changes whenever writes may have missed the other end
+   * @param numbers and {@code hosts}: its data center's members, per the operator and the ring
+   * @param sees the remote hosts that it sends its writes to
+   * @param run changes whenever the other data center may have missed writes
    */
   @com.fasterxml.jackson.annotation.JsonIgnoreProperties(ignoreUnknown = true)
   record Card(String link, int number, String endpoint, String host, String dataCentre,
@@ -44,11 +45,11 @@ class Tunnel {
     }
   }
 
-  /** Once, with the first link. */
+  /** Opens the listeners once, when the first link is applied. */
   static void open() throws Exception {
     if (isOpen) return;
     var loopback = InetAddress.getByName("127.0.0.1");
-    var door = new ServerSocket(CARDS, 64, loopback);
+    var listener = new ServerSocket(CARDS, 64, loopback);
     var usual = DatabaseDescriptor.getInternodeMessagingEncyptionOptions();
     var settings = new InboundConnectionSettings()
         .withBindAddress(FBUtilities.getLocalAddressAndPort()).withDefaults()
@@ -70,7 +71,7 @@ class Tunnel {
     DatabaseDescriptor.setInternodeMessagingEncyptionOptions(outward);
     THREADS.submit(() -> {
       while (true) {
-        Socket caller = door.accept();
+        Socket caller = listener.accept();
         THREADS.submit(() -> {
           try (caller) {
             return admits(caller.getRemoteSocketAddress()) ? exchange(caller) : null;
@@ -102,13 +103,13 @@ class Tunnel {
     new DataOutputStream(other.getOutputStream()).writeUTF(Backlot.JSON.writeValueAsString(own));
     String text = new DataInputStream(other.getInputStream()).readUTF();
     var card = Backlot.JSON.readValue(text, Card.class);
-    if (!card.link.equals(own.link)) throw new IOException("it is of another link");
+    if (!card.link.equals(own.link)) throw new IOException("the peer belongs to a different link");
     HEARD_AT.put(card.number, System.nanoTime());
     HEARD.put(card.number, card);
     return card;
   }
 
-  /** Calls those that were not heard for a while. One that does not answer loses its card. */
+  /** Refreshes stale cards. Removes the card of a member that does not respond. */
   static void call() {
     Set<Integer> numbers = new HashSet<>(HEARD.isEmpty() ? Set.of(ANY) : HEARD.keySet());
     HEARD.values().forEach(it -> numbers.addAll(it.numbers));
@@ -127,7 +128,7 @@ class Tunnel {
     }
   }
 
-  /** Messages go to these, and to no others. As seeds they are gossiped with, also when unknown. */
+  /** Routes messages to these members only. Making them seeds lets gossip reach unknown ones. */
   static void route(Collection<Card> cards) {
     Map<InetAddressAndPort, Integer> now = new HashMap<>();
     for (var it : cards) if (Link.isPeer(it.at())) now.put(it.at(), it.number);
@@ -135,16 +136,16 @@ class Tunnel {
     for (var to : MessagingService.instance().channelManagers.keySet())
       if (!Site.has(to) && !ROUTES.containsKey(to)) disconnect(to);
     now.forEach((to, number) -> {
-      var via = prefer(to, number); // each time: Cassandra drops it with an endpoint
+      var via = prefer(to, number); // every time, as Cassandra deletes it with the endpoint
       if (ROUTES.put(to, number) != null) return;
-      System.out.println("INFO  link: " + to + " is reached at " + via);
+      System.out.println("INFO  link: " + to + " is routed through " + via);
     });
     Set<InetAddressAndPort> seeds = field(Gossiper.instance, "seeds");
     seeds.removeIf(it -> !Site.has(it) && !now.containsKey(it));
     if (Link.isNormal()) seeds.addAll(now.keySet());
   }
 
-  /** Connections keep the address that they were made with, and would try it for minutes. */
+  /** Connections keep their original address and would retry it for minutes. */
   static void disconnect(InetAddressAndPort to) {
     var connections = MessagingService.instance().channelManagers.remove(to);
     try {
@@ -171,8 +172,8 @@ class Tunnel {
   }
 
   /**
-   * Each end keeps its cluster name. Neither believes the other about its own members, or one that
-   * was removed during a cut would come back.
+   * Filters inbound messages. Each site keeps its cluster name. Remote gossip about local members
+   * is ignored, because it could bring back a member that was removed during a partition.
    */
   static boolean takes(Message<?> message) {
     boolean isOurs = Site.has(message.from());
@@ -187,7 +188,7 @@ class Tunnel {
     } catch (IllegalAccessException error) {
       throw new IllegalStateException(error);
     }
-    // A member that starts asks its own data centre whether it may.
+    // A starting member runs its shadow round against its own data center only.
     return isOurs || !Gossiper.instance.isInShadowRound();
   }
 

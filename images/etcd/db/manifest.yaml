@@ -8,7 +8,7 @@ components:
     minimumMemoryBytes: 134217728
 elections: engine
 durability: [{level: Quorum, confirms: flushed}]
-# serial: etcd 3.4 takes one learner at a time.
+# serial: etcd 3.4 allows one learner at a time.
 membership: {quorum: true, change: one, start: serial}
 ports:
   - {name: client, port: 2379, purpose: client}
@@ -21,8 +21,8 @@ metrics:
     - {title: Puts, metric: etcd_mvcc_put_total, rate: true}
     - {title: Reads, metric: etcd_mvcc_range_total, rate: true}
     - {title: Database, metric: etcd_mvcc_db_total_size_in_bytes, unit: bytes}
-    - {title: Waiting proposals, metric: etcd_server_proposals_pending}
-    - {title: Changes of leader, metric: etcd_server_leader_changes_seen_total}
+    - {title: Pending proposals, metric: etcd_server_proposals_pending}
+    - {title: Leader changes, metric: etcd_server_leader_changes_seen_total}
 volumes:
   - {name: data, path: /data}
 secrets:
@@ -37,14 +37,14 @@ binding:
   uri: "{members}"
   member: "http://{host}:{port}"
   shell: [/db/lib/shell]
-# etcd opens and closes ports at its start only.
+# etcd configures its listeners only at startup.
 tls: {port: tls, uri: "https://{host}:{port}", restarts: [Allowed, Required]}
 accounts:
   overlap: twinUser
   reserved: [app, root]
   grants:
     - {kind: keys, access: [Read, Write], patterns: true, workload: "record-*",
-       description: "A key, or all that begin alike: /shop/*"}
+       description: "A key, or a key prefix such as /shop/*"}
 refusals:
   authentication: [invalid user ID or password]
   authorization: [permission denied]
@@ -54,7 +54,7 @@ upgrade:
   ranges:
     - from: "3.4"
       pointOfNoReturn: lastMember
-      why: When all members run 3.5 the cluster raises its version by itself, and 3.4 refuses it.
+      why: Once all members run 3.5, etcd raises the cluster version and 3.4 can no longer start.
   forbids: [membership]
 # A restarted member opens its client port only when it has found a quorum.
 startup:
@@ -62,11 +62,11 @@ startup:
   corruptionMessages: ["crc mismatch", "wal: max entry size limit exceeded", "invalid database"]
 stop: {sequence: [{signal: SIGTERM, seconds: 30}]}
 security: {uid: 10001}
-# Secrets: the hashes of the users' passwords.
+# Snapshots contain the users' password hashes.
 backup:
   methods: [{name: snapshot, consistency: exact, containsSecrets: true}]
   restoreSpaceFactor: 2
-  restoreNeedsClientRestart: true # A watch misses all changes up to the revision that it has seen.
+  restoreNeedsClientRestart: true # A watch misses all changes up to its last seen revision.
 verbs:
   found: {timeoutSeconds: 900} # It may have to load a backup.
   link-seed: {engine: running}
@@ -75,51 +75,51 @@ links:
   instead:
     Stretch: Spread one Database over the zones of a region, and mirror it to another region.
     Peer: Give each site a Database that it writes to, and a mirror of the other site's.
-# Options of etcd. Limits in bytes and milliseconds.
+# etcd flags. Limits are in bytes and milliseconds.
 config:
   auto-compaction-retention:
     type: duration
     default: 1h
     minimum: 60000
     maximum: 31536000000
-    description: How long earlier revisions of keys are kept. Less where keys change all the time.
+    description: How long old key revisions are retained. Lower it if keys change frequently.
   election-timeout:
     type: duration
     default: 1s
     minimum: 1000
-    maximum: 5000 # Heartbeats are a tenth of it apart: never more than another member's minimum.
+    # The heartbeat interval is a tenth of this, so it stays below any member's timeout.
+    maximum: 5000
     description: >-
-      How long members wait for their leader before they elect another one. Ten times the round trip
-      between them, or more.
+      How long a follower waits for a heartbeat before it starts an election. Use at least ten times
+      the round-trip time between members.
   log-level:
     type: string
     default: info
     enum: [debug, info, warn, error]
-    description: The least important messages that are logged.
+    description: Minimum severity of logged messages.
   max-request-bytes:
     type: bytes
     default: 1536Ki
     minimum: 1572864
     maximum: 10485760
-    description: Size of the largest request.
+    description: Maximum size of a client request.
   max-txn-ops:
     type: integer
     default: 128
     minimum: 128
     maximum: 10000
-    description: Operations that a transaction may have.
+    description: Maximum number of operations in a transaction.
   quota-backend-bytes:
     type: bytes
     default: 2Gi
     minimum: 16777216
     maximum: 8589934592
     description: >-
-      Size of the database at which writes are refused. The volume should be twice as large, and
-      1Gi more.
+      Database size at which etcd rejects writes. The volume should be twice this size plus 1Gi.
   snapshot-count:
     type: integer
-    default: 10000 # As from etcd 3.6 on: all of them are kept in memory.
+    default: 10000 # The default since etcd 3.6. All of these entries are kept in memory.
     example: "20000"
     minimum: 1000
     maximum: 1000000
-    description: Transactions between two snapshots of the log. Less takes less memory.
+    description: Number of transactions between Raft snapshots. Lower values use less memory.

@@ -7,7 +7,7 @@ import java.nio.file.Path;
 import java.security.MessageDigest;
 import org.apache.kafka.common.security.plain.internals.PlainServerCallbackHandler;
 
-/** PLAIN on the listener behind the tunnel, which lets nobody in while there is no link. */
+/** PLAIN authentication for the tunnel listener. Rejects all logins while there is no link. */
 public class LinkPassword extends PlainServerCallbackHandler {
   @Override
   protected boolean authenticate(String user, char[] password) throws IOException {

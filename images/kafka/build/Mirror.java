@@ -15,11 +15,11 @@ import org.apache.kafka.connect.util.FutureCallback;
 import org.apache.kafka.connect.util.SharedTopicAdmin;
 
 /**
- * Runs MirrorMaker 2's connectors, by the settings on standard input, and ends when one fails.
- * Kafka's own launchers go on then, and keep either settings in a topic or offsets in a file.
+ * Runs the MirrorMaker 2 connectors with the settings on standard input, and exits if one fails.
+ * Kafka's launchers would keep running, and store either settings in a topic or offsets in a file.
  */
 public class Mirror {
-  /** Topics keep their names, and none is left out or renamed for looking like MirrorMaker's. */
+  /** Preserves topic names, even of topics that look like MirrorMaker's internal ones. */
   public static class Names extends IdentityReplicationPolicy {
     private static final String JOURNAL = System.getProperty("backlot.journal");
 
@@ -32,7 +32,7 @@ public class Mirror {
     @Override public String checkpointsTopic(String alias) { return JOURNAL + "_checkpoints"; }
   }
 
-  /** The argument names a file that is made when the connectors run. */
+  /** The argument is the path of a file to create once the connectors are running. */
   public static void main(String[] arguments) {
     try {
       run(new ObjectMapper().readValue(System.in, new TypeReference<>() {}), arguments[0]);

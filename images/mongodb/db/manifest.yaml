@@ -31,25 +31,26 @@ binding:
   database: admin
   uri: "mongodb://{username}:{password}@{hosts}/?authSource=admin&authMechanism=SCRAM-SHA-256\
     &w=majority"
-tls: # A driver takes the path of the binding's ca.crt as tlsCAFile.
+tls: # Pass the path of the binding's ca.crt to the driver as tlsCAFile.
   port: mongodb
   uri: "mongodb://{username}:{password}@{hosts}/?authSource=admin&authMechanism=SCRAM-SHA-256\
     &w=majority&tls=true"
-  # A running server cannot begin with TLS, and goes back to no earlier mode.
+  # A running server cannot enable TLS or return to an earlier mode.
   restarts: [Allowed, Preferred, Required]
 accounts:
   overlap: twinUser
   reserved: [app, backlot]
   grants:
     - {kind: database, access: [Read, Write, Own], workload: workload,
-       description: "All its collections. Write changes documents; Own also indexes, and drops"}
+       description: "All collections in the database. Write can modify documents. Own can also
+         manage indexes and drop collections or the database"}
 refusals:
   authorization: [not authorized]
   certificate: [certificate verify failed]
 startup:
   maxSeconds: 3600
   corruptionMessages: [".wt: fatal read error", WT_TRY_SALVAGE]
-poll: {seconds: 15} # with TLS, more often would take over 1 % of a slow core
+poll: {seconds: 15} # With TLS, a shorter interval would use over 1% of a slow core.
 security: {uid: 10001, scratch: [/tmp]}
 backup:
   methods: [{name: files, consistency: exact, containsSecrets: true}]
@@ -58,44 +59,45 @@ backup:
 verbs: {found: {engine: running}}
 links:
   instead:
-    Mirror: No replica set can follow another, and mongosync is proprietary. Restore its backups at
-      the other site
-    Stretch: Members and clients must reach the primary by its name. Spread one Database over the
-      zones of a region, and restore its backups in another
-    Peer: A replica set has one primary. Let the other site's clients write to it, by spec.exposure
-      with TLS
+    Mirror: A replica set cannot replicate from another, and mongosync is proprietary. Restore a
+      backup at the other site instead
+    Stretch: Members and clients must reach the primary by its host name. Spread one Database across
+      the zones of a region, and restore its backups in another region
+    Peer: A replica set has only one primary. Use spec.exposure with TLS so that clients at the
+      other site can write to it
 config:
   cacheSizeGB: {type: number, minimum: 0.25, maximum: 10000, default: 40 % of the memory,
     example: "0.26",
-    description: "Cache of WiredTiger. At most 70 % of the memory less 128Mi."}
+    description: "Size of the WiredTiger cache. Capped at 70% of (memory limit - 128Mi)."}
   wiredTigerCollectionBlockCompressor: {type: string, enum: [none, snappy, zlib, zstd],
-    default: snappy, description: Compression of collections that are made from now on.}
+    default: snappy, description: "Compression algorithm for new collections."}
   oplogSizeMB: {type: integer, apply: live, minimum: 990, maximum: 10000000,
     default: 5 % of the volume,
-    description: "Size of the oplog, which decides how long a member may be away. At most half of
-      the volume."}
+    description: "Size of the oplog, which determines how long a member can be offline and still
+      catch up. Capped at half of the volume."}
   oplogMinRetentionHours: {type: number, apply: live, minimum: 0, maximum: 10000, default: 0,
-    description: Hours that the oplog is kept whatever its size. The volume must have room for it.}
+    description: "Minimum number of hours to retain oplog entries, even if the oplog exceeds its
+      size. The volume must have enough free space."}
   ttlMonitorEnabled: {type: boolean, apply: live, default: true,
-    description: Whether expired documents are removed.}
+    description: "Whether TTL indexes delete expired documents."}
   maxIncomingConnections: {type: integer, minimum: 100, maximum: 1000000, default: 10000,
-    description: Most connections to a member.}
+    description: "Maximum number of connections per member."}
   networkMessageCompressors: {type: string, enum: [disabled, snappy, zstd, "snappy,zstd,zlib"],
-    default: "snappy,zstd,zlib", description: Compression of messages that is offered to clients.}
+    default: "snappy,zstd,zlib", description: "Network compression algorithms offered to clients."}
   notablescan: {type: boolean, apply: live, default: false,
-    description: Whether queries without an index are refused.}
+    description: "Whether to reject queries that require a collection scan."}
   cursorTimeoutMillis: {type: integer, apply: live, minimum: 1000, maximum: 86400000,
     default: 600000, description: Idle cursors are closed after this time.}
   internalQueryMaxBlockingSortMemoryUsageBytes: {type: bytes, apply: live, minimum: 1048576,
     maximum: 1073741824, default: 100Mi,
-    description: Memory that a sort takes before it uses the disk or fails.}
+    description: "Memory that a sort can use before it spills to disk or fails."}
   transactionLifetimeLimitSeconds: {type: integer, apply: live, minimum: 1, maximum: 86400,
-    default: 60, example: "90", description: Longest transaction.}
+    default: 60, example: "90", description: "Maximum duration of a transaction."}
   maxTransactionLockRequestTimeoutMillis: {type: integer, apply: live, minimum: 0, maximum: 60000,
     default: 5, description: How long a transaction waits for a lock.}
   logLevel: {type: integer, apply: live, minimum: 0, maximum: 5, default: 0,
-    description: Verbosity of the log.}
+    description: "Log verbosity."}
   quiet: {type: boolean, apply: live, default: true,
-    description: Whether connections that come and go are not logged.}
+    description: "Whether to suppress log messages about opened and closed connections."}
   slowOpThresholdMs: {type: integer, minimum: 0, maximum: 3600000, default: 100,
-    description: Operations that take longer are logged.}
+    description: "Operations that take longer than this are logged as slow."}

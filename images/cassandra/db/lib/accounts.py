@@ -12,19 +12,19 @@ def is_internal(keyspace):
 
 
 def target(kind, name):
-    """What the server calls the object of a grant, or a ValueError that says why there is none."""
+    """Returns the server's name for the object of a grant. Raises ValueError if it is invalid."""
     if kind == "tables" and "." not in name:
         name = f"app.{name}"
     form = r"\w+\.(\w+|\w*\*)" if kind == "tables" else r"\w{1,48}"
     if not re.fullmatch(form, name, re.ASCII):
-        raise ValueError(f"{kind} {name}: write KEYSPACE.TABLE, with * only at the end")
+        raise ValueError(f"{kind} {name}: use KEYSPACE.TABLE, with * only at the end")
     if is_internal(name.partition(".")[0]):
-        raise ValueError(f"{kind} {name} is of the database itself: take the grant away")
+        raise ValueError(f"{kind} {name}: system keyspaces cannot be granted. Remove the grant")
     return name
 
 
 def wanted():
-    """Those that may log in, and by account why it gets less."""
+    """Returns the accounts that may log in, and the reason for each account's refused grant."""
     accounts, refused = {}, {}
     with open(env["DB_ACCOUNTS"], encoding="utf-8") as file:
         lines = [line.split() for line in file]

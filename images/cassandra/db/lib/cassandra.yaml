@@ -1,4 +1,4 @@
-# Beside the user's settings. `render` fills the gaps in.
+# `render` fills in the placeholders and appends the user's settings.
 cluster_name: %(cluster)s
 listen_address: "%(address)s"
 broadcast_rpc_address: "%(address)s"
@@ -9,7 +9,7 @@ seed_provider:
 partitioner: org.apache.cassandra.dht.Murmur3Partitioner
 endpoint_snitch: GossipingPropertyFileSnitch
 allocate_tokens_for_local_replication_factor: %(spread)s
-# Until `found` has taken the default login away, nobody is let in.
+# The client port stays closed until `found` has disabled the default login.
 start_native_transport: %(open)s
 authenticator: PasswordAuthenticator
 authorizer: CassandraAuthorizer
@@ -25,16 +25,16 @@ client_encryption_options:
   optional: %(optional)s
   ssl_context_factory: {class_name: org.apache.cassandra.security.PEMBasedSslContextFactory}
   keystore: %(tls)s/server.pem
-# Cassandra does not keep a table from taking the id of one of its own. The superuser may choose.
+# Cassandra would let a table reuse the ID of a system table. Superusers are exempt.
 table_properties_disallowed: [id]
 compact_tables_enabled: false # one such table would stop all backups
 disk_failure_policy: die
 commit_failure_policy: die
 commitlog_sync_period: %(period)s
 commitlog_sync_group_window: 15ms
-# What was truncated or dropped by mistake can be brought back for a week.
+# Accidentally truncated or dropped tables can be recovered for a week.
 auto_snapshot_ttl: 7d
-# Writes are refused before the disk is full: a full member ends, and all fill together.
+# Reject writes before the disk is full. A full member exits, and all members fill up together.
 data_disk_usage_percentage_warn_threshold: 80
 data_disk_usage_percentage_fail_threshold: 90
 memtable_allocation_type: offheap_buffers

@@ -1,4 +1,4 @@
-"""What the server is told of a link (build/Link.java), and the notes of a guest (Site.java)."""
+"""Writes the link file for the server (build/Link.java) and a guest's state files (Site.java)."""
 
 import os
 from json import dumps
@@ -8,7 +8,9 @@ from sdk import done, env, later, members, request
 
 DATA = "/data/cassandra"
 ID = env.get("DB_LINK_ID")
-UNSEEDED = "a guest's volume is not of its link: replace the member, or make Database and link anew"
+UNSEEDED = (
+    "the volume was not seeded by the link. Replace the member, or recreate Database and link"
+)
 
 
 def note(name):
@@ -28,11 +30,11 @@ def write(path, text):
     os.fsync(os.open(os.path.dirname(path), os.O_RDONLY))
 
 
-def tell():
+def write_config():
     if not ID:
         return
     if is_unseeded() and not note("unseeded") and os.path.exists(f"{DATA}/data/system"):
-        write(f"{DATA}/unseeded", ID)  # else it would be a second ring after the link's end
+        write(f"{DATA}/unseeded", ID)  # prevents a second ring after the link ends
     wanted = {
         "id": ID,
         "role": "Guest" if note("unseeded") else env["DB_LINK_ROLE"],
@@ -56,20 +58,22 @@ def is_unseeded():
 
 
 def learn_site():
-    """A new member is of the others' data centre, which an earlier link may have named."""
+    """A new member joins its peers' data center, which may be named after an earlier link."""
     if env["DB_FOUNDED"] != "true" or not others.peers:
         return
     rows, _ = others.read("SELECT data_center FROM system.local")
     if rows:
         write(f"{DATA}/guest", rows[0].data_center.partition("-")[2])
-    elif ID:  # a Database that knows of no link does not wait for this
-        hint = "; if the guests wait for this one's lost volume, make Database and link anew"
+    elif ID:  # an unlinked Database does not wait for this
+        hint = ". If the guests are waiting for this lost volume, recreate the Database and link"
         is_guest = env["DB_LINK_ROLE"] == "Guest"
-        later(f"no other member serves and tells its data centre{hint if is_guest else ''}", 5)
+        later(
+            f"no other member is available to report the data center{hint if is_guest else ''}", 5
+        )
 
 
 def seed():
-    """The member keeps its id, rack and tokens. One that never ran joins later, as usual."""
+    """Keeps the member's ID, rack and tokens. A member that never ran joins normally later."""
     import shutil
 
     if not ID or note("guest") == ID or not (note("closed") or os.path.exists(f"{DATA}/data")):

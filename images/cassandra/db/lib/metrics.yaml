@@ -3,7 +3,7 @@ includeObjectNames: ["org.apache.cassandra.metrics:type=Client,*",
   "org.apache.cassandra.metrics:type=ClientRequest,scope=Write,*",
   "org.apache.cassandra.metrics:type=Compaction,*", "org.apache.cassandra.metrics:type=Storage,*",
   "org.apache.cassandra.metrics:type=DroppedMessage,scope=MUTATION_REQ,*"]
-# Cassandra tells its measures apart by labels. Those of the manifest's panels need their own names.
+# Cassandra distinguishes metrics by labels, but the manifest's panels need distinct names.
 rules:
   - {name: cassandra_reads_total, type: COUNTER,
      pattern: "<type=ClientRequest, scope=Read, name=Latency><>Count"}

@@ -1,5 +1,5 @@
 #!/usr/bin/python3 -IBS
-"""Declared keyspaces. They have no settings: `settle` keeps the copies of one that is made here."""
+"""Keyspaces of DatabaseObjects. They have no settings; `settle` manages their replication."""
 
 import re
 import sys
@@ -13,14 +13,16 @@ from sdk import done, env, fail, later, run
 def object():
     name, act = env["DB_PARAM_NAME"], env["DB_PARAM_ACT"]
     if not re.fullmatch(r"\w{1,48}", name, re.ASCII):
-        fail(20, "BadName", "the name of a keyspace has at most 48 letters, digits and _")
+        fail(20, "BadName", "a keyspace name must be at most 48 letters, digits or underscores")
     if name == "app" or accounts.is_internal(name):
-        fail(20, "Reserved", f"{name} is one of the type's own keyspaces. Choose another name")
+        fail(20, "Reserved", f"keyspace name {name} is reserved. Choose another name")
     if mode() != "NORMAL":
-        later("it is no member now")
+        later("this member is not in mode NORMAL")
     before = soon("keyspaceId", name, True)
     if act in ("create", "apply") and before == "":
-        fail(20, "NotOfApp", f"keyspace {name} is somebody else's: have admin GRANT ALL to app")
+        fail(
+            20, "NotOfApp", f"keyspace {name} is not owned by app. As admin, GRANT ALL on it to app"
+        )
     if act in ("create", "apply") and before is None:
         soon("makeKeyspace", name, True)
     if act == "drop" and before and before == env.get("DB_PARAM_ID"):

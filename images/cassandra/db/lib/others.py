@@ -1,4 +1,4 @@
-"""What the other members of this Database tell, over the port for clients."""
+"""Queries the other members of this Database over the client port."""
 
 import sys
 
@@ -9,7 +9,7 @@ peers = [it for it in members() if it["id"] != SELF and it["state"] in ("joined"
 
 
 def read(statement):
-    """Its rows, and the hosts that the driver knows; none when nobody answers."""
+    """Returns the rows and the driver's known hosts. Both are empty if no member responds."""
     sys.path.append("/usr/lib/python3/dist-packages")
     import tls
     from cassandra.auth import PlainTextAuthProvider
@@ -20,12 +20,12 @@ def read(statement):
     try:
         with Cluster(names, auth_provider=login, ssl_context=tls.to_members(), **options) as client:
             return list(client.connect().execute(statement)), client.metadata.all_hosts()
-    except Exception:  # the driver has many, and all mean the same here
+    except Exception:  # the driver raises many types, all equivalent here
         return [], []
 
 
-def told():
-    """The hosts of the ring."""
+def remote_host_ids():
+    """Returns the host IDs in the ring, according to the other members."""
     rows, hosts = read("SELECT * FROM system_views.gossip_info")
     there = [it for it in rows if not (it.status_with_port or "").startswith(("LEFT", "remov"))]
     # After members changed their addresses either list may lack one that is down.

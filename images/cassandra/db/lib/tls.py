@@ -1,4 +1,4 @@
-"""TLS on the port for clients (build/Clients.java). Members have a key of their own."""
+"""TLS on the client port (build/Clients.java). Internode TLS uses a separate key."""
 
 import re
 import ssl
@@ -13,7 +13,7 @@ ENABLED, OPTIONAL = STAGE != "Disabled", STAGE in ("Allowed", "Preferred")
 
 
 def to_members():
-    """Drivers go by addresses, which no certificate has; the authority signs for members only."""
+    """Skips hostname checks: drivers connect by IP address, and the CA signs only for members."""
     if STAGE not in ("Preferred", "Required"):
         return None
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
@@ -35,4 +35,4 @@ def served():
         with context.wrap_socket(create_connection(("127.0.0.1", 9042), 8)) as server:
             return sha256(server.getpeercert(True)).hexdigest()
     except OSError:
-        return None  # clients may have all connections; they need a new certificate all the same
+        return None  # possibly at the connection limit; the certificate must still be reloaded

@@ -1,9 +1,9 @@
-# An account is a role, and a user for each password. Applications reach every key, so what must be
-# noted is in the names of roles, which only root can list:
-#   backlot:account:NAME        has the rights
-#   backlot:password:USER:SUM   the user is an account's; if it is there, it has this password
-#   backlot:view:CLUSTER:NUMBER by which view accounts were last changed
-# Requests are [path, body]. The steps may be cut off anywhere, and all that take away come first.
+# An account consists of a role and one user per password. Applications can access every key, so
+# metadata is stored in role names, which only root can list:
+#   backlot:account:NAME        holds the permissions
+#   backlot:password:USER:SUM   the user belongs to an account and, if it exists, has this password
+#   backlot:view:CLUSTER:NUMBER the view that last changed the accounts
+# Requests are [path, body]. The plan can be interrupted at any step, so revocations come first.
 def by_user($text; file; value): [$text | split("\n")[] | split(" ") | select(length > 1)
   | {key: (file | split("/account.")[-1] | split("/") | join("_")), value: value}] | from_entries;
 def is_pattern: .name | rtrimstr("*") | contains("*") | not;
@@ -18,7 +18,7 @@ def rights: [.grants[]? | select(is_pattern)] | group_by(.name) | map(
 $request[0] as $request | ($lists[0].users // []) as $users | ($lists[1].roles // []) as $roles
 | def noted($kind): [$roles[] | select(startswith("backlot:\($kind):"))];
 noted("password") as $notes | noted("account") as $held | noted("view") as $views
-| ($users - ($notes | map(split(":")[2]))) as $strangers | ($users - $strangers) as $made
+| ($users - ($notes | map(split(":")[2]))) as $unmanaged | ($users - $unmanaged) as $made
 | def questions: ($held[] | ["role/get", {role: .}]), ($made[] | ["user/get", {name: .}]);
 def plan:
   ([$held + $made, $details] | transpose | map({key: .[0], value: .[1]}) | from_entries) as $has
@@ -26,17 +26,17 @@ def plan:
   | [$request.accounts[]? | select(.drop | not) | .role = "backlot:account:\(.username)"
     | .rights = rights | .had = ($has[.role].perm // []) | .twins = [.username + ("_a", "_b")]
   ] as $accounts
-  | [$accounts[] | {username, role, user: (.twins - $strangers)[]} | select($sum[.user])
+  | [$accounts[] | {username, role, user: (.twins - $unmanaged)[]} | select($sum[.user])
     | .note = "backlot:password:\(.user):\($sum[.user])" | .isNoted = ([.note] - $notes == [])
     | .isThere = (.isNoted and $has[.user] != null)
     | .roles = [select(.isThere) | $has[.user].roles[]?]] as $logins
-  # Of a password that 3.5 sets, members with 3.4 would get an empty one.
+  # Members on 3.4 would store an empty password if a member on 3.5 set it.
   | ($version[0] | (.etcdcluster[:4] == "3.4." and .etcdserver[:4] != "3.4.")) as $isMixed
   | [
     (($made - [$logins[] | select(.isThere).user])[] | ["user/delete", {name: .}]),
     ($logins[] | {name: .user, role: (.roles - [.role])[]} | ["user/revoke", .]),
     (($notes + $held - [$logins[].note, $accounts[].role])[] | ["role/delete", {role: .}]),
-    # To read stays where to write is added.
+    # Keep read access while write access is added.
     ($accounts[] | {role} + (.had - .rights - (.rights | map(del(.permType))) | map(del(.permType))
       | unique[]) | ["role/revoke", .]),
     ($accounts[] | (select($has[.role] | not) | ["role/add", {name: .role}]),
@@ -47,7 +47,7 @@ def plan:
       (select([.role] - .roles != []) | ["user/grant", {user, role}]))
   ] as $steps
   | "backlot:view:\($request.cluster.uid):" as $own
-  # As texts: jq would round these numbers.
+  # Compare as strings, because jq would round these numbers.
   | ([$views[] | select(startswith($own)) | ltrimstr($own)] | max_by([length, .]) // "0") as $newest
   | ($ENV.DB_PARAM_GENERATION // $newest) as $view | ["\($own)\($view)"] as $claim
   | {
@@ -56,11 +56,11 @@ def plan:
       (($views - $claim)[] | ["role/delete", {role: .}])] + $steps),
     refused: ([
       ($logins[] | select($isMixed and (.isThere | not))
-        | {(.username): "etcd takes no new password until all members have the new version"}),
+        | {(.username): "passwords cannot be set until all members run the new etcd version"}),
       ($accounts[] | {(.username): (
-        (.grants[]? | select(is_pattern | not) | "keys \(.name): etcd knows * only at the end"),
-        ((.twins - (.twins - $strangers))[]
-          | "etcd has a user \(.) that is no account's: choose another name"))})
+        (.grants[]? | select(is_pattern | not) | "keys \(.name): * is allowed only at the end"),
+        ((.twins - (.twins - $unmanaged))[]
+          | "etcd user \(.) already exists and is not managed by Backlot. Choose another name"))})
     ] | add // {})
   };
 if $for == "questions" then questions else plan end

@@ -1,11 +1,12 @@
-# What the verbs share: etcd by its JSON gateway, where numbers of 64 bits are texts.
+# Shared helpers for the verbs. They use etcd's JSON gateway, which encodes 64-bit integers as
+# strings.
 # shellcheck shell=sh disable=SC2034
 . /db/lib/sdk.sh
 DATA=/data/etcd
 PEER_URL="https://$DB_SELF_NAME:2380"
 
-# post HOST PATH OPTION…: curl. The own member is `localhost`, and takes clear text there in every
-# stage of TLS.
+# post HOST PATH OPTION…: sends a request with curl. The local member is `localhost`, where it
+# accepts plaintext in every TLS stage.
 post() {
   case $1/$DB_TLS in
     localhost/* | */Disabled | */Allowed) set -- "$@" "http://$1:2379/v3/$2" ;;
@@ -15,56 +16,58 @@ post() {
   curl -s "$@"
 }
 
-# status HOST SECONDS: what a member says of itself, without a password and without a quorum.
+# status HOST SECONDS: prints a member's status. Requires neither a password nor a quorum.
 status() { post "$1" maintenance/status -m "$2" -d '{}'; }
 
-# field NAME STATUS: a number of it. Much cheaper than jq, for verbs that are polled.
+# field NAME STATUS: prints a numeric field. Much cheaper than jq, for verbs that are polled.
 field() {
   rest=${2#*"\"$1\":"}
   rest=${rest#\"}
   printf %s "${rest%%[!0-9]*}"
 }
 
-# credentials USER VERSION: with that version of the secret of this name, or nothing. For a pipe:
-# printf is the shell's own.
+# credentials USER VERSION: prints a login request with that version of the user's secret, or
+# nothing. printf is a shell builtin, so piping the output keeps the password off command lines.
 credentials() {
   password=$(cat "$DB_SECRETS/$1/$2") && printf '{"name": "%s", "password": "%s"}' "$1" "$password"
 }
 
-# takes HOST USER VERSION: whether that logs in. Sets `token`.
-takes() {
+# authenticate HOST USER VERSION: succeeds if the login is accepted. Sets `token`.
+authenticate() {
   reply=$(credentials "$2" "$3" | post "$1" auth/authenticate -m 4 --data-binary @-) || :
   token=$(printf '%s' "$reply" | jq -r '.token // empty')
   [ -n "$token" ]
 }
 was_refused() { case $reply in *'invalid user ID or password'*) ;; *) false ;; esac }
 
-# login HOST: as root, for `ask`. Only a member with a quorum answers, and it then knows all that
-# was decided before. Amid a rotation that may be another password than this member's.
+# login HOST: logs in as root, for `ask`. Succeeds only on a member that has a quorum and has
+# applied all earlier commits. During a rotation, the valid password may not be this member's
+# current one.
 login() {
   for which in current next previous; do
     [ -e "$DB_SECRETS/root/$which" ] || continue
-    ! takes "$1" root $which || return 0
+    ! authenticate "$1" root $which || return 0
     was_refused || break
   done
   return 1
 }
 
-# ask HOST PATH BODY: the answer, which may be an error.
+# ask HOST PATH BODY: prints the response, which may be an error.
 ask() {
   printf 'header = "Authorization: %s"\n' "${token-}" | post "$1" "$2" -m 10 -K - -d "$3"
 }
 
-# login_elsewhere: sets `server`, through which members change. Learners and who is away refuse; the
-# only member is asked itself.
+# login_elsewhere: sets `server` to a member that accepts membership changes. Learners and
+# unreachable members are skipped. A single member uses itself.
 login_elsewhere() {
   for server in $DB_VIA_NAME $DB_LEADER_NAME $(members | awk '$3 == "joined" { print $2 }'); do
     ! login "$server" || return 0
   done
-  later "no other member takes a change of the membership" 3 otherMember
+  later "no other member is available to accept a membership change" 3 otherMember
 }
 
-# listed HOST: ` ID NAME voter|learner|announced` of each member; who is announced never started.
+# listed HOST: prints ` ID NAME voter|learner|announced` for each member. An announced member was
+# added but has never started.
 listed() {
   answer=$(ask "$1" cluster/member/list '{}') || return 1
   printf '%s' "${answer:-null}" | jq -er '.members[] | " \(.ID) " +
@@ -72,26 +75,26 @@ listed() {
     if .isLearner | not then " voter" elif .name then " learner" else " announced" end'
 }
 
-# look HOST KEY: sets `id` and `state` of the member with this id or name; empty if there is none.
-look() {
+# find_member HOST KEY: sets `id` and `state` of the member with this ID or name; empty if none.
+find_member() {
   list=$(listed "$1") || exit 31
   found=$(printf '%s\n' "$list" | grep -F " $2 ") || found=
   state=${found##* } id=${found# }
   id=${id%% *}
 }
 
-# declined ANSWER: etcd does not want it now, such as a change of members soon after another one.
-declined() { later "etcd says: $(printf '%s' "$1" | jq -r '.error // .')"; }
+# declined RESPONSE: retries a rejected request, such as a membership change soon after another.
+declined() { later "etcd rejected the request: $(printf '%s' "$1" | jq -r '.error // .')"; }
 
-# link_ WORK [PASSWORD]: has etcd do the work of a link's verb (link/etcdserver). Sets `said`.
+# link_ ACTION [PASSWORD]: runs a link verb inside etcd (link/etcdserver). Sets `response`.
 link_() {
   [ "${DB_LINK_ROLE-}" ] || done_ false '{}'
   [ -S /run/db/link.sock ] || [ "$DB_LINK_ROLE" != Unlinked ] || done_ false '{}'
-  [ -S /run/db/link.sock ] || fail 21 Unsupported "this build of etcd has no links"
-  said=$(
+  [ -S /run/db/link.sock ] || fail 21 Unsupported "this etcd build does not support links"
+  response=$(
     printf '{"id": "%s", "role": "%s", "epoch": %s, "serves": %s, "token": "%s", "password": %s}' \
       "$DB_LINK_ID" "$DB_LINK_ROLE" "$DB_LINK_EPOCH" "$DB_LINK_SERVES" "${DB_LINK_TOKEN-}" \
       "$(quote "${2-}")" |
       curl -s --fail-with-body -m 20 --unix-socket /run/db/link.sock --data-binary @- "localhost/$1"
-  ) || later "${said:-etcd does not answer}" 1
+  ) || later "${response:-etcd is not responding}" 1
 }

@@ -42,11 +42,11 @@ type order struct {
 type object = map[string]any
 
 type link struct {
-	s       *EtcdServer
-	mu      sync.Mutex // One verb at a time.
-	applied order
-	door    *door
-	copier  *copier
+	s        *EtcdServer
+	mu       sync.Mutex // One verb at a time.
+	applied  order
+	listener *linkListener
+	copier   *copier
 }
 
 // startLink comes before the first client.
@@ -62,7 +62,7 @@ func (s *EtcdServer) startLink() {
 	os.Remove(path)
 	socket, err := net.Listen("unix", path)
 	if err != nil {
-		s.getLogger().Warn("this member can have no link", zap.Error(err))
+		s.getLogger().Warn("links are unavailable: cannot open the control socket", zap.Error(err))
 		return
 	}
 	l, verbs := &link{s: s}, http.NewServeMux()
@@ -78,9 +78,9 @@ func (l *link) apply(ctx context.Context, o order) (any, error) {
 	}
 	l.applied = order{}
 	linked.Store(o.Role != "Unlinked")
-	if l.door != nil && (!o.Serves || l.door.password != o.Password) {
-		l.door.server.Close()
-		l.door = nil
+	if l.listener != nil && (!o.Serves || l.listener.password != o.Password) {
+		l.listener.server.Close()
+		l.listener = nil
 	}
 	// A switchover begins with a new epoch, and need not wait for another comparison.
 	var trusted string
@@ -100,8 +100,8 @@ func (l *link) apply(ctx context.Context, o order) (any, error) {
 	if err == nil {
 		err = noteLinked()
 	}
-	if err == nil && o.Serves && l.door == nil {
-		l.door, err = l.s.openDoor(o)
+	if err == nil && o.Serves && l.listener == nil {
+		l.listener, err = l.s.openListener(o)
 	}
 	if err != nil {
 		return nil, err
@@ -115,7 +115,7 @@ func (l *link) apply(ctx context.Context, o order) (any, error) {
 
 func (l *link) seed(ctx context.Context, o order) (any, error) {
 	if o.Role != "Seeding" || !l.hasApplied(o) {
-		return nil, errors.New("this member is not fenced for a seed")
+		return nil, errors.New("this member is not fenced for seeding yet")
 	}
 	old, err := l.s.readRecord(ctx, o.ID)
 	if err != nil {
@@ -124,13 +124,13 @@ func (l *link) seed(ctx context.Context, o order) (any, error) {
 	if old.Epoch == o.Epoch && old.isOpen() && old.Base == 0 && old.isLastWrite() {
 		return false, nil
 	}
-	return true, l.s.beginAnew(ctx, o, old)
+	return true, l.s.resetMirror(ctx, o, old)
 }
 
 func (l *link) status(ctx context.Context, o order) (any, error) {
 	switch {
 	case !l.hasApplied(o):
-		return nil, errors.New("this member has not taken up its role yet")
+		return nil, errors.New("this member has not applied its link role yet")
 	case o.Role == "Mirror" && l.s.isLeader():
 		return l.copier.status(o.Token), nil
 	case o.Role == "Fenced", o.Role == "Writer" && !o.Serves:
@@ -195,7 +195,7 @@ func (s *EtcdServer) serveLink(socket net.Listener, server *http.Server) {
 func jsonHandler[Q any](s *EtcdServer, work func(context.Context, Q) (any, error)) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		var asked Q
-		var said any
+		var result any
 		body, err := io.ReadAll(io.LimitReader(r.Body, 1<<16))
 		if err == nil {
 			err = json.Unmarshal(body, &asked)
@@ -204,7 +204,7 @@ func jsonHandler[Q any](s *EtcdServer, work func(context.Context, Q) (any, error
 			done := make(chan error, 1)
 			s.goAttach(func() {
 				var err error
-				said, err = work(r.Context(), asked)
+				result, err = work(r.Context(), asked)
 				done <- err
 			})
 			select {
@@ -214,7 +214,7 @@ func jsonHandler[Q any](s *EtcdServer, work func(context.Context, Q) (any, error
 			}
 		}
 		if err == nil {
-			json.NewEncoder(w).Encode(said)
+			json.NewEncoder(w).Encode(result)
 		} else if _, is := err.(diverged); is {
 			http.Error(w, err.Error(), http.StatusConflict)
 		} else {

@@ -64,20 +64,20 @@ func (s *EtcdServer) startCopier(o order, trusted string) *copier {
 func (c *copier) status(token string) object {
 	now := *c.progress.Load()
 	if now.flow == "Replicating" && time.Since(now.heard) > 5*time.Second {
-		now = progress{flow: "Stalled", message: "nothing has come from the writer for 5 s"}
+		now = progress{flow: "Stalled", message: "no response from the writer for 5 s"}
 	}
-	said := object{"flow": now.flow, "message": now.message}
+	result := object{"flow": now.flow, "message": now.message}
 	if now.head > 0 {
-		said["lag"] = now.head - now.has
+		result["lag"] = now.head - now.has
 	}
 	if !now.inStep.IsZero() { // A new leader cannot know for how long it has been behind.
-		said["lagSeconds"] = int(now.heard.Sub(now.inStep).Seconds())
+		result["lagSeconds"] = int(now.heard.Sub(now.inStep).Seconds())
 	}
 	if token != "" {
 		isInStep := now.flow == "Replicating" && now.has == now.head
-		said["reached"] = isInStep && token == fmt.Sprint(now.has)
+		result["reached"] = isInStep && token == fmt.Sprint(now.has)
 	}
-	return said
+	return result
 }
 
 func (c *copier) run(ctx context.Context) {
@@ -115,43 +115,43 @@ func (c *copier) step(ctx context.Context) error {
 	case r.Epoch > c.order.Epoch, r.IsClosed && r.Epoch == c.order.Epoch:
 		return errNewerEpoch
 	case len(c.s.Alarms()) > 0: // It could not take over.
-		return errors.New("the mirror has an alarm, and takes no data: see its health")
+		return errors.New("an etcd alarm on the mirror blocks replication. Check its health")
 	case !r.isWhole() && atomic.LoadInt64(&c.s.inflightSnapshots) > 0: // No entries are trimmed.
-		return errors.New("the first copy waits for a member that catches up")
+		return errors.New("the initial sync is waiting for a member to catch up")
 	case !r.isOpen(): // It was the writer.
 		return c.compare(ctx, r, 0)
 	case !r.isLastWrite():
-		return diverged("somebody else has written to the mirror")
+		return diverged("the mirror was modified outside the link")
 	case isComparable && c.trusted == "":
 		return c.compare(ctx, r, r.Next.Main-1)
 	}
-	said, err := c.ask(ctx, "page", question{r.Next, r.Base}, 30*time.Second)
+	result, err := c.ask(ctx, "page", question{r.Next, r.Base}, 30*time.Second)
 	if _, is := err.(diverged); is && !r.isWhole() {
-		return c.s.beginAnew(ctx, c.order, r)
+		return c.s.resetMirror(ctx, c.order, r)
 	}
 	if err != nil {
 		return err
 	}
-	if said.Run != c.trusted || !r.isWhole() {
+	if result.Run != c.trusted || !r.isWhole() {
 		if c.trusted = ""; isComparable {
 			return nil
 		}
 	}
-	if said.Next != r.Next {
-		if err := c.store(ctx, r, said); err != nil {
+	if result.Next != r.Next {
+		if err := c.store(ctx, r, result); err != nil {
 			return err
 		}
 	}
-	c.note(said.Next.Main-1, said.Head)
+	c.note(result.Next.Main-1, result.Head)
 	return c.sweep(ctx)
 }
 
 // compare proves that the data here is what the writer had at that revision.
 func (c *copier) compare(ctx context.Context, r record, revision int64) error {
 	if c.progress.Load().flow == "Replicating" {
-		c.progress.Store(&progress{flow: "Connecting", message: "the two compare their data"})
+		c.progress.Store(&progress{flow: "Connecting", message: "comparing data with the writer"})
 	}
-	said, err := c.ask(ctx, "sum", question{Base: revision}, sumLimit)
+	result, err := c.ask(ctx, "sum", question{Base: revision}, sumLimit)
 	if err != nil {
 		return err
 	}
@@ -159,24 +159,24 @@ func (c *copier) compare(ctx context.Context, r record, revision int64) error {
 	if err != nil {
 		return err
 	}
-	if own != said.Sum {
-		return diverged(fmt.Sprint("the writer had other data at its revision ", said.Base))
+	if own != result.Sum {
+		return diverged(fmt.Sprint("mirror data differs from the writer at revision ", result.Base))
 	}
-	c.trusted = said.Run
+	c.trusted = result.Run
 	if r.isOpen() {
 		return nil
 	}
-	r.IsClosed, r.Base, r.Next = false, said.Base, mvcc.Place{Main: said.Base + 1}
+	r.IsClosed, r.Base, r.Next = false, result.Base, mvcc.Place{Main: result.Base + 1}
 	return c.s.writeRecord(ctx, c.order, r)
 }
 
-func (c *copier) store(ctx context.Context, r record, said reply) error {
+func (c *copier) store(ctx context.Context, r record, result reply) error {
 	var ops []operation
 	seen := map[string]bool{recordKey: true} // A transaction changes a key once.
-	for i := len(said.Events) - 1; i >= 0; i-- {
-		it := said.Events[i]
+	for i := len(result.Events) - 1; i >= 0; i-- {
+		it := result.Events[i]
 		if it.Kv == nil || len(it.Kv.Key) == 0 {
-			return errors.New("the writer sends a change without a key")
+			return errors.New("the writer sent an event without a key")
 		}
 		key, id := string(it.Kv.Key), it.Kv.Lease
 		if seen[key] {
@@ -189,14 +189,14 @@ func (c *copier) store(ctx context.Context, r record, said reply) error {
 		}
 		ops = append(ops, putOp(key, it.Kv.Value, id))
 		if id != 0 && c.s.lessor.Lookup(lease.LeaseID(id)) == nil {
-			grant := &pb.LeaseGrantRequest{ID: id, TTL: said.Leases[id]}
+			grant := &pb.LeaseGrantRequest{ID: id, TTL: result.Leases[id]}
 			_, err := c.s.proposeOwn(ctx, pb.InternalRaftRequest{LeaseGrant: grant})
 			if err != nil {
 				return err
 			}
 		}
 	}
-	r.Base, r.Next = said.Base, said.Next
+	r.Base, r.Next = result.Base, result.Next
 	return c.s.writeRecord(ctx, c.order, r, ops...)
 }
 
@@ -235,7 +235,7 @@ func (c *copier) sweep(ctx context.Context) error {
 }
 
 func (c *copier) ask(ctx context.Context, what string, q question, limit time.Duration) (
-	said reply, err error,
+	result reply, err error,
 ) {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
@@ -250,12 +250,12 @@ func (c *copier) ask(ctx context.Context, what string, q question, limit time.Du
 	}
 	switch {
 	case err != nil:
-		return said, unreachable{fmt.Errorf("the writer does not answer: %w", err)}
+		return result, unreachable{fmt.Errorf("the writer is unreachable: %w", err)}
 	case response.StatusCode == http.StatusConflict:
-		return said, diverged(bytes.TrimSpace(body))
+		return result, diverged(bytes.TrimSpace(body))
 	case response.StatusCode != http.StatusOK:
-		return said, fmt.Errorf("the writer says: %.200s", bytes.TrimSpace(body))
+		return result, fmt.Errorf("the writer returned an error: %.200s", bytes.TrimSpace(body))
 	}
-	err = json.Unmarshal(body, &said)
-	return said, err
+	err = json.Unmarshal(body, &result)
+	return result, err
 }

@@ -16,7 +16,7 @@ import (
 
 const recordKey = "backlot.dev/link"
 
-var errNewerEpoch = errors.New("other members know a newer epoch of the link")
+var errNewerEpoch = errors.New("other members have a newer epoch of the link")
 
 type record struct {
 	Link     string
@@ -67,8 +67,8 @@ func (s *EtcdServer) closeRecord(ctx context.Context, o order) error {
 	return s.writeRecord(ctx, o, r)
 }
 
-// beginAnew deletes all other keys. They stay in the history.
-func (s *EtcdServer) beginAnew(ctx context.Context, o order, r record) error {
+// resetMirror deletes all other keys. They stay in the history.
+func (s *EtcdServer) resetMirror(ctx context.Context, o order, r record) error {
 	r.IsClosed, r.Base, r.Next = false, 0, mvcc.Place{}
 	return s.writeRecord(ctx, o, r, deleteOp("\x00", recordKey), deleteOp(recordKey+"\x00", "\x00"))
 }
@@ -86,9 +86,9 @@ func (s *EtcdServer) commitIf(ctx context.Context, r record, ops ...operation) e
 	same := &pb.Compare{Key: []byte(recordKey), Target: pb.Compare_MOD, Result: pb.Compare_EQUAL,
 		TargetUnion: &pb.Compare_ModRevision{ModRevision: r.modified}}
 	txn := &pb.TxnRequest{Compare: []*pb.Compare{same}, Success: ops}
-	said, err := s.proposeOwn(ctx, pb.InternalRaftRequest{Txn: txn})
-	if err == nil && !said.(*pb.TxnResponse).Succeeded {
-		return errors.New("another member has worked on the link meanwhile")
+	result, err := s.proposeOwn(ctx, pb.InternalRaftRequest{Txn: txn})
+	if err == nil && !result.(*pb.TxnResponse).Succeeded {
+		return errors.New("another member updated the link concurrently")
 	}
 	return err
 }

@@ -1,9 +1,8 @@
-"""An account is two SCRAM users with the same ACLs. The cluster keeps them, and cannot change them
-on a condition: so one broker writes at a time, and the others wait until they have them, too.
+"""Manages accounts. An account is two SCRAM users with the same ACLs. Kafka has no conditional
+updates for them, so one broker writes at a time and the others wait to receive the change.
 
-What Kafka does not tell is noted in ACLs that forbid something about tokens that do not exist: that
-a user is an account's, which password it has, and by which view the accounts were last changed.
-"""
+Extra state is stored in notes, which are DENY ACLs on delegation tokens that do not exist. They
+record that a user belongs to an account, its password digest, and the last applied view."""
 
 import hmac
 import os
@@ -28,8 +27,8 @@ RIGHTS = {
     ("Write", "groups"): (GROUP, [READ, DELETE]),
     ("Write", "transactions"): (TRANSACTION, [WRITE]),
 }
-MADE, VIEW = "backlot account", f"backlot view {env['DB_CLUSTER_UID']} "
-BATCH = 1000  # the controller takes 10000 changes at once
+MANAGED, VIEW = "backlot account", f"backlot view {env['DB_CLUSTER_UID']} "
+BATCH = 1000  # the controller accepts at most 10000 changes per request
 
 
 def users(client):
@@ -55,8 +54,10 @@ def drop_passwords(client, names):
 
 def acls(client):
     every = Acl(ANY, None, ANY, None, None, ANY, ANY)._asdict()
-    told = client.call("DescribeAcls", **every)["resources"]
-    return {Acl(it["kind"], it["name"], it["pattern"], **acl) for it in told for acl in it["acls"]}
+    resources = client.call("DescribeAcls", **every)["resources"]
+    return {
+        Acl(it["kind"], it["name"], it["pattern"], **acl) for it in resources for acl in it["acls"]
+    }
 
 
 def change(client, api, entries):
@@ -74,43 +75,48 @@ def note(user, text):
 
 
 def password_note(user, password):
-    """`app` can list ACLs, so the digest has a key."""
+    """Uses a keyed digest, because `app` can list ACLs."""
     digest = hmac.new(secret("peer").encode(), f"{user} {password}".encode(), "sha256")
     return note(user, f"backlot password {digest.hexdigest()}")
 
 
 def granted(user, grant):
-    """The ACLs of a grant, or a ValueError that says why there are none."""
+    """Returns the ACLs for a grant. Raises ValueError if the grant is invalid."""
     access, kind, name = grant.split(":", 2)
     resource, operations = RIGHTS[access, kind]
     stem = name.removesuffix("*")
     if "*" in stem:
-        raise ValueError(f"{kind} {name}: Kafka knows * only at the end of a name")
+        raise ValueError(f"{kind} {name}: Kafka supports * only at the end of a name")
     if resource == TOPIC and (name in INTERNAL or not re.fullmatch(r"[\w.-]{0,249}", stem)):
-        raise ValueError(f"no topic of an application can be named {name}: take the grant away")
+        raise ValueError(f"topic name {name} is invalid or reserved. Remove the grant")
     target = (stem, PREFIX) if stem and stem != name else (name, LITERAL)
     entries = {Acl(resource, *target, f"User:{user}", "*", it, ALLOW) for it in operations}
-    # Kafka's own topics hold the positions and transactions of everybody.
+    # Internal topics hold the offsets and transactions of all users.
     own = [it for it in INTERNAL if resource == TOPIC and stem != name and it.startswith(stem)]
     entries |= {Acl(TOPIC, it, LITERAL, f"User:{user}", "*", ALL, DENY) for it in own}
-    # They are made when they are needed, and cannot be beside a name with . in the place of a _.
-    alike = ("__", "_.", "._", "..") if access == "Own" else ()
-    return entries | {Acl(TOPIC, it, PREFIX, f"User:{user}", "*", CREATE, DENY) for it in alike}
+    # Kafka creates them on demand, which fails if an existing name differs only in . versus _.
+    reserved_prefixes = ("__", "_.", "._", "..") if access == "Own" else ()
+    return entries | {
+        Acl(TOPIC, it, PREFIX, f"User:{user}", "*", CREATE, DENY) for it in reserved_prefixes
+    }
 
 
-def wanted(strangers):
-    """ACLs, passwords by user, and by account why it gets less."""
+def wanted(unmanaged_users):
+    """Returns the desired ACLs, the passwords by user and the refusals by account."""
     entries, passwords, refused = set(), {}, {}
     with open(env["DB_ACCOUNTS"], encoding="utf-8") as file:
         accounts = [line.split() for line in file]
     for name, _, *grants in (it for it in accounts if it[1] == "keep"):
         twins = {f"{name}_{slot}": f"{env['DB_SECRETS']}/account.{name}/{slot}" for slot in "ab"}
-        if taken := sorted(twins.keys() & strangers):
-            refused[name] = f"Kafka has a user {taken[0]} that is no account's: choose another name"
+        if taken := sorted(twins.keys() & unmanaged_users):
+            refused[name] = (
+                f"user {taken[0]} already exists and is not managed by Backlot. Choose another "
+                "username"
+            )
             continue
-        # A twin without a password keeps its rights: its sessions outlive a rotation.
+        # A user without a password keeps its ACLs, so that its sessions survive a rotation.
         for user, path in twins.items():
-            entries.add(note(user, MADE))
+            entries.add(note(user, MANAGED))
             if os.path.exists(path):
                 with open(path, encoding="utf-8") as file:
                     passwords[user] = file.read().strip()
@@ -123,44 +129,47 @@ def wanted(strangers):
 
 
 def claim(client, present):
-    """Notes the caller's view, unless the accounts are of a newer one."""
+    """Records the caller's view generation. Defers the verb if a newer one has been applied."""
     notes = {it for it in present if it.kind == TOKEN and it.name.startswith(VIEW)}
     newest = max((int(it.name.removeprefix(VIEW)) for it in notes), default=0)
     view = int(env.get("DB_PARAM_GENERATION") or newest)
     if view < newest:
-        later("the cluster has newer accounts than this member was told of")
+        later("this broker's account list is older than the one applied to the cluster")
     own = {note("backlot", f"{VIEW}{view}")}
     change(client, "CreateAcls", own - notes)
     change(client, "DeleteAcls", notes - own)
 
 
-def keep(client, number):
-    """Whether something was changed, and the refusals; when the own broker has all as wanted."""
+def reconcile(client, number):
+    """Applies the accounts and waits until the local broker has them. Returns whether anything
+    changed, and the refusals."""
     changed, deadline = False, monotonic() + 20
     while True:
-        # Users first: one that is made meanwhile has its note by then, and is no stranger.
+        # Read users before ACLs, so that a concurrently created user is seen with its note and is
+        # not mistaken for an unmanaged one.
         known, present = users(client), acls(client)
-        made = {user_of(it) for it in present if it == note(user_of(it), MADE)}
-        entries, passwords, refused = wanted((known | set(map(user_of, present))) - made)
+        managed = {user_of(it) for it in present if it == note(user_of(it), MANAGED)}
+        entries, passwords, refused = wanted((known | set(map(user_of, present))) - managed)
         notes = {user: password_note(user, it) for user, it in passwords.items()}
         entries |= set(notes.values())
-        surplus = {it for it in present - entries if user_of(it) in made}
-        missing, locked = entries - present, (known & made) - passwords.keys()
+        surplus = {it for it in present - entries if user_of(it) in managed}
+        missing, locked = entries - present, (known & managed) - passwords.keys()
         new = {it: passwords[it] for it in notes if notes[it] in missing or it not in known}
         if not (surplus or missing or locked or new):
             return changed, refused
         if monotonic() > deadline:
-            later("this broker has not got these accounts yet", 1)
-        # The first may serve, and not hear of a revocation: then the next one steps in.
+            later("this broker has not received the account changes yet", 1)
+        # The first broker can be up but miss a revocation. The second one then takes over.
         if number in sorted(client.brokers())[: 1 if monotonic() < deadline - 10 else 2]:
             claim(client, present)
-            # Wherever this is cut off, a user is known as an account's, and has no right too many.
+            # This order is safe to interrupt: users stay marked as managed and never have excess
+            # permissions.
             for permission in ALLOW, DENY:
-                part = {it for it in surplus if it.permission == permission and it.name != MADE}
+                part = {it for it in surplus if it.permission == permission and it.name != MANAGED}
                 change(client, "DeleteAcls", part)
             drop_passwords(client, locked)
-            change(client, "DeleteAcls", {it for it in surplus if it.name == MADE})
-            change(client, "CreateAcls", {it for it in missing if it.name == MADE})
+            change(client, "DeleteAcls", {it for it in surplus if it.name == MANAGED})
+            change(client, "CreateAcls", {it for it in missing if it.name == MANAGED})
             set_passwords(client, new)
             change(client, "CreateAcls", sorted(missing, key=lambda it: it.permission))
             changed = True

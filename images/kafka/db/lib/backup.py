@@ -1,16 +1,17 @@
-"""Reads all topics from their leaders as a consumer of committed records does, but batch by batch.
-Brokers keep nothing for it: no group, no session. Whatever fails is asked again, of the new leader.
-"""
+"""Backs up all topics by fetching committed batches from the partition leaders.
+
+It leaves no consumer group or fetch session on the brokers. Failed requests are retried against the
+current leader."""
 
 from collections import defaultdict
 from time import monotonic, sleep
 
-from kafka import EARLIEST, LATEST, OF_LINKS, Client, Refused
+from kafka import EARLIEST, LATEST, LINK_TOPIC_PREFIX, Client, Refused
 from replicas import intended_factor
-from stream import HEAD, MARKER, TRANSACTIONAL, Unfit, Writer, head
+from stream import HEAD, MARKER, TRANSACTIONAL, BackupError, Writer, head
 
-PATIENCE_SECONDS = 120  # for a failover
-FETCH_BYTES = 1 << 20  # a larger batch comes whole
+RETRY_SECONDS = 120  # long enough for a failover
+FETCH_BYTES = 1 << 20  # a larger batch is still returned in full
 
 
 def inherited_retention(configs):
@@ -24,19 +25,19 @@ def inherited_retention(configs):
     return {it["name"]: it["value"] for it in inherited if it["name"] in keys}
 
 
-class Overtaken(Exception):
+class RecordsDeleted(Exception):
     """Records were deleted before they were read."""
 
 
 class Source:
-    """The cluster. A key is a topic's name and a partition's index."""
+    """The cluster to read from. A key is a topic name and a partition index."""
 
     def __init__(self, connect, transaction_seconds):
         self.connect, self.transaction_seconds = connect, transaction_seconds
         self.clients, self.brokers, self.topics = {}, {}, {}
 
     def persist(self, ask, *arguments):
-        deadline = monotonic() + PATIENCE_SECONDS
+        deadline = monotonic() + RETRY_SECONDS
         while True:
             try:
                 if not self.brokers:
@@ -71,8 +72,9 @@ class Source:
         return found
 
     def catalog(self):
-        """The topics and groups of applications."""
-        # Each broker tells only its own groups: their partitions must be led, and stay there.
+        """Returns the application topics and the consumer groups."""
+        # Each broker lists only the groups that it coordinates, so every __consumer_offsets
+        # partition needs a leader that does not change meanwhile.
         homes = self.topics.get("__consumer_offsets", {"partitions": {}})["partitions"]
         self.offsets([("__consumer_offsets", index) for index in homes], LATEST)
         groups = {}
@@ -85,18 +87,20 @@ class Source:
             sizes = {it["id"]: len(it["partitions"]) for it in topics.values()}
             return sizes, {index: it["epoch"] for index, it in moves}
 
-        # A broker that lags may not know a topic to which another has confirmed writes.
+        # A lagging broker may not know a topic for which another has acknowledged writes.
         if any(outline(self.broker(it).topics()) != outline(self.topics) for it in self.brokers):
-            raise Refused("the brokers do not agree on the topics")
+            raise Refused("topic metadata differs between brokers")
         client, topics = self.broker(min(self.brokers)), []
         registered = len(client.brokers(True))
         for name, topic in sorted(self.topics.items()):
-            if not topic["internal"] and not name.startswith(OF_LINKS):
-                asked = [{"kind": 2, "name": name, "keys": None}]
-                told = client.call("DescribeConfigs", resources=asked, synonyms=False, docs=False)
-                configs = told["results"][0]["configs"]
+            if not topic["internal"] and not name.startswith(LINK_TOPIC_PREFIX):
+                request = [{"kind": 2, "name": name, "keys": None}]
+                reply = client.call(
+                    "DescribeConfigs", resources=request, synonyms=False, docs=False
+                )
+                configs = reply["results"][0]["configs"]
                 policy = next(it["value"] for it in configs if it["name"] == "cleanup.policy")
-                # The topic's own (1), without those that name the brokers of this cluster.
+                # Topic-level overrides (source 1), except those that contain broker IDs.
                 own = {it["name"]: it["value"] for it in configs if it["source"] == 1}
                 own = {key: it for key, it in own.items() if "throttled.replicas" not in key}
                 # A partition that is being moved has additional replicas.
@@ -107,19 +111,21 @@ class Source:
         return topics, groups
 
     def settle(self, ends):
-        """Waits for the transactions that began before these offsets; then where they are open."""
-        deadline = monotonic() + self.transaction_seconds + PATIENCE_SECONDS
+        """Waits for transactions that began before `ends`. Returns the last stable offsets."""
+        deadline = monotonic() + self.transaction_seconds + RETRY_SECONDS
         while True:
             stable = self.persist(self.offsets, ends, LATEST, True)
             if not (late := [key for key in ends if stable[key] < ends[key]]):
                 return stable
             if monotonic() > deadline:
-                raise Unfit(f"a transaction hangs in partition {late[0][1]} of topic {late[0][0]}")
+                raise BackupError(
+                    f"partition {late[0][1]} of topic {late[0][0]} has a hanging transaction"
+                )
             sleep(0.2)
 
     def cut(self, keys):
-        """For each partition an end, and an offset before which no transaction is open there.
-        A commit is confirmed before its markers are written, so the first ends do not suffice."""
+        """Returns each partition's stable offset and end offset. The ends are read twice, because a
+        commit is acknowledged before its markers are written."""
         stable = self.settle(self.persist(self.offsets, keys, LATEST))
         ends = self.persist(self.offsets, keys, LATEST)
         self.settle(ends)
@@ -128,18 +134,20 @@ class Source:
     def fetch(self, topic, index, offset, max_bytes=FETCH_BYTES):
         key = topic["name"], index
         part = dict(index=index, epoch=-1, offset=offset, last=-1, start=-1, most=max_bytes)
-        asked = dict(replica=-1, wait=500, least=1, most=max_bytes, committed=True, rack="")
-        asked |= dict(topics=[{"id": topic["id"], "partitions": [part]}], forgotten=[])
-        told = self.leader(key).call("Fetch", session=0, epoch=-1, **asked)
-        told = told["topics"][0]["partitions"][0]
-        if told["fault"] == 1 and self.offsets([key], EARLIEST)[key] > offset:
-            raise Overtaken
-        if told["fault"] or len(told["records"]) < HEAD.size:
-            raise Refused(f"no records at {offset} of {key}: Kafka error {told['fault']}")
-        return told["records"], sorted((it["first"], it["producer"]) for it in told["aborted"])
+        request = dict(replica=-1, wait=500, least=1, most=max_bytes, committed=True, rack="")
+        request |= dict(topics=[{"id": topic["id"], "partitions": [part]}], forgotten=[])
+        reply = self.leader(key).call("Fetch", session=0, epoch=-1, **request)
+        reply = reply["topics"][0]["partitions"][0]
+        if reply["fault"] == 1 and self.offsets([key], EARLIEST)[key] > offset:
+            raise RecordsDeleted
+        if reply["fault"] or len(reply["records"]) < HEAD.size:
+            raise Refused(
+                f"cannot fetch offset {offset} of partition {key}: Kafka error {reply['fault']}"
+            )
+        return reply["records"], sorted((it["first"], it["producer"]) for it in reply["aborted"])
 
     def batches(self, topic, index, offset, end):
-        """Each with its head, and whether it was aborted."""
+        """Yields each batch, its header and whether it was aborted."""
         while offset < end:
             records, aborts = self.persist(self.fetch, topic, index, offset)
             at, aborting, before = 0, set(), offset
@@ -147,7 +155,7 @@ class Source:
                 it = head(records, at)
                 batch = records[at : at + it.size + 12]
                 if it.magic != 2 or not HEAD.size <= len(batch) == it.size + 12:
-                    break  # an answer may end within a batch
+                    break  # a response can end in the middle of a batch
                 if it.first >= end:
                     return
                 at, offset = at + len(batch), it.first + it.span + 1
@@ -157,7 +165,9 @@ class Source:
                     aborting.discard(it.producer)
                 yield batch, it, it.flags & TRANSACTIONAL and it.producer in aborting
             if offset <= before:
-                raise Unfit(f"partition {index} of topic {topic['name']} is damaged at {before}")
+                raise BackupError(
+                    f"partition {index} of topic {topic['name']} is corrupt at offset {before}"
+                )
 
 
 def copy_partition(source, out, topic, index, cut):
@@ -171,13 +181,13 @@ def copy_partition(source, out, topic, index, cut):
     key, (stable, end) = (topic["name"], index), cut
     offset = source.persist(source.offsets, [key], EARLIEST)[key]
     out.put(b"P", index=index, start=offset)
-    # Compaction removes a record for the sake of a later one, which must then be in the backup.
+    # If compaction removes a record, the later record that replaces it must be in the backup.
     for _ in range(5 * topic["compacted"]):
         offset, before = copy(offset, stable, {}), end
         if source.persist(source.offsets, [key], LATEST)[key] == before:
             break
         stable, end = source.cut([key])[key]
-    # Of a transaction that goes on behind the end nothing is taken.
+    # Skip all records of transactions that are still open at the end offset.
     unfinished = {}
     for _, it, _ in source.batches(topic, index, max(offset, stable), end):
         if it.flags & MARKER:
@@ -188,8 +198,8 @@ def copy_partition(source, out, topic, index, cut):
 
 
 def write(source, file):
-    """Answers what was written, for people."""
-    # Groups are read first: so none is ahead of the records.
+    """Writes the backup and returns a human-readable summary."""
+    # Read groups first, so that no committed offset is ahead of the records.
     topics, groups = source.persist(source.catalog)
     cuts = source.cut([(it["name"], index) for it in topics for index in it["partitions"]])
     out = Writer(file)
@@ -198,11 +208,11 @@ def write(source, file):
         fields = {key: topic[key] for key in ("name", "configs", "inherited", "factor")}
         out.put(b"T", partitions=count, **fields)
         for index in range(count):
-            while True:  # ends, at the latest when the partition begins behind the cut
+            while True:  # terminates at the latest when the log start offset passes the cut
                 try:
                     copy_partition(source, out, topic, index, cuts[topic["name"], index])
                     break
-                except Overtaken:
+                except RecordsDeleted:
                     pass
     for name, positions in sorted(groups.items()):
         if kept := sorted(it for it in positions if it[:2] in cuts):

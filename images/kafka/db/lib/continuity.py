@@ -6,7 +6,7 @@ keeps the header of a recently copied batch per partition, and compares it after
 
 from time import monotonic
 
-from backup import Overtaken
+from backup import RecordsDeleted
 from journal import key_of
 from kafka import LATEST
 from stream import Head, head
@@ -64,7 +64,7 @@ class Continuity:
             return None
         try:
             return head(self.peer.fetch(self.peer.topics[key[0]], key[1], offset, max_bytes=1)[0])
-        except Overtaken:
+        except RecordsDeleted:
             return None
 
     def verify_mirror(self, own):

@@ -1,9 +1,9 @@
-"""What brokers and the worker of a link share: a cluster's ends, and its journal.
+"""Link state that the brokers and the worker share: end offsets and the journal.
 
-The journal is the compacted topic in which MirrorMaker keeps how far it has copied. Beside that:
-`promoted`, epoch and ends with which this cluster last became the writer; `follows`, the peer's
-epoch of that kind, or SEEDED; `id`, of each of the peer's topics; `whole`; and `diverged`.
-"""
+The journal is the compacted topic in which MirrorMaker stores its offsets. It has additional keys.
+`promoted` is the epoch and end offsets at which this cluster last became the writer. `follows` is
+the peer's promotion epoch, or SEEDED. `id` is the ID of each of the peer's topics. `whole` marks
+the initial copy as complete. `diverged` is the reason for a divergence."""
 
 import json
 import re
@@ -13,20 +13,20 @@ from struct import pack
 from time import time
 
 from backup import Source, inherited_retention
-from kafka import EARLIEST, INTERNAL, LATEST, OF_LINKS, Refused, length, read_length
+from kafka import EARLIEST, INTERNAL, LATEST, LINK_TOPIC_PREFIX, Refused, length, read_length
 from restore import DEFAULT_RETENTION, crc
 from stream import HEAD, Head
 
 SEEDED = "seeded"
 BATCH = 500
-# Configs that speak of one cluster's brokers, or would change or refuse the times of copies.
+# Configs that are specific to one cluster's brokers, or would alter or reject mirrored timestamps.
 LOCAL = re.compile(r"\.replicas$|^unclean\.|^message\.timestamp\.")
 
 
 def pattern(include):
-    """Of the topics that are mirrored; the same to Python and Java."""
+    """Returns a regex for the mirrored topics that works in both Python and Java."""
     names = "|".join(re.escape(it).replace(r"\*", ".*") for it in include or ["*"])
-    return f"(?!(?:{'|'.join(INTERNAL)})$|{OF_LINKS})(?:{names})".replace(",", r"\x2c")
+    return f"(?!(?:{'|'.join(INTERNAL)})$|{LINK_TOPIC_PREFIX})(?:{names})".replace(",", r"\x2c")
 
 
 def outlasts_default(key, value):
@@ -35,12 +35,12 @@ def outlasts_default(key, value):
 
 
 class Cluster(Source):
-    """The own one or the peer. It waits for no failover: the caller asks again."""
+    """The local or the peer cluster. It does not wait for failovers; the caller retries."""
 
     def __init__(self, link, client, dial):
         super().__init__(None, 0)
         self.link, self.client, self.dial = link, client, dial
-        self.journal = OF_LINKS + link["id"]
+        self.journal = LINK_TOPIC_PREFIX + link["id"]
         self.notes, self.journal_id, self.next = {}, None, 0
         self.refresh()
 
@@ -59,11 +59,11 @@ class Cluster(Source):
         return self.clients[number]
 
     def final_ends(self):
-        """The ends of the logs, if consumers of committed records get that far."""
+        """Returns the log end offsets. Raises Refused unless they equal the last stable offsets."""
         stable = self.offsets(self.keys, LATEST, True)
         for key, end in self.offsets(self.keys, LATEST, None).items():
             if stable[key] != end:
-                raise Refused(f"topic {key[0]} has an open transaction, or records without copies")
+                raise Refused(f"topic {key[0]} has an open transaction or unreplicated records")
         return stable
 
     def token(self, ends):
@@ -76,7 +76,7 @@ class Cluster(Source):
         return {it["name"]: it["configs"] for it in reply["results"]}
 
     def configs(self, names):
-        """By topic (2), those that are its own (1) and are mirrored."""
+        """Returns the mirrored topic-level overrides (source 1) by topic (resource type 2)."""
         return {
             topic: {
                 it["name"]: it["value"]
@@ -110,7 +110,7 @@ class Cluster(Source):
         self.client.call("CreateTopics", topics=[topic], timeout=3000, check=False)
 
     def read(self):
-        """Brings `notes` to the journal's end."""
+        """Reads new journal records into `notes`."""
         topic, key = self.topics[self.journal], (self.journal, 0)
         if topic["id"] != self.journal_id:
             self.next = self.offsets([key], EARLIEST)[key]
@@ -129,7 +129,7 @@ class Cluster(Source):
         return json.loads(self.notes[key])["offset"] if self.notes.get(key) else default
 
     def write(self, notes):
-        """In this order."""
+        """Appends the notes to the journal in the given order."""
         pairs = [(key, json.dumps({"offset": it}).encode()) for key, it in notes.items()]
         for at in range(0, len(pairs), BATCH):
             part = {"index": 0, "records": batch_of(pairs[at : at + BATCH])}
@@ -140,12 +140,12 @@ class Cluster(Source):
 
 
 def key_of(name, **more):
-    """To the byte as Kafka Connect writes that of a connector's offset."""
+    """Returns a key that is byte-identical to Kafka Connect's connector offset keys."""
     return json.dumps([name, more], separators=(",", ":")).encode()
 
 
 def field(data):
-    size = read_length(data)  # twice the size, or 1 for nothing
+    size = read_length(data)  # zigzag encoded: twice the size, or 1 for null
     return data.read(size >> 1)
 
 

@@ -1,6 +1,7 @@
-"""A Kafka client, as small as the verbs need: one connection, one request at a time. An OSError
-means that nothing was answered: what was asked for may have happened, and the caller reads again.
-"""
+"""A minimal Kafka client with one connection and one request at a time.
+
+An OSError means that no response arrived. The request may still have taken effect, so the caller
+must read the state again."""
 
 from binascii import a2b_base64, b2a_base64
 from io import BytesIO
@@ -11,14 +12,14 @@ from struct import calcsize, pack, unpack
 DATA = "/data/kafka"
 KEY = "/run/db/peer.pem"  # key and certificate of the members
 WORKER = "/run/db/mirror.socket"
-OF_LINKS = "__backlot_link_"  # so begin the topics that a link keeps for itself
+LINK_TOPIC_PREFIX = "__backlot_link_"  # prefix of a link's internal topics
 PORTS = {"data": 9094, "controller": 9093}
-LATEST, EARLIEST = -1, -2  # as the time of an offset
+LATEST, EARLIEST = -1, -2  # special timestamps for ListOffsets
 INTERNAL = "__cluster_metadata __consumer_offsets __share_group_state __transaction_state".split()
 
-# Name, number and version; the request; the answer as far as it is read. An `error` is raised,
-# and so is a `code`, which has no message. ? truth, b h i q integers, H port, s text, y bytes,
-# u uuid, I S lists; name[…] is a list of structures.
+# Format: name, API key and version; request fields; response fields, as far as they are read. A
+# nonzero `error` raises an exception, as does a `code`, which has no message. Types: ? boolean, b h
+# i q integers, H port, s string, y bytes, u UUID, I S lists, name[…] list of structures.
 APIS = """
 Produce 0 9; transaction:s acks:h timeout:i topics[name:s partitions[index:i records:s]];
   topics[name:s partitions[index:i code:h]];
@@ -83,7 +84,7 @@ RemoveRaftVoter 81 0; cluster:s id:i dir:u; throttle:i error:h message:s;
 
 
 class Refused(Exception):
-    """The server's answer is an error."""
+    """The server responded with an error."""
 
     def __init__(self, message, code=None):
         super().__init__(message)
@@ -101,7 +102,7 @@ def parse(words):
 
 
 def length(value):
-    """Seven bits a byte, the lowest first."""
+    """Encodes an unsigned varint: seven bits per byte, least significant first."""
     return bytes([value & 127 | 128]) + length(value >> 7) if value > 127 else bytes([value])
 
 
@@ -158,7 +159,7 @@ def structure(fields, data):
 
 
 def by_topic(partitions):
-    """Pairs of a topic's name and something of a partition, as requests list them."""
+    """Groups (topic name, partition entry) pairs by topic, in the format of a request."""
     topics = {}
     for name, partition in partitions:
         topics.setdefault(name, []).append(partition)
@@ -172,25 +173,25 @@ def list_topics(names):
 
 
 class Client:
-    """A connection to a member's server, which knows by the key that another member asks. Or to
-    a `door` for clients on this machine: its port, and whether it encrypts."""
+    """A connection to a member, authenticated with the members' key. If `listener` is given as
+    (port, uses TLS), it connects to that local client listener instead."""
 
-    def __init__(self, host="127.0.0.1", component="data", seconds=3, door=None):
+    def __init__(self, host="127.0.0.1", component="data", seconds=3, listener=None):
         self.knows_brokers = component == "data"
         context = SSLContext(PROTOCOL_TLS_CLIENT)
         context.check_hostname = False
-        if door:
+        if listener:
             context.verify_mode = CERT_NONE
         else:
             context.load_verify_locations(KEY)
             context.load_cert_chain(KEY)
-        port, encrypts = door or (PORTS[component], True)
+        port, encrypts = listener or (PORTS[component], True)
         plain = create_connection((host, port), seconds)
         self.socket = context.wrap_socket(plain) if encrypts else plain
         self.stream = self.socket.makefile("rwb")
 
     def send(self, api, values):
-        """The fields of the answer, and its bytes."""
+        """Sends a request. Returns the response's field definitions and its bytes."""
         head, *both, _ = APIS.split(f"\n{api} ")[1].split(";", 3)
         request, answer = (parse(iter(text.split())) for text in both)
         body = pack(">hhihx", *map(int, head.split()), 0, -1) + encode(request, values)
@@ -200,16 +201,17 @@ class Client:
 
     def call(self, api, /, **values):
         answer, reply = self.send(api, values)
-        reply.read(5)  # the request's number, and no tagged fields
+        reply.read(5)  # correlation ID and empty tagged fields
         return structure(answer, reply)
 
     def read(self, size):
         if len(data := self.stream.read(size)) < size:
-            raise ConnectionError("the server ends")
+            raise ConnectionError("the Kafka server closed the connection")
         return data
 
     def quorum(self):
-        """As the active controller tells. Brokers ask it; other controllers refuse."""
+        """Returns the quorum state from the active controller. Brokers forward the request, and
+        standby controllers reject it."""
         topic = {"name": "__cluster_metadata", "partitions": [{"index": 0}]}
         quorum = self.call("DescribeQuorum", topics=[topic])["topics"][0]["partitions"][0]
         replicas = quorum["voters"] + quorum["observers"]
@@ -219,9 +221,9 @@ class Client:
         return quorum
 
     def features(self):
-        """What this server can do, and by name the levels that the cluster uses."""
+        """Returns this server's supported features and the cluster's finalized levels by name."""
         _, reply = self.send("ApiVersions", {"name": "backlot", "version": "1"})
-        reply.read(6)  # the request's number, and an error
+        reply.read(6)  # correlation ID and error code
         decode([("key", "h"), ("least", "h"), ("most", "h")], reply)
         reply.read(4)  # throttle; both lists are tagged fields
         count = read_length(reply)
@@ -231,47 +233,47 @@ class Client:
         return known, {it["name"]: it["most"] for it in used}
 
     def brokers(self, fenced=False):
-        """Those that serve, by number; with `fenced` all that are registered."""
+        """Returns the unfenced brokers by node ID, or all registered brokers with `fenced`."""
         if not self.knows_brokers:
             return {}
         known = self.call("DescribeCluster", rights=False, endpoint=1, fenced=fenced)["brokers"]
         return {broker["id"]: broker for broker in known}
 
     def partitions(self):
-        """By topic and index."""
+        """Returns the partitions by (topic, index)."""
         if not self.knows_brokers:
             return {}
         topics = self.call("Metadata", topics=None, create=False, rights=False)["topics"]
         return {(topic["name"], p["index"]): p for topic in topics for p in topic["partitions"]}
 
     def topics(self):
-        """By name, and their partitions by index."""
+        """Returns the topics by name, each with its partitions by index."""
         topics = self.call("Metadata", topics=None, create=False, rights=False)["topics"]
         for topic in topics:
             topic["partitions"] = {it["index"]: it for it in topic["partitions"]}
         return {topic["name"]: topic for topic in topics}
 
     def offsets(self, keys, time, committed=False):
-        """By topic and index, of partitions that this broker leads. With `committed` None, also
-        records count that have no copies yet."""
-        who = {"replica": -2 if committed is None else -1, "committed": bool(committed)}
-        asked = by_topic((name, dict(index=index, epoch=-1, time=time)) for name, index in keys)
-        told = self.call("ListOffsets", topics=asked, **who)["topics"]
-        return {(it["name"], p["index"]): p["offset"] for it in told for p in it["partitions"]}
+        """Returns offsets by (topic, index) for partitions that this broker leads. If `committed`
+        is None, unreplicated records are included."""
+        isolation = {"replica": -2 if committed is None else -1, "committed": bool(committed)}
+        requested = by_topic((name, dict(index=index, epoch=-1, time=time)) for name, index in keys)
+        results = self.call("ListOffsets", topics=requested, **isolation)["topics"]
+        return {(it["name"], p["index"]): p["offset"] for it in results for p in it["partitions"]}
 
     def is_fenced(self):
-        """Whether everybody is denied (2) to write (4) to any topic (2), as by a link."""
+        """Whether a link's ACL denies (2) all users write access (4) to all topics (2)."""
         acl = dict(kind=2, name="*", pattern=3, principal="User:*", host="*")
         return bool(self.call("DescribeAcls", operation=4, permission=2, **acl)["resources"])
 
     def positions(self, group):
-        """Topic, index, offset and the consumer's note, of a group that this broker has."""
-        told = self.call("OffsetFetch", group=group, topics=None, stable=False)["topics"]
-        listed = [(topic["name"], it) for topic in told for it in topic["partitions"]]
+        """Returns (topic, index, offset, metadata) for a group that this broker coordinates."""
+        results = self.call("OffsetFetch", group=group, topics=None, stable=False)["topics"]
+        listed = [(topic["name"], it) for topic in results for it in topic["partitions"]]
         return {(name, it["index"], it["offset"], it["note"] or "") for name, it in listed}
 
 
 def volume():
-    """The own one's id, which makes a voter together with the number."""
+    """Returns the local directory ID, which identifies a voter together with the node ID."""
     with open(f"{DATA}/meta.properties", encoding="utf-8") as file:
         return file.read().split("directory.id=")[1].split()[0]

@@ -1,4 +1,4 @@
-"""The listeners for clients. Which there are is settled at a start; their certificate is not."""
+"""Client listeners. They are fixed at startup, but their certificate can be reloaded."""
 
 import re
 from binascii import a2b_base64
@@ -20,19 +20,19 @@ LOGINS = {
 
 
 def for_clients():
-    """Port and protocol by name. Clients outside have one port, which speaks as the binding."""
-    doors = {"OUTSIDE": (9096, ENCRYPTED if STAGE in ("Preferred", "Required") else CLEAR)}
+    """Returns (port, protocol) by name. The single external port uses the binding's protocol."""
+    listeners = {"OUTSIDE": (9096, ENCRYPTED if STAGE in ("Preferred", "Required") else CLEAR)}
     if STAGE != "Required":
-        doors["CLIENT"] = 9092, CLEAR
+        listeners["CLIENT"] = 9092, CLEAR
     if STAGE != "Disabled":
-        doors["TLS"] = 9095, ENCRYPTED
-    return doors
+        listeners["TLS"] = 9095, ENCRYPTED
+    return listeners
 
 
-def properties(doors):
-    """Their part of the server's file."""
+def properties(listeners):
+    """Returns the server.properties entries for these listeners."""
     values = {}
-    for name, (_, protocol) in doors.items():
+    for name, (_, protocol) in listeners.items():
         own = dict(LOGINS)
         if protocol == ENCRYPTED:
             own |= {"ssl.keystore.location": SERVER, "ssl.client.auth": "none"}
@@ -55,13 +55,13 @@ def served_certificate(port):
         with context.wrap_socket(create_connection(("127.0.0.1", port), 4)) as server:
             return sha256(server.getpeercert(True)).hexdigest()
     except TimeoutError:
-        return None  # clients have all connections; they need the new certificate all the same
+        return None  # the connection limit is reached, but the certificate must still be reloaded
 
 
-def take_certificate(client):
-    """Whether the broker had to read the file again, and the certificate that its ports serve."""
+def reload_certificate(client):
+    """Returns whether the broker had to reload the certificate, and the one that it now serves."""
     ports = {name.lower(): port for name, (port, it) in for_clients().items() if it == ENCRYPTED}
-    # A broker (4) reads the file when it is told its path, also the one that it has.
+    # Setting the keystore path on a broker (4) reloads the file, even if the path is unchanged.
     keys = [f"listener.name.{name}.ssl.keystore.location" for name in ports]
     paths = [{"name": key, "operation": 0, "value": SERVER} for key in keys]
     own = {"kind": 4, "name": env["DB_SELF_NUMERIC_ID"], "configs": paths}
@@ -71,7 +71,10 @@ def take_certificate(client):
         if all(served_certificate(port) == given for port in ports.values()):
             return changed, given
         if monotonic() > deadline:
-            later("the ports for clients do not show the certificate yet, or have no room")
+            later(
+                "the client listeners are not serving the new certificate yet, or have reached "
+                "their connection limit"
+            )
         client.call("IncrementalAlterConfigs", resources=[own], check=False)
         changed = True
         sleep(0.5)

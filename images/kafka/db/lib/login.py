@@ -1,4 +1,4 @@
-"""Kafka shows no password, not even its hash: only a login tells which one a broker takes."""
+"""Checks a password by logging in, because Kafka exposes neither passwords nor their hashes."""
 
 import hmac
 import os
@@ -12,11 +12,11 @@ from listeners import ENCRYPTED, for_clients
 DENIED = 58
 
 
-def is_taken(password):
-    """By SCRAM (RFC 5802), for `app`, on the own broker."""
+def accepts_password(password):
+    """Tries a SCRAM (RFC 5802) login as `app` on the local broker."""
     port, protocol = for_clients()["OUTSIDE"]
-    client = Client(door=(port, protocol == ENCRYPTED))
-    # SaslHandshake, which has only the old encoding.
+    client = Client(listener=(port, protocol == ENCRYPTED))
+    # SaslHandshake, which does not support the flexible encoding.
     client.socket.sendall(pack(">ihhihh13s", 25, 17, 1, 0, -1, 13, b"SCRAM-SHA-512"))
     client.read(*unpack(">i", client.read(4)))
     first = f"n=app,r={os.urandom(16).hex()}"

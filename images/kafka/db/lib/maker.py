@@ -1,4 +1,4 @@
-"""The process of MirrorMaker 2 (build/Mirror.java), and its settings."""
+"""The MirrorMaker 2 process (build/Mirror.java) and its settings."""
 
 import json
 import re
@@ -21,7 +21,7 @@ def password():
 
 
 def make_identity():
-    """Under a name of its own, so that it waits like any producer while a volume is full."""
+    """Creates a separate principal, so that a full volume blocks MirrorMaker like any producer."""
     command = ["openssl", "req", "-x509", "-days", "36500", "-key", KEY, "-subj", "/CN=mirror"]
     begin = b"-----BEGIN CERTIFICATE"
     key, _, authority = Path(KEY).read_bytes().split(begin)
@@ -30,7 +30,7 @@ def make_identity():
     IDENTITY.write_bytes(key + own + begin + authority)
 
 
-def under(prefix, values):
+def prefixed(prefix, values):
     return {f"{prefix}.{key}": it for key, it in values.items()}
 
 
@@ -39,8 +39,8 @@ def settings(own, name, heap, excluded):
         "bootstrap.servers": ",".join(f"{it['host']}:9094" for it in own.brokers.values()),
         "security.protocol": "SSL",
         "ssl.endpoint.identification.algorithm": "",
-        **under("ssl.keystore", {"type": "PEM", "location": str(IDENTITY)}),
-        **under("ssl.truststore", {"type": "PEM", "location": KEY}),
+        **prefixed("ssl.keystore", {"type": "PEM", "location": str(IDENTITY)}),
+        **prefixed("ssl.truststore", {"type": "PEM", "location": KEY}),
     }
     module = "org.apache.kafka.common.security.plain.PlainLoginModule"
     source = {
@@ -52,7 +52,7 @@ def settings(own, name, heap, excluded):
     producer = {"buffer.memory": heap // 6, "max.request.size": heap // 6}
     worker = {
         **target,
-        **under("producer", target | producer | {"compression.type": "lz4"}),
+        **prefixed("producer", target | producer | {"compression.type": "lz4"}),
         **dict.fromkeys(["group.id", "config.storage.topic", "status.storage.topic"], "unused"),
         **{
             f"{it}.converter": f"{CONNECT}.converters.ByteArrayConverter"
@@ -64,8 +64,8 @@ def settings(own, name, heap, excluded):
         "topic.tracking.enable": False,
     }
     both = {
-        **under("source.cluster", source | {"alias": "peer"}),
-        **under("target.cluster", target | {"alias": "own"}),
+        **prefixed("source.cluster", source | {"alias": "peer"}),
+        **prefixed("target.cluster", target | {"alias": "own"}),
         "replication.policy.class": "Mirror$Names",
         "topics": pattern(own.link.get("include")),
         "topics.exclude": ",".join(map(re.escape, excluded)),
@@ -80,7 +80,7 @@ def settings(own, name, heap, excluded):
         "replication.factor": -1,
         "offset-syncs.topic.replication.factor": -1,
         "refresh.topics.interval.seconds": 2,
-        "sync.topic.configs.enabled": False,  # see `take_configs`
+        "sync.topic.configs.enabled": False,  # see `sync_configs`
         "sync.topic.acls.enabled": False,
     }
     groups = {
@@ -123,7 +123,7 @@ class Maker:
             pipe.write(given)
 
     def stop(self, seconds=5):
-        """Given time, it notes how far it has come, and copies nothing twice."""
+        """Stops MirrorMaker. A graceful stop commits its offsets, which avoids duplicates."""
         if self.process:
             self.process.terminate()
             with suppress(subprocess.TimeoutExpired):

@@ -1,4 +1,4 @@
-"""The verbs. What is done is decided by what the active controller says, read anew at each call."""
+"""The verbs. Each call reads the current cluster state from the active controller."""
 
 import os
 import sys
@@ -14,16 +14,16 @@ present = members()
 joined = [one for one in present if one["state"] in ("joined", "leaving") or one["number"] == SELF]
 brokers = {one["number"]: one["state"] for one in present if one["component"] == "data"}
 controllers = [one["number"] for one in present if one["component"] == "controller"]
-voters = controllers or brokers  # controllers of their own vote, where there are some
-SERVES, VOTES = SELF in brokers, SELF in voters
-COPIES = env["DB_SELF_COMPONENT"] == "mirror"  # to Kafka it is a client
-# Controllers do not know the partitions: they are asked where there are no brokers yet.
-witnesses = [one for one in joined if one["number"] in brokers]
-witnesses = witnesses or [one for one in joined if one["number"] in controllers]
+voters = controllers or brokers  # dedicated controllers, if there are any
+IS_BROKER, IS_VOTER = SELF in brokers, SELF in voters
+IS_MIRROR = env["DB_SELF_COMPONENT"] == "mirror"  # a Kafka client, not a node
+# Controllers cannot list partitions, so they are used only until there is a broker.
+contact_points = [one for one in joined if one["number"] in brokers]
+contact_points = contact_points or [one for one in joined if one["number"] in controllers]
 
 
-def connect(among=witnesses, seconds=4):
-    """To the first member through which the active controller answers, and that answer."""
+def connect(among=contact_points, seconds=4):
+    """Returns a client for the first member that reaches the active controller, and the quorum."""
     for one in sorted(among, key=lambda one: one["number"] != SELF):
         try:
             client = Client(one["name"], one["component"], seconds)
@@ -32,19 +32,21 @@ def connect(among=witnesses, seconds=4):
             return client, quorum
         except (OSError, Refused):
             pass
-    raise ConnectionError("no member reaches a majority")
+    raise ConnectionError(
+        "no member can reach an active controller. A majority of controllers must be running"
+    )
 
 
 def observe(client):
-    """What the active controller says to the own server, and the numbers of those that serve."""
-    if SERVES:
+    """Returns the quorum state as this server sees it, and the IDs of the available nodes."""
+    if IS_BROKER:
         return client.quorum(), client.brokers().keys()
     _, quorum = connect([one for one in joined if one["number"] in controllers], 1)
     return quorum, [vote["id"] for vote in quorum["voters"] if vote["up"]]
 
 
 def role():
-    if COPIES:
+    if IS_MIRROR:
         done(output={"role": "observer", "writable": False})
     try:
         client = Client(component=env["DB_SELF_COMPONENT"])
@@ -77,48 +79,62 @@ def warn_of_stale_default():
 
 
 def health():
-    if COPIES:
+    if IS_MIRROR:
         report("ok") if os.path.exists(WORKER) else report("unknown", "Loading", "", "starting")
     try:
         client = Client(component=env["DB_SELF_COMPONENT"])
     except ConnectionRefusedError:
-        report("unknown", "Loading", "reads its logs, or waits for a majority", "starting")
+        report(
+            "unknown",
+            "Loading",
+            "Kafka is loading its logs or waiting for the controller quorum",
+            "starting",
+        )
     except OSError as error:
         report("unknown", "NoAnswer", str(error), "hung")
     try:
         quorum, serving = observe(client)
     except (OSError, Refused):
-        report("noQuorum", "NoLeader", "no active controller answers: a majority must serve")
+        report(
+            "noQuorum",
+            "NoLeader",
+            "no active controller is reachable. A majority of controllers must be running",
+        )
     if SELF not in serving:
-        report("unknown", "Fenced", "the cluster does not count on this server yet")
-    # One member reads all partitions, the others need not.
+        report(
+            "unknown",
+            "Fenced",
+            "this node is fenced or has not caught up with the cluster metadata",
+        )
+    # Only one member needs to check all partitions.
     partitions = client.partitions().items() if SELF == min(serving) else []
     if len(brokers) > 1 and (outage := restart_outage(partitions)):
         risk("restart", outage)
-    if VOTES:
+    if IS_VOTER:
         warn_of_stale_default()
     lost = [topic for (topic, _), it in partitions if it["leader"] < 0]
     if lost:
-        why = f"{len(lost)} partitions have no leader, the first is of topic {lost[0]}"
+        why = f"{len(lost)} partitions have no leader, including one of topic {lost[0]}"
         report("partlyLost", "PartitionsOffline", why)
     away = [vote["id"] for vote in quorum["voters"] if not vote["up"]]
     if away:
-        report("degraded", "MembersMissing", f"nodes {away} are away or not in sync")
+        report("degraded", "MembersMissing", f"controller nodes {away} are unreachable or lagging")
     late = sum(len(it["isr"]) < len(it["replicas"]) for _, it in partitions)
     if late:
-        report("degraded", "PartitionsUnderReplicated", f"{late} partitions lack copies in sync")
+        report("degraded", "PartitionsUnderReplicated", f"{late} partitions are under-replicated")
     report("ok")
 
 
 def prepare():
-    if COPIES:  # it has nothing to lose, and only waits to be admitted
+    if IS_MIRROR:  # stateless, so it only waits to be admitted
         holds("existing" if env["DB_SELF_STATE"] in ("joined", "leaving") else "fresh")
     member_key(KEY)
     is_used = env["DB_VOLUME_STARTED"] == "true"
     if RESTORED and env["DB_VOLUME_FOUNDED"] != "true":
         from restore import WAITING, remove
 
-        # A broker that starts discards logs which it had not taken yet. No client was let in.
+        # A restarting broker discards logs that it had not loaded yet. Starting over is safe,
+        # because no client has had access.
         if os.path.exists(WAITING):
             remove(DATA)
             holds("fresh")
@@ -128,15 +144,18 @@ def prepare():
     files = os.scandir(f"{DATA}/__cluster_metadata-0") if is_used else []
     logs = [it.stat().st_size for it in files if it.name.endswith((".log", ".checkpoint"))]
     if is_used and not any(logs):
-        holds("unreadable", "without the log of the cluster's metadata it would vote for anybody")
+        holds(
+            "unreadable",
+            "the cluster metadata log is missing or empty, so this node cannot vote safely",
+        )
     if env["DB_SELF_STATE"] in ("joined", "leaving"):
         try:
             client, quorum = connect()
         except ConnectionError:
-            holds("existing")  # all start at once
+            holds("existing")  # all members may be starting at once
         votes = [vote["dir"] for vote in quorum["voters"]]
-        if volume() not in votes if VOTES else SELF not in client.brokers(True):
-            holds("retired", f"the cluster removed node {SELF} with this volume")
+        if volume() not in votes if IS_VOTER else SELF not in client.brokers(True):
+            holds("retired", f"node {SELF} and its volume were removed from the cluster")
     holds("existing")
 
 
@@ -146,34 +165,35 @@ def render():
     from listeners import for_clients, properties
 
     limit, given = memory(320 << 20), settings("restart", "immutable", typed=False)
-    # A broker lives from the page cache. Beside the heap Java needs 130 MiB, verbs and agent 32.
+    # Brokers rely on the page cache. The JVM needs 130 MiB off-heap, and verbs and agent 32 MiB.
     usual = min(max(limit // 2 - (48 << 20), 112 << 20), 6 << 30) if limit else 512 << 20
     heap = int(given.pop("heap") or usual)
-    if limit:  # refused here, at a restart, it would cost a member that was well
+    if limit:  # cap the value: rejecting it during a restart would take down a healthy member
         heap = min(heap, limit - (192 << 20))
     java = [f"-Xmx{heap >> 10}k", f"-Dlog4j2.level={given.pop('logLevel')}"]
     java += [f"-Dbacklot.app={env['DB_SECRETS']}/app"]
     java += [f"-Dbacklot.link={env['DB_SECRETS']}/link/password"]
     small = ["-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-XX:ReservedCodeCacheSize=64m"]
     java += small if heap < 512 << 20 else ["-XX:+UseG1GC"]
-    if COPIES:
+    if IS_MIRROR:
         argv = ["/usr/bin/python3", "-BES", "/db/lib/mirror.py", str(heap), *java]
         done(output={"argv": argv, "env": {it: env[it] for it in ("DB_SECRETS", "DB_CLUSTER_UID")}})
 
-    doors = for_clients() if SERVES else {}
-    ports = {name: port for name, (port, _) in doors.items()}
-    ports |= dict([("PEER", 9094)] * SERVES + [("CONTROLLER", 9093)] * VOTES)
+    client_listeners = for_clients() if IS_BROKER else {}
+    ports = {name: port for name, (port, _) in client_listeners.items()}
+    ports |= dict([("PEER", 9094)] * IS_BROKER + [("CONTROLLER", 9093)] * IS_VOTER)
     addresses = {name: f"{env['DB_SELF_NAME']}:{port}" for name, port in ports.items()}
-    addresses["OUTSIDE"] = SERVES and env["DB_SELF_ADVERTISED"]  # without one it names no broker
-    protocols = [f"{name}:{protocol}" for name, (_, protocol) in doors.items()]
+    # If empty, the listener advertises no broker.
+    addresses["OUTSIDE"] = IS_BROKER and env["DB_SELF_ADVERTISED"]
+    protocols = [f"{name}:{protocol}" for name, (_, protocol) in client_listeners.items()]
     listeners = [f"{name}://:{port}" for name, port in ports.items()]
-    if SERVES:  # always, so that a link begins without a restart
+    if IS_BROKER:  # always enabled, so that creating a link needs no restart
         listeners.append("LINK://127.0.0.1:9097")
         protocols.append("LINK:SASL_PLAINTEXT")
         addresses["LINK"] = f"127.1.{SELF >> 8}.{SELF & 255}:7446"
     values = {
         "number": SELF,
-        "roles": ",".join(["broker"] * SERVES + ["controller"] * VOTES),
+        "roles": ",".join(["broker"] * IS_BROKER + ["controller"] * IS_VOTER),
         "listeners": ",".join(listeners),
         "advertised": ",".join(f"{name}://{it}" for name, it in addresses.items() if it),
         "protocols": ",".join([*protocols, "PEER:SSL", "CONTROLLER:SSL"]),
@@ -182,7 +202,7 @@ def render():
         "cleaner": min(128 << 20, heap >> 5),
     }
     given["broker.rack"] = env["DB_SELF_ZONE"] or None
-    given |= properties(doors)
+    given |= properties(client_listeners)
     lines = [f"{key}={value}\n" for key, value in given.items() if value is not None]
     with open("/db/lib/server.properties", encoding="utf-8") as file:
         content = "".join(lines) + file.read() % values
@@ -196,17 +216,17 @@ def render():
 
 def found():
     from accounts import set_passwords
-    from restore import ARRIVING, WAITING, Unfit, load, remove
+    from restore import ARRIVING, WAITING, BackupError, load, remove
 
     client, _ = connect()
     if RESTORED:
         try:
             load(client, settings())
-        except Unfit as error:
+        except BackupError as error:
             fail(30, "RestoreFailed", str(error))
-    remove(ARRIVING, WAITING)  # of a restore that was given up
-    # Applications do as they like (2) with topics (2), groups (3) and transactions (5). Of the
-    # cluster (4) they create topics (5), read descriptions (8, 10) and write idempotently (12).
+    remove(ARRIVING, WAITING)  # left by an abandoned restore
+    # `app` has all permissions (2) on topics (2), groups (3) and transactions (5). On the cluster
+    # (4), it can create topics (5), describe (8, 10) and write idempotently (12).
     who = {"pattern": 3, "principal": "User:app", "host": "*", "permission": 3}
     rights = [(2, 2), (3, 2), (5, 2), (4, 5), (4, 8), (4, 10), (4, 12)]
     names = {4: "kafka-cluster"}
@@ -218,40 +238,43 @@ def found():
 
 
 def join():
-    if COPIES:
+    if IS_MIRROR:
         done()
     client, quorum = connect()
-    if VOTES and volume() not in [vote["dir"] for vote in quorum["voters"]]:
+    if IS_VOTER and volume() not in [vote["dir"] for vote in quorum["voters"]]:
         address = [{"name": "CONTROLLER", "host": env["DB_SELF_NAME"], "port": 9093}]
         voter = {"cluster": None, "id": SELF, "dir": volume(), "listeners": address}
         client.call("AddRaftVoter", timeout=20000, **voter)
-        pending("becomes a voter", 0.6)
-    if SERVES and SELF not in client.brokers():
-        pending("the broker is fenced yet", 0.9)
+        pending("adding the node to the controller quorum", 0.6)
+    if IS_BROKER and SELF not in client.brokers():
+        pending("the broker is still fenced", 0.9)
     done(output={"engineId": volume()})
 
 
-def end_votes(client, quorum, number, volume):
-    """Of a member, while a majority of the others serves."""
+def remove_voter(client, quorum, number, volume):
+    """Removes a member from the controller quorum if a majority of the others is available."""
     others = [vote["up"] for vote in quorum["voters"] if vote["id"] != number]
     for vote in quorum["voters"]:
         if vote["id"] == number and volume in ("", vote["dir"]):
             if sum(others) <= len(others) // 2:
-                reason = f"of the {len(others)} other voters only {sum(others)} serve"
-                refuse((f"node {number}", reason, "bring them back first"))
+                reason = (
+                    f"the controller quorum would have {len(others)} voters, with only "
+                    f"{sum(others)} available"
+                )
+                refuse((f"node {number}", reason, "recover the unavailable controllers first"))
             client.call("RemoveRaftVoter", cluster=None, id=number, dir=vote["dir"])
-            pending("its vote ends", 0.9)
+            pending("removing the node from the controller quorum", 0.9)
 
 
 def leave():
     from replicas import reassign
 
-    if COPIES:
+    if IS_MIRROR:
         done()
     client, quorum = connect()
-    if SERVES:
+    if IS_BROKER:
         reassign(client, brokers)
-    end_votes(client, quorum, SELF, volume())
+    remove_voter(client, quorum, SELF, volume())
     done()
 
 
@@ -259,11 +282,11 @@ def forget():
     (client, quorum), number = connect(), int(env["DB_SUBJECT_NUMERIC_ID"])
     for (topic, _), it in client.partitions().items():
         if number in it["replicas"] and it["leader"] < 0:
-            reason = f"only node {number} has its newest data"
+            reason = f"only node {number} has the latest records of an offline partition"
             refuse((f"topic {topic}", reason, "bring the node back, or delete the topic"))
     if number in client.brokers():
-        later(f"node {number} serves, or its session has not ended")
-    end_votes(client, quorum, number, env["DB_SUBJECT_ENGINE_ID"])
+        later(f"node {number} is still running, or its broker session has not expired")
+    remove_voter(client, quorum, number, env["DB_SUBJECT_ENGINE_ID"])
     if is_known := number in client.brokers(True):
         client.call("UnregisterBroker", id=number)
     done(is_known)
@@ -273,20 +296,20 @@ def rebalance():
     from replicas import reassign
 
     # Dedicated controllers start before the first broker, and cannot list topics.
-    if COPIES or not any(one["number"] in brokers for one in joined):
+    if IS_MIRROR or not any(one["number"] in brokers for one in joined):
         done()
     client, _ = connect()
     reassign(client, brokers)
-    # Members that left are registered until their server has ended.
-    ghosts = client.brokers(True).keys() - client.brokers().keys() - brokers.keys()
-    for ghost in ghosts:
-        client.call("UnregisterBroker", id=ghost)
-    done(ghosts)
+    # Brokers that have left stay registered until their server has stopped.
+    stale_brokers = client.brokers(True).keys() - client.brokers().keys() - brokers.keys()
+    for stale_broker in stale_brokers:
+        client.call("UnregisterBroker", id=stale_broker)
+    done(stale_brokers)
 
 
 def membership():
-    """Voters, and brokers without a vote as long as they stay or hold partitions. Kafka does not
-    know the member of `mirror`: it belongs as long as it is wanted."""
+    """Lists the voters, and non-voting brokers unless they are leaving and hold no partitions.
+    Kafka does not track the `mirror` member, so it is listed while it is joining or joined."""
     client, quorum = connect()
     listed = [(vote["id"], vote["dir"], True, vote["up"]) for vote in quorum["voters"]]
     if controllers:
@@ -303,8 +326,8 @@ def membership():
 
 
 def can_disrupt():
-    """A majority of the voters stays, and two in-sync replicas of each partition. Where there are
-    too few for that, waiting cannot help: a restart then needs only all the others."""
+    """Preserves a majority of voters and two in-sync replicas per partition. If there are too few
+    voters or replicas for that, waiting cannot help, so a restart only requires all the others."""
     spare = int(env.get("DB_PARAM_KIND") != "remove")
     (client, quorum), numbers = connect(), {one["id"]: one["number"] for one in present}
     partitions = client.partitions().items()
@@ -313,14 +336,16 @@ def can_disrupt():
         away = {*gone, numbers.get(name)}
         left = [vote["up"] and vote["id"] not in away for vote in quorum["voters"]]
         if sum(left) < min(len(left) // 2 + 1, len(left) - spare):
-            reason = f"without it only {sum(left)} of {len(left)} voters serve"
-            blockers.append((name, reason, "bring the others back first"))
+            reason = f"only {sum(left)} of {len(left)} controllers would remain available"
+            blockers.append((name, reason, "recover the unavailable controllers first"))
             continue
         for (topic, _), it in partitions:
             stay = set(it["isr"]) - away
             if len(stay) < min(2, len(it["replicas"]) - spare, len(it["isr"])):
-                reason = f"too few copies are in sync without {name}"
-                blockers.append((f"topic {topic}", reason, "wait for its other replicas"))
+                reason = f"a partition would have too few in-sync replicas without {name}"
+                blockers.append(
+                    (f"topic {topic}", reason, "wait for the other replicas to catch up")
+                )
                 break
         else:
             gone = away
@@ -330,23 +355,23 @@ def can_disrupt():
     done(output={"allowed": allowed}, blockers=[] if allowed else blockers)
 
 
-def take_settings(client):
-    """Live settings are kept by the cluster itself, and win over files."""
+def apply_settings(client):
+    """Applies live settings as dynamic cluster configs, which override server.properties."""
     wanted, changed = settings("live", typed=False), False
     # Not a setting of Kafka: a restore reads it from its own request.
-    of_image = {"restore.keepExpired": wanted.pop("restore.keepExpired")}
-    default = {"kind": 4, "name": "", "keys": None}  # of all brokers
+    image_settings = {"restore.keepExpired": wanted.pop("restore.keepExpired")}
+    default = {"kind": 4, "name": "", "keys": None}  # cluster-wide broker defaults
     while True:
-        told = client.call("DescribeConfigs", resources=[default], synonyms=False, docs=False)
-        values = {one["name"]: one["value"] for one in told["results"][0]["configs"]}
-        values.pop("min.insync.replicas", None)  # Kafka's own doing
+        reply = client.call("DescribeConfigs", resources=[default], synonyms=False, docs=False)
+        values = {one["name"]: one["value"] for one in reply["results"][0]["configs"]}
+        values.pop("min.insync.replicas", None)  # set by Kafka itself
         changes = [
             {"name": key, "operation": int(value is None), "value": value}
             for key, value in {**dict.fromkeys(values), **wanted}.items()
             if value != values.get(key)
         ]
         if not changes:
-            return changed, values | of_image
+            return changed, values | image_settings
         resources = [{**default, "configs": changes}]
         client.call("IncrementalAlterConfigs", resources=resources, check=False)
         changed = True
@@ -354,48 +379,49 @@ def take_settings(client):
 
 
 def reconfigure():
-    from listeners import given_certificate, take_certificate
+    from listeners import given_certificate, reload_certificate
 
-    if not SERVES:  # it has no port for clients, and brokers see to the settings
+    if not IS_BROKER:  # no client listeners, and the brokers apply the settings
         done(output={"certificate": given_certificate()})
     client = Client(seconds=10)
-    # Settings first: one of them may be what makes room for a connection to the clients' ports.
-    changed, values = take_settings(client)
-    is_new, certificate = take_certificate(client)
+    # Apply settings first: the certificate check may need a higher connection limit.
+    changed, values = apply_settings(client)
+    is_new, certificate = reload_certificate(client)
     done(changed or is_new, {"values": values, "certificate": certificate})
 
 
 def post_start():
-    done(SERVES and take_settings(Client(seconds=10))[0])
+    done(IS_BROKER and apply_settings(Client(seconds=10))[0])
 
 
 def rotate_secret():
-    """For SCRAM the cluster has one password, which any broker sets. PLAIN goes by the files."""
+    """Sets the cluster-wide SCRAM password from any broker. PLAIN reads the secret files
+    instead."""
     from accounts import set_passwords
-    from login import is_taken
+    from login import accepts_password
 
     password = secret("app")
-    if not SERVES or env["DB_PARAM_PHASE"] == "add" or is_taken(password):
+    if not IS_BROKER or env["DB_PARAM_PHASE"] == "add" or accepts_password(password):
         done()
     set_passwords(Client(seconds=10), {"app": password})
     for _ in range(10):
         sleep(0.2)
-        if is_taken(password):
+        if accepts_password(password):
             done(True)
-    later("this broker has not got the new password yet", 1)
+    later("this broker has not received the new password yet", 1)
 
 
 def account():
-    from accounts import keep
+    from accounts import reconcile
 
-    changed, refused = keep(Client(seconds=10), SELF) if SERVES else (False, {})
+    changed, refused = reconcile(Client(seconds=10), SELF) if IS_BROKER else (False, {})
     done(changed, {"refused": refused})
 
 
 def object():
-    from objects import keep
+    from objects import reconcile
 
-    done(*keep(Client(seconds=5)))
+    done(*reconcile(Client(seconds=5)))
 
 
 def ask_worker():
@@ -411,32 +437,32 @@ def ask_worker():
 
 
 def link_apply():
-    if not SERVES:
-        done(COPIES and ask_worker())
-    from link import patiently, take_role
+    if not IS_BROKER:
+        done(IS_MIRROR and ask_worker())
+    from link import converge, apply_role
 
-    done(patiently(take_role, request()["link"]))
+    done(converge(apply_role, request()["link"]))
 
 
 def link_seed():
     from link import seed
 
-    if not SERVES or env.get("DB_LINK_ROLE") != "Seeding":
-        fail(20, "NotSeeding", "only a broker seeds, and only in the role Seeding")
+    if not IS_BROKER or env.get("DB_LINK_ROLE") != "Seeding":
+        fail(20, "NotSeeding", "link-seed requires a broker whose link role is Seeding")
     seed(request()["link"])
     done(True)
 
 
 def link_status():
-    if SERVES:
+    if IS_BROKER:
         from link import status
 
         done(output=status(request()["link"]))
-    told = ask_worker() if COPIES else {}
-    if told.get("flow") == "Connecting" and told.get("lag") and "reached" not in told:
-        sleep(1)  # the first records after a quiet time are on their way
-        told = ask_worker()
-    done(output=told)
+    reply = ask_worker() if IS_MIRROR else {}
+    if reply.get("flow") == "Connecting" and reply.get("lag") and "reached" not in reply:
+        sleep(1)  # the first records after an idle period are in flight
+        reply = ask_worker()
+    done(output=reply)
 
 
 def upgrade_step():
@@ -446,12 +472,12 @@ def upgrade_step():
 
 
 def backup():
-    from backup import Source, Unfit, write
+    from backup import Source, BackupError, write
 
     source = Source(connect, settings()["transaction.max.timeout.ms"] / 1000)
     try:
         position = write(source, sys.stdout.buffer)
-    except (Unfit, Refused, OSError) as error:
+    except (BackupError, Refused, OSError) as error:
         fail(30, "BackupFailed", str(error))
     done(output={"position": position})
 
@@ -459,17 +485,20 @@ def backup():
 def restore():
     from struct import error as TooShort
 
-    from restore import Unfit, finish, receive
+    from restore import BackupError, finish, receive
 
     if controllers:
-        why = "a controller founds, and holds no topics: restore without members of `controller`"
+        why = (
+            "cannot restore into a Database with dedicated controllers. Restore without the "
+            "`controller` component"
+        )
         fail(21, "RestoreUnsupported", why)
     if env["DB_PARAM_PART"] not in ("backup", "end"):
-        fail(20, "UnknownPart", "a backup of Kafka has no segments")
+        fail(20, "UnknownPart", "Kafka backups have no log archive segments to restore")
     try:
         receive(sys.stdin.buffer) if env["DB_PARAM_PART"] == "backup" else finish()
-    except (Unfit, OSError) as error:
+    except (BackupError, OSError) as error:
         fail(30, "RestoreFailed", str(error))
     except (LookupError, NameError, TooShort, TypeError, ValueError) as error:
-        fail(30, "RestoreFailed", f"the backup is damaged: {error!r}")
+        fail(30, "RestoreFailed", f"the backup is corrupt: {error!r}")
     done(True)

@@ -2,7 +2,7 @@ includeObjectNames: ["kafka.controller:*", "kafka.server:type=BrokerTopicMetrics
   "kafka.server:type=ReplicaManager,*",
   "kafka.network:type=RequestMetrics,name=TotalTimeMs,request=Produce",
   "kafka.network:type=RequestMetrics,name=TotalTimeMs,request=FetchConsumer"]
-# Kafka tells its measures apart by labels. Those of the manifest's panels need names of their own.
+# Kafka distinguishes its metrics by labels. The manifest's panels need distinct metric names.
 rules:
   - {name: kafka_written_records_total, type: COUNTER,
      pattern: "^kafka.server<type=BrokerTopicMetrics, name=MessagesInPerSec><>Count"}

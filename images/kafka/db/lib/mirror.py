@@ -1,6 +1,7 @@
-"""The engine of the component `mirror`. It runs MirrorMaker while both its own role and the brokers
-say so, and answers verbs on a socket by what it reads from the two clusters after their question.
-"""
+"""The main process of the `mirror` component.
+
+It runs MirrorMaker while both its own role and the brokers' ACLs allow it. It serves verb requests
+on a socket, and reads both clusters after each request so that the response is current."""
 
 import json
 import os
@@ -13,17 +14,17 @@ from struct import pack, unpack
 from time import monotonic, time
 
 from accounts import acls
-from backup import Overtaken
+from backup import RecordsDeleted
 from continuity import Continuity, RolledBack, offset_key
 from journal import SEEDED, Cluster, key_of
 from kafka import EARLIEST, KEY, LATEST, WORKER, Client, Refused
 from link import COPIES
 from maker import Maker, make_identity, password
 from sdk import member_key
-from stream import MARKER, Unfit
+from stream import MARKER, BackupError
 
 FOLLOWS, PROMOTED, WHOLE, DIVERGED = map(key_of, ["follows", "promoted", "whole", "diverged"])
-TICK_SECONDS, LATELY_SECONDS, CONFIGS_SECONDS, STALLED_SECONDS = 2, 10, 30, 60
+TICK_SECONDS, RECENT_SECONDS, CONFIGS_SECONDS, STALLED_SECONDS = 2, 10, 30, 60
 # A source that was unreachable for this long may return from older volumes. MirrorMaker would then
 # copy its old records again, so it is stopped until the source has been verified.
 UNREACHABLE_SECONDS = 5
@@ -32,12 +33,12 @@ OFFLINE_SECONDS = 30
 
 
 class Diverged(Exception):
-    """The peer's data does not go on where that of this cluster ends."""
+    """The peer's data does not continue from where this cluster's data ends."""
 
 
 def dial(host):
-    client = Client(host, door=(7446, False))
-    # SaslHandshake, which has only the old encoding.
+    client = Client(host, listener=(7446, False))
+    # SaslHandshake, which does not support the flexible encoding.
     client.socket.sendall(pack(">ihhihh5s", 17, 17, 1, 0, -1, 5, b"PLAIN"))
     client.read(*unpack(">i", client.read(4)))
     client.call("SaslAuthenticate", text=f"\0link\0{password()}")
@@ -45,21 +46,23 @@ def dial(host):
 
 
 def follow(own, peer, maker):
-    """The connector's name, when the journal says where it is to go on. Each promotion of the peer
-    has its own, as offsets of an earlier one would bring back what this cluster wrote since."""
+    """Records the resume offsets in the journal and returns the connector name.
+
+    Each promotion of the peer gets a new connector, because older offsets would mirror back the
+    records that this cluster has written since."""
     (epoch, topics), follows = peer.noted(PROMOTED, (0, {})), own.noted(FOLLOWS)
     connector, last = f"records-{epoch}", own.noted(PROMOTED, [0])[0]
     if follows == SEEDED and not last:
         own.write({FOLLOWS: epoch})
     elif follows != epoch or epoch < last:
         if epoch <= last:
-            raise Diverged("the peer has not noted where it took over")
+            raise Diverged("the peer did not record the offsets at which it was promoted")
         maker.stop()
         own.delete([it for it in own.topics if it.startswith(f"{own.journal}_")])
         notes = {}
         for name, (known, ends) in topics.items():
             notes[key_of("id", of=connector, topic=name)] = known
-            if name in own.topics:  # else it was deleted here only, and comes back whole
+            if name in own.topics:  # otherwise it was deleted only here, and is copied in full
                 notes |= {offset_key(connector, name, at): end - 1 for at, end in enumerate(ends)}
         own.write(notes | {WHOLE: True, FOLLOWS: epoch})
     for name, topic in peer.selected.items():
@@ -67,12 +70,12 @@ def follow(own, peer, maker):
         if not own.noted(key):
             own.write({key: topic["id"]})
         if own.noted(key) != topic["id"]:
-            raise Diverged(f"the peer's topic {name} was deleted and made anew")
+            raise Diverged(f"the peer's topic {name} was deleted and recreated")
     return connector
 
 
-def take_configs(own, peer):
-    """MirrorMaker would also copy what a topic only inherits, and settings would lose their say."""
+def sync_configs(own, peer):
+    """Copies topic configs. MirrorMaker would copy all inherited ones and override spec.config."""
     names = own.selected.keys() & peer.selected.keys()
     wanted = peer.configs_for(own, names)
     for name, values in own.configs(names).items():
@@ -86,7 +89,7 @@ def take_configs(own, peer):
 
 
 class Progress:
-    """How far one connector has come."""
+    """The replication progress of one connector."""
 
     def __init__(self):
         self.copied, self.passed, self.waiting = {}, {}, []
@@ -94,17 +97,17 @@ class Progress:
         self.token, self.began = None, monotonic()
 
     def measure(self, own, peer, connector):
-        """The peer's ends, and how many offsets before them are not here."""
+        """Returns the peer's end offsets and the lag in offsets."""
         copied = {key: own.noted(offset_key(connector, *key), -1) + 1 for key in peer.keys}
         moved = {key for key, it in copied.items() if it > self.copied.get(key, it)}
         self.copied, now = copied, monotonic()
         ends, starts = peer.offsets(copied, LATEST, True), peer.offsets(copied, EARLIEST)
         self.passed = {it: max(copied[it], starts[it], self.passed.get(it, 0)) for it in ends}
-        # What is missing after a time without sight of the peer may be as old as that time.
+        # After a gap in measurements, missing records can date from the start of the gap.
         is_first = self.measured < 0
-        since = now if is_first or now < self.measured + LATELY_SECONDS else self.measured
+        since = now if is_first or now < self.measured + RECENT_SECONDS else self.measured
         for key in ends.keys() - moved:
-            # No offset of MirrorMaker tells of markers and aborted records at a log's end.
+            # MirrorMaker's offsets do not cover markers and aborted records at the end of a log.
             rest = peer.batches(peer.topics[key[0]], key[1], self.passed[key], ends[key])
             for _, it, is_aborted in rest if monotonic() < now + 1 else ():
                 if it.count and not (it.flags & MARKER or is_aborted):
@@ -144,33 +147,33 @@ class Worker:
     def tend(self):
         if self.link.get("role") != "Mirror":
             return {}
-        who = "this cluster"
+        waiting_for = "this cluster"
         try:
             self.own = self.own or Cluster(self.link, Client(choice(self.hosts)), Client)
             self.own.refresh()
             if COPIES not in acls(self.own.client) or self.own.journal not in self.own.topics:
                 self.maker.stop(0)
-                raise Refused("its brokers are no mirror")
+                raise Refused("the brokers have not applied the Mirror role")
             self.own.read()
             if why := self.own.noted(DIVERGED):
                 raise Diverged(why)
-            who = "the peer"
+            waiting_for = "the peer"
             self.peer = self.peer or Cluster(self.link, dial("127.2.0.1"), dial)
             self.peer.refresh()
             if self.peer.journal not in self.peer.topics:
-                raise Refused("it does not serve the link")
+                raise Refused("the link's journal topic does not exist there")
             self.peer.read()
             self.reached_at = monotonic()
-            who = "a partition"
+            waiting_for = "a partition"
             return self.copy(self.own, self.peer)
         except Diverged as error:
             self.maker.stop()
             return {"flow": "Diverged", "message": f"{error}. Back up the mirror before a reseed."}
-        except (OSError, Refused, Overtaken, Unfit) as error:
+        except (OSError, Refused, RecordsDeleted, BackupError) as error:
             if monotonic() > self.reached_at + UNREACHABLE_SECONDS:
                 self.maker.stop(1)
-            self.own, self.peer = self.own if who == "the peer" else None, None
-            return {"flow": "Connecting", "message": f"waits for {who}: {error}"}
+            self.own, self.peer = self.own if waiting_for == "the peer" else None, None
+            return {"flow": "Connecting", "message": f"waiting for {waiting_for}: {error}"}
 
     def offline_topics(self, peer):
         """The topics with a partition that has had no leader for OFFLINE_SECONDS."""
@@ -206,7 +209,7 @@ class Worker:
             self.task, self.progress = self.maker.task, Progress()
         token, progress = self.link.get("token"), self.progress
         if token != progress.token or monotonic() > progress.configured + CONFIGS_SECONDS:
-            take_configs(own, peer)
+            sync_configs(own, peer)
             progress.token, progress.configured = token, monotonic()
         if offline:
             why = "these topics have a partition without a leader at the source, and are not copied"
@@ -214,18 +217,21 @@ class Worker:
         ends, lag = self.progress.measure(own, peer, connector)
         seconds = int(monotonic() - self.progress.waiting[0][0]) if lag else 0
         has_all = not lag and ends.keys() <= set(own.keys)
-        told = {"lag": lag, "lagSeconds": seconds}
+        status = {"lag": lag, "lagSeconds": seconds}
         if token:
-            told["reached"] = has_all and peer.token(ends) == token
-        moves = monotonic() < self.progress.arrived + LATELY_SECONDS
+            status["reached"] = has_all and peer.token(ends) == token
+        moves = monotonic() < self.progress.arrived + RECENT_SECONDS
         if self.maker.is_ready() and (has_all or moves):
-            return told | {"flow": "Replicating" if own.noted(WHOLE) else "CatchingUp"}
+            return status | {"flow": "Replicating" if own.noted(WHOLE) else "CatchingUp"}
         if min(seconds, monotonic() - progress.began) < STALLED_SECONDS:
             absent = sorted(ends.keys() - set(own.keys))
-            what = f" to make topic {absent[0][0]}" if absent else ""
-            return told | {"flow": "Connecting", "message": f"waits for MirrorMaker{what}"}
-        why = "nothing arrives: see whether volumes are full, and the log of the member of `mirror`"
-        return told | {"flow": "Stalled", "message": why}
+            what = f" to create topic {absent[0][0]}" if absent else ""
+            return status | {"flow": "Connecting", "message": f"waiting for MirrorMaker{what}"}
+        why = (
+            "no records are being replicated. Check for full volumes, and see the log of the "
+            "`mirror` member"
+        )
+        return status | {"flow": "Stalled", "message": why}
 
 
 def main(heap, *java):
@@ -245,9 +251,9 @@ def main(heap, *java):
             except TimeoutError:
                 worker.tend()
                 continue
-            with verb, suppress(OSError, json.JSONDecodeError):  # it may be killed at any time
+            with verb, suppress(OSError, json.JSONDecodeError):  # the verb can be killed
                 question = json.loads(verb.makefile().readline())
-                verb.sendall(b" ")  # fails if it has given up
+                verb.sendall(b" ")  # fails if the verb has timed out
                 verb.sendall(json.dumps(worker.answer(*question)).encode())
     finally:
         worker.maker.stop(20)

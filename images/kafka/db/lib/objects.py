@@ -1,8 +1,8 @@
-"""Topics that people declare."""
+"""Manages declared topics."""
 
 from time import monotonic, sleep
 
-from kafka import INTERNAL, OF_LINKS, Refused
+from kafka import INTERNAL, LINK_TOPIC_PREFIX, Refused
 from sdk import env, fail, later
 
 TOPIC, SET, OWN, UNKNOWN, WAIT = 2, 0, 1, 3, 4000
@@ -11,15 +11,15 @@ TOPIC, SET, OWN, UNKNOWN, WAIT = 2, 0, 1, 3, 4000
 def read(client, name, keys):
     if not (topic := client.topics().get(name)):
         return {"exists": False}
-    asked = [{"kind": TOPIC, "name": name, "keys": None}]
+    resources = [{"kind": TOPIC, "name": name, "keys": None}]
     try:
-        told = client.call("DescribeConfigs", resources=asked, synonyms=False, docs=False)
+        reply = client.call("DescribeConfigs", resources=resources, synonyms=False, docs=False)
     except Refused as error:
         if error.code != UNKNOWN:
             raise
         return {"exists": False}
-    # What it only inherits would change with the Database's settings.
-    own = [it for it in told["results"][0]["configs"] if it["source"] == OWN]
+    # Ignore inherited values, which change with the Database's settings.
+    own = [it for it in reply["results"][0]["configs"] if it["source"] == OWN]
     values = {it["name"]: it["value"] for it in own} | {"partitions": str(len(topic["partitions"]))}
     named = {key: it for key, it in values.items() if key in keys}
     return {"exists": True, "id": topic["id"], "values": named}
@@ -32,7 +32,7 @@ def apply(client, name, wanted, found):
         topic = dict(name=name, partitions=count, copies=-1, assignments=[], configs=configs)
         client.call("CreateTopics", topics=[topic], timeout=WAIT, check=False)
         return
-    # First, since it is what may be refused.
+    # Change the partition count first, because Kafka may reject it.
     if count > 0 and str(count) != found["values"]["partitions"]:
         topic = {"name": name, "count": count, "assignments": None}
         client.call("CreatePartitions", topics=[topic], timeout=WAIT, check=False)
@@ -40,13 +40,13 @@ def apply(client, name, wanted, found):
     client.call("IncrementalAlterConfigs", resources=[resource], check=False)
 
 
-def keep(client):
-    """Whether something was changed, and how the topic is."""
+def reconcile(client):
+    """Returns whether anything changed, and the topic's state."""
     act, name, known = env["DB_PARAM_ACT"], env["DB_PARAM_NAME"], env.get("DB_PARAM_ID")
     wanted = dict(it.split("=", 1) for it in env.get("DB_PARAM_CONFIG", "").split())
-    alike = name.replace(".", "_")  # to Kafka, names that differ only so collide
-    if alike in INTERNAL or alike.startswith(OF_LINKS):
-        fail(20, "Reserved", f"{name} is one of Kafka's own topics. Choose another name")
+    normalized = name.replace(".", "_")  # in Kafka, names that differ only in . versus _ collide
+    if normalized in INTERNAL or normalized.startswith(LINK_TOPIC_PREFIX):
+        fail(20, "Reserved", f"{name} is reserved for an internal topic. Choose another name")
 
     def is_done(found):
         if act == "create":
@@ -58,12 +58,12 @@ def keep(client):
     if is_done(found := read(client, name, wanted)):
         return False, found
     if client.is_fenced():
-        later("a link lets nobody change topics here: declare them at the writer")
+        later("a link makes this cluster read-only. Declare the topic at the writable site")
     if act != "drop":
         apply(client, name, wanted, found)
     else:
         client.call("DeleteTopics", topics=[{"name": None, "id": known}], timeout=WAIT)
-    # This broker hears of it a moment later.
+    # Wait for the change to reach this broker.
     deadline = monotonic() + 2
     while not is_done(found := read(client, name, wanted)) and monotonic() < deadline:
         sleep(0.1)

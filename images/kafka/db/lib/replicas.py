@@ -9,7 +9,7 @@ recorded in the cluster's metadata, in the same way as the state of accounts.
 from collections import Counter
 
 from accounts import acls, change, note
-from kafka import INTERNAL, OF_LINKS, list_topics
+from kafka import INTERNAL, LINK_TOPIC_PREFIX, list_topics
 from sdk import env, later, pending, refuse, warn
 
 DEFAULT = 3
@@ -44,7 +44,7 @@ def wanted_factors(client, brokers, assignment):
     factors, new = {}, {}
     for name, topic in client.topics().items():
         current = len(assignment.get((name, 0), []))
-        if name in INTERNAL or name.startswith(OF_LINKS):
+        if name in INTERNAL or name.startswith(LINK_TOPIC_PREFIX):
             factors[name] = DEFAULT
         elif topic["id"] in recorded:
             factors[name] = recorded[topic["id"]]
@@ -67,7 +67,7 @@ def reassign(client, brokers):
     stay = {number for number, state in brokers.items() if state == "joined"}
     racks = {number: one["rack"] for number, one in client.brokers().items()}
     if not stay <= racks.keys():
-        later(f"nodes {stay - racks.keys()} must serve first", 10)
+        later(f"cannot reassign partitions until brokers {stay - racks.keys()} are available", 10)
     listed = client.call("ListPartitionReassignments", timeout=10000, topics=None)["topics"]
     moving = {(topic["name"], it["index"]): it for topic in listed for it in topic["partitions"]}
     now = {key: it["replicas"] for key, it in client.partitions().items()}
@@ -94,7 +94,7 @@ def reassign(client, brokers):
     before = {key: len(now[key][: factors.get(key[0])]) for key in steps}
     if resized := {key[0] for key, it in steps.items() if len(it["replicas"]) != before[key]}:
         warn(f"The replication factor of {list_topics(resized)} follows the number of brokers.")
-    free = max(0, 20 - len(moving.keys() - steps.keys()))  # so many move at the same time
+    free = max(0, 20 - len(moving.keys() - steps.keys()))  # limits concurrent reassignments
     topics = [{"name": key[0], "partitions": [step]} for key, step in steps.items()][:free]
     if topics:
         client.call("AlterPartitionReassignments", timeout=20000, topics=topics)

@@ -1,7 +1,7 @@
-"""Makes log files of a backup, and gives them to the founder's broker. A producer could keep
-neither the offsets nor the times that a broker gave. A broker that finds files in the folder of a
-new partition checks and indexes them, as after a crash.
-"""
+"""Converts a backup to log segments and loads them into the bootstrap broker.
+
+A producer could not preserve offsets or broker timestamps. A broker that finds segments in the
+directory of a new partition validates and indexes them, as it does after a crash."""
 
 import json
 import os
@@ -12,18 +12,18 @@ from shutil import copytree, rmtree
 from time import time
 
 from kafka import DATA, INTERNAL, LATEST, Refused, by_topic
-from replicas import DEFAULT, record
+from replicas import record
 from sdk import pending, warn
-from stream import HEAD, TRANSACTIONAL, Head, Unfit, frames, head
+from stream import HEAD, TRANSACTIONAL, Head, BackupError, frames, head
 
-# One folder is renamed to the next. The last stays, empty, and says that the data is Kafka's.
+# Each directory is renamed to the next. The last is kept, empty, to mark the data as loaded.
 ARRIVING, WAITING, LOADED = "/data/restore", "/data/restored", "/data/loaded"
 SEGMENT_BYTES = 128 << 20
 DEFAULT_RETENTION = 7 * 24 * 3600 * 1000  # Kafka's, in milliseconds
 
 
-def times(one, other):
-    """The product of two polynomials of CRC-32C, in which 1 is the highest bit."""
+def multiply(one, other):
+    """Multiplies two CRC-32C polynomials. The highest bit represents 1."""
     product = 0
     for bit in range(31, -1, -1):
         product ^= other * (one >> bit & 1)
@@ -33,13 +33,13 @@ def times(one, other):
 
 @lru_cache(1 << 14)
 def zeros(count):
-    """The factor by which so many further bytes of 0 change a CRC."""
+    """Returns the factor by which appending `count` zero bytes changes a CRC."""
     if count < 2:
         return 1 << 31 - 8 * count
-    return times(zeros(count // 2), zeros(count - count // 2))
+    return multiply(zeros(count // 2), zeros(count - count // 2))
 
 
-TABLE = [times(byte, zeros(1)) for byte in range(256)]
+TABLE = [multiply(byte, zeros(1)) for byte in range(256)]
 
 
 def crc(data, value=0):
@@ -48,19 +48,23 @@ def crc(data, value=0):
     return value
 
 
-def disown(batch):
-    """The head without producer and leader's epoch: the new cluster gives these numbers anew, and
-    would take a new producer's records for repetitions. Python has no fast CRC-32C, but a CRC is
-    linear: it changes by that of the difference. So a damaged batch stays one, too."""
+def anonymized_header(batch):
+    """Returns the batch header without its producer ID and leader epoch.
+
+    The new cluster reuses these numbers, and would treat a new producer's records as duplicates.
+    Python has no fast CRC-32C, so the checksum is adjusted by the CRC of the difference, which
+    works because CRCs are linear. A corrupt batch therefore still fails its checksum."""
     old = head(batch)
     new = old._replace(leader=0, flags=old.flags & ~TRANSACTIONAL)
     new = new._replace(producer=-1, epoch=-1, sequence=-1)
     difference = crc(a ^ b for a, b in zip(HEAD.pack(*new)[21:], batch[21 : HEAD.size]))
-    return HEAD.pack(*new._replace(crc=old.crc ^ times(difference, zeros(len(batch) - HEAD.size))))
+    return HEAD.pack(
+        *new._replace(crc=old.crc ^ multiply(difference, zeros(len(batch) - HEAD.size)))
+    )
 
 
 class Log:
-    """The files of a partition."""
+    """The log segments of a partition."""
 
     def __init__(self, folder, start):
         remove(folder)
@@ -71,17 +75,18 @@ class Log:
     def add(self, batch):
         it = head(batch)
         if it.size + 12 != len(batch) or it.first + it.span < self.next:
-            raise Unfit(f"the backup is damaged at offset {self.next} of {self.folder}")
-        # An index counts the offsets of its file in 31 bits.
+            raise BackupError(f"the backup is corrupt at offset {self.next} of {self.folder}")
+        # A segment's index stores relative offsets in 31 bits.
         if self.file.tell() > SEGMENT_BYTES or it.first + it.span - self.base >= 1 << 31:
             self.file.close()
             self.base, self.file = it.first, open(f"{self.folder}/{it.first:020d}.log", "xb")
-        self.file.writelines([disown(batch), memoryview(batch)[HEAD.size :]])
+        self.file.writelines([anonymized_header(batch), memoryview(batch)[HEAD.size :]])
         self.next = it.first + it.span + 1
 
     def close(self, end):
         if self.next < end:
-            # An empty batch, as compaction leaves one: it brings readers and copies to the end.
+            # An empty batch, like those left by compaction, advances consumers and replicas to the
+            # end offset.
             empty = Head(end - 1, HEAD.size - 12, 0, 2, 0, 0, 0, -1, -1, -1, -1, -1, 0)
             checksum = crc(HEAD.pack(*empty)[21:], 0xFFFFFFFF) ^ 0xFFFFFFFF
             self.add(HEAD.pack(*empty._replace(crc=checksum)))
@@ -99,7 +104,7 @@ def remove(*folders):
 
 
 def rename(old, new):
-    """When all that was written is on the volume."""
+    """Flushes all writes to the volume, then renames durably."""
     subprocess.run(["sync", "-f", "/data"], check=True)
     os.rename(old, new)
     subprocess.run(["sync", "/data"], check=True)
@@ -112,7 +117,7 @@ def receive(file):
     for kind, it in frames(file):
         if kind == b"T":
             if not re.fullmatch(r"[\w.-]{1,249}", it["name"], re.ASCII) or it["name"] in INTERNAL:
-                raise Unfit(f"no topic can have the name {it['name']!r}")
+                raise BackupError(f"the backup contains an invalid topic name: {it['name']!r}")
             topics.append({**it, "logs": {}})
         elif kind == b"P":
             folder = f"{topics[-1]['name']}-{it['index']:d}"
@@ -126,7 +131,7 @@ def receive(file):
         elif kind == b"G":
             groups.append(it)
         else:
-            raise Unfit("the backup is damaged")
+            raise BackupError("the backup is corrupt: unknown frame type")
     with open(f"{ARRIVING}/new.json", "w", encoding="utf-8") as plan:
         json.dump({"topics": topics, "groups": groups}, plan)
     os.rename(plan.name, f"{ARRIVING}/plan.json")
@@ -136,11 +141,11 @@ def finish():
     if os.path.exists(f"{ARRIVING}/plan.json"):
         rename(ARRIVING, WAITING)
     if not os.path.exists(f"{WAITING}/plan.json"):
-        raise Unfit("no whole backup has arrived")
+        raise BackupError("cannot finish the restore: no complete backup was received")
 
 
 def create(client, name, partitions, configs):
-    """With one copy, as there is one broker. `rebalance` makes the others."""
+    """Creates a topic with one replica, because there is one broker. `rebalance` adds the rest."""
     configs = [{"name": key, "value": value} for key, value in configs.items()]
     topic = dict(name=name, partitions=partitions, copies=1, assignments=[], configs=configs)
     client.call("CreateTopics", topics=[topic], timeout=20000, check=False)
@@ -148,7 +153,7 @@ def create(client, name, partitions, configs):
 
 def restored_configs(topic, settings):
     """The topic's own configuration, and the source's retention unless this Database sets one."""
-    inherited = topic.get("inherited", {}).items()
+    inherited = topic["inherited"].items()
     configs = {key: value for key, value in inherited if settings[f"log.{key}"] is None}
     keep = {"retention.ms": "-1"} if settings["restore.keepExpired"] else {}
     return configs | topic["configs"] | keep
@@ -165,28 +170,30 @@ def has_expired_records(topic, settings):
 def load_topics(client, topics, settings):
     known = client.topics()
     for topic in (it for it in topics if it["name"] not in known):
-        # Links take no room, and leave the files for a new attempt.
+        # Hard links use no space, and preserve the files for a retry.
         for folder in (it for it in topic["logs"] if not os.path.exists(f"{DATA}/{it}")):
             remove(f"{WAITING}/next")
             copytree(f"{WAITING}/{folder}", f"{WAITING}/next", copy_function=os.link)
             os.rename(f"{WAITING}/next", f"{DATA}/{folder}")
         create(client, topic["name"], topic["partitions"], restored_configs(topic, settings))
     logs = {folder: log for topic in topics for folder, log in topic["logs"].items()}
-    # The broker writes this file when it has read a log. Until then a question would block it.
+    # The broker writes this file after loading a log. An earlier request would block the broker.
     if left := sum(not os.path.exists(f"{DATA}/{it}/partition.metadata") for it in logs):
-        pending(f"{left} partitions are being read", 1 - left / len(logs))
+        pending(f"the broker is loading {left} restored partitions", 1 - left / len(logs))
     keys = [(topic["name"], index) for topic in topics for index in range(topic["partitions"])]
     for (name, index), end in client.offsets(keys, LATEST).items():
-        # The broker cuts a file off where a batch has a wrong checksum.
+        # The broker truncates a segment at the first batch with an invalid checksum.
         if logs[f"{name}-{index}"] != {"end": end, "bytes": size(f"{WAITING}/{name}-{index}")}:
-            raise Unfit(f"partition {index} of topic {name} is damaged: restore another backup")
+            raise BackupError(
+                f"partition {index} of topic {name} is corrupt. Restore another backup"
+            )
     known = client.topics()
-    record(client, {known[it["name"]]["id"]: it.get("factor", DEFAULT) for it in topics})
+    record(client, {known[it["name"]]["id"]: it["factor"] for it in topics})
 
 
 def load_groups(client, groups, partitions):
     if groups and "__consumer_offsets" not in client.topics():
-        # As Kafka would, but that waits for as many brokers as the cluster is to have.
+        # Kafka would create this topic itself, but only once enough brokers have joined.
         configs = {"cleanup.policy": "compact", "compression.type": "producer"}
         create(client, "__consumer_offsets", partitions, configs | {"segment.bytes": "104857600"})
     for group in groups:
@@ -195,15 +202,17 @@ def load_groups(client, groups, partitions):
                 (name, dict(index=index, offset=offset, epoch=-1, note=note))
                 for name, index, offset, note in missing
             )
-            nobody = dict(generation=-1, member="", instance=None)
-            client.call("OffsetCommit", group=group["name"], topics=topics, **nobody)
+            no_member = dict(generation=-1, member="", instance=None)
+            client.call("OffsetCommit", group=group["name"], topics=topics, **no_member)
 
 
 def load(client, settings):
-    """Returns when the broker has everything, for good."""
+    """Returns once the broker has durably loaded all restored data."""
     if not os.path.exists(LOADED):
         if not os.path.exists(f"{WAITING}/plan.json"):
-            raise Unfit("the restored data is gone from the volume: restore anew")
+            raise BackupError(
+                "the restored data is missing from the volume. Restore the backup again"
+            )
         with open(f"{WAITING}/plan.json", encoding="utf-8") as file:
             plan = json.load(file)
         if expired := [it["name"] for it in plan["topics"] if has_expired_records(it, settings)]:
@@ -218,7 +227,7 @@ def load(client, settings):
             # No partition, leader, coordinator or broker yet; or the topic is there already.
             if error.code not in (3, 5, 6, 14, 15, 16, 36, 38):
                 raise
-            pending(f"the broker takes the data: {error}", 0.9)
+            pending(f"the broker is still loading the restored data: {error}", 0.9)
         rename(WAITING, LOADED)
     for it in os.scandir(LOADED):
         (rmtree if it.is_dir() else os.remove)(it.path)

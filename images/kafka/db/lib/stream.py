@@ -1,10 +1,10 @@
-"""What a backup is made of: MAGIC, then frames of a letter, a length of four bytes and the content.
+"""The backup format: MAGIC, then frames with a type letter, a four-byte length and the content.
 
 T  a topic: name, partitions, configs         B  a batch of records, as Kafka stores it
 P  one of its partitions: index, start        E  the partition's end
-G  a group: name, positions                    Z  the SHA-256 of all before; nothing follows
+G  a group: name, positions                    Z  the SHA-256 of all preceding bytes; the last frame
 
-B and Z are bytes, the others JSON. A partition that comes again replaces what it had.
+B and Z are binary, and the others are JSON. A repeated partition replaces its earlier data.
 """
 
 import json
@@ -14,9 +14,9 @@ from struct import Struct
 
 MAGIC = b"backlot kafka 1\n"
 FRAME = Struct(">cI")
-LARGEST_BYTES = 256 << 20  # a broker takes no request of more than 100 MiB
+LARGEST_BYTES = 256 << 20  # brokers reject requests larger than 100 MiB
 
-# The head of a batch. `size` counts from byte 12, `crc` is of all from byte 21.
+# The record batch header. `size` counts from byte 12, and `crc` covers everything from byte 21.
 HEAD = Struct(">qiibIhiqqqhii")
 Head = namedtuple(
     "Head", "first size leader magic crc flags span time newest producer epoch sequence count"
@@ -24,8 +24,8 @@ Head = namedtuple(
 TRANSACTIONAL, MARKER = 16, 32  # flags
 
 
-class Unfit(Exception):
-    """No whole backup can be made, or this is none."""
+class BackupError(Exception):
+    """A complete backup cannot be created, or the input is not a valid backup."""
 
 
 def head(data, at=0):
@@ -40,7 +40,7 @@ class Writer:
     def put(self, kind, data=None, **fields):
         data = json.dumps(fields, sort_keys=True).encode() if data is None else data
         if len(data) > LARGEST_BYTES:
-            raise Unfit(f"a batch of {len(data)} bytes could not be restored")
+            raise BackupError(f"a record batch of {len(data)} bytes is too large to be restored")
         for part in FRAME.pack(kind, len(data)), data:
             self.sum.update(part)
             self.file.write(part)
@@ -51,22 +51,22 @@ class Writer:
 
 
 def frames(file):
-    """Letters with their content. Ends without an error only if the stream is whole."""
+    """Yields each frame's type and content. Raises an error unless the stream is complete."""
     seen = sha256()
 
     def take(size):
         if size > LARGEST_BYTES or len(data := file.read(size)) < size:
-            raise Unfit("the backup is cut short or damaged")
+            raise BackupError("the backup is truncated or corrupt")
         seen.update(data)
         return data
 
     if take(len(MAGIC)) != MAGIC:
-        raise Unfit("this is no backup of a kind that this image knows")
+        raise BackupError("the backup is not in a format that this Kafka image supports")
     while True:
         so_far = seen.digest()
         kind, size = FRAME.unpack(take(FRAME.size))
         if kind == b"Z":
             if take(size) != so_far or file.read(1):
-                raise Unfit("the backup is damaged: its checksum is wrong")
+                raise BackupError("the backup is corrupt: checksum mismatch")
             return
         yield kind, take(size) if kind == b"B" else json.loads(take(size))

@@ -8,7 +8,7 @@ from sdk import done, pending
 
 
 def raise_features(client, quorum, present):
-    """Raises (1) the features to those of a cluster that this version founds."""
+    """Upgrades (type 1) the feature levels to those of a new cluster of this version."""
     known, used = client.features()
     raised = ("metadata.version", "eligible.leader.replicas.version")
     wanted = {it["name"]: it["most"] for it in known if it["name"] in raised}
@@ -18,16 +18,21 @@ def raise_features(client, quorum, present):
     try:
         client.call("UpdateFeatures", timeout=20000, updates=updates, check=False)
     except Refused as error:
-        # Kafka never forgets a controller that left, and waits for its upgrade for ever.
+        # Kafka never unregisters a removed controller, and would wait forever for its upgrade.
         old = search(r"Controller (\d+) ", str(error))
         names = {one["number"]: one["name"] for one in present}
         if not old or int(old[1]) in names:
             raise
         any_id = quorum["voters"][0]["dir"]
-        ghost = {"id": int(old[1]), "incarnation": any_id, "migrates": False, "listeners": []}
+        registration = {
+            "id": int(old[1]),
+            "incarnation": any_id,
+            "migrates": False,
+            "listeners": [],
+        }
         leader = Client(names[quorum["leader"]], "controller", 20)
-        leader.call("ControllerRegistration", features=known, **ghost)
-        pending(f"node {old[1]}, which left, no longer holds the upgrade back")
+        leader.call("ControllerRegistration", features=known, **registration)
+        pending(f"removed controller {old[1]} no longer blocks the upgrade")
     while not wanted.items() <= client.features()[1].items():
         sleep(0.1)
     done(True)

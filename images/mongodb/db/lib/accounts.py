@@ -1,9 +1,8 @@
-"""An account is a role and up to two users that have it. The primary writes them, and the others
-wait until they have them, too.
+"""Manages accounts. An account is a role and up to two users with that role. The primary writes
+them, and secondaries wait until they have replicated.
 
-What the server does not tell is in `customData`, which only who manages users can change: that a
-user is an account's, which password it has, and by which view the accounts were last kept.
-"""
+Extra state is stored in `customData`, which only user administrators can change: the account that
+owns a user, a digest of its password, and the generation of the last applied view."""
 
 import hmac
 import os
@@ -13,7 +12,7 @@ from pymongo.errors import OperationFailure
 from sdk import env, later, secret
 
 ROLE = "backlot-account-"
-# A role of the server, and further actions. Not `dbAdmin`: it sets what the whole server logs.
+# Built-in role and extra actions. Avoids `dbAdmin`, which can change server-wide logging.
 RIGHTS = {
     "Read": ("read", ()),
     "Write": ("read", ("insert", "remove", "update")),
@@ -21,27 +20,33 @@ RIGHTS = {
 }
 
 
-def wanted(strangers):
-    """By account its roles and actions, each with the database; and why one gets less."""
+def desired_accounts(unmanaged_users):
+    """Returns each account's (role, database) and (action, database) pairs, and the refusals."""
     accounts, refused = {}, {}
     with open(env["DB_ACCOUNTS"], encoding="utf-8") as file:
         lines = [line.split() for line in file]
     for name, _, *grants in (it for it in lines if it[1] == "keep"):
-        if taken := sorted({f"{name}_a", f"{name}_b"} & strangers):
-            refused[name] = f"the user {taken[0]} exists and is no account's: choose another name"
+        if taken := sorted({f"{name}_a", f"{name}_b"} & unmanaged_users):
+            refused[name] = (
+                f"user {taken[0]} already exists and is not managed by Backlot. Choose another "
+                "username"
+            )
             continue
         roles, actions = accounts[name] = set(), set()
         for access, _, database in (it.split(":", 2) for it in grants):
             if database in ("admin", "config", "local"):
-                refused[name] = f"the database {database} is the server's own: take the grant away"
+                refused[name] = (
+                    f"cannot grant access to the system database {database}. Remove the grant"
+                )
                 continue
             roles.add((RIGHTS[access][0], database))
             actions |= {(it, database) for it in RIGHTS[access][1]}
     return accounts, refused
 
 
-def rights(role):
-    """As `wanted` has them. An action on anything but a whole database equals none of those."""
+def role_grants(role):
+    """Returns a role's grants in the format of `desired_accounts`. An action on anything other than
+    a whole database never matches a desired action."""
     actions = set()
     for it in role["privileges"]:
         on = it["resource"]["db"] if it["resource"].get("collection") == "" else None
@@ -54,15 +59,15 @@ def definition(roles, actions):
     return {"roles": [{"role": it, "db": on} for it, on in roles], "privileges": privileges}
 
 
-def twin(name, slot, present):
-    """The command that makes this user as it is wanted, if it is not."""
+def user_steps(name, slot, present):
+    """Yields the command that creates or updates the user in this slot, if one is needed."""
     user, password, note = f"{name}_{slot}", os.urandom(32).hex(), ""
     try:
         with open(f"{env['DB_SECRETS']}/account.{name}/{slot}", encoding="utf-8") as file:
             password = file.read().strip()
         note = hmac.digest(secret("peer").encode(), f"{user} {password}".encode(), "sha256").hex()
     except FileNotFoundError:
-        # One that is there stays, with a password that nobody has: sessions outlive a rotation.
+        # Keep an existing user, with a random password, so that its sessions survive a rotation.
         if user not in present:
             return
     fields = {
@@ -75,24 +80,25 @@ def twin(name, slot, present):
 
 
 def plan(admin):
-    """Commands, each after its account; refusals; and the newest view that a primary has had."""
+    """Returns the commands with their accounts, the refusals and the last applied generation."""
     users = {it["user"]: it for it in admin.command("usersInfo")["users"]}
     owners = {user: it.get("customData", {}).get("backlotAccount") for user, it in users.items()}
     roles = {
-        it["role"].removeprefix(ROLE): rights(it)
+        it["role"].removeprefix(ROLE): role_grants(it)
         for it in admin.command("rolesInfo", showPrivileges=True)["roles"]
         if it["role"].startswith(ROLE)
     }
-    accounts, refused = wanted({user for user, name in owners.items() if not name})
-    # Users own nothing, so to lock is to remove. Their connections get no rights of a namesake.
-    gone = {user: name for user, name in owners.items() if name and name not in accounts}
-    steps = [(name, "dropUser", user, {}) for user, name in gone.items()]
+    accounts, refused = desired_accounts({user for user, name in owners.items() if not name})
+    # Users own no data, so locking an account drops them. Their open connections do not gain the
+    # privileges of a later user with the same name.
+    obsolete = {user: name for user, name in owners.items() if name and name not in accounts}
+    steps = [(name, "dropUser", user, {}) for user, name in obsolete.items()]
     steps += [(name, "dropRole", ROLE + name, {}) for name in roles.keys() - accounts.keys()]
     for name, granted in accounts.items():
-        if roles.get(name) != granted:  # one write takes and gives
+        if roles.get(name) != granted:  # a single write both revokes and grants
             command = "updateRole" if name in roles else "createRole"
             steps.append((name, command, ROLE + name, definition(*granted)))
-    steps += [it for name in accounts for slot in "ab" for it in twin(name, slot, users)]
+    steps += [it for name in accounts for slot in "ab" for it in user_steps(name, slot, users)]
     views = users["backlot"].get("customData", {}).get("views", {})
     return steps, refused, views.get(env["DB_CLUSTER_UID"], 0)
 
@@ -100,15 +106,15 @@ def plan(admin):
 def write(admin, command, name, fields):
     majority = {"w": "majority", "wtimeout": 10000}
     if "writeConcernError" in admin.command(command, name, **fields, writeConcern=majority):
-        later("a majority does not confirm a change of users")
+        later("a majority of members has not acknowledged the user or role change")
 
 
 def lead(admin):
-    """Whether something was changed, and the refusals."""
+    """Applies the accounts on the primary. Returns whether anything changed, and the refusals."""
     steps, refused, newest = plan(admin)
     view, failed = int(env.get("DB_PARAM_GENERATION") or newest), {}
     if steps and view < newest:
-        later("the set has newer accounts than this member was told of")
+        later("this member's account list is older than the one applied to the replica set")
     if view > newest and (steps or os.path.getsize(env["DB_ACCOUNTS"])):
         note = {"views": {env["DB_CLUSTER_UID"]: view}}
         write(admin, "updateUser", "backlot", {"customData": note})
@@ -125,14 +131,14 @@ def lead(admin):
 
 
 def follow(admin):
-    """The same on a member that copies."""
+    """Waits for the accounts to replicate to this secondary. Returns the same tuple as `lead`."""
     end = monotonic() + 8
     while True:
         steps, refused, _ = plan(admin)
         if not steps or monotonic() > end:
             break
         sleep(0.5)
-    text = f"{env['DB_SELF_ID']} has not got the change from a primary yet"
+    text = f"{env['DB_SELF_ID']} has not replicated the account change from the primary yet"
     if any(command.startswith("drop") for _, command, *_ in steps):
         later(text, 1)
     return False, {name: text for name, *_ in steps} | refused

@@ -1,26 +1,27 @@
-"""Connections for all that needs a login, in every stage of TLS."""
+"""Authenticated connections that work in every TLS stage."""
 
 from os import environ as env
 
 from pymongo import MongoClient
 
-HERE = "127.0.0.1"
+LOCALHOST = "127.0.0.1"
 
 
-def client(hosts=HERE, **options):
-    """The certificate is not for this address, and may have ended; that of others is checked."""
+def client(hosts=LOCALHOST, **options):
+    """Returns a client. Verifies certificates except on localhost, where the certificate does not
+    match the address and may have expired."""
     if env.get("DB_TLS", env.get("STAGE")) in ("Preferred", "Required"):
-        if hosts == HERE:
+        if hosts == LOCALHOST:
             options |= {"tls": True, "tlsInsecure": True}
         else:
             options |= {"tls": True, "tlsCAFile": f"{env['DB_SECRETS']}/tls/ca.crt"}
     return MongoClient(hosts, **options)
 
 
-def as_member(hosts=HERE, **options):
-    """As members do: this login needs no data, so it works before a member has any users, and
-    whichever passwords those have."""
-    # Verbs may come before `render`, and processes beside the server are not told of secrets.
+def as_member(hosts=LOCALHOST, **options):
+    """Connects with key file authentication, as members do. This works before any users exist and
+    does not depend on their passwords."""
+    # Verbs can run before `render` writes the key file. Background processes lack DB_SECRETS.
     path = f"{env['DB_SECRETS']}/peer/current" if "DB_SECRETS" in env else "/run/db/keyfile"
     with open(path, encoding="utf-8") as key:
         login = {"username": "__system", "password": key.read().strip(), "authSource": "local"}

@@ -1,5 +1,5 @@
-"""The verbs of one member. Polls ask by `hello`, which needs no password, and without a driver:
-loading one would cost more than all the rest."""
+"""Per-member verbs. Polls use `hello`, which needs no authentication. They avoid the driver,
+because importing it would cost more than the rest of the poll."""
 
 import os
 from _socket import SOCK_STREAM, getaddrinfo, socket
@@ -11,17 +11,17 @@ from sdk import done, dump, env, holds, memory, report, settings
 
 DATA = "/data/db"
 SET = env["DB_ENGINE_NAME"]
-# MongoDB's message {hello: 1, $db: "admin"}: its length, no ids, its kind, no flags, the document.
+# Wire message for {hello: 1, $db: "admin"}: length, zero IDs, opcode, no flags and the document.
 HELLO = (
     b"\x34\0\0\0" + bytes(8) + b"\xdd\x07\0\0" + bytes(5) + b"\x1f\0\0\0"
     b"\x10hello\0\x01\0\0\0\x02$db\0\x06\0\0\0admin\0\0"
 )
-SIZES = {1: 8, 7: 12, 8: 1, 9: 8, 10: 0, 16: 4, 17: 8, 18: 8}  # of BSON's types, in bytes
+SIZES = {1: 8, 7: 12, 8: 1, 9: 8, 10: 0, 16: 4, 17: 8, 18: 8}  # bytes per BSON type
 MODES = {"Allowed": "allowTLS", "Preferred": "preferTLS", "Required": "requireTLS"}
 
 
 def decode(stream):
-    """A BSON document. All but documents and texts becomes a number."""
+    """Decodes a BSON document. Values other than documents, arrays and strings become integers."""
     document = {}
     stream.read(4)
     while kind := stream.read(1)[0]:
@@ -38,11 +38,11 @@ def decode(stream):
 
 
 class Socket(socket):
-    """One that TLS can refer to."""
+    """A socket that supports weak references, which the TLS layer requires."""
 
 
 def dial(host):
-    # As bytes: for a text Python loads its rules of international names, which are dear for a poll.
+    # Pass bytes: for a str, Python imports the IDNA codec, which is too slow for a poll.
     family, *_, address = getaddrinfo(host.encode(), 27017, 0, SOCK_STREAM)[0]
     connection = Socket(family)
     connection.settimeout(3)
@@ -51,7 +51,8 @@ def dial(host):
 
 
 def encrypt(connection):
-    """Without a look at the certificate: nothing secret is sent. `ssl` is too dear for a poll."""
+    """Starts TLS without verifying the certificate, because nothing secret is sent. Importing `ssl`
+    is too slow for a poll."""
     from _ssl import CERT_NONE, PROTOCOL_TLS_CLIENT, _SSLContext
 
     context = _SSLContext(PROTOCOL_TLS_CLIENT)
@@ -62,7 +63,7 @@ def encrypt(connection):
 
 
 def certificate():
-    connection = dial("127.0.0.1")  # a stream does not keep it open
+    connection = dial("127.0.0.1")  # the TLS stream does not keep the socket alive
     return encrypt(connection).getpeercert(True)
 
 
@@ -77,96 +78,109 @@ def hello(host="127.0.0.1"):
     while len(answer) < 4 or len(answer) < int.from_bytes(answer[:4], "little"):
         part = receive(65536)
         if not part:
-            raise ConnectionResetError("the server closes the connection")
+            raise ConnectionResetError("mongod closed the connection")
         answer += part
     return decode(BytesIO(answer[21:]))
 
 
 def role():
     try:
-        told = hello()
+        reply = hello()
     except OSError:
-        told = {}
-    is_primary, last = bool(told.get("isWritablePrimary")), {}
-    if written := told.get("lastWrite", {}).get("opTime"):
+        reply = {}
+    is_primary, last = bool(reply.get("isWritablePrimary")), {}
+    if written := reply.get("lastWrite", {}).get("opTime"):
         last = {"term": max(written["t"], 0), "position": {"offset": written["ts"]}}
-    name = "leader" if is_primary else "follower" if told.get("secondary") else "unknown"
+    name = "leader" if is_primary else "follower" if reply.get("secondary") else "unknown"
     done(output={"role": name, "writable": is_primary, **last})
 
 
-def strike_if_serving(host, down):
+def remove_if_serving(host, down):
     try:
-        told = hello(host.rsplit(":", 1)[0])
+        reply = hello(host.rsplit(":", 1)[0])
     except OSError:
         return
-    if told.get("isWritablePrimary") or told.get("secondary"):
+    if reply.get("isWritablePrimary") or reply.get("secondary"):
         down.remove(host)
 
 
 def health():
     try:
-        told = hello()
+        reply = hello()
     except ConnectionRefusedError:
-        report("unknown", "Loading", "the server reads its data", "starting")
+        report("unknown", "Loading", "mongod is still loading its data", "starting")
     except OSError as error:
         report("unknown", "NoAnswer", str(error), "hung")
-    if not told["ok"]:
-        report("unknown", "Stopping", told["errmsg"])
-    if "setName" not in told:
-        report("unknown", "NotAMember", "the server is in no replica set")
-    if not told["isWritablePrimary"] and not told["secondary"]:
-        report("unknown", "NotInSync", "the member copies data, recovers or was removed")
-    if "primary" not in told:
-        report("noQuorum", "NoPrimary", "a majority of the members must reach each other")
-    # The primary looks after the others, in threads: a name server that is silent takes its time.
-    down = {*told["hosts"].values()} - {told["me"]} if told["isWritablePrimary"] else ()
+    if not reply["ok"]:
+        report("unknown", "Stopping", reply["errmsg"])
+    if "setName" not in reply:
+        report("unknown", "NotAMember", "mongod is not a member of a replica set")
+    if not reply["isWritablePrimary"] and not reply["secondary"]:
+        report(
+            "unknown",
+            "NotInSync",
+            "the member is in initial sync, is recovering or was removed from the replica set",
+        )
+    if "primary" not in reply:
+        report(
+            "noQuorum",
+            "NoPrimary",
+            "the replica set has no primary. A majority of members must be able to reach each "
+            "other",
+        )
+    # The primary checks the other members. It uses threads because DNS lookups can hang.
+    down = {*reply["hosts"].values()} - {reply["me"]} if reply["isWritablePrimary"] else ()
     for host in list(down):
-        start_new_thread(strike_if_serving, (host, down))
+        start_new_thread(remove_if_serving, (host, down))
     end = monotonic() + 1.5
     while down and monotonic() < end:
         sleep(0.02)
     if down:
-        report("degraded", "MembersMissing", f"not serving: {', '.join(down)}")
+        report(
+            "degraded",
+            "MembersMissing",
+            f"members are unreachable, or neither PRIMARY nor SECONDARY: {', '.join(down)}",
+        )
     report("ok")
 
 
 def prepare():
-    """Always `fresh` when empty: then `clone` ends the vote that the member may still have."""
+    """Always reports an empty volume as `fresh`, so that `clone` removes any remaining vote."""
     files = set(os.listdir(DATA)) if os.path.isdir(DATA) else set()
-    if not files - {"set"}:  # a file of older images
+    if not files:
         holds("fresh")
-    # A first start may have been cut off: the server goes on from there.
-    is_whole = {"WiredTiger", "WiredTiger.turtle", "storage.bson"} <= files
-    if not is_whole and env["DB_SELF_STATE"] in ("joined", "leaving"):
-        holds("unreadable", f"files of {DATA} are missing")
+    # Files can be missing after an interrupted first start. mongod recovers from that.
+    is_complete = {"WiredTiger", "WiredTiger.turtle", "storage.bson"} <= files
+    if not is_complete and env["DB_SELF_STATE"] in ("joined", "leaving"):
+        holds("unreadable", f"required WiredTiger files are missing from {DATA}")
     holds("existing")
 
 
 def live():
-    """The settings that change while the server runs, and the size of the oplog: at most half of
-    the volume, by default 5 %, as the server itself has it."""
+    """Returns the settings that apply without a restart. The oplog size defaults to 5% of the
+    volume, as in MongoDB, and is capped at half of it."""
     values, volume = settings("live"), int(env["DB_VOLUME_BYTES_DATA"] or 0) >> 20
     size = min(values["oplogSizeMB"] or volume // 20, volume // 2)
     return {**values, "oplogSizeMB": max(990, size)}
 
 
 def render():
-    limit, given = memory(512 << 20), settings()
-    cache = given["cacheSizeGB"] or limit * 0.4 / 2**30
-    if limit:  # refused here, at a restart, it would cost a member that was well
+    limit, configured = memory(512 << 20), settings()
+    cache = configured["cacheSizeGB"] or limit * 0.4 / 2**30
+    if limit:  # cap the value: rejecting it during a restart would take down a healthy member
         cache = min(cache, (limit - (128 << 20)) * 0.7 / 2**30)
-    compressor, parameters = given["wiredTigerCollectionBlockCompressor"], live()
+    compressor, parameters = configured["wiredTigerCollectionBlockCompressor"], live()
     size, hours = parameters.pop("oplogSizeMB"), parameters.pop("oplogMinRetentionHours")
     parameters |= {
         "enableLocalhostAuthBypass": False,
         "authenticationMechanisms": "SCRAM-SHA-256",
-        # A member that stops waits so long for a successor, and tells clients to go elsewhere.
+        # How long a stopping member waits for a new primary while it redirects clients.
         "shutdownTimeoutMillisForSignaledShutdown": 5000,
-        "enableDetailedConnectionHealthMetricLogLines": False,  # several for each poll
+        "enableDetailedConnectionHealthMetricLogLines": False,  # several lines per poll
     }
     if 0 < limit < 2 << 30:
-        # All members build an index at the same time, and again after a crash: with the server's
-        # own limits a small set runs out of memory as one, and does not come back.
+        # All members build an index at the same time, and again after a crash. With the default
+        # limits, small members all run out of memory together and never recover.
         parameters["maxNumActiveUserIndexBuilds"] = 1
         parameters["maxIndexBuildMemoryUsageMegabytes"] = max(50, limit // 10 >> 20)
         parameters["replBatchLimitBytes"] = 16 << 20
@@ -174,10 +188,10 @@ def render():
         "net.bindIpAll": True,
         "net.ipv6": True,
         "net.unixDomainSocket.enabled": False,
-        "net.maxIncomingConnections": given["maxIncomingConnections"],
-        "net.maxIncomingConnectionsOverride": ["127.0.0.1"],  # no number of clients keeps verbs out
-        "net.compression.compressors": given["networkMessageCompressors"],
-        "operationProfiling.slowOpThresholdMs": given["slowOpThresholdMs"],
+        "net.maxIncomingConnections": configured["maxIncomingConnections"],
+        "net.maxIncomingConnectionsOverride": ["127.0.0.1"],  # exempts verbs from the limit
+        "net.compression.compressors": configured["networkMessageCompressors"],
+        "operationProfiling.slowOpThresholdMs": configured["slowOpThresholdMs"],
         "replication.replSetName": SET,
         "replication.oplogSizeMB": size,
         "security.keyFile": "/run/db/keyfile",
@@ -193,7 +207,7 @@ def render():
             "net.tls.certificateKeyFile": f"{env['DB_SECRETS']}/tls/server.pem",
             "net.tls.CAFile": f"{env['DB_SECRETS']}/tls/ca.crt",
             "net.tls.disabledProtocols": "TLS1_0,TLS1_1",
-            # All log in by a password, members by their key file.
+            # Clients authenticate with a password, and members with the key file.
             "net.tls.allowConnectionsWithoutCertificates": True,
         }
         parameters["tlsWithholdClientCertificate"] = True

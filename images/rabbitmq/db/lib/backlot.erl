@@ -1,8 +1,8 @@
-%% The verbs that need the engine, run inside its virtual machine (db/lib/ask): they read RabbitMQ's
-%% own state, and cost a few milliseconds.
+%% The verbs that need the broker. They run inside its VM (db/lib/ask), where reading RabbitMQ's
+%% state takes only a few milliseconds.
 %%
-%% Invariant: the broker runs only on a volume with the file `member`, which `found` and `join`
-%% write last. Without it the machine waits, so that no start makes a second cluster.
+%% Invariant: the broker starts only on a volume with the file `member`, which `found` and `join`
+%% write last. Without it the VM waits, so a restart never creates a second cluster.
 -module(backlot).
 -export([boot/0, verb/4, knows/1, inquire/1, is_member/0, drop/2, fail/3, later/1, name/1]).
 -define(DIR, "/data/rabbitmq/").
@@ -32,7 +32,7 @@ halt_if_boot_hangs() ->
         _ -> halt_if_boot_hangs()
     end.
 
-%% Answers the exit code; the result is in the file.
+%% Writes the result file and returns the exit code.
 verb(Verb, RequestFile, ResultFile, Scratch) ->
     {ok, Text} = file:read_file(RequestFile),
     Request = rabbit_json:decode(Text),
@@ -41,17 +41,17 @@ verb(Verb, RequestFile, ResultFile, Scratch) ->
         handle(Verb, Request#{scratch => Scratch})
     catch
         throw:{Code, Answer} when is_integer(Code) -> {Code, Answer};
-        error:{erpc, _} -> fail(11, 'NotNow', "another member does not answer");
+        error:{erpc, _} -> fail(11, 'NotNow', "another member is not responding");
         _:Reason -> fail(31, 'EngineError', io_lib:format("~0P", [Reason, 40]))
     end,
     ok = file:write_file(ResultFile ++ ".new", rabbit_json:encode(Result)),
     ok = file:rename(ResultFile ++ ".new", ResultFile),
     Exit.
 
-%% Work goes on in the machine when the verb that began it is killed.
+%% Takes a lock, because work continues in the VM after the calling verb is killed.
 alone() ->
     try register(backlot_change, self())
-    catch error:badarg -> throw(fail(12, 'Busy', "an earlier call is still at work"))
+    catch error:badarg -> throw(fail(12, 'Busy', "an earlier call is still in progress"))
     end.
 
 done(Changed) -> done(Changed, null).
@@ -62,34 +62,33 @@ blocker(Q, Reason, Hint) -> #{object => name(Q), reason => text(Reason), hint =>
 text(Text) -> unicode:characters_to_binary(Text).
 
 is_member() -> filelib:is_regular(?DIR "member").
-%% Images from before standard 0.2 compare the content with who they are.
-become_member(#{<<"cluster">> := #{<<"uid">> := Uid}}) ->
-    ok = file:write_file(?DIR "member.new", [Uid, " ", atom_to_binary(node())], [sync]),
+become_member() ->
+    ok = file:write_file(?DIR "member.new", "", [sync]),
     ok = file:rename(?DIR "member.new", ?DIR "member").
 
 %% Starts the broker on an empty database: alone, or in the cluster of the given node.
 start_blank(Nodes) ->
     _ = file:del_dir_r(?DIR "mnesia"),
-    _ = application:load(rabbit),  % else loading it later would bring the defaults back
+    _ = application:load(rabbit),  % loading it later would restore the defaults
     ok = application:set_env(rabbit, cluster_nodes, {Nodes, disc}, [{persistent, true}]),
     ok = rabbit:boot().
 
-%% Loading may outlast the call that began it, so a failure is kept for one later call too.
+%% Loading can outlast the call that started it, so a failure is also reported to the next call.
 load() ->
     case persistent_term:get(backlot_failure, none) of
         none -> ok;
         {Kind, Why} -> persistent_term:erase(backlot_failure), erlang:raise(Kind, Why, [])
     end,
     filelib:is_regular(?RESTORED) orelse
-        throw(fail(30, 'RestoreFailed', "the backup is not on the volume any more")),
+        throw(fail(30, 'RestoreFailed', "the backup is missing from the volume. Restore it again")),
     try backlot_restore:load(?RESTORED)
     catch Class:Reason ->
         persistent_term:put(backlot_failure, {Class, Reason}),
         erlang:raise(Class, Reason, [])
     end.
 
-%% Where there are streams, as in a copy, their coordinator takes in new members twice a minute. A
-%% client that used a stream here before that would start a second one.
+%% If streams exist, as after a restore, the stream coordinator adds new members only every 30 s. A
+%% client that used a stream on this member before then would start a second coordinator.
 coordinate(_, 0) -> ok;
 coordinate(Peer, Tries) ->
     case whereis(rabbit_stream_coordinator) =:= undefined andalso
@@ -101,14 +100,14 @@ coordinate(Peer, Tries) ->
         _ -> ok
     end.
 
-%% Of two coordinators, the one that stays would lack the majority to drop the other.
+%% With two coordinator members, the remaining one would lack the quorum to remove the other.
 resign([Peer]) ->
     Name = rabbit_stream_coordinator,
     case whereis(Name) =:= undefined orelse ra:remove_member({Name, Peer}, {Name, node()}) of
         true -> ok;
         {ok, _, _} -> ok;
         {error, not_member} -> ok;
-        _ -> later("the coordinator of streams does not let this member go yet")
+        _ -> later("waiting for the stream coordinator to remove this member")
     end;
 resign(_) -> ok.
 
@@ -116,30 +115,30 @@ resign(_) -> ok.
 members(#{<<"members">> := Members}) ->
     [{Id, binary_to_atom(<<"rabbit@", Name/binary>>), State}
      || #{<<"id">> := Id, <<"name">> := Name, <<"state">> := State} <- Members].
-%% Nodes of the others that stay.
+%% The nodes of the other joined members.
 peers(Request) -> [Node || {_, Node, <<"joined">>} <- members(Request), Node =/= node()].
 running(Nodes) -> [Node || Node <- Nodes, lists:member(Node, rabbit_mnesia:cluster_nodes(running))].
-%% A broker without a majority pauses itself, so one that runs speaks for the cluster.
-serving() -> rabbit:is_running() orelse later("the broker starts, or lacks a majority").
-%% Asked by other members: whether the cluster has a node.
+%% A broker in a minority pauses itself, so a running broker's view is authoritative.
+serving() -> rabbit:is_running() orelse later("RabbitMQ is starting, or is paused in a minority").
+%% Called by other members: whether the node is in the cluster.
 knows(Node) ->
     case rabbit:is_running() of
         true -> lists:member(Node, rabbit_mnesia:cluster_nodes(all));
         false -> unknown
     end.
-%% For `prepare`, in a machine of its own: ends with 23 if the first that can tell lacks the node.
+%% Runs in a separate VM for `prepare`. Exits with 23 if the first running peer lacks the node.
 inquire([Node | Others]) ->
-    Ask = fun(_, Said) when is_boolean(Said) -> Said;
+    Ask = fun(_, IsKnown) when is_boolean(IsKnown) -> IsKnown;
              (Other, _) -> rpc:call(Other, ?MODULE, knows, [Node], 3000)
           end,
     halt(case lists:foldl(Ask, unknown, Others) of false -> 23; _ -> 0 end).
 
-%% A peer that serves, and whether the cluster has this member.
+%% Returns a running peer, and whether this member is in its cluster.
 ask(Request) ->
     Peers = peers(Request),
     Answers = lists:zip(Peers, erpc:multicall(Peers, ?MODULE, knows, [node()], 4000)),
     case [{Peer, IsKnown} || {Peer, {ok, IsKnown}} <- Answers, is_boolean(IsKnown)] of
-        [] -> later("no other member serves");
+        [] -> later("no other member is running");
         [First | _] -> First
     end.
 
@@ -151,7 +150,7 @@ handle(found, Request = #{<<"cluster">> := Cluster}) ->
         maps:get(<<"restored">>, maps:get(<<"volume">>, Request, #{}), false) andalso load(),
         % The broker also runs when it could not read the accounts (db/lib/definitions.json).
         [_ | _] = rabbit_auth_backend_internal:list_user_permissions(<<"app">>),
-        become_member(Request)
+        become_member()
     end,
     _ = file:delete(?RESTORED),
     done(IsNew, #{engineId => node()});
@@ -165,7 +164,7 @@ handle(join, Request) ->
     IsNew andalso begin
         {Peer, IsKnown} = ask(Request),
         rabbit:is_running() orelse begin
-            % An earlier attempt was cut off. No client saw that broker, but queues may count on it.
+            % An earlier attempt was interrupted. It served no clients, but may hold queue replicas.
             IsKnown andalso erpc:call(Peer, ?MODULE, drop, [node(), false]),
             backlot_federation:expect(Request),
             start_blank([Peer])
@@ -173,7 +172,7 @@ handle(join, Request) ->
         % Read from the peer: a broker that is not listed there is alone.
         true = erpc:call(Peer, ?MODULE, knows, [node()]),
         coordinate(Peer, 50),
-        become_member(Request)
+        become_member()
     end,
     done(IsNew, #{engineId => node()});
 handle(leave, Request) ->
@@ -191,7 +190,7 @@ handle(leave, Request) ->
     end,
     _ = file:delete(?DIR "member"),
     done(IsKnown);
-% Asked for members that are lost with their volume.
+% Called for members whose volume is lost.
 handle(forget, Request = #{<<"subject">> := Subject}) ->
     {_, Node, _} = lists:keyfind(Subject, 1, members(Request)),
     done(drop(Node, true));
@@ -203,7 +202,7 @@ handle(rebalance, Request) ->
     case [Error || {error, Error} <- Results] of
         [] when Results =:= [] -> done(false);
         [] -> _ = rabbit_amqqueue:rebalance(quorum, <<".*">>, <<".*">>), done(true);
-        _ -> {10, #{progress => #{fraction => 0.5, note => <<"queues lack replicas">>}}}
+        _ -> {10, #{progress => #{fraction => 0.5, note => <<"adding queue replicas">>}}}
     end;
 handle(membership, Request) ->
     serving(),
@@ -216,18 +215,19 @@ handle('can-disrupt', Request = #{<<"params">> := #{<<"members">> := Wanted}}) -
     serving(),
     Needs = [{Id, critical(Node)} || {Id, Node, _} <- members(Request), lists:member(Id, Wanted)],
     Allowed = lists:sublist([Id || {Id, []} <- Needs], 1),
-    Blockers = [blocker(Q, ["without ", Id, " it has no majority"], "wait for its replicas")
+    Blockers = [blocker(Q, ["it would lose its quorum without ", Id],
+                        "wait until all its replicas are online")
                 || Allowed =:= [], {Id, Queues} <- Needs, Q <- Queues],
     {0, #{output => #{allowed => Allowed}, blockers => lists:sublist(Blockers, 10)}};
 handle('pre-stop', Request) ->
     IsDrained = rabbit:is_running() andalso maps:get(<<"reason">>, Request) =/= <<"stopAll">>,
     IsDrained andalso begin  % until the next start
         rabbit_maintenance:suspend_all_client_listeners(),
-        timer:sleep(1000),  % for those who came for one message
+        timer:sleep(1000),  % let short-lived connections finish
         rabbit_maintenance:drain()
     end,
     done(IsDrained);
-% Also for a broker that starts later in this machine.
+% The settings also apply to a broker that starts later in this VM.
 handle(reconfigure, Request = #{scratch := Scratch}) ->
     {ok, Wanted} = file:consult(Scratch ++ "/live"),
     Changed = [Key || {Key, Value} <- Wanted, application:get_env(rabbit, Key) =/= {ok, Value}],
@@ -266,28 +266,29 @@ handle(health, _) ->
     case {is_member(), rabbit:is_running()} of
         {true, true} -> health();
         {true, false} -> waiting();
-        {false, _} -> health(up, false, unknown, ['NotAMember'], "it has not joined, or has left")
+        {false, _} -> health(up, false, unknown, ['NotAMember'], "the node is not in the cluster")
     end.
 
 health(Process, Ready, Cluster, Reasons, Message) ->
     done(false, #{process => Process, ready => Ready, cluster => Cluster, reasons => Reasons,
                   message => text(Message)}).
 
-%% The broker loads, or waits for others, or paused itself.
+%% The broker is loading, waiting for other members, or paused.
 waiting() ->
     % Early in a boot, the status files may not be found.
     All = try element(1, rabbit_node_monitor:read_cluster_status()) catch _ -> [node()] end,
     Alive = [Node || Node <- All, lists:member(Node, [node() | nodes()])],
     {Uptime, _} = statistics(wall_clock),
     case length(Alive) * 2 > length(All) orelse Uptime < 15000 of
-        true -> health(starting, false, unknown, ['Starting'], "loads, or waits for other members");
-        false -> health(starting, false, noQuorum, ['NoQuorum'], ["only reached: ", names(Alive)])
+        true -> health(starting, false, unknown, ['Starting'], "loading data or waiting for peers");
+        false -> health(starting, false, noQuorum, ['NoQuorum'],
+                        ["no quorum; reachable nodes: ", names(Alive)])
     end.
 
-%% The first problem is the verdict.
+%% The first problem determines the cluster state.
 health() ->
-    % One whose files could not be written is stopped for good, and the broker goes on without it.
-    % One that is just being made runs a moment later.
+    % A virtual host that cannot write its files stops permanently while the broker keeps running.
+    % Check twice, because a new virtual host takes a moment to start.
     Dead = fun(Names) -> [It || It <- Names, not rabbit_vhost_sup_sup:is_vhost_alive(It)] end,
     Stopped = case Dead(rabbit_vhost:list_names()) of
         [] -> [];
@@ -297,9 +298,11 @@ health() ->
     Voting = ets:select_count(ra_state, [{{'_', S}, [], [true]} || S <- [candidate, pre_vote]]),
     Alarms = lists:usort([Kind || {{resource_limit, Kind, _}, _} <- rabbit_alarm:get_alarms()]),
     Problems =
-        [{'VirtualHostStopped', partlyLost, lists:join(", ", Stopped)} || Stopped =/= []] ++
-        [{'MembersMissing', degraded, names(Missing)} || Missing =/= []] ++
-        [{'QueuesWithoutLeader', partlyLost, integer_to_list(Voting)} || Voting > 0] ++
+        [{'VirtualHostStopped', partlyLost, ["stopped virtual hosts: ", lists:join(", ", Stopped)]}
+         || Stopped =/= []] ++
+        [{'MembersMissing', degraded, ["nodes are down: ", names(Missing)]} || Missing =/= []] ++
+        [{'QueuesWithoutLeader', partlyLost, ["queues without a leader: ", integer_to_list(Voting)]}
+         || Voting > 0] ++
         [{'WritesBlocked', degraded, ["resource alarm: ", names(Alarms)]} || Alarms =/= []],
     {Reasons, Verdicts, Texts} = lists:unzip3(Problems),
     IsDrained = rabbit_maintenance:is_being_drained_local_read(node()),
@@ -308,7 +311,7 @@ health() ->
 names(Atoms) -> lists:join(", ", [atom_to_list(Atom) || Atom <- Atoms]).
 
 queues() -> mnesia:dirty_match_object(rabbit_durable_queue, amqqueue:pattern_match_all()).
-%% Those with a replica on the node. An exclusive one goes with its client.
+%% Queues with a replica on the node, except exclusive queues, which end with their connection.
 queues(Node) ->
     [Q || Q <- queues(), lists:member(Node, replicas(Q)), amqqueue:get_exclusive_owner(Q) =:= none].
 name(Q) -> text(rabbit_misc:rs(amqqueue:get_name(Q))).
@@ -319,7 +322,7 @@ replicas(Q) ->
         Nodes -> Nodes
     end.
 
-%% Queues that would lose their majority with a node. Those with fewer replicas do in any case.
+%% Queues that would lose quorum without the node. Ignores those with too few replicas to avoid it.
 critical(Node) ->
     Queues = [Q || Q <- queues(Node), is_quorum(Q), length(replicas(Q)) >= ?REPLICAS],
     [Q || running([Node]) =/= [], Q <- rabbit_quorum_queue:filter_quorum_critical(Queues)].
@@ -330,11 +333,11 @@ wanted_replicas(Q) ->
     hd([Size || {Key, _, Size} <- amqqueue:get_arguments(Q), lists:member(Key, Keys),
                 is_integer(Size), Size > 0] ++ [?REPLICAS]).
 
-%% Gives a queue the replicas that it lacks on the nodes that stay.
+%% Adds a queue's missing replicas on the remaining nodes.
 spread(Q, Stay) ->
     {resource, VHost, queue, Name} = amqqueue:get_name(Q),
     Kept = [Node || Node <- replicas(Q), lists:member(Node, Stay)],
-    % Not the same nodes for every queue.
+    % Hash the name to distribute queues across the nodes.
     Free = lists:sort([{erlang:phash2({Name, Node}), Node} || Node <- Stay -- Kept]),
     Lacks = max(0, min(wanted_replicas(Q), length(Stay)) - length(Kept)),
     [case is_quorum(Q) of
@@ -342,15 +345,16 @@ spread(Q, Stay) ->
          false -> rabbit_stream_queue:add_replica(VHost, Name, Node)
      end || {_, Node} <- lists:sublist(Free, Lacks)].
 
-%% Takes a node's replicas away. Refused while a queue is there alone, unless it is lost anyway.
+%% Removes a node's replicas. Refuses if one is a queue's only replica, unless the node is lost.
 strip(Node, Stay, IsLost) ->
     % A stream's new replica lacks messages for a while, so streams stay where they are.
     [spread(Q, Stay) || Q <- queues(Node), is_quorum(Q)],
     Queues = queues(Node),
     Alone = [Q || Q <- Queues, replicas(Q) -- Stay =:= replicas(Q)],
-    Blockers = [blocker(Q, "no other member has it", "empty and delete it") || Q <- Alone],
+    Blockers = [blocker(Q, "it has no replica on another member", "drain and delete the queue")
+                || Q <- Alone],
     IsLost orelse Alone =:= [] orelse throw({22, #{blockers => lists:sublist(Blockers, 10)}}),
-    [is_copied(amqqueue:get_pid(Q)) orelse later([name(Q), " is still being copied"])
+    [is_copied(amqqueue:get_pid(Q)) orelse later([name(Q), " is still replicating"])
      || Node =:= node(), Q <- Queues, not is_quorum(Q), node(amqqueue:get_pid(Q)) =:= Node],
     [remove(Q, Node) || Q <- Queues -- Alone].
 %% Whether another replica of a stream has what its writer had a moment ago.
@@ -365,12 +369,12 @@ remove(Q, Node) ->
         #{name := Stream} -> element(2, rabbit_stream_coordinator:delete_replica(Stream, Node));
         _ -> rabbit_quorum_queue:delete_member(VHost, Name, Node)
     end,
-    Reply =:= ok orelse later([name(Q), " does not give up its replica yet"]).
+    Reply =:= ok orelse later([name(Q), ": cannot remove its replica yet"]).
 
-%% On a member that stays: ends the membership of a node whose broker does not run.
+%% Runs on a remaining member. Removes a stopped node from the cluster.
 drop(Node, IsLost) ->
     serving(),
-    running([Node]) =:= [] orelse later("its broker still runs"),
+    running([Node]) =:= [] orelse later("the node to be removed is still running"),
     knows(Node) andalso begin
         strip(Node, rabbit_mnesia:cluster_nodes(running), IsLost),
         ok = rabbit_mnesia:forget_cluster_node(Node, false),

@@ -1,8 +1,8 @@
-%% Accounts, as a backend for logins and rights behind the broker's own. Each member keeps them in
-%% memory, and reads passwords from their files.
+%% Authentication and authorization backend for accounts, consulted after the broker's own. Each
+%% member keeps the accounts in memory and reads passwords from their files.
 %%
-%% Invariant: nothing of an account is in the broker's database. So no backup has it, no member can
-%% take it back from another, and no user that people made is touched.
+%% Invariant: accounts are never stored in the broker's database. Backups do not contain them,
+%% members cannot revert each other's changes, and manually created users are not modified.
 -module(backlot_accounts).
 -behaviour(rabbit_authn_backend).
 -behaviour(rabbit_authz_backend).
@@ -12,16 +12,16 @@
 -include("backlot_link.hrl").
 
 boot(File) ->
-    Backends = [backlot_door, {backlot_secrets, rabbit_auth_backend_internal}, ?MODULE],
+    Backends = [backlot_listener, {backlot_secrets, rabbit_auth_backend_internal}, ?MODULE],
     ok = application:set_env([{rabbit, [{auth_backends, Backends}]}], [{persistent, true}]),
     persistent_term:put(?MODULE, rights(read(File))).
 
-%% The verb: whether anything has changed, and the refusals.
+%% The `account` verb. Returns whether anything changed, and the refusals.
 keep(File) ->
     Wanted = read(File),
     {Old, New} = {persistent_term:get(?MODULE), rights(Wanted)},
     persistent_term:put(?MODULE, New),
-    % Channels remember rights, and consumers are never asked again.
+    % Channels cache permissions, and existing consumers are never authorized again.
     dismiss([Name || {Name, Had} <- maps:to_list(Old), Had -- maps:get(Name, New, []) =/= []]),
     Results = [{Name, Result} || rabbit:is_running(), {Name, Grants} <- Wanted,
                                  Result <- provide(Name, Grants)],
@@ -50,24 +50,24 @@ allows('Own') -> [read, write, configure].
 scopes(database, Name) -> [{Name, queue, ""}, {Name, exchange, ""}];
 scopes(queues, Pattern) -> [{<<"/">>, queue, regex(Pattern)}];
 scopes(exchanges, Pattern) -> [{<<"/">>, exchange, regex(Pattern)}].
-%% A star does not stand for `amq.`: amq.default leads to every queue.
+%% A wildcard does not match `amq.`, because amq.default routes to every queue.
 regex(Pattern) ->
     Guard = case Pattern of <<"amq.", _/binary>> -> ""; _ -> "(?!amq\\.)" end,
     Parts = [case Byte of $* -> ".*"; _ -> ["\\x", binary:encode_hex(<<Byte>>)] end
              || <<Byte>> <= Pattern],
     iolist_to_binary(["(?s)\\A", Guard, Parts, "\\z"]).
 
-%% A connection that does not listen is killed.
+%% Closes the accounts' connections, and kills those that do not respond.
 dismiss(Names) ->
     pg_local:sync(),
     End = {abs, erlang:monotonic_time(millisecond) + 5000},
-    Calls = [{Pid, erpc:send_request(node(), rabbit_reader, shutdown, [Pid, "rights were taken"])}
+    Calls = [{Pid, erpc:send_request(node(), rabbit_reader, shutdown, [Pid, "access was revoked"])}
              || Name <- Names, Pid <- pg_local:get_members({?MODULE, Name})],
     [try erpc:receive_response(Call, End) catch _:_ -> exit(Pid, kill) end || {Pid, Call} <- Calls].
 
 provide(Name, Grants) ->
     case is_taken(Name) of
-        true -> [["RabbitMQ has a user ", Name, " that is no account: choose another name"]];
+        true -> [["an unmanaged RabbitMQ user ", Name, " already exists. Choose another name"]];
         false -> [virtual_host(Access, Host)
                   || {Access, database, Host} <- Grants, not rabbit_vhost:exists(Host)]
     end.
@@ -75,10 +75,10 @@ is_taken(Name) -> rabbit_auth_backend_internal:lookup_user(Name) =/= {error, not
 virtual_host('Own', Name) ->
     case add_virtual_host(Name, #{}) of
         ok -> made;
-        Error -> io_lib:format("virtual host ~s is not made yet: ~0P", [Name, Error, 10])
+        Error -> io_lib:format("cannot create virtual host ~s yet: ~0P", [Name, Error, 10])
     end;
-virtual_host(_, Name) -> ["there is no virtual host ", Name, ": an account with Own makes it"].
-%% All members come at once; one makes it.
+virtual_host(_, Name) -> ["there is no virtual host ", Name, ". Grant Own access to create it"].
+%% All members call this concurrently. The lock lets only one of them create the virtual host.
 add_virtual_host(Name, Marks) ->
     Metadata = Marks#{description => <<>>, tags => [], default_queue_type => <<"quorum">>},
     Add = fun() -> rabbit_vhost:add(Name, Metadata, ?INTERNAL_USER) end,
@@ -91,14 +91,14 @@ user_login_authentication(Name, Properties) ->
 user_login_authorization(Name, _) -> {refused, "user '~s' - needs a password", [Name]}.
 state_can_expire() -> false.
 
-%% Runs in the connection's process. It is noted first, so that `dismiss` misses none that got in.
+%% Runs in the connection's process. Registers it first, so that `dismiss` finds every connection.
 check_vhost_access(#auth_user{username = Name}, VHost, _) ->
     pg_local:join({?MODULE, Name}, self()),
     lists:any(fun({_, {Host, _, _}}) -> Host =:= VHost end, rights_of(Name)).
 %% These exchanges carry the broker's log, its events, and traces of all messages.
 check_resource_access(_, #resource{kind = exchange, name = <<"amq.rabbitmq.", _/binary>>}, _, _) ->
     false;
-%% These are a link's, or will be. Its outboxes have the messages of all exchanges.
+%% These names are reserved for links. A link's outboxes contain messages from all exchanges.
 check_resource_access(_, #resource{virtual_host = ?HOST, name = <<?NAME, _/binary>>}, _, _) ->
     false;
 check_resource_access(_, ?QUEUE(<<"federation: ", _/binary>>), _, _) -> false;

@@ -1,14 +1,14 @@
-%% Writes a backup: terms, each behind its length. Definitions come first, then queue after queue.
+%% Writes a backup as length-prefixed terms: the definitions, then each queue.
 %%
-%% Invariant: no queue is given a command. A consumer would hide messages from others, and count as
-%% a delivery; so they are read where they lie. That needs the records of exactly this version of
-%% the broker. No queue waits for the reader of the backup.
+%% Invariant: no queue receives a command. A consumer would hide messages from others and count as a
+%% delivery, so messages are read directly from storage. This depends on the record layouts of this
+%% exact broker version. No queue waits for the backup's reader.
 -module(backlot_backup).
 -export([write/1, messages/2, inside/2]).
 -include_lib("rabbit_common/include/rabbit.hrl").
 -define(BATCH_BYTES, 262144).
 
-%% Answers warnings.
+%% Returns warnings.
 write(Path) ->
     {ok, Socket} = gen_tcp:connect({local, Path}, 0, [binary, {active, false}]),
     Out = {node(), Socket},
@@ -26,20 +26,20 @@ frame(Term) ->
     <<(byte_size(Bytes)):32, Bytes/binary>>.
 send({Node, Socket}, Bytes) ->
     erpc:call(Node, gen_tcp, send, [Socket, Bytes]) =:= ok orelse
-        throw(backlot:fail(30, 'BackupFailed', "nobody reads the backup any more")).
+        throw(backlot:fail(30, 'BackupFailed', "the backup stream was closed by its reader")).
 %% Gathers small frames.
 add(Frame, {Out, Batch}) when byte_size(Batch) < ?BATCH_BYTES ->
     {Out, <<Batch/binary, Frame/binary>>};
 add(Frame, Full) -> add(Frame, flush(Full)).
 flush({Out, Batch}) -> send(Out, Batch), {Out, <<>>}.
 
-%% Not the broker's own export: that is of no single moment, has hashes of passwords, and loses
-%% internal exchanges and the types of arguments.
+%% The broker's own export is unsuitable: it is not a consistent snapshot, contains password hashes,
+%% and omits internal exchanges and argument types.
 definitions() ->
     All = fun(Table) -> lists:sort(mnesia:select(Table, [{'_', [], ['$_']}])) end,
     Table = fun rabbit_binary_generator:generate_table/1,
     Texts = fun(Tags) -> lists:map(fun rabbit_data_coercion:to_binary/1, Tags) end,
-    % Streams first: while a copy is loaded, queues may already send dead letters to them.
+    % Streams come first, because queues may dead-letter into them during a restore.
     {Streams, Others} = lists:partition(
         fun(Q) -> amqqueue:get_type(Q) =:= rabbit_stream_queue end,
         [Q || Q <- All(rabbit_durable_queue), amqqueue:get_exclusive_owner(Q) =:= none,
@@ -73,7 +73,7 @@ definitions() ->
                                                           All(rabbit_durable_route)),
          is_map_key(From, Kept), is_map_key(To, Kept)],
      Queues,
-     [<<"left out: ", Kind/binary, " ", Name/binary, " in ", VHost/binary>>
+     [<<"not backed up: ", Kind/binary, " ", Name/binary, " in ", VHost/binary>>
       || {_, {VHost, Kind, Name}, _} <- Parameters, not lists:member(Kind, Own)]}.
 
 queue(Q, Out) ->
@@ -85,17 +85,17 @@ queue(Q, Out) ->
         Node = case Server of {_, There} -> There; Pid -> node(Pid) end,
         erpc:call(Node, ?MODULE, messages, [amqqueue:set_pid(Now, Server), Out])
     catch Class:Reason when Class =/= throw ->
-        % One that was deleted meanwhile has nothing to lose.
+        % Ignore a queue that was deleted during the backup.
         mnesia:dirty_read(rabbit_durable_queue, Name) =:= [] orelse backlot:later(
             [backlot:name(Q), io_lib:format(" cannot be read now: ~0P", [Reason, 15])])
     end.
-%% Of a quorum queue the leader, once it is proven to have all that was confirmed.
+%% For a quorum queue, returns the leader after verifying that it has all confirmed messages.
 server(Pid) when is_pid(Pid) -> Pid;
 server(Member) ->
     {ok, _, Leader} = ra:consistent_query(Member, fun erlang:is_tuple/1, 30000),
     Leader.
 
-%% On the queue's member. This outlives a verb that is killed; `prepare` tidies up after a crash.
+%% Runs on the queue's member and outlives a killed verb. `prepare` cleans up after a crash.
 messages(Q, Out) ->
     Dir = "/data/backup/" ++ integer_to_list(erlang:unique_integer([positive])) ++ "/",
     ok = filelib:ensure_dir(Dir),
@@ -114,8 +114,8 @@ message(#basic_message{exchange_name = X, routing_keys = Keys, content = Content
         rabbit_binary_generator:ensure_content_encoded(Content, rabbit_framing_amqp_0_9_1),
     frame({message, X, Keys, IsPersistent, Properties, iolist_to_binary(lists:reverse(Parts))}).
 
-%% Has a server run Fun(State) -> {Answer, State} between two of its messages; an exception changes
-%% nothing. As sys:replace_state, which would also copy the whole state to its caller.
+%% Runs Fun(State) -> {Answer, State} inside a server, between two of its messages. An exception
+%% leaves the state unchanged. Unlike sys:replace_state, this does not copy the state to the caller.
 inside(Server, Fun) ->
     Ref = monitor(process, Server, [{alias, reply_demonitor}]),
     Server ! {system, {backlot_nobody, Ref}, {replace_state, fun(State) ->
@@ -129,7 +129,7 @@ inside(Server, Fun) ->
         {'DOWN', Ref, _, _, Reason} -> error(Reason)
     end.
 
-%% The chunks that the writer has now, as far as they become committed.
+%% Reads up to the writer's current last chunk, waiting for each chunk to be committed.
 stream(Writer, Batch) ->
     case maps:get(node(), osiris_writer:query_replication_state(Writer)) of
         {-1, _} -> Batch;
@@ -144,11 +144,11 @@ chunks(Log, Last, Batch, Tries) ->
     case Next > Last orelse osiris_log:read_chunk(Log) of
         true -> Batch;
         {ok, {_, Next, _, Header, Data, Trailer}, Rest} ->
-            % The epoch counts the source's elections: the copy begins with 1.
+            % The epoch counts the source's elections. The restored stream starts at 1.
             <<Before:16/binary, _:64, After/binary>> = Header,
             Chunk = <<Before/binary, 1:64, After/binary, Data/binary, Trailer/binary>>,
             chunks(Rest, Last, add(frame({chunk, Chunk}), Batch), Tries);
-        {ok, _, _} -> error(retention_was_faster);
+        {ok, _, _} -> error(truncated_by_retention);
         {end_of_stream, Rest} when Tries > 0 ->
             timer:sleep(100),
             chunks(Rest, Last, Batch, Tries - 1);
@@ -156,8 +156,8 @@ chunks(Log, Last, Batch, Tries) ->
         {error, Reason} -> error(Reason)
     end.
 
-%% The state of a quorum queue names entries of its log. Those in files are held by hard links,
-%% those in memory are copied at once, which begins anew when they have just gone to a file.
+%% A quorum queue's state refers to log entries. Entries on disk are pinned with hard links. Entries
+%% in memory are copied immediately, with a retry if they were just flushed to disk.
 quorum(Server, Dir, Batch, Tries) ->
     {Indexes, Low, Cache, Memory, Files} = inside(Server, fun(S) -> {hold(S, Dir), S} end),
     try maps:from_list([{I, entry(case Cache of
@@ -191,7 +191,7 @@ hold({_, Process}, Dir) ->
     {indexes(Fifo), lists:min([Last + 1 | maps:keys(Cache)] ++ InOpen ++ InClosed), Cache,
      ra_log_reader:init(Id, Dir, 0, 1, [], Tables),
      ra_log_reader:init(<<>>, Dir, 0, 1, Segments, Tables)}.
-%% First what consumers hold or gave back, and dead letters that nobody has confirmed yet.
+%% Unacknowledged messages, requeued messages and unconfirmed dead letters come first.
 indexes({rabbit_fifo, _, Ready, _, Returned, _, _, _, _, Active, _, Dead, _, _, Waiting, _, _,
          _}) ->
     {rabbit_fifo_dlx, Worker, Discarded, _, _, _} = Dead,
@@ -203,13 +203,13 @@ indexes({rabbit_fifo, _, Ready, _, Returned, _, _, _, _, Active, _, Dead, _, _, 
     Add = fun([I | _], Indexes) -> <<Indexes/binary, I:64>> end,
     lqueue:fold(Add, lists:foldl(Add, <<>>, lists:sort(Taken)), Ready).
 
-%% Only its own process can read a classic queue, all at once, as it does for a new mirror. It
-%% writes to a file, so that its clients wait for the disk and not for the reader of the backup.
+%% Only its own process can read a classic queue, in one pass, as for a mirror sync. It writes to a
+%% file, so that its clients wait only for the disk and not for the backup's reader.
 classic(Q, File, Batch) ->
     [{_, Count}, {_, Bytes}] = rabbit_amqqueue:info(Q, [messages, message_bytes]),
     Room = rabbit_disk_monitor:get_disk_free() - rabbit_disk_monitor:get_disk_free_limit(),
     Count =:= 0 orelse Bytes + 512 * Count < Room orelse throw(backlot:fail(30, 'NoRoom',
-        [backlot:name(Q), " needs room for a copy on its volume: raise spec.storage.size."])),
+        [backlot:name(Q), ": not enough disk space to back it up. Raise spec.storage.size."])),
     ok = inside(amqqueue:get_pid(Q), fun(Process) ->
         Queue = element(4, Process),
         {ok, Copy} = file:open(File, [write, raw, binary, delayed_write]),

@@ -1,22 +1,23 @@
-%% Federation notes a binding's way in its argument `x-bound-from`. If a client puts something else
-%% there, the exchange's link crashes, and again at each start.
+%% Federation records a binding's path in the argument `x-bound-from`. If a client sets a malformed
+%% value, the exchange's federation link crashes at every start.
 %%
-%% Invariant: bindings that a federation has made pass, also those of the users' own.
+%% Invariant: bindings created by federation are accepted, including user-configured federation.
 -module(backlot_bindings).
 -behaviour(rabbit_channel_interceptor).
--export([weed/1, description/0, init/1, applies_to/0, intercept/3]).
+-export([remove_invalid/1, description/0, init/1, applies_to/0, intercept/3]).
 -include("backlot_link.hrl").
 
-%% Removes those that are older than the link, or have come by HTTP.
-weed(Exchange) ->
+%% Removes malformed bindings that predate the link or were created over HTTP.
+remove_invalid(Exchange) ->
     [begin
-         rabbit_log:warning("a binding with a wrong x-bound-from is removed: ~0P", [It, 40]),
+         rabbit_log:warning("removing a binding with an invalid x-bound-from: ~0P", [It, 40]),
          rabbit_binding:remove(It, ?INTERNAL_USER)
      end || It <- rabbit_binding:list_for_source(Exchange), not is_sound(It#binding.args)].
 
 description() -> [{description, <<"Refuses bindings that federation cannot read">>}].
 init(_) -> none.
-%% It gets all methods anyway. If it named one that `sharding` names, no channel would open.
+%% Interceptors receive all methods anyway. Listing one that `sharding` also lists would prevent
+%% channels from opening.
 applies_to() -> [].
 intercept(Method, Content, _) ->
     case is_sound(arguments(Method)) of

@@ -1,8 +1,8 @@
-%% Erlang's distribution (-proto_dist backlot), with TLS and clear text on one port: the first byte
-%% tells which of Erlang's own two modules gets a connection.
+%% Erlang distribution (-proto_dist backlot) with TLS and plaintext on one port. The first byte
+%% selects which of Erlang's two distribution modules handles a connection.
 %%
-%% Invariant: with Required only verbs of this member, from 127.0.0.1, come in without TLS. A link
-%% cannot be replaced without a partition, so what a member speaks changes only at a start.
+%% Invariant: in the Required stage, only local verbs (127.0.0.1) connect without TLS. Replacing a
+%% connection would cause a partition, so a member's outbound protocol changes only at startup.
 -module(backlot_dist).
 -export([childspecs/0, listen/2, accept/1, accept_connection/5, setup/5, close/1, select/1,
          address/0, options/1, speaks_tls/0, refresh/0]).
@@ -31,7 +31,7 @@ accept(Listener, Kernel) ->
 %% An exception closes the socket.
 greet(Socket, Kernel) ->
     ok = inet:setopts(Socket, [{packet, raw}, {nodelay, true}]),
-    {ok, First} = gen_tcp:recv(Socket, 2, net_kernel:connecttime()),  % a whole length
+    {ok, First} = gen_tcp:recv(Socket, 2, net_kernel:connecttime()),  % a full length prefix
     ok = gen_tcp:unrecv(Socket, First),
     case First of
         [22, _] ->
@@ -60,7 +60,7 @@ is_barred(Socket) ->
         _ -> true
     end.
 
-%% Also for the replicas of streams. Both ends show `peer.pem`, which signs itself.
+%% Also used for stream replication. Both sides present the self-signed `peer.pem`.
 options(server) -> [{fail_if_no_peer_cert, true} | options(client)];
 options(client) ->
     Pem = backlot_tls:file("peer.pem"),
@@ -71,7 +71,7 @@ verify(Shown, {bad_cert, selfsigned_peer} = Reason, State) ->
     case lists:member(Shown, Known) of true -> {valid, State}; false -> {fail, Reason} end;
 verify(_, _, _) -> {fail, {bad_cert, unknown_ca}}.
 
-%% After another stage or other files. ssl:clear_pem_cache leaves this cache out.
+%% Call this after the stage or the files change. ssl:clear_pem_cache skips the distribution cache.
 refresh() ->
     gen_server:call(ssl_pem_cache:name(dist), {unconditionally_clear_pem_cache, self()}),
     [erlang:disconnect_node(Node)

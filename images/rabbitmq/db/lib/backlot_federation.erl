@@ -1,7 +1,7 @@
-%% A plugin that brings RabbitMQ's federation with it, on the members of a linked cluster only.
+%% A plugin that enables RabbitMQ federation, only on the members of a linked cluster.
 %%
-%% Invariant: such a member has it before clients come. Without it, publishing to an exchange that
-%% the peer has bound would fail.
+%% Invariant: it is loaded before clients connect. Otherwise, publishing to an exchange that the
+%% peer has bound would fail.
 -module(backlot_federation).
 -behaviour(rabbit_runtime_parameter).
 -export([boot/0, want/1, expect/1, start/0, install/0]).
@@ -22,7 +22,7 @@ boot() ->
     ok = file:rename(New, ?PLUGINS).
 chosen() -> {ok, [Plugins]} = file:consult("/run/db/enabled_plugins"), Plugins.
 
-%% For the next start. It is never stopped: shovels may depend on processes of federation.
+%% Applies at the next start. The plugin is never stopped, as shovels may use federation processes.
 want(true) -> ok = file:write_file(?MARK, "", [sync]), boot();
 want(false) -> _ = file:delete(?MARK), boot().
 expect(#{<<"link">> := #{<<"role">> := <<"Writer">>}}) -> want(true);
@@ -32,31 +32,31 @@ start() ->
     lists:keymember(?MODULE, 1, application:which_applications()) orelse
         case rabbit_plugins:ensure(?PLUGINS) of
             {ok, _, _} -> true;
-            {error, rabbit_not_running} -> backlot:later("a member starts")
+            {error, rabbit_not_running} -> backlot:later("a member is still starting")
         end.
 
 install() ->
     [rabbit_registry:register(runtime_parameter, Kind, ?MODULE)
      || Kind <- [?UPSTREAM, <<"federation-upstream-set">>]],
     rabbit_registry:register(channel_interceptor, ?LINK, backlot_bindings),
-    % It would restart all links whenever a member starts, as that sets the cluster's name again.
+    % This handler would restart all links whenever a member starts and sets the cluster name again.
     _ = rabbit_federation_event:remove_handler(),
     gen_event:add_handler(rabbit_event, ?MODULE, []).
 
-%% An upstream can read any virtual host and call any address: a link does not give `app` that.
+%% An upstream can read any virtual host and connect anywhere. A link must not allow `app` that.
 validate(Host, Kind, Name, Value, User) ->
     IsChosen = chosen() -- [rabbitmq_federation, rabbitmq_federation_management] =/= chosen(),
     case {Name, User} of
         {?LINK, none} -> ?THEIRS:validate(Host, Kind, Name, Value, User);
-        {?LINK, _} -> {error, "this upstream belongs to the link", []};
+        {?LINK, _} -> {error, "this upstream is managed by the Backlot link", []};
         _ when IsChosen -> ?THEIRS:validate(Host, Kind, Name, Value, User);
         _ -> {error, "add federation to the setting `plugins` first", []}
     end.
 notify(Host, Kind, Name, Value, User) -> ?THEIRS:notify(Host, Kind, Name, Value, User).
 notify_clear(Host, Kind, Name, User) -> ?THEIRS:notify_clear(Host, Kind, Name, User).
 
-%% The peer does not notice that its bindings went with an exchange. So when that is declared
-%% again, the peer is made to connect again.
+%% The peer does not detect that its bindings were deleted with an exchange. Force it to reconnect
+%% when the exchange is redeclared.
 init([]) -> {ok, none}.
 handle_event(#event{type = exchange_created, props = Props}, State) ->
     case maps:from_list(Props) of
@@ -68,7 +68,7 @@ handle_event(#event{type = exchange_created, props = Props}, State) ->
 handle_event(_, State) -> {ok, State}.
 handle_info(_, State) -> {ok, State}.
 dismiss(Name) ->
-    [rabbit_networking:close_connection(Connection, "the exchange was declared anew")
+    [rabbit_networking:close_connection(Connection, "the exchange was redeclared")
      || {Exchange, _, Q} <- backlot_link:outboxes(), Exchange =:= Name,
         Consumer <- rabbit_amqqueue:consumers(Q),
         {connection, Connection} <- rabbit_channel:info(element(1, Consumer), [connection])].

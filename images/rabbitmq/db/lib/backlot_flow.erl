@@ -1,8 +1,8 @@
-%% Whether the messages of a link move. At each call a *beat* is put into an outbox; federation
-%% takes it to a queue of the peer, where it soon expires.
+%% Reports a link's replication state. Each call publishes a heartbeat to an outbox. Federation
+%% delivers it to a queue on the peer, where it soon expires.
 %%
-%% Invariant: `Replicating` needs a beat of the peer, a running link for every selected exchange,
-%% and a consumer at every outbox; and that nothing was dropped.
+%% Invariant: `Replicating` requires a heartbeat from the peer, a running federation link for every
+%% selected exchange, a consumer on every outbox, and no dropped messages.
 -module(backlot_flow).
 -export([read/2, holds/1]).
 -include("backlot_link.hrl").
@@ -16,16 +16,16 @@ read(Pattern, Serves) ->
     Lengths = [{Exchange, N} || {Exchange, _, #{num_messages := N}} <- All, Exchange =/= ?LINK],
     Links = links(),
     Problems =
-        [{'Stalled', "messages for the peer were dropped, as too many waited or they expired: to "
+        [{'Stalled', "messages for the peer were lost to queue overflow or expiry. To "
                      "accept the loss, purge the queue " ?NAME ".lost"} || holds(?LOST)] ++
-        [{'Stalled', "a member lacks memory or room on its volume: the peer's messages wait"}
+        [{'Stalled', "a memory or disk alarm is blocking messages from the peer"}
          || rabbit_alarm:get_alarms() =/= []] ++
-        [{'Connecting', "nothing comes from the peer"} || not (Serves andalso holds(?LINK))] ++
+        [{'Connecting', "no heartbeat from the peer"} || not (Serves andalso holds(?LINK))] ++
         [Problem || X = #exchange{name = ?EXCHANGE(Name), internal = false}
                         <- rabbit_exchange:list(?HOST),
                     re:run(Name, Pattern) =/= nomatch, Problem <- inbound(X, Links)] ++
         lists:flatmap(fun outbound/1, Outboxes) ++
-        [{'Stalled', ["the peer does not keep up with exchange ", Name, ": is a queue full there?"]}
+        [{'Stalled', ["the peer is lagging on exchange ", Name, ". Check it for full queues"]}
          || Name <- stuck(Lengths)],
     Lag = lists:sum([N || {_, N} <- Lengths]),
     case Problems of
@@ -37,7 +37,8 @@ read(Pattern, Serves) ->
 
 overview(Q) ->
     amqqueue:get_type(Q) =:= rabbit_quorum_queue orelse backlot:later(
-        [backlot:name(Q), " is no quorum queue: make that the default of /, and delete it"]),
+        [backlot:name(Q), " is not a quorum queue. Set the default queue type of / to quorum, "
+                          "then delete the queue"]),
     case ra:leader_query(amqqueue:get_pid(Q), fun rabbit_fifo:overview/1, 3000) of
         {ok, {_, Overview}, _} -> Overview;
         _ -> backlot:later([backlot:name(Q), " has no leader"])
@@ -52,7 +53,7 @@ sweep({Exchange, Q, #{num_messages := 0, num_consumers := 0}}) ->
         element(1, rabbit_amqqueue:delete(Q, false, false, ?INTERNAL_USER)) =:= ok;
 sweep(_) -> false.
 
-%% A member knows only those that run on it.
+%% Each member reports only its local federation links.
 links() ->
     Answers = erpc:multicall(rabbit_nodes:all_running(), rabbit_federation_status, status, [],
                              3000),
@@ -63,12 +64,12 @@ inbound(X = #exchange{name = ?EXCHANGE(Name)}, Links) ->
     Its = [Link || Link = #{exchange := Of} <- Links, Of =:= Name],
     case {rabbit_federation_upstream:for(X, ?LINK), [It || It = #{status := running} <- Its]} of
         {[], _} ->
-            [{'Stalled', io_lib:format("policy ~s keeps exchange ~s out of the link: add to it "
+            [{'Stalled', io_lib:format("policy ~s excludes exchange ~s from the link. Add to it "
                                        "federation-upstream=" ?NAME,
                                        [rabbit_policy:name(X), Name])}];
         {_, []} ->
-            backlot_bindings:weed(X#exchange.name),
-            % Nobody takes a link over when two members stop at once.
+            backlot_bindings:remove_invalid(X#exchange.name),
+            % No member takes over a federation link when two members stop at once.
             Its =:= [] andalso (catch rabbit_federation_exchange_link_sup_sup:start_child(X)),
             [{'Connecting', ["exchange ", Name, " is not connected to the peer"
                              | [io_lib:format(": ~0P", [Why, 40]) || #{error := Why} <- Its]]}];
@@ -81,15 +82,15 @@ outbound({Exchange, Q, #{num_consumers := Consumers, config := Config}}) ->
               rabbit_policy:get(<<"dead-letter-exchange">>, Q) =/= undefined},
     case {rabbit_policy:name(Q), rabbit_policy:get(<<"expires">>, Q)} of
         {<<?NAME, _/binary>>, undefined} when {Most, IsTraced} =:= Wanted ->
-            [{'Connecting', ["the peer does not fetch exchange ", Exchange]} || Consumers =:= 0];
+            [{'Connecting', ["the peer is not consuming exchange ", Exchange]} || Consumers =:= 0];
         {Name, undefined} when Name =:= none; binary_part(Name, 0, byte_size(?LINK)) =:= ?LINK ->
-            rabbit_quorum_queue:policy_changed(Q),  % one without a leader has missed it
-            [{'Connecting', [backlot:name(Q), " has no bound yet"]}];
-        _ -> [{'Stalled', ["another policy rules ", backlot:name(Q), ", or lets it expire: "
-                           "leave it out of that one's pattern"]}]
+            rabbit_quorum_queue:policy_changed(Q),  % a leaderless queue misses policy changes
+            [{'Connecting', [backlot:name(Q), " has no length limit yet"]}];
+        _ -> [{'Stalled', ["another policy overrides or expires ", backlot:name(Q), ". "
+                           "Exclude the queue from that policy's pattern"]}]
     end.
 
-%% Exchanges whose outbox has long been neither empty nor shorter than at the call before.
+%% Exchanges whose outbox is not empty and has not shrunk for ?STUCK_SECONDS.
 stuck(Lengths) ->
     Now = erlang:monotonic_time(second),
     Before = application:get_env(backlot_federation, lengths, #{}),

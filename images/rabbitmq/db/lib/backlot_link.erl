@@ -1,5 +1,5 @@
-%% A link: each end federates its exchanges in / from the other. For each of them the peer makes a
-%% queue here, an *outbox*, in which messages wait until it has confirmed them.
+%% In a link, each site federates its exchanges in / from the other. For each exchange the peer
+%% declares a queue here, the outbox, which holds messages until the peer confirms them.
 %%
 %% Invariant: an outbox that holds messages is deleted only when its link has ended.
 -module(backlot_link).
@@ -7,8 +7,8 @@
 -include("backlot_link.hrl").
 -define(BY, ?INTERNAL_USER).
 -define(PARAMETERS, rabbit_runtime_parameters).
-%% Notes of the id of the link that all this was made for, and of earlier ones. They are rows of
-%% the parameters, with keys of a shape that no client and no import can list, set or clear.
+%% The IDs of the current link and of ended links. They are stored as runtime parameters, under keys
+%% that clients and definition imports cannot list, set or clear.
 -define(ID, {?MODULE, id}).
 -define(ENDED, {?MODULE, ended}).
 -define(TOP, 1000000000).
@@ -16,48 +16,49 @@
 %% `link-apply`: whether anything has changed.
 take(#{<<"link">> := Link = #{<<"role">> := <<"Unlinked">>}}) ->
     locked(fun() ->
-        be_current(Link),
-        IsChanged = backlot_door:keep(closed) or take_apart(),
+        check_current(Link),
+        IsChanged = backlot_listener:keep(closed) or tear_down(),
         backlot_federation:want(false),
         IsChanged
     end);
 take(Request = #{<<"link">> := Link = #{<<"id">> := Id}}) ->
     locked(fun() ->
-        be_current(Link),
+        check_current(Link),
         [erpc:call(Node, backlot_federation, start, []) || Node <- rabbit_nodes:all_running()],
-        is_made(Link) orelse begin take_apart(), note(?ID, Id) end,
-        define(Request) or door(Link)
+        is_made(Link) orelse begin tear_down(), note(?ID, Id) end,
+        define(Request) or listener(Link)
     end);
 take(_) -> false.
 
-%% `link-status`. It mends, too: a broker that paused has lost its port, bounds follow the outboxes,
-%% and clients can delete things. One member speaks for all.
+%% `link-status`. It also reconciles: a paused broker loses its listener, limits depend on the
+%% outboxes, and clients can delete link objects. One member reports for the cluster.
 status(Request = #{<<"link">> := Link = #{<<"role">> := <<"Writer">>}}) ->
-    is_made(Link) andalso door(Link),
+    is_made(Link) andalso listener(Link),
     case node() =:= lists:min(rabbit_nodes:all_running()) andalso
          locked(fun() -> {is_made(Link), is_made(Link) andalso define(Request)} end) of
         false -> #{};
         {true, _} -> backlot_flow:read(pattern(Link), serves(Link));
-        {false, _} -> #{flow => 'Stalled', message => <<"another member has ended the link">>}
+        {false, _} -> #{flow => 'Stalled', message => <<"another member removed the link">>}
     end;
 status(_) -> #{}.
 
 locked(Work) ->
     case global:trans({?MODULE, self()}, Work, rabbit_nodes:all_running(), 4) of
-        aborted -> throw(backlot:fail(12, 'Busy', "another call is at work on the link"));
+        aborted -> throw(backlot:fail(12, 'Busy', "another link operation is in progress"));
         Result -> Result
     end.
-%% A member that was away must not take a later link apart.
-be_current(#{<<"id">> := Id}) ->
+%% A member with an outdated view must not tear down a newer link.
+check_current(#{<<"id">> := Id}) ->
     lists:member(Id, noted(?ENDED)) andalso not lists:member(noted(?ID), [[], Id]) andalso
-        backlot:later("the other members have a later link").
+        backlot:later("the other members have a newer link").
 noted(Key) -> case mnesia:dirty_read(?PARAMETERS, Key) of [{_, _, It}] -> It; [] -> [] end.
 note(Key, Value) ->
     Row = #runtime_parameters{key = Key, value = Value},
     rabbit_misc:execute_mnesia_transaction(fun() -> mnesia:write(?PARAMETERS, Row, write) end).
 is_made(#{<<"id">> := Id}) -> noted(?ID) =:= Id.
 serves(Link) -> maps:get(<<"serves">>, Link, false).
-door(Link) -> backlot_door:keep(case serves(Link) of true -> pattern(Link); false -> closed end).
+listener(Link) ->
+    backlot_listener:keep(case serves(Link) of true -> pattern(Link); false -> closed end).
 
 pattern(Link) ->
     Names = case maps:get(<<"include">>, Link, []) of [] -> [<<"*">>]; Some -> Some end,
@@ -71,11 +72,13 @@ define(Request = #{<<"link">> := Link}) ->
     Beat = #binding{source = ?EXCHANGE(?LINK), key = <<>>, destination = ?QUEUE(?LINK)},
     Changes = [
         parameter(?UPSTREAM, ?LINK, #{
-            <<"uri">> => <<"amqp://127.2.0.1:7446?heartbeat=10&auth_mechanism=backlot_door:login">>,
+            <<"uri">> =>
+                <<"amqp://127.2.0.1:7446?heartbeat=10&auth_mechanism=backlot_listener:login">>,
             <<"max-hops">> => 1, <<"ack-mode">> => <<"on-confirm">>, <<"prefetch-count">> => 256,
-            % Else a member that stops deletes its outboxes at the peer.
+            % Otherwise a stopping member deletes its outboxes on the peer.
             <<"resource-cleanup-mode">> => <<"never">>}),
-        % Below all of the users': backlot_flow tells of an exchange that has one of those.
+        % Lower priority than any user policy. backlot_flow reports exchanges where one overrides
+        % it.
         policy("", exchanges, pattern(Link), -?TOP, Federated),
         policy(".beat", exchanges, "^" ?NAME "$", ?TOP, Federated),
         policy(".beats", queues, "^(" ?NAME "$|federation: " ?NAME " -> )", ?TOP + 1,
@@ -88,7 +91,7 @@ define(Request = #{<<"link">> := Link}) ->
     end,
     bound(outboxes(), Request) or lists:member(true, Changes).
 
-%% Outboxes to which something is routed share the room. What they drop leaves a trace in ?LOST.
+%% Divides the capacity among outboxes that have bindings. Dropped messages dead-letter to ?LOST.
 bound([], _) -> false;
 bound(Outboxes, #{scratch := Scratch}) ->
     {ok, [{Memory, Volume}]} = file:consult(Scratch ++ "/room"),
@@ -96,7 +99,7 @@ bound(Outboxes, #{scratch := Scratch}) ->
     Used = max(1, length([Q || {Exchange, _, Q} <- Outboxes, Exchange =/= ?LINK,
                                lists:flatmap(Sources, Sources(amqqueue:get_name(Q))) =/= []])),
     Peers = lists:join("|", lists:usort([literal(Peer) || {_, Peer, _} <- Outboxes])),
-    % One is enough: that queue's log would keep thousands.
+    % One dead letter is enough. That queue's Raft log would retain thousands.
     Trace = case backlot_flow:holds(?LOST) of
         true -> #{};
         false -> #{<<"dead-letter-exchange">> => <<>>, <<"dead-letter-routing-key">> => ?LOST}
@@ -120,8 +123,8 @@ queue(Name) ->
         true
     end.
 
-%% Every member does it once its door is closed, so the last finds all that the peer has made.
-take_apart() ->
+%% Each member runs this after closing its listener, so the last one sees all the peer's objects.
+tear_down() ->
     Id = noted(?ID),
     Id =:= [] orelse begin note(?ENDED, lists:sublist([Id | noted(?ENDED)], 10)), note(?ID, []) end,
     Parameters = [ok = case without(Row) of
@@ -135,20 +138,20 @@ take_apart() ->
               || Q <- rabbit_amqqueue:list(?HOST), owns(Q)],
     Parameters ++ Exchanges ++ Queues =/= [].
 
-%% With the names of their exchange and of the peer.
+%% Returns {Exchange, Peer, Queue} for each outbox.
 outboxes() ->
     [{Exchange, Peer, Q} || Q <- rabbit_amqqueue:list(?HOST), owns(Q),
                             ?QUEUE(<<"federation: ", Rest/binary>>) <- [amqqueue:get_name(Q)],
                             [Exchange, Peer] <- [string:split(Rest, " -> ", trailing)]].
 
-%% Whether an exchange or a queue is there for the link alone.
+%% Whether an exchange or queue exists only for the link.
 owns(#exchange{name = Name, options = Options}) -> owns(Name, Options);
 owns(Q) -> owns(amqqueue:get_name(Q), amqqueue:get_options(Q)).
 owns(#resource{name = <<"federation: ", _/binary>>}, #{user := ?LINK}) -> true;
 owns(#resource{virtual_host = Host, name = Name}, _) ->
     Host =:= ?HOST andalso lists:member(Name, [?LINK, ?LOST]).
 
-%% What is left of a row of the parameters without the link. Users' policies may name its upstream.
+%% Strips the link from a runtime parameter row. User policies may refer to its upstream.
 without({_, Key, _}) when Key =:= ?ID; Key =:= ?ENDED -> [];
 without({_, {?HOST, _, <<?NAME, _/binary>>}, _}) -> [];
 without(Row = {Tag, Key = {?HOST, <<"policy">>, _}, Value}) ->

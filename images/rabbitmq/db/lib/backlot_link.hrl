@@ -1,5 +1,5 @@
 -include_lib("amqp_client/include/amqp_client.hrl").
-%% The link's user and upstream, and the beginning of the names of all else that it makes.
+%% The name of the link's user and upstream, and the prefix of its other objects.
 -define(NAME, "backlot:link").
 -define(LINK, <<?NAME>>).
 -define(LOST, <<?NAME ".lost">>).

@@ -1,14 +1,14 @@
-%% Virtual hosts of `app`, and policies in them, as people declare them.
+%% DatabaseObjects: virtual hosts for `app`, and their policies.
 %%
-%% Invariant: the broker gives neither an id, so ours is in the object's own row and ends with it.
-%% It is written last: what has none is never dropped.
+%% Invariant: RabbitMQ assigns no IDs, so ours is stored in the object's row and deleted with it.
+%% The ID is written last, and an object without one is never dropped.
 -module(backlot_objects).
 -export([act/1]).
 -include_lib("rabbit_common/include/rabbit.hrl").
 -define(ID, <<"backlot-id">>).
 -define(BY, ?INTERNAL_USER).
 
-%% The verb: whether anything has changed, and how the object is afterwards.
+%% The `object` verb. Returns whether anything changed, and the object's resulting state.
 act(Params = #{<<"kind">> := Kind, <<"name">> := Name, <<"act">> := Act}) ->
     Object = object(Kind, binary:split(Name, <<".">>)),
     Wanted = maps:from_list([setting(binary:split(It, <<"=">>))
@@ -30,17 +30,18 @@ output({Id, Values}, Keys) ->
     #{exists => true, id => case Id of none -> <<>>; _ -> Id end,
       values => maps:map(Text, maps:with(Keys, Values))}.
 
-object(<<"vhost">>, [<<"/">>]) -> refuse('Reserved', "/ is the type's own virtual host");
+object(<<"vhost">>, [<<"/">>]) -> refuse('Reserved', "the virtual host / is reserved");
 object(<<"vhost">>, [Host]) -> {vhost, Host};
 object(<<"policy">>, [Name]) -> {policy, <<"/">>, Name};
 object(<<"policy">>, [Host, <<_, _/binary>> = Name]) -> {policy, Host, Name};
-object(_, _) -> refuse('BadName', "name a vhost without a dot, a policy NAME or VHOST.NAME").
+object(_, _) ->
+    refuse('BadName', "a vhost name cannot contain a dot; a policy name is NAME or VHOST.NAME").
 setting([Key, Value]) ->
     IsText = lists:member(Key, [<<"pattern">>, <<"overflow">>, <<"dead-letter-exchange">>]),
     {Key, case IsText of true -> Value; false -> binary_to_integer(Value) end}.
 refuse(Code, Message) -> throw(backlot:fail(20, Code, Message)).
 
-%% Its id and settings. The id is `none` if others made it, and empty while it is being made here.
+%% Returns the ID and settings. The ID is `none` for an unmanaged object, and empty during creation.
 read({vhost, Host}) ->
     case rabbit_vhost:lookup(Host) of
         {error, _} -> absent;
@@ -61,19 +62,19 @@ make(_) -> ok.
 drop({vhost, Host}) -> rabbit_vhost:delete(Host, ?BY);
 drop({policy, Host, Name}) -> rabbit_policy:delete(Host, Name, ?BY).
 
-%% Gives it these settings, and an id if it has none.
+%% Applies the settings, and assigns an ID if the object has none.
 keep(Object = {vhost, Host}, Had, Wanted) ->
     {Now, Limits} = read(Object),
     Now =:= <<>> andalso rabbit_auth_backend_internal:set_permissions(
         <<"app">>, Host, <<".*">>, <<".*">>, <<".*">>, ?BY),
-    be_of_app(Host),
+    check_app_access(Host),
     All = maps:merge(Limits, Wanted),
     All =:= Limits orelse taken(rabbit_vhost_limit:set(Host, maps:to_list(All), ?BY)),
     Id = id(Had),
     Id =:= Now orelse rabbit_misc:execute_mnesia_transaction(
         fun() -> rabbit_vhost:update_metadata(Host, fun(It) -> It#{?ID => Id} end) end);
 keep(Object = {policy, Host, Name}, Had, Wanted) ->
-    be_of_app(Host),
+    check_app_access(Host),
     Old = case read(Object) of {_, Values} -> Values; absent -> #{} end,
     Defaults = #{<<"priority">> => 0, <<"apply-to">> => <<"queues">>},
     All = maps:merge(maps:merge(Defaults, Old), Wanted),
@@ -81,7 +82,7 @@ keep(Object = {policy, Host, Name}, Had, Wanted) ->
     Row = [{<<"definition">>, maps:to_list(maps:without(Head, All))}
            | maps:to_list(maps:with(Head, All))],
     All =:= Old orelse taken(rabbit_runtime_parameters:set_any(Host, <<"policy">>, Name, Row, ?BY)),
-    % The broker takes no such field, and shows none.
+    % The broker's API neither accepts nor shows this field.
     Mark = {?ID, id(Had)},
     rabbit_misc:execute_mnesia_transaction(fun() ->
         [It] = mnesia:wread({rabbit_runtime_parameters, {Host, <<"policy">>, Name}}),
@@ -93,8 +94,9 @@ id(_) -> binary:encode_hex(crypto:strong_rand_bytes(8)).
 taken(ok) -> ok;
 taken({error_string, Why}) -> refuse('Refused', re:replace(Why, "\\s+", " ", [global, unicode])).
 
-be_of_app(Host) ->
+check_app_access(Host) ->
     rabbit_vhost:exists(Host) orelse backlot:later(["there is no virtual host ", Host]),
     [[{configure, <<".*">>}, {write, <<".*">>}, {read, <<".*">>}]] =:=
         rabbit_auth_backend_internal:list_user_vhost_permissions(<<"app">>, Host) orelse
-        refuse('NotOfApp', ["app lacks rights in virtual host ", Host, ": have admin give it all"]).
+        refuse('NotOfApp', ["user app needs full permissions on virtual host ", Host,
+                            ". Grant them as admin"]).

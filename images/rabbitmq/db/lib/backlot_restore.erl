@@ -1,13 +1,13 @@
-%% Loads what backlot_backup wrote into a new broker that is alone and has no clients.
+%% Loads a backup from backlot_backup into a new single broker that has no clients.
 %%
-%% Invariant: messages go straight to their queues, so no binding gets them a second time.
+%% Invariant: messages go directly to their queues, so bindings never route them a second time.
 -module(backlot_restore).
 -export([load/1]).
 -include_lib("rabbit_common/include/rabbit.hrl").
 -define(BY, ?INTERNAL_USER).
 
 load(Path) ->
-    % What an earlier attempt left. All else can be defined twice.
+    % Delete the queues of an earlier attempt. All other definitions are idempotent.
     [{ok, _} = rabbit_amqqueue:delete(Q, false, false, ?BY) || Q <- rabbit_amqqueue:list()],
     {ok, File} = file:open(Path, [read, raw, binary, read_ahead]),
     {ok, <<"backlot rabbitmq 1\n">>} = file:read_line(File),
@@ -24,8 +24,8 @@ load(whole, _) -> ok;
 load({contents, Name}, File) -> load(contents(Name, next(File), File), File);
 load(Definition, File) ->
     try ok = define(Definition)
-    catch _:Reason -> failed(io_lib:format("~0P is refused; has the copy its source's `plugins`? "
-                                           "~0P", [Definition, 20, Reason, 20]))
+    catch _:Reason -> failed(io_lib:format("cannot restore ~0P. Check that `plugins` matches the "
+                                           "source's setting: ~0P", [Definition, 20, Reason, 20]))
     end,
     load(next(File), File).
 failed(Message) -> throw(backlot:fail(31, 'RestoreFailed', Message)).
@@ -35,7 +35,7 @@ define({vhost, Name, Metadata = #{tags := Tags}}) ->
     Set = fun(_) -> Metadata#{tags := lists:map(fun binary_to_atom/1, Tags)} end,
     {atomic, _} = mnesia:transaction(fun() -> rabbit_vhost:update_metadata(Name, Set) end),
     ok;
-%% `app` and `admin` keep the copy's passwords. No password fits the empty hash of the others.
+%% `app` and `admin` keep the new database's passwords. Other users get a hash that matches nothing.
 define({user, Name, Tags, Limits}) ->
     Hash = case rabbit_auth_backend_internal:lookup_user(Name) of
         {ok, User} -> internal_user:get_password_hash(User);
@@ -70,19 +70,21 @@ define({binding, From, Key, To, Args}) ->
     end.
 table(Bytes) -> rabbit_binary_parser:parse_table(Bytes).
 
-%% Answers the first term that is not the queue's.
+%% Restores a queue's contents and returns the next term.
 contents(Name, First = {chunk, <<_:24/binary, Offset:64, _/binary>>}, File) ->
-    % A writer would give new offsets and times. It is idle, and finds these files when it restarts.
+    % Publishing would assign new offsets and timestamps. The idle writer loads these files when it
+    % restarts.
     {ok, Q} = rabbit_amqqueue:lookup(Name),
     Config = amqqueue:get_type_state(Q),
-    {ok, {-1, _}} = await(fun() -> tail(Name) end, "a stream does not start"),
+    {ok, {-1, _}} = await(fun() -> tail(Name) end, "a restored stream did not start"),
     Dir = osiris_log:directory(Config),
     ok = file:del_dir_r(Dir),
     Log = osiris_log:init((maps:with([name, max_segment_size_bytes], Config))#{
         dir => Dir, epoch => 1, initial_offset => Offset}, acceptor),
     {Next, {_, {_, Last, _}}} = chunks(First, Log, File),
     ok = osiris_writer:stop(Config),
-    await(fun() -> {ok, {Tail, _}} = tail(Name), true = Tail >= Last end, "a stream stays empty"),
+    await(fun() -> {ok, {Tail, _}} = tail(Name), true = Tail >= Last end,
+        "a stream did not load its restored messages"),
     Next;
 contents(Name, First = {message, _, _, _, _, _}, File) ->
     {Batch, Next} = batch(First, File, 1048576),
@@ -111,8 +113,8 @@ batch({message, X, Keys, IsPersistent, Properties, Body}, File, Bytes) when Byte
     {[Message | Batch], Next};
 batch(Next, _, _) -> {[], Next}.
 
-%% A full queue that rejects publishers takes these all the same: with what its consumers held, the
-%% source may have had more than the limit. A quorum queue only rejects those who registered.
+%% Bypasses length limits, which the source may have exceeded with unacknowledged messages. A quorum
+%% queue rejects only registered publishers.
 enqueue({ok, Q}, Batch) ->
     Server = amqqueue:get_pid(Q),
     case amqqueue:get_type(Q) of
@@ -135,7 +137,7 @@ confirms(Count) ->
         {'$gen_cast', {queue_event, _, {confirm, Done, _}}} -> confirms(Count - length(Done))
     after 120000 -> error(messages_are_not_confirmed)
     end.
-%% Exchanges max_length and max_bytes in the process of a classic queue.
+%% Swaps max_length and max_bytes in a classic queue's process, and returns the old values.
 limits(Server, {Length, Bytes}) ->
     backlot_backup:inside(Server, fun(Process) ->
         Queue = element(4, Process),
@@ -143,9 +145,10 @@ limits(Server, {Length, Bytes}) ->
          setelement(4, Process, setelement(20, setelement(21, Queue, Bytes), Length))}
     end).
 
-%% Waits where a publisher would.
+%% Waits for resource alarms to clear, as a publisher would.
 room() ->
-    await(fun() -> [] = rabbit_alarm:get_alarms() end, "the copy needs more memory or volume").
+    await(fun() -> [] = rabbit_alarm:get_alarms() end,
+        "a resource alarm blocks the restore. Add memory or storage").
 await(Fun, Else) -> await(Fun, Else, 1200).
 await(_, Else, 0) -> failed(Else);
 await(Fun, Else, Tries) ->

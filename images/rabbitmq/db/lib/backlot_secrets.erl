@@ -1,7 +1,7 @@
-%% Logins of the broker's own users; its own backend says what they may do.
+%% Authenticates the broker's internal users. The internal backend authorizes them.
 %%
-%% Invariant: for `app` and `admin` only the files of their secrets count, at each login. So no
-%% member, start or import of definitions can bring an older password back.
+%% Invariant: `app` and `admin` are checked only against their secret files, at each login. No
+%% member, restart or definition import can reinstate an old password.
 -module(backlot_secrets).
 -behaviour(rabbit_authn_backend).
 -export([user_login_authentication/2, check/3, read/1, store/1]).
@@ -15,7 +15,7 @@ user_login_authentication(Name, Properties) ->
             check(Name, Password, [[Name, File] || File <- ["/next", "/current", "/previous"]]);
         _ ->
             case ?USERS:user_login_authentication(Name, Properties) of
-                {ok, User} -> {ok, User#auth_user{tags = []}};  % they come with the rights
+                {ok, User} -> {ok, User#auth_user{tags = []}};  % authorization adds the tags
                 Refused -> Refused
             end
     end.
@@ -32,7 +32,7 @@ read(File) ->
         Error -> Error
     end.
 
-%% The broker's hash follows, for exported definitions and older images. Answers whether it had to.
+%% Updates the broker's password hash, for exported definitions. Returns whether it changed.
 store(Name) ->
     {ok, Password} = read([Name, "/current"]),
     {ok, _} = rabbit_access_control:check_user_pass_login(Name, Password),

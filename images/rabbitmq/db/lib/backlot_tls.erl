@@ -1,7 +1,7 @@
-%% The stage of TLS, and the ports that follow from it. Links between members are in backlot_dist.
+%% The TLS stage and its listeners. backlot_dist handles connections between members.
 %%
-%% Invariant: the broker's settings are those of the stage, so one that starts later in this
-%% machine, or again after a pause, opens the same ports.
+%% Invariant: the application settings match the stage, so a broker that starts later in this VM, or
+%% resumes after a pause, opens the same ports.
 -module(backlot_tls).
 -export([stage/0, file/1, certificates/1, take/1, certificate/0]).
 
@@ -11,7 +11,7 @@ certificates(Name) ->
     {ok, Pem} = file:read_file(file(Name)),
     [Der || {'Certificate', Der, _} <- public_key:pem_decode(Pem)].
 
-%% Answers whether anything has changed. Files are read again at the next handshake.
+%% Returns whether anything changed. The files are reloaded at the next handshake.
 take(Stage) ->
     Before = {stage(), persistent_term:get(backlot_files, [])},
     Files = [certificates(Name) || Stage =/= 'Disabled', Name <- ["server.pem", "ca.crt"]],
@@ -25,7 +25,7 @@ take(Stage) ->
         {rabbit, [{tcp_listeners, [5672 || Clear]}, {ssl_listeners, [5671 || Tls]},
                   {ssl_options, Server}]},
         {rabbitmq_management, Web},
-        % Streams are copied on connections of their own; the replica says how.
+        % Streams replicate over separate connections. The replica chooses the transport.
         {osiris, [{replication_transport, ssl} || backlot_dist:speaks_tls()] ++
                  [{replication_server_ssl_options, backlot_dist:options(server)},
                   {replication_client_ssl_options, backlot_dist:options(client)}]}],
@@ -36,7 +36,7 @@ take(Stage) ->
     Moved = is_alive() andalso rabbit:is_running() andalso listen(Clear, Tls),
     Moved orelse Before =/= {Stage, Files}.
 
-%% A listener that stops ends its connections.
+%% Stopping a listener closes its connections.
 listen(Clear, Tls) ->
     Open = [Port || {{acceptor, _, Port}, _} <- ranch_server:get_listener_sups()],
     Wrong = [{Port, IsWanted}
@@ -51,12 +51,12 @@ listen(Clear, Tls) ->
      end || Change <- Wrong],
     Wrong =/= [].
 
-%% What the port serves. One that is no member yet has no port, and will serve the file's.
+%% The served certificate's fingerprint. A node that has not joined has no listener; use the file.
 certificate() ->
     Der = case backlot:is_member() andalso
                ssl:connect({127, 0, 0, 1}, 5671, [{verify, verify_none}], 10000) of
         false -> hd(certificates("server.pem"));
         {ok, Socket} -> {ok, Served} = ssl:peercert(Socket), ssl:close(Socket), Served;
-        {error, _} -> backlot:later("the broker does not listen now")
+        {error, _} -> backlot:later("RabbitMQ is not accepting TLS connections on port 5671")
     end,
     string:lowercase(binary:encode_hex(crypto:hash(sha256, Der))).

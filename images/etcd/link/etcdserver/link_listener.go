@@ -23,7 +23,7 @@ import (
 
 const sumLimit = 5 * time.Minute // The longest that a mirror waits for an answer.
 
-// diverged is an error that only a seed mends.
+// diverged is an error that requires reseeding.
 type diverged string
 
 func (d diverged) Error() string { return string(d) }
@@ -41,7 +41,7 @@ type reply struct {
 	Sum    [sha256.Size]byte
 }
 
-type door struct {
+type linkListener struct {
 	s                 *EtcdServer
 	id, password, run string
 	server            *http.Server
@@ -49,7 +49,7 @@ type door struct {
 	hangUp            func()        // Ends the latest connection.
 }
 
-func (s *EtcdServer) openDoor(o order) (*door, error) {
+func (s *EtcdServer) openListener(o order) (*linkListener, error) {
 	if o.Password == "" {
 		return nil, errors.New("the link has no password yet")
 	}
@@ -61,7 +61,7 @@ func (s *EtcdServer) openDoor(o order) (*door, error) {
 	if err != nil {
 		return nil, err
 	}
-	d := &door{s: s, id: o.ID, password: o.Password, run: fmt.Sprintf("%x", run)}
+	d := &linkListener{s: s, id: o.ID, password: o.Password, run: fmt.Sprintf("%x", run)}
 	d.turn, d.hangUp = make(chan struct{}, 1), func() {}
 	d.server = &http.Server{Handler: d, ConnContext: d.admit, MaxHeaderBytes: 4 << 10,
 		ReadHeaderTimeout: 10 * time.Second, WriteTimeout: sumLimit, IdleTimeout: sumLimit}
@@ -71,7 +71,7 @@ func (s *EtcdServer) openDoor(o order) (*door, error) {
 
 // admit ends the connection before. Only the mirror's leader copies, and what a former one has
 // left open must not keep out the next.
-func (d *door) admit(ctx context.Context, connection net.Conn) context.Context {
+func (d *linkListener) admit(ctx context.Context, connection net.Conn) context.Context {
 	d.hangUp()
 	ctx, cancel := context.WithCancel(ctx)
 	d.hangUp = func() {
@@ -82,7 +82,7 @@ func (d *door) admit(ctx context.Context, connection net.Conn) context.Context {
 	return ctx
 }
 
-func (d *door) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (d *linkListener) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	select {
 	case d.turn <- struct{}{}:
 		defer func() { <-d.turn }()
@@ -93,7 +93,7 @@ func (d *door) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	switch {
 	case !strings.HasPrefix(r.RemoteAddr, "127.3.0.1:"),
 		subtle.ConstantTimeCompare([]byte(password), []byte(d.password)) != 1:
-		http.Error(w, "this is for the link's peer only", http.StatusForbidden)
+		http.Error(w, "only the link's peer may use this endpoint", http.StatusForbidden)
 	case r.URL.Path == "/v1/page":
 		jsonHandler(d.s, d.page).ServeHTTP(w, r)
 	case r.URL.Path == "/v1/sum":
@@ -104,7 +104,7 @@ func (d *door) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 // page waits a second for news.
-func (d *door) page(ctx context.Context, q question) (any, error) {
+func (d *linkListener) page(ctx context.Context, q question) (any, error) {
 	if next := d.s.getAppliedIndex() + 1; d.s.KV().Rev() < q.From.Main {
 		select {
 		case <-d.s.applyWait.Wait(next):
@@ -130,14 +130,14 @@ func (d *door) page(ctx context.Context, q question) (any, error) {
 	return reply{Page: page, Run: d.run, Base: q.Base, Leases: leases}, forMirror(err)
 }
 
-func (d *door) sum(ctx context.Context, q question) (any, error) {
+func (d *linkListener) sum(ctx context.Context, q question) (any, error) {
 	r, err := d.s.readRecord(ctx, d.id)
 	if err != nil {
 		return nil, err
 	}
 	if q.Base == 0 {
 		if q.Base = r.modified; r.Link == "" {
-			return nil, diverged("the writer lacks the key " + recordKey + ": where it took over")
+			return nil, diverged("the writer's promotion record is missing: key " + recordKey)
 		}
 	}
 	sum, err := d.s.sumAt(ctx, q.Base)
@@ -167,9 +167,9 @@ func (s *EtcdServer) sumAt(ctx context.Context, revision int64) (sum [sha256.Siz
 func forMirror(err error) error {
 	switch err {
 	case mvcc.ErrCompacted:
-		return diverged("the writer has compacted changes that the mirror lacks")
+		return diverged("the writer has compacted revisions that the mirror has not replicated")
 	case mvcc.ErrFutureRev:
-		return diverged("the writer has gone back in time: the mirror has changes that it lacks")
+		return diverged("the writer was rolled back and is missing revisions that the mirror has")
 	}
 	return err
 }

@@ -1,7 +1,7 @@
-%% Where the peer of a link comes in, what it may do, and how this end logs in there.
+%% The link's listener, the peer's permissions, and this site's login at the peer.
 %%
-%% Invariant: the password is read from its file at each login. No URI and no table has it.
--module(backlot_door).
+%% Invariant: the password is read from its file at each login. It is in no URI and no table.
+-module(backlot_listener).
 -behaviour(rabbit_authn_backend).
 -behaviour(rabbit_authz_backend).
 -export([keep/1, login/3, alarm/3]).
@@ -10,7 +10,8 @@
 -include("backlot_link.hrl").
 -define(PORT, 5673).
 
-%% Takes the pattern of the exchanges, or `closed`, which ends connections. Answers if it had to.
+%% Sets the exchange pattern, or `closed` to stop the listener and its connections. Returns whether
+%% the listener was started or stopped.
 keep(Pattern) ->
     persistent_term:put(?MODULE, Pattern),
     Name = rabbit_misc:tcp_name(rabbit_tcp_listener_sup, {127, 0, 0, 1}, ?PORT),
@@ -20,7 +21,7 @@ keep(Pattern) ->
         _ -> false
     end.
 
-%% The upstream's `auth_mechanism`. Any URI can name it, so it answers to the tunnel alone.
+%% The upstream's `auth_mechanism`. Any URI can refer to it, so it only logs in to the tunnel.
 login(none, _, init) -> {<<"PLAIN">>, []};
 login(none, #amqp_params_network{host = "127.2.0.1", port = 7446}, State) ->
     Alarms = rabbit_alarm:register(self(), {?MODULE, alarm, []}),
@@ -28,7 +29,7 @@ login(none, #amqp_params_network{host = "127.2.0.1", port = 7446}, State) ->
         {ok, Password} when Alarms =:= [] -> {<<0, ?NAME, 0, Password/binary>>, State};
         _ -> {<<0, ?NAME, 0, "none">>, State}
     end.
-%% Federation heeds no alarm, and would fill memory or volume. So it is without a connection then.
+%% Federation ignores resource alarms and would exhaust memory or disk, so an alarm disconnects it.
 alarm(Connection, _, {_, IsSet, _}) ->
     IsSet andalso spawn(fun() -> catch amqp_connection:close(Connection, 1000) end),
     ok.
@@ -59,9 +60,9 @@ is_included(Name) ->
     Pattern = persistent_term:get(?MODULE, closed),
     Pattern =/= closed andalso re:run(Name, Pattern) =/= nomatch.
 
-%% The peer connects: it declares its queue, makes one of two exchanges before that anew, binds it,
-%% and deletes the other. If it was cut off amid this, both are there, and it may now begin by
-%% deleting the one with the bindings. So both get all.
+%% On connecting, the peer declares its queue, recreates one of the two exchanges that feed it,
+%% binds that one and deletes the other. After an interruption both exist, and the peer may start by
+%% deleting the one with the bindings. Copy all bindings to both.
 keep_bindings(Queue) ->
     Both = [?EXCHANGE(<<Queue/binary, " ", Suffix>>) || Suffix <- "AB"],
     [rabbit_binding:add(Binding#binding{destination = To}, ?INTERNAL_USER)
