@@ -7,7 +7,7 @@ import org.elasticsearch.common.io.stream.OutputStreamStreamOutput;
 import org.elasticsearch.common.settings.*;
 import org.elasticsearch.node.InternalSettingsPreparer;
 
-/** Tells the server what its own launcher would, which stays as long as the server: 100 MB more. */
+/** Writes the server's startup arguments. The standard launcher would keep using 100 MB. */
 class Launch {
     public static void main(String[] none) throws Exception {
         Path run = Path.of("/run/db"), config = run.resolve("config");

@@ -1,8 +1,8 @@
 standard: "0.9"
 engine: elasticsearch
 version: 8.19.21
-# The leader is the elected master. Without members of `master`, those of `data` are eligible.
-# Those of `coordinating` hold nothing: they take requests and merge answers.
+# The leader is the elected master. Data nodes are master-eligible if `master` has no members.
+# Coordinating nodes store no data: they route requests and merge results.
 components:
   - {name: master, minimumMemoryBytes: 469762048, ids: {min: 1001, max: 1999},
      members: {min: 0, default: 0, max: 5, odd: true}}
@@ -11,7 +11,7 @@ components:
   - {name: coordinating, minimumMemoryBytes: 469762048, ids: {min: 2001, max: 2999}, joins: data,
      members: {min: 0, default: 0, max: 9}}
 elections: engine
-# Voters are the copies of a shard: three, or as many as there are members. Two must be there.
+# Each shard has one copy per member, up to three. Writes require two active copies.
 durability: [{level: Quorum, confirms: flushed}]
 membership: {change: one, start: serial, quorum: true}
 ports:
@@ -23,8 +23,8 @@ metrics:
   panels:
     - {title: Indexed documents, metric: elasticsearch_indices_indexing_index_total, rate: true}
     - {title: Queries, metric: elasticsearch_indices_search_query_total, rate: true}
-    - {title: Size of indices, metric: elasticsearch_indices_store_size_bytes, unit: bytes}
-    - {title: Java's memory, metric: elasticsearch_jvm_memory_used_bytes, unit: bytes}
+    - {title: Index size, metric: elasticsearch_indices_store_size_bytes, unit: bytes}
+    - {title: JVM memory, metric: elasticsearch_jvm_memory_used_bytes, unit: bytes}
 volumes: [{name: data, path: /data}]
 secrets:
   [{name: app, rotation: cutover}, {name: admin, rotation: cutover}, {name: metrics}, {name: peer}]
@@ -43,78 +43,78 @@ accounts:
   reserved: [admin, app, metrics]
   grants:
     - {kind: indices, access: [Read, Write, Own], patterns: true, workload: workload,
-       description: "An index or alias, or a beginning and *. Own may create and delete them"}
+       description: "An index, alias or prefix ending in *. Own can create and delete indices"}
 refusals:
   authentication: ["Denied: 401", "401 b'"]
   authorization: [is unauthorized]
   certificate: [certificate verify failed]
 objects:
   template:
-    description: A composable index template, for indices that are made afterwards
+    description: A composable index template, applied to indices created later
     config:
-      index_patterns: {type: string, description: "Names with *, by commas; at first NAME-*"}
+      index_patterns: {type: string, description: "Comma-separated patterns. Defaults to NAME-*"}
       priority: {type: integer, minimum: 0, maximum: 1000000,
-        description: Of the templates that match an index only the highest counts}
-      number_of_shards: {type: integer, minimum: 1, maximum: 1024, description: Of each index}
+        description: Only the matching template with the highest priority applies}
+      number_of_shards: {type: integer, minimum: 1, maximum: 1024, description: Shards per index}
       number_of_replicas: {type: integer, minimum: 1, maximum: 8,
-        description: "Until members change; with 1, writes wait while a copy is away"}
+        description: "Replicas per shard. With 1, writes wait while a copy is unavailable"}
 upgrade:
   ranges:
     - from: "8.18"
       pointOfNoReturn: firstMember
-      why: A member marks its volume at its first start, and older versions refuse that volume.
+      why: The new version upgrades the data directory at startup. Older versions cannot open it.
   order: [data, coordinating, master]
   forbids: [membership]  # shards do not move from a newer member to an older one
 startup: {maxSeconds: 900}
 stop: {sequence: [{signal: SIGTERM, seconds: 60}], okExitCodes: [143]}
-security: {uid: 10001, scratch: [/tmp]}  # the server loads its own guard over a socket there
+security: {uid: 10001, scratch: [/tmp]}  # the server attaches its security agent through /tmp
 poll: {seconds: 15}
 backup: {methods: [{name: documents, consistency: perShard, containsSecrets: false}]}
 verbs: {found: {engine: running, timeoutSeconds: 300, long: true}}  # it loads a backup
 links:
   instead:
-    Mirror: Its replication needs a paid licence. Restore its backups at the other site
+    Mirror: Cross-cluster replication needs a paid license. Restore a backup at the other site
 config:
   heap: {type: bytes, minimum: 134217728, maximum: 33285996544, default: half of the memory or less,
-    example: 192Mi, description: "Java's heap, at most four fifths of the memory less 208Mi."}
+    example: 192Mi, description: "JVM heap size. Capped at 80% of (memory limit - 208Mi)."}
   logger._root: {type: string, apply: live, enum: [error, warn, info, debug], default: info,
-    description: Level of the server's log.}
+    description: Server log level.}
   node.store.allow_mmap: {type: boolean, default: true,
-    description: "Indices are mapped into memory, where the machine's vm.max_map_count is 262144."}
-  # What applications may do.
+    description: "Whether to memory-map indices. Requires vm.max_map_count of at least 262144."}
+  # Limits for applications.
   action.auto_create_index: {type: boolean, apply: live, default: true,
     description: Whether a write to an index that does not exist creates it.}
   action.destructive_requires_name: {type: boolean, apply: live, default: true,
-    description: Whether indices can be deleted by name only.}
+    description: Whether deleting indices requires explicit names instead of wildcards.}
   cluster.max_shards_per_node: {type: integer, apply: live, minimum: 10, maximum: 100000,
-    default: 1000, example: "500", description: Copies of shards per member.}
+    default: 1000, example: "500", description: Maximum primary and replica shards per data node.}
   http.max_content_length: {type: bytes, minimum: 1048576, maximum: 2147483647, default: 100Mi,
-    description: Largest request; at most a quarter of the heap.}
+    description: Maximum HTTP request size. Capped at a quarter of the heap.}
   search.allow_expensive_queries: {type: boolean, apply: live, default: true,
-    description: "Whether scripts, wildcards, joins and the like are allowed in searches."}
+    description: "Whether expensive queries such as script, wildcard and join are allowed."}
   search.default_allow_partial_results: {type: boolean, apply: live, default: true,
-    description: Whether a search answers although some shards do not.}
+    description: Whether a search returns partial results when shards fail or time out.}
   search.default_search_timeout: {type: duration, apply: live, minimum: 1000, default: no limit,
-    maximum: 86400000, description: Time after which a search answers with what it has.}
+    maximum: 86400000, description: Time after which a search returns the results collected so far.}
   search.max_buckets: {type: integer, apply: live, minimum: 1000, maximum: 10000000, default: 65536,
-    description: Buckets in the answer to one search.}
-  # Memory and load. Sizes are lowered to a quarter of the heap.
+    description: Maximum number of aggregation buckets in one response.}
+  # Memory and load. Sizes are capped at a quarter of the heap.
   indices.breaker.total.limit: {type: integer, apply: live, minimum: 70, maximum: 95, default: 95,
-    description: Percent of the heap from which requests are refused.}
+    description: Heap usage in percent at which the parent circuit breaker rejects requests.}
   indices.fielddata.cache.size: {type: bytes, minimum: 1048576, default: no limit,
-    description: Memory for field data.}
+    description: Maximum size of the field data cache.}
   indices.memory.index_buffer_size: {type: bytes, minimum: 4194304, default: a tenth of the heap,
-    description: Memory for documents that are not in a segment yet.}
+    description: Size of the buffer for documents not yet written to a segment.}
   indices.queries.cache.size: {type: bytes, minimum: 1048576, default: a tenth of the heap,
-    description: Memory for the results of filters.}
+    description: Size of the node query cache for filter results.}
   thread_pool.search.queue_size: {type: integer, minimum: 10, maximum: 100000, default: 1000,
-    description: Searches that wait for a thread before more are refused.}
+    description: Maximum queued search requests. Further requests are rejected.}
   thread_pool.write.queue_size: {type: integer, minimum: 10, maximum: 100000, default: 10000,
-    example: "5000", description: Writes that wait for a thread before more are refused.}
-  # Copies.
+    example: "5000", description: Maximum queued write requests. Further requests are rejected.}
+  # Shard recovery.
   cluster.routing.allocation.cluster_concurrent_rebalance: {type: integer, apply: live, default: 2,
-    minimum: 1, maximum: 100, description: Shards that move at the same time to even out the load.}
+    minimum: 1, maximum: 100, description: Maximum concurrent shard relocations for rebalancing.}
   cluster.routing.allocation.node_concurrent_recoveries: {type: integer, apply: live, default: 2,
-    minimum: 1, maximum: 100, description: Shards that a member copies at the same time.}
+    minimum: 1, maximum: 100, description: Maximum concurrent shard recoveries per node.}
   indices.recovery.max_bytes_per_sec: {type: bytes, apply: live, minimum: 1048576, default: 40Mi,
-    description: Bytes per second with which a member copies shards.}
+    description: Maximum shard recovery traffic per node in bytes per second.}

@@ -19,7 +19,7 @@ from backup import REPLICAS, WAIT
 class Server(runpy.run_path(f"{sys.argv[1]}/cluster")["State"]):
     def __init__(self):
         self.indices, self.settings, self.template, self.shards = {}, {}, {}, []
-        self.spread = lambda: False
+        self.set_zone_awareness = lambda: False
 
     def call(self, path, method, body=None):
         name = path.split("/")[1]
@@ -33,17 +33,17 @@ class Server(runpy.run_path(f"{sys.argv[1]}/cluster")["State"]):
 
     def scale(self, *sizes):
         for size in sizes:
-            self.holders = lambda: range(size)
+            self.data_members = lambda: range(size)
             self.adapt()
         return [int(it[REPLICAS]) for it in self.indices.values()]
 
 
 server = Server()
-backup.ask = lambda method, path, body=None: server.call(path, method, body)
+backup.call_json = lambda method, path, body=None: server.call(path, method, body)
 backup.source_default = lambda: "2"
 for count in "0124":
     server.indices[count] = {"index.uuid": count, **backup.SINGLE}
-    backup.settle(count, {REPLICAS: count, WAIT: "1"})
+    backup.restore_settings(count, {REPLICAS: count, WAIT: "1"})
 assert server.scale(1) == [0, 1, 0, 4], "only the default follows the member count"
 assert server.scale(2, 3) == [0, 1, 2, 4]
 server.indices["new"] = {"index.uuid": "new", REPLICAS: "1", WAIT: "2"}

@@ -1,11 +1,10 @@
 #!/usr/bin/python3 -IB
-"""Backups, by way of searches: snapshots need a disk that all members share. The same file is in
-the images of Elasticsearch and of OpenSearch.
+"""Backup and restore through the search API. Native snapshots would need a shared volume.
 
-A backup is lines, in the order in which they are loaded: HEAD; records `[kind, name, body]`; after
-a record `index` its documents, each its identity, a TAB and its source; the sum of all that.
-`restore` cuts it into files, and `found` loads and removes one after the other. Loading one twice
-does no harm."""
+A backup is a sequence of lines in load order: HEAD, records `[kind, name, body]`, and a checksum.
+An `index` record is followed by its documents, each as its identity, a tab and its source.
+`restore` splits the stream into files, which `found` loads and deletes one by one. Loading a file
+is idempotent."""
 
 import gzip
 import json
@@ -22,17 +21,17 @@ from http.client import HTTPConnection, HTTPException
 from urllib.parse import quote
 
 sys.path.insert(0, "/db/lib")
+import engine
 from member import CHOSEN, COPIES, PORT, Busy, Denied, Refused, as_admin
 from sdk import done, env, fail, later, pending, run
 
-IS_OPENSEARCH = os.path.isdir("/opt/opensearch")
-HEAD = b'["documents", "%s", 1]\n' % (b"opensearch" if IS_OPENSEARCH else b"elasticsearch")
+HEAD = b'["documents", "%s", 1]\n' % engine.NAME.encode()
 RECEIVING, RECEIVED, PIECES = "/data/restore.new", "/data/restore.whole", "/data/restore"
-ACCOUNTS, REJECTED, MOULD = ".opendistro_security", "backlot-rejected", "backlot-restore-"
+ACCOUNTS, REJECTED, TEMPLATE_PREFIX = ".opendistro_security", "backlot-rejected", "backlot-restore-"
 REPLICAS, WAIT = "index.number_of_replicas", "index.write.wait_for_active_shards"
 SINGLE, BATCH_BYTES = {REPLICAS: "0", WAIT: "1"}, 1 << 20
 DEFINITIONS = ("scripts", "ingest/pipeline", "template", "component_template", "index_template")
-# Settings of an index that tell of the source, and those that would be in the way of loading.
+# Index settings that are specific to the source cluster, and those that would hinder loading.
 DROPPED = re.compile(
     r"index\.(uuid|creation_date|provided_name|history\.uuid|version\.|resize\.|shrink\.|verified_"
     r"|logsdb\.(add|sort)_|blocks\.read_only_allow|routing\.allocation\.(in|exclude|require))"
@@ -41,8 +40,8 @@ DELAYED = re.compile(r"index\.(blocks\.|\w+_pipeline|auto_expand|routing\.|trans
 
 
 def exchange(method, path, body=None, ignored=None, limit=None, login=None):
-    """The answer as it was sent, or its first `limit` bytes. An error with the word `ignored` in it
-    is an empty answer."""
+    """Returns the raw response body, or its first `limit` bytes. An error that contains `ignored`
+    is returned as an empty object."""
     if not login:
         return as_admin(lambda it: exchange(method, path, body, ignored, limit, it))
     token = b64encode(login.encode()).decode()
@@ -54,7 +53,7 @@ def exchange(method, path, body=None, ignored=None, limit=None, login=None):
             answer = connection.getresponse()
             content = answer.read(limit)
             if len(content) != limit:
-                answer.read()  # which notices an answer that was cut
+                answer.read()  # raises if the response was truncated
     except HTTPException as error:
         raise ConnectionResetError(repr(error)) from error
     if answer.status < 300:
@@ -67,13 +66,13 @@ def exchange(method, path, body=None, ignored=None, limit=None, login=None):
     raise (Busy if answer.status == 429 or answer.status > 500 else Refused)(f"{path}: {why}")
 
 
-def ask(*request, **options):
-    return whole(json.loads(exchange(*request, **options)))
+def call_json(*request, **options):
+    return require_all_shards(json.loads(exchange(*request, **options)))
 
 
-def whole(answer):
+def require_all_shards(answer):
     if answer.get("timed_out") is True or answer.get("_shards", {}).get("failed"):
-        raise Busy(f"not all shards answer: {str(answer['_shards'])[:400]}")
+        raise Busy(f"some shards failed or timed out: {str(answer['_shards'])[:400]}")
     return answer
 
 
@@ -85,15 +84,17 @@ def line(*record):
     return json.dumps(record).encode() + b"\n"
 
 
-def survey():
-    """The cluster's metadata, the names of the indices to read, and of those that opt out."""
+def list_indices():
+    """Returns the cluster metadata, the indices to back up, and the indices that opt out."""
     fields = "state system routing_num_shards settings.index.uuid settings.index.mode"
     fields += " settings.index.blocks mappings.*._source mappings.*._meta.backup"
     fields = [f"metadata.indices.*.{field}" for field in fields.split()]
     fields = ",".join([*fields, "blocks.global,metadata.stored_scripts,metadata.data_stream"])
-    state = ask("GET", f"/_cluster/state/blocks,metadata?expand_wildcards=all&filter_path={fields}")
-    if "1" in state.get("blocks", {}).get("global", {}):  # it would name no indices
-        raise Busy("the cluster has not read its state from disk yet")
+    state = call_json(
+        "GET", f"/_cluster/state/blocks,metadata?expand_wildcards=all&filter_path={fields}"
+    )
+    if "1" in state.get("blocks", {}).get("global", {}):  # indices would be missing
+        raise Busy("the cluster state has not been recovered from disk yet")
     metadata, names, skipped = {"indices": {}, **state.get("metadata", {})}, [], []
     for name, index in sorted(metadata["indices"].items()):
         index["mapping"] = next(iter(index.get("mappings", {}).values()), {})
@@ -103,43 +104,38 @@ def survey():
     return metadata, names, skipped
 
 
-def unfit(name, why):
-    hint = 'change that, or leave it out: PUT _mapping {"_meta": {"backup": false}}'
-    fail(22, "IndexUnfit", f"index {name} cannot be backed up, as it {why}; {hint}")
+def reject_index(name, why):
+    hint = 'fix the index, or exclude it with PUT _mapping {"_meta": {"backup": false}}'
+    fail(22, "IndexUnfit", f"index {name} cannot be backed up because it {why}; {hint}")
 
 
 def check(name, index):
     source, settings = index["mapping"].get("_source", {}), index["settings"]["index"]
     if index["state"] != "open":
-        unfit(name, "is closed")
+        reject_index(name, "is closed")
     if "true" in (settings.get("blocks", {}).get(kind) for kind in ("read", "metadata")):
-        unfit(name, "may not be read")
+        reject_index(name, "has a read or metadata block")
     if source.get("enabled") is False or source.get("includes") or source.get("excludes"):
-        unfit(name, "does not keep all of _source")
+        reject_index(name, "does not store the complete _source")
     if settings.get("mode") == "time_series":
-        unfit(name, "is a time series")
-    if "stream" in index and not IS_OPENSEARCH:
-        unfit(name, "is part of a data stream, which this archive cannot make anew")
+        reject_index(name, "uses index.mode time_series")
+    if "stream" in index and not engine.CAN_RESTORE_DATA_STREAMS:
+        reject_index(name, "is part of a data stream, which this distribution cannot recreate")
 
 
 @contextmanager
-def moment(name):
-    """A point in time of an index, with all that was confirmed. It is renewed while the reader
-    waits, so that it can end by itself soon after a kill."""
-    ask("POST", f"{url(name)}/_refresh")
-    if IS_OPENSEARCH:  # whose replicas may copy segments, and then lag
-        path, options = "/_search/point_in_time", "&preference=_primary"
-        options += "&allow_partial_pit_creation=false"
-    else:
-        path, options = "/_pit", ""
-    key = "pit_id" if IS_OPENSEARCH else "id"
-    id = ask("POST", f"{url(name)}{path}?keep_alive=2m{options}")[key]
+def point_in_time(name):
+    """Opens a point in time that includes all acknowledged writes. Its keep-alive is short and
+    renewed in the background, so it expires soon if this process is killed."""
+    call_json("POST", f"{url(name)}/_refresh")
+    path = f"{url(name)}{engine.PIT_PATH}?keep_alive=2m{engine.PIT_OPTIONS}"
+    id = call_json("POST", path)[engine.PIT_ID_KEY]
     search, ended = {"pit": {"id": id, "keep_alive": "2m"}, "timeout": "3m"}, threading.Event()
 
     def renew():
         while not ended.wait(20):
             with suppress(OSError, Refused):
-                ask("POST", "/_search", {**search, "size": 0, "track_total_hits": False})
+                call_json("POST", "/_search", {**search, "size": 0, "track_total_hits": False})
 
     threading.Thread(target=renew, daemon=True).start()
     try:
@@ -147,12 +143,12 @@ def moment(name):
     finally:
         ended.set()
         with suppress(OSError, Refused):
-            exchange("DELETE", path, {key: [id] if IS_OPENSEARCH else id})
+            exchange("DELETE", engine.PIT_PATH, engine.close_pit_body(id))
 
 
 def hits(name, content):
-    """Those of an answer, with their sources byte for byte: parsing would round numbers. Latin-1
-    keeps bytes as they are, and in no text of JSON is a quote without a backslash."""
+    """Returns a response's hits and their raw sources, because parsing would round numbers. Latin-1
+    preserves bytes. The marker cannot match inside a JSON string, where quotes are escaped."""
     text, start, rest, sources = content.decode("latin-1"), 0, [], []
     mark, decoder = re.compile(r',"_source":\s*'), json.JSONDecoder(parse_int=str)
     while found := mark.search(text, start):
@@ -160,28 +156,28 @@ def hits(name, content):
         try:
             start = decoder.raw_decode(text, found.end())[1]
         except ValueError:
-            unfit(name, "has a document that is not plain JSON")
+            reject_index(name, "has a document that is not plain JSON")
         sources.append(content[found.end() : start].replace(b"\n", b" "))
-    listed = whole(json.loads(b"".join(rest) + content[start:]))["hits"]["hits"]
+    listed = require_all_shards(json.loads(b"".join(rest) + content[start:]))["hits"]["hits"]
     if len(listed) != len(sources):
-        unfit(name, "does not keep _source")
+        reject_index(name, "does not store _source")
     return listed, sources
 
 
 def documents(name, search, settings):
-    """Shard by shard in the order of their last change, which merges and failovers leave alone.
-    Only where an index was shrunk do two have the same number."""
-    total = ask("POST", "/_search", {**search, "size": 0, "track_total_hits": True})
+    """Yields documents shard by shard, ordered by _seq_no, which merges and failovers preserve.
+    Sequence numbers repeat only in a shrunken index."""
+    total = call_json("POST", "/_search", {**search, "size": 0, "track_total_hits": True})
     left, shards = total["hits"]["total"]["value"], int(settings["index.number_of_shards"])
-    # The server holds a page in its heap, and cannot be asked for a number of bytes.
-    most = min(int(env["DB_MEMORY_BYTES"] or 0) >> 22 or 250, 1000)
-    most, size = min(most, int(settings.get("index.max_result_window", most))), 4
-    for shard in range(shards if left else 0):  # without a mapping it could not be sorted
+    # The server holds each page in its heap, and a page cannot be limited by bytes.
+    max_size = min(int(env["DB_MEMORY_BYTES"] or 0) >> 22 or 250, 1000)
+    max_size, size = min(max_size, int(settings.get("index.max_result_window", max_size))), 4
+    for shard in range(shards if left else 0):  # an empty index may lack a mapping to sort by
         page = {**search, "sort": ["_seq_no", "_doc"], "version": True, "track_total_hits": False}
         if shards > 1:
             page["slice"] = {"id": shard, "max": shards}
         while True:
-            size = max(1, min(size, most))
+            size = max(1, min(size, max_size))
             limit = 4 * BATCH_BYTES if size > 1 else None
             content = exchange("POST", "/_search", {**page, "size": size}, limit=limit)
             if len(content) == limit:
@@ -198,7 +194,7 @@ def documents(name, search, settings):
             page["search_after"] = listed[-1]["sort"]
             size = min(size * 2, 2 * BATCH_BYTES // max(map(len, sources)))
     if left:
-        raise Refused(f"index {name} counts {left} documents more than it gives")
+        raise Refused(f"index {name} returned {left} fewer documents than its document count")
 
 
 def lines(metadata, names):
@@ -211,16 +207,16 @@ def lines(metadata, names):
             streams.add(stream["name"])
     for name in names:
         check(name, metadata["indices"][name])
-    # At once: read with each index, an alias that moves meanwhile could get two to write to.
+    # Read all aliases at once, or an alias that moves could end up with two write indices.
     aliases = json.loads(exchange("GET", "/_alias?expand_wildcards=all"))
     scripts = {name: {"script": it} for name, it in metadata.get("stored_scripts", {}).items()}
     defined = {"scripts": scripts}
     for kind in DEFINITIONS[1:]:
-        told = json.loads(exchange("GET", f"/_{kind}", ignored="404 {}"))
+        parsed = json.loads(exchange("GET", f"/_{kind}", ignored="404 {}"))
         if kind.endswith("_template"):
-            told = {one["name"]: one[kind] for one in told.get(f"{kind}s", [])}
-        defined[kind] = told
-    defined["template"].pop("copies", None)  # the copy makes its own
+            parsed = {one["name"]: one[kind] for one in parsed.get(f"{kind}s", [])}
+        defined[kind] = parsed
+    defined["template"].pop("copies", None)  # the restored cluster creates its own
 
     def definitions(kinds):
         return (line(kind, *it) for kind in kinds for it in sorted(defined[kind].items()))
@@ -230,21 +226,21 @@ def lines(metadata, names):
     settings = {}
     for name in names:
         known = metadata["indices"][name]
-        with moment(name) as search:
-            # After that moment, so that it has every field of the documents.
+        with point_in_time(name) as search:
+            # Read the mapping after opening the point in time, so that it covers all fields.
             index = json.loads(exchange("GET", f"{url(name)}?flat_settings=true")).get(name)
             if not index or index["settings"]["index.uuid"] != known["settings"]["index"]["uuid"]:
                 later(f"index {name} was replaced during the backup")
             kept = {key: it for key, it in index["settings"].items() if not DROPPED.match(key)}
             settings[name] = {key: it for key, it in kept.items() if is_delayed(key)}
-            # After a split or shrink, routing has another base than a new index would get.
+            # After a split or shrink, number_of_routing_shards differs from the default.
             shards, base = int(kept["index.number_of_shards"]), known["routing_num_shards"]
             if shards > 1 and base != shards << max(1, 10 - (shards - 1).bit_length()):
                 kept["index.number_of_routing_shards"] = str(base)
             body = {"settings": kept, "mappings": index["mappings"], "stream": known.get("stream")}
             yield line("index", name, {**body, "aliases": aliases.get(name, {}).get("aliases", {})})
             yield from documents(name, search, kept)
-    # Last, so that templates add nothing to these indices, and locks hinder nothing.
+    # These come last, so that templates and blocks do not affect the loading of indices.
     yield from definitions(DEFINITIONS[2:])
     yield from (line("stream", it, {}) for it in sorted(streams))
     yield from (line("settings", *it) for it in settings.items())
@@ -255,15 +251,18 @@ def is_delayed(key):
 
 
 def backup():
-    metadata, names, skipped = survey()
+    metadata, names, skipped = list_indices()
     total = sha256()
     with open(1, "wb", 1 << 16, closefd=False) as out, closing(lines(metadata, names)) as made:
         for one in made:
             total.update(one)
             out.write(one)
         out.write(line("end", total.hexdigest(), None))
-    warnings = [f"index {name} asks to be left out" for name in skipped]
-    done(output={"position": f"{len(names)} indices, {len(skipped)} left out"}, warnings=warnings)
+    warnings = [
+        f"index {name} was skipped because its mapping sets _meta.backup to false"
+        for name in skipped
+    ]
+    done(output={"position": f"{len(names)} indices, {len(skipped)} skipped"}, warnings=warnings)
 
 
 def flush(folder):
@@ -273,9 +272,9 @@ def flush(folder):
 
 
 def pieces(stream):
-    """Each is a record, or that of an index with some of its documents."""
+    """Splits a backup into single records and batches of one index's documents."""
     if stream.readline(len(HEAD)) != HEAD:
-        raise ValueError("it is empty, or of another engine or a later image")
+        raise ValueError("it is empty, or was created by a different engine or a newer image")
     total, piece, kind, start = sha256(HEAD), bytearray(), None, b""
     for one in stream:
         is_document = kind == "index" and one.startswith(b"{")
@@ -290,11 +289,11 @@ def pieces(stream):
             kind, name, body = json.loads(one)
             is_own = re.fullmatch(r"[^_*,<][^*,]*", name) and name != ACCOUNTS
             if not (kind in DEFINITIONS or kind in ("index", "stream", "settings") and is_own):
-                raise ValueError("its sum is wrong" if kind == "end" else f"it has {kind} {name}")
+                raise ValueError("checksum mismatch" if kind == "end" else f"invalid {kind} {name}")
             start = line("documents", name, body.get("stream"))
             yield one
         total.update(one)
-    raise ValueError("it is cut short")
+    raise ValueError("it is truncated")
 
 
 def restore():
@@ -312,56 +311,60 @@ def restore():
             flush(RECEIVING)
             os.rename(RECEIVING, RECEIVED)
         elif env["DB_PARAM_PART"] != "end":
-            fail(21, "NoLog", "this engine's backups have no segments")
+            fail(21, "NoLog", "this engine does not support point-in-time recovery")
         elif not os.path.exists(PIECES):
             os.rename(RECEIVED, PIECES)
         flush("/data")
     except (OSError, ValueError, TypeError, AttributeError) as error:
-        fail(30, "RestoreFailed", f"the backup is not whole, or cannot be kept: {error}")
+        fail(30, "RestoreFailed", f"the backup is invalid or cannot be written to disk: {error}")
     done(True)
 
 
-def create(name, body, in_time):
+def create(name, body, check_deadline):
     settings = {key: it for key, it in body["settings"].items() if not is_delayed(key)}
     index = {"settings": settings | SINGLE, "mappings": body["mappings"]}
     if not body.get("stream"):
-        ask("PUT", url(name), {**index, "aliases": body["aliases"]}, "resource_already_exists")
+        call_json(
+            "PUT", url(name), {**index, "aliases": body["aliases"]}, "resource_already_exists"
+        )
         return
-    # The indices of a data stream come of a template only, and are numbered by rolling over.
+    # Backing indices can only be created from a template, and are numbered by rollover.
     stream, field, before = body["stream"]
-    mould = {"index_patterns": [stream], "priority": (1 << 63) - 2, "template": index}
-    mould["data_stream"] = {"timestamp_field": field}
-    ask("PUT", f"/_index_template{url(MOULD + stream)}", mould)
+    template = {"index_patterns": [stream], "priority": (1 << 63) - 2, "template": index}
+    template["data_stream"] = {"timestamp_field": field}
+    call_json("PUT", f"/_index_template{url(TEMPLATE_PREFIX + stream)}", template)
     path = f"/_data_stream{url(stream)}"
-    ask("PUT", path, ignored="resource_already_exists")
+    call_json("PUT", path, ignored="resource_already_exists")
     while True:
-        *older, last = [it["index_name"] for it in ask("GET", path)["data_streams"][0]["indices"]]
-        if older and older[-1] > before:  # the source has deleted that one
-            ask("DELETE", url(older[-1]))
+        *older, last = [
+            it["index_name"] for it in call_json("GET", path)["data_streams"][0]["indices"]
+        ]
+        if older and older[-1] > before:  # it had been deleted in the source
+            call_json("DELETE", url(older[-1]))
         if last >= name:
             return
-        in_time()
-        ask("POST", f"{url(stream)}/_rollover")
+        check_deadline()
+        call_json("POST", f"{url(stream)}/_rollover")
 
 
-def fill(name, stream, rows):
-    """What an index took under an earlier mapping it may refuse now: that is kept apart."""
+def load_documents(name, stream, rows):
+    """Indexes documents. Those that only an earlier mapping accepted are stored in REJECTED."""
     actions = []
     for identity, source in (row.split(b"\t", 1) for row in rows):
-        told = json.loads(identity)
-        kept = {key: told[key] for key in ("_id", "routing", "version") if key in told}
+        parsed = json.loads(identity)
+        kept = {key: parsed[key] for key in ("_id", "routing", "version") if key in parsed}
         action = {"index": {**kept, "version_type": "external_gte"}}
-        action = {"create": {"_id": told["_id"]}} if stream else action
+        action = {"create": {"_id": parsed["_id"]}} if stream else action
         actions.append(b"%s\n%s" % (json.dumps(action).encode(), source))
     path = f"{url(stream[0] if stream else name)}/_bulk?filter_path=items.*.status,items.*.error"
-    for row, item in zip(rows, ask("POST", path, b"".join(actions))["items"], strict=True):
+    for row, item in zip(rows, call_json("POST", path, b"".join(actions))["items"], strict=True):
         [item] = item.values()
         if item["status"] == 400:
             index = {"settings": SINGLE, "mappings": {"dynamic": False}}
-            ask("PUT", url(REJECTED), index, "resource_already_exists")
+            call_json("PUT", url(REJECTED), index, "resource_already_exists")
             identity, source = row.decode(errors="replace").split("\t", 1)
             kept = {"index": name, **item, "identity": json.loads(identity), "source": source}
-            ask("PUT", f"/{REJECTED}/_doc/{sha256(name.encode() + row).hexdigest()}", kept)
+            call_json("PUT", f"/{REJECTED}/_doc/{sha256(name.encode() + row).hexdigest()}", kept)
         elif item["status"] >= 300 and not (stream and item["status"] == 409):
             raise (Busy if item["status"] in (429, 503) else Refused)(f"index {name}: {item}")
 
@@ -374,67 +377,70 @@ def source_default():
             return it["component_template"]["template"]["settings"]["index"]["number_of_replicas"]
 
 
-def settle(name, wanted):
-    """What was in the way of loading. Copies are added by `rebalance`, except to locked indices and
-    where the owner chose their number. No write may wait for more than there must be."""
+def restore_settings(name, wanted):
+    """Applies the settings that were deferred during loading. `rebalance` adds replicas, except to
+    read-only indices and those with a user-defined count. Writes must not wait for more copies than
+    are guaranteed to exist."""
     wait, size = wanted.get(WAIT, "0"), int(env["DB_PLAN_TARGET"] or 1)
     expands = wanted.get("index.auto_expand_replicas", "false")
-    present = ask("GET", f"{url(name)}/_settings?flat_settings=true")[name]["settings"]
+    present = call_json("GET", f"{url(name)}/_settings?flat_settings=true")[name]["settings"]
     if expands != "false":
         copies = int(expands.split("-")[0]) + 1
     elif wait in ("1", "2") and source_default() not in (None, wanted[REPLICAS]):
         copies, wait = int(wanted[REPLICAS]) + 1, str(min(int(wait), size))
         chosen = {CHOSEN + present["index.uuid"]: wanted[REPLICAS]}
-        ask("PUT", "/_cluster/settings", {"persistent": chosen})
+        call_json("PUT", "/_cluster/settings", {"persistent": chosen})
     elif wait in ("1", "2"):
         copies, wait = min(size, 3) if wanted.get("index.blocks.read_only") == "true" else 1, "2"
     else:
         copies = int(wanted[REPLICAS]) + 1
     wanted[REPLICAS] = str(copies - 1)
     wanted[WAIT] = wanted.get(WAIT) and (str(min(int(wait), copies)) if wait.isdigit() else wait)
-    ask("POST", f"{url(name)}/_refresh")
+    call_json("POST", f"{url(name)}/_refresh")
     if any(present.get(key) != value for key, value in wanted.items()):
-        ask("PUT", f"{url(name)}/_settings", wanted)
+        call_json("PUT", f"{url(name)}/_settings", wanted)
 
 
 def load():
-    """For `found`. The folder stays, empty, and tells that all is loaded."""
+    """Loads the backup during `found`. The empty directory remains as a completion marker."""
     if not os.path.isdir(PIECES):
-        fail(30, "BackupMissing", f"{PIECES} is gone: delete this database, and restore anew")
+        fail(30, "BackupMissing", f"{PIECES} is missing. Delete this Database and restore again")
     left, end = sorted(os.listdir(PIECES)), time.monotonic() + 45
 
-    def in_time():
+    def check_deadline():
         if time.monotonic() > end:
             pending(f"{int(file)} parts of the backup are loaded", int(file) / (int(left[-1]) + 1))
 
-    # The founder holds for a while what is meant for several.
-    ask("PUT", "/_cluster/settings", {"transient": {"cluster.max_shards_per_node": 100000}})
+    # The bootstrap member temporarily holds the shards of all members.
+    call_json("PUT", "/_cluster/settings", {"transient": {"cluster.max_shards_per_node": 100000}})
     for file in left:
-        in_time()
+        check_deadline()
         with gzip.open(f"{PIECES}/{file}") as piece:
             record, *rows = piece.readlines()
         kind, name, body = json.loads(record)
         if kind == "index":
-            create(name, body, in_time)
+            create(name, body, check_deadline)
         elif kind == "documents":
-            fill(name, body, rows)
+            load_documents(name, body, rows)
         elif kind == "settings":
-            settle(name, body)
-        elif kind == "stream":  # a template that fits a stream cannot be deleted
-            mould = f"/_index_template{url(MOULD + name)}"
-            ask("PUT", mould, {"index_patterns": [MOULD], "priority": (1 << 63) - 2})
-            ask("DELETE", mould)
+            restore_settings(name, body)
+        elif kind == "stream":  # a template that matches a data stream cannot be deleted
+            template = f"/_index_template{url(TEMPLATE_PREFIX + name)}"
+            call_json(
+                "PUT", template, {"index_patterns": [TEMPLATE_PREFIX], "priority": (1 << 63) - 2}
+            )
+            call_json("DELETE", template)
         else:
-            ask("PUT", f"/_{kind}{url(name)}", body)
+            call_json("PUT", f"/_{kind}{url(name)}", body)
         os.remove(f"{PIECES}/{file}")
         flush(PIECES)
-    ask("PUT", "/_cluster/settings", {"transient": {"cluster.max_shards_per_node": None}})
+    call_json("PUT", "/_cluster/settings", {"transient": {"cluster.max_shards_per_node": None}})
 
 
 def verify():
-    metadata, names, _ = survey()
+    metadata, names, _ = list_indices()
     if REJECTED in names:
-        why = f"some documents do not fit the mapping of their index; they are in {REJECTED}"
+        why = f"some documents were rejected by their index mapping; they are stored in {REJECTED}"
         fail(30, "DocumentsRejected", why)
     for _ in lines(metadata, names):
         pass

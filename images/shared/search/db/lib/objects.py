@@ -1,18 +1,18 @@
 #!/usr/bin/python3 -IB
-"""Index templates that people declare. The server gives them no id, so one is put into `_meta`. The
-same file is in the images of Elasticsearch and of OpenSearch."""
+"""Manages declared index templates. The server assigns them no ID, so one is stored in `_meta`."""
 
 import os
 import re
 import sys
 
 sys.path.insert(0, "/db/lib")
+import engine
 from member import COPIES, Busy, Refused, call
 from sdk import done, env, fail, refuse, run
 
 ACT, NAME, ID = env["DB_PARAM_ACT"], env["DB_PARAM_NAME"], "backlot_id"
 PATH = f"/_index_template/{NAME}"
-LIMIT = ("cluster_manager" if os.path.isdir("/opt/opensearch") else "master") + "_timeout=3s"
+TIMEOUT = f"{engine.LEADER}_timeout=3s"
 wanted = dict(it.split("=", 1) for it in env.get("DB_PARAM_CONFIG", "").split())
 
 
@@ -25,10 +25,10 @@ def get(path):
 
 
 def read():
-    """The template, or an empty one; and what the verb says of it."""
-    if not (told := get(PATH)):
+    """Returns the template, which is empty if it does not exist, and the verb's output."""
+    if not (response := get(PATH)):
         return {}, {"exists": False}
-    it = told["index_templates"][0]["index_template"]
+    it = response["index_templates"][0]["index_template"]
     values = it.get("template", {}).get("settings", {}).get("index", {})
     own = {"index_patterns": ",".join(it["index_patterns"]), "priority": it.get("priority")}
     values = {key: str(value) for key in wanted if (value := (values | own).get(key)) is not None}
@@ -37,7 +37,7 @@ def read():
 
 def write(template, values):
     is_new = not template
-    if is_new:  # the template `copies` does not count for what this one matches
+    if is_new:  # a composable template disables the legacy template `copies`
         template = {"index_patterns": [f"{NAME}-*"], "composed_of": [COPIES]}
     template.setdefault("_meta", {}).setdefault(ID, os.urandom(16).hex())
     for key, value in values.items():
@@ -52,27 +52,24 @@ def write(template, values):
         start, star, _ = pattern.partition("*")
         is_plain = re.fullmatch(r"(?!backlot-)[a-z0-9][a-z0-9_.*-]*", pattern)
         if not is_plain or (star and "backlot-".startswith(start)):
-            rule = "a-z or 0-9 first, then also _.-*, and that cannot match backlot-…"
-            fail(20, "BadPattern", f"index_patterns {pattern}: give patterns with {rule}")
-    if is_new and not get(f"/_component_template/{COPIES}"):  # founded by an earlier image
-        copies = {"template": {"settings": call("/_template/copies")["copies"]["settings"]}}
-        call(f"/_component_template/{COPIES}?create=true&{LIMIT}", "PUT", copies)
-    call(f"{PATH}?create={str(is_new).lower()}&{LIMIT}", "PUT", template, seconds=6)
+            rule = "start with a-z or 0-9, contain only a-z, 0-9 and _.-*, and not match backlot-*"
+            fail(20, "BadPattern", f"invalid index_patterns entry {pattern}: it must {rule}")
+    call(f"{PATH}?create={str(is_new).lower()}&{TIMEOUT}", "PUT", template, seconds=6)
 
 
 def drop():
     try:
-        call(f"{PATH}?{LIMIT}", "DELETE", seconds=6)
+        call(f"{PATH}?{TIMEOUT}", "DELETE", seconds=6)
     except Refused as error:
         if "in use by" in str(error):
-            refuse((f"template {NAME}", "is that of a data stream", "delete the stream first"))
+            refuse((f"template {NAME}", "is used by a data stream", "delete the stream first"))
         raise
 
 
-def keep():
+def reconcile():
     template, found = read()
     if NAME == "copies" or NAME.startswith("backlot-") or template.get("_meta", {}).get("managed"):
-        fail(20, "Reserved", f"{NAME} is one of the type's own templates. Choose another name")
+        fail(20, "Reserved", f"{NAME} is reserved for a built-in template. Choose another name")
     id, values = found.get("id"), wanted if ACT == "apply" or not template else {}
     if ACT == "drop" and id and id == env.get("DB_PARAM_ID"):
         drop()
@@ -83,4 +80,4 @@ def keep():
     done(True, read()[1])
 
 
-run({"object": keep}, lost=(OSError, Busy), refused=Refused)
+run({"object": reconcile}, lost=(OSError, Busy), refused=Refused)

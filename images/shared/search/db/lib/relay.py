@@ -1,5 +1,4 @@
-"""HAProxy, which has the port for clients and takes stages and certificates while it runs. The same
-file is in the images of Elasticsearch and of OpenSearch."""
+"""Controls HAProxy, which serves the client port and changes TLS mode and certificates live."""
 
 import os
 import re
@@ -15,7 +14,7 @@ FOLDER, STAGE, TLS = "/run/db/relay", env["DB_TLS"], Path(env["DB_SECRETS"], "tl
 
 
 def rendered(memory, cores):
-    """A file and the environment for `start-relay`. A connection with TLS passes it twice."""
+    """Returns a file and the environment for `start-relay`. A TLS connection uses two streams."""
     clients = min(memory >> 19 or 4096, 16000)
     values = {"CLIENTS": clients, "STREAMS": 2 * clients, "THREADS": min(cores or 2, 4)}
     values["CERTIFICATE"] = TLS / "server.pem"
@@ -24,11 +23,11 @@ def rendered(memory, cores):
 
 
 def trusted():
-    """The authorities of other members' relays, if they are spoken to with TLS."""
+    """Returns the CAs for other members' proxies, or None if connections use plaintext."""
     return (TLS / "ca.crt").read_text() if STAGE in ("Preferred", "Required") else None
 
 
-def order(text):
+def send_command(text):
     with socket.socket(socket.AF_UNIX) as relay:
         relay.settimeout(4)
         relay.connect(f"{FOLDER}/orders")
@@ -37,7 +36,7 @@ def order(text):
 
 
 def is_in_stage():
-    return order("get var proc.stage").endswith(f"<{STAGE}>")
+    return send_command("get var proc.stage").endswith(f"<{STAGE}>")
 
 
 def served():
@@ -47,32 +46,33 @@ def served():
         return relay.getpeercert(True)
 
 
-def first(pem):
+def first_certificate(pem):
     return a2b_base64(re.search("BEGIN CERTIFICATE-+([^-]+)", pem)[1])
 
 
 def load(pem):
-    """Whether the relay had another certificate. The port cannot tell: it may refuse TLS yet."""
+    """Loads a certificate and returns whether it changed. Compares through the admin socket,
+    because the client port may still reject TLS."""
     name = f"{FOLDER}/served.pem"
-    if sha1(first(pem)).hexdigest().upper() in order(f"show ssl cert {name}"):
+    if sha1(first_certificate(pem)).hexdigest().upper() in send_command(f"show ssl cert {name}"):
         return False
-    order(f"abort ssl cert {name}")
-    order(f"set ssl cert {name} <<\n" + "".join(f"{it}\n" for it in pem.splitlines() if it))
-    order(f"commit ssl cert {name}")
+    send_command(f"abort ssl cert {name}")
+    send_command(f"set ssl cert {name} <<\n" + "".join(f"{it}\n" for it in pem.splitlines() if it))
+    send_command(f"commit ssl cert {name}")
     return True
 
 
 def adjust():
-    """Whether something was changed, and the digest of the certificate that the port serves."""
+    """Applies the TLS configuration. Returns whether it changed, and the certificate's digest."""
     Path(FOLDER, "stage.new").write_text(STAGE)
     os.rename(f"{FOLDER}/stage.new", f"{FOLDER}/stage")
     pem = STAGE != "Disabled" and (TLS / "server.pem").read_text()
     changed = pem and load(pem)
     if not is_in_stage():
-        order(f"experimental-mode on; set var proc.stage str({STAGE})")
+        send_command(f"experimental-mode on; set var proc.stage str({STAGE})")
         changed = True
     if STAGE == "Required":
-        order("shutdown sessions server clear/engine")
-    if not is_in_stage() or pem and served() != first(pem):
-        later("the relay has not taken the stage, or the certificate")
-    return changed, sha256(first(pem)).hexdigest() if pem else None
+        send_command("shutdown sessions server clear/engine")
+    if not is_in_stage() or pem and served() != first_certificate(pem):
+        later("the client proxy has not applied the TLS mode or certificate yet")
+    return changed, sha256(first_certificate(pem)).hexdigest() if pem else None

@@ -1,0 +1,106 @@
+"""Stores each account as one role and two users in every member's file realm. The server reloads
+the files when they change. Accounts are not part of the cluster state or of backups."""
+
+import hmac
+import json
+import os
+from contextlib import suppress
+from pathlib import Path
+from time import monotonic, sleep
+
+import accounts
+from member import CONFIG, Refused, call
+from sdk import done, env, later, secret
+
+# Cannot collide with an account, because account names contain no hyphens.
+SENTINEL = "backlot-witness"
+READ = ["read", "view_index_metadata"]
+WRITE = [*READ, "write", "indices:admin/refresh*"]
+# Excludes `manage`, because a rollover can create an index with any name.
+OWN = [*WRITE, "create_index", "delete_index", "maintenance", "monitor"]
+OWN += ["indices:admin/aliases", "indices:admin/mapping/put", "indices:admin/settings/update"]
+RIGHTS = {"Read": READ, "Write": WRITE, "Own": OWN}
+RESTRICTED_PATTERN = "/{prefix}.*&~(backlot-.*|[.].*)/"
+ROLES = {
+    "app": {
+        "cluster": ["monitor", "manage_index_templates"],
+        "indices": [{"names": ["*"], "privileges": ["all"]}],
+    },
+    "metrics": {"cluster": ["monitor"]},
+}
+
+
+def wanted(password_of):
+    """Returns (password, role) by user, the roles, and errors by account. `password_of` looks up
+    the passwords of built-in users."""
+    users = {name: (password_of(name), name) for name in ROLES}
+    users["admin"], roles, refused = (password_of("admin"), "superuser"), dict(ROLES), {}
+    for name, grants in accounts.declared():
+        valid, error = accounts.parse_grants(grants, RESTRICTED_PATTERN)
+        if error:
+            refused[name] = error
+        indices = [{"names": [pattern], "privileges": RIGHTS[access]} for access, pattern in valid]
+        roles[f"account-{name}"] = {"cluster": ["cluster:monitor/main"], "indices": indices}
+        for login, password in accounts.logins(name).items():
+            users[login] = password, f"account-{name}"
+    return users, roles, refused
+
+
+def files(users, roles):
+    """Returns file contents by name, ordered to revoke before granting, and a sentinel login. The
+    sentinel cannot read data. It has its role only once the server has loaded all three files."""
+    key, text = secret("peer").encode(), json.dumps([users, roles])
+    password, role = (hmac.new(key, (it + text).encode(), "sha256").hexdigest() for it in "pr")
+    users = {**users, SENTINEL: (password, role)}
+    roles = {**roles, role: {"indices": [{"names": [SENTINEL], "privileges": ["monitor"]}]}}
+    holders = {}
+    for name, (_, user_role) in users.items():
+        holders.setdefault(user_role, []).append(name)
+    contents = {
+        "users": "".join(f"{name}:{it[0]}\n" for name, it in users.items()),
+        "roles.yml": "".join(f'"{name}":\n  {json.dumps(it)}\n' for name, it in roles.items()),
+        "users_roles": "".join(f"{name}:{','.join(it)}\n" for name, it in holders.items()),
+    }
+    return contents, f"{SENTINEL}:{password}"
+
+
+def write(path, text):
+    os.umask(0o077)
+    Path(f"{path}.new").write_text(text)
+    os.rename(f"{path}.new", path)
+
+
+def write_initial_users():
+    """Does nothing, because `render` provides the file realm."""
+
+
+def rendered():
+    """Passes the files to `render` by reference, because its result must not contain passwords."""
+    contents, _ = files(*wanted(secret)[:2])
+    for name, text in contents.items():
+        write(f"{env['DB_SCRATCH']}/{name}", text)
+    return [{"path": f"{CONFIG}/{name}", "from": name} for name in contents]
+
+
+def passwords():
+    return dict(line.split(":", 1) for line in Path(CONFIG, "users").read_text().splitlines())
+
+
+def set_passwords(names):
+    users = passwords() | {name: secret(name) for name in names}
+    if users != passwords():
+        write(f"{CONFIG}/users", "".join(f"{name}:{it}\n" for name, it in users.items()))
+
+
+def reconcile():
+    users, roles, refused = wanted(passwords().get)
+    (contents, sentinel), deadline = files(users, roles), monotonic() + 30
+    new = [name for name, text in contents.items() if Path(CONFIG, name).read_text() != text]
+    for name in new:
+        write(f"{CONFIG}/{name}", contents[name])
+    while monotonic() < deadline:
+        with suppress(Refused):
+            if call("/_security/user/_privileges", seconds=20, login=sentinel)["indices"]:
+                done(new, {"refused": refused})
+        sleep(0.5)
+    later("the server has not reloaded its user and role files yet")

@@ -1,0 +1,49 @@
+"""OpenSearch-specific values and hooks for the code in images/shared/search."""
+
+NAME = "opensearch"
+DATA = "/data/db/nodes/0"
+LEADER = "cluster_manager"  # as spelled in the API and in settings
+LEADER_TITLE = "cluster manager"
+NO_LEADER_REASON = "NoManager"
+MINIMUM_MEMORY = 640 << 20
+RESERVED_MEMORY = (224 + 48) << 20  # JVM code and threads + verbs, agent and exporter
+PERCENT_SETTINGS = ()
+REFRESH_SEEDS = False
+CAN_RESTORE_DATA_STREAMS = True
+PIT_PATH = "/_search/point_in_time"
+# Read from primaries, because replicas can lag with segment replication.
+PIT_OPTIONS = "&preference=_primary&allow_partial_pit_creation=false"
+PIT_ID_KEY = "pit_id"
+
+
+def close_pit_body(id):
+    return {PIT_ID_KEY: [id]}
+
+
+def read_response(stream):
+    """Returns the HTTP status and the body, which must match Content-Length."""
+    head, _, content = stream.read().partition(b"\r\n\r\n")
+    if b"content-length: %d" % len(content) not in head.lower().split(b"\r\n"):
+        raise ConnectionResetError("OpenSearch closed the connection")
+    return head[9:12].decode(), content
+
+
+def is_writable(blocks):
+    return not any("write" in block["levels"] for block in blocks.get("global", {}).values())
+
+
+def startup_problem(error):
+    """Returns a health reason and message if the error means that the node is still starting."""
+    if "not initialized" not in error:
+        return None
+    needs = "a quorum and a copy of the security index"
+    return "NoAccounts", f"the security plugin is not initialized yet: it needs {needs}"
+
+
+def java_options(_heap):
+    return []
+
+
+def node_settings(heap):
+    """Only G1, which larger heaps use, collects garbage before the real memory breaker trips."""
+    return {"indices.breaker.total.use_real_memory": heap >= 1 << 30}
