@@ -12,7 +12,7 @@
       <artifactId>jmx_prometheus_javaagent</artifactId><version>1.0.1</version></dependency>
     <dependency><groupId>commons-cli</groupId><!-- for the shell -->
       <artifactId>commons-cli</artifactId><version>1.9.0</version></dependency>
-    <dependency><groupId>ch.qos.logback</groupId><!-- 3.9 does not bring it along -->
+    <dependency><groupId>ch.qos.logback</groupId><!-- not a dependency of 3.9 -->
       <artifactId>logback-classic</artifactId><version>1.3.15</version></dependency>
   </dependencies>
 </project>

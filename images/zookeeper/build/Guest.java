@@ -15,26 +15,27 @@ import org.apache.zookeeper.ZooDefs.OpCode;
 import org.apache.zookeeper.server.EphemeralType;
 import org.apache.zookeeper.server.Request;
 import org.apache.zookeeper.server.persistence.FileTxnSnapLog;
-import org.apache.zookeeper.server.quorum.Door.Greeting;
+import org.apache.zookeeper.server.quorum.LinkListener.Greeting;
 import org.apache.zookeeper.server.quorum.flexible.QuorumMaj;
 import org.apache.zookeeper.server.quorum.flexible.QuorumVerifier;
 import org.apache.zookeeper.txn.ErrorTxn;
 
 /**
- * An observer of the source's leader, through the tunnel. It is in no election, and never reads or
- * shows the source's list of members: those names mean nothing here, or something else.
+ * An observer of the source's leader, through the tunnel. It never votes, and never reads or
+ * exposes the source's member list, whose names may not resolve here or may belong to other hosts.
  */
 final class Guest extends Member {
   private static final int ANY = 0;
-  private static final String AWAY = "flow=Connecting\nmessage=no leader of the source answers";
+  private static final String CONNECTING =
+      "flow=Connecting\nmessage=cannot reach the source's leader";
 
-  private volatile String trouble = AWAY;
+  private volatile String status = CONNECTING;
   private volatile Socket socket = new Socket();
   private Greeting source = new Greeting(new byte[0], -1, 0, false);
 
   Guest() throws SaslException {}
 
-  /** Above all voters. The low byte begins the ids of sessions: voters count up, guests down. */
+  /** Ids are above all voters'. The low byte prefixes session ids, so guests count downward. */
   @Override
   public void setMyid(long number) {
     super.setMyid(511 - number);
@@ -51,7 +52,7 @@ final class Guest extends Member {
     own.id = getMyId();
     own.type = LearnerType.OBSERVER;
     var list = new QuorumMaj(Map.of(own.id, own)) {
-      /** The content of /zookeeper/config, to whose servers some clients would move. */
+      /** Keeps /zookeeper/config empty, because some clients switch to the servers in it. */
       @Override
       public String toString() {
         return "";
@@ -76,6 +77,7 @@ final class Guest extends Member {
     return new Election() {
       @Override
       public Vote lookForLeader() throws InterruptedException {
+        getLastLoggedZxid(); // reloads the data after an interrupted snapshot transfer
         while (order != Order.RESTART) {
           Thread.sleep(500);
           if (order == Order.OPEN && findsLeader()) {
@@ -83,7 +85,7 @@ final class Guest extends Member {
             return new Vote(source.voters()[0] & 255, 0);
           }
         }
-        LOG.info("Released: the server ends, to start as a voter"); // here its log is flushed
+        LOG.info("Promoted: exiting to restart as a voting member"); // the log is already flushed
         System.exit(0);
         return null;
       }
@@ -96,7 +98,7 @@ final class Guest extends Member {
   @Override
   protected Observer makeObserver(FileTxnSnapLog files) throws IOException {
     return new Remote(new ObserverZooKeeperServer(files, this, getZkDb()) {
-      /** A change of the source's members is logged as one that has failed. */
+      /** Logs a reconfig of the source as a failed transaction. */
       @Override
       public void commitRequest(Request it) {
         if (it.type == OpCode.reconfig) {
@@ -109,67 +111,67 @@ final class Guest extends Member {
   }
 
   @Override
-  String obey() throws IOException, InterruptedException {
+  String applyOrder() throws IOException, InterruptedException {
     if (order != Order.OPEN) {
       socket.close();
-      return AWAY;
+      return CONNECTING;
     }
     if (!isInSync()) {
-      return getZabState() == ZabState.SYNCHRONIZATION ? "flow=CatchingUp" : trouble;
+      return getZabState() == ZabState.SYNCHRONIZATION ? "flow=CatchingUp" : status;
     }
-    // The stream cannot tell what waits behind it, so the leader is asked beside it.
+    // The stream does not show the backlog, so query the leader on a separate connection.
     long before = getZkDb().getDataTreeLastProcessedZxid(), end;
     try (var probe = new Socket()) {
       end = dial(probe, (int) getCurrentVote().getId()).zxid();
     } catch (IOException error) {
-      return AWAY;
+      return CONNECTING;
     }
     for (int tries = 0; tries < 20 && lag(end) > 0; tries++) {
       Thread.sleep(50);
     }
     if (end >> 32 != getCurrentEpoch() || !isInSync()) {
-      return AWAY;
+      return CONNECTING;
     }
     long lag = lag(end);
     boolean moves = lag == 0 || getZkDb().getDataTreeLastProcessedZxid() > before;
     return "flow=" + (moves ? "Replicating" : "Stalled") + "\nlag=" + lag;
   }
 
-  /** Each leader counts from 1. */
+  /** The zxid counter restarts at 1 in each epoch. */
   private long lag(long end) {
     return Math.max(0, end - Math.max(getZkDb().getDataTreeLastProcessedZxid(), end >> 32 << 32));
   }
 
-  /** Leaves `socket` connected to it. */
+  /** Leaves `socket` connected to the leader. */
   private boolean findsLeader() {
     long own = getLastLoggedZxid();
     visit(ANY);
     for (byte voter : source.voters()) {
       if (visit(voter & 255) && source.zxid() >= 0) {
         try {
-          trouble = objection(own);
+          status = checkSource(own);
         } catch (IOException error) {
           break;
         }
-        return trouble.equals(AWAY) && order == Order.OPEN;
+        return status.equals(CONNECTING) && order == Order.OPEN;
       }
     }
-    trouble = AWAY;
+    status = CONNECTING;
     return false;
   }
 
-  private String objection(long own) throws IOException {
+  private String checkSource(long own) throws IOException {
     if (source.hasExtendedTypes() != EphemeralType.extendedEphemeralTypesEnabled()) {
-      return "flow=Stalled\nmessage=make the target anew, with the source's extendedTypesEnabled";
+      return "flow=Stalled\nmessage=re-create the target with the source's extendedTypesEnabled";
     }
     if (source.maxBuffer() > BinaryInputArchive.maxBuffer) {
       return "flow=Stalled\nmessage=set the target's jute.maxbuffer to " + source.maxBuffer();
     }
     if (source.zxid() < own || !History.sourceContains(getZkDb().getDataTree(), socket)) {
-      return "flow=Diverged\nmessage=the source lacks transactions that this guest has."
-          + " Release the target to keep them";
+      return "flow=Diverged\nmessage=the source lacks transactions that this observer has."
+          + " Promote the target to keep them";
     }
-    return AWAY;
+    return CONNECTING;
   }
 
   private boolean visit(int member) {
@@ -212,17 +214,17 @@ final class Guest extends Member {
       leaderOs = BinaryOutputArchive.getArchive(bufferedOutput);
     }
 
-    /** The leader would take a request that its followers cannot read. 8 are the session's id. */
+    /** The leader would accept a request too large for its followers. The session id is 8 bytes. */
     @Override
     void writePacket(QuorumPacket packet, boolean flush) throws IOException {
       boolean isRequest = packet != null && packet.getType() == Leader.REQUEST;
       if (isRequest && packet.getData().length - 8 > source.maxBuffer()) {
-        throw new IOException("a request is above the source's jute.maxbuffer");
+        throw new IOException("a request exceeds the source's jute.maxbuffer");
       }
       super.writePacket(packet, flush);
     }
 
-    /** 3.8 leaves the writer of the log running (ZOOKEEPER-4712). */
+    /** 3.8 leaves the transaction log writer running (ZOOKEEPER-4712). */
     @Override
     public void shutdown() {
       if (zk.syncProcessor != null) {

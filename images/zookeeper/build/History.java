@@ -7,6 +7,7 @@ import java.io.IOException;
 import java.net.Socket;
 import java.nio.ByteBuffer;
 import java.security.SecureRandom;
+import java.util.HexFormat;
 import java.util.List;
 import org.apache.jute.BinaryOutputArchive;
 import org.apache.jute.Record;
@@ -15,6 +16,7 @@ import org.apache.zookeeper.ZooDefs.OpCode;
 import org.apache.zookeeper.data.Id;
 import org.apache.zookeeper.proto.CreateRequest;
 import org.apache.zookeeper.proto.SetDataRequest;
+import org.apache.zookeeper.server.DataNode;
 import org.apache.zookeeper.server.DataTree;
 import org.apache.zookeeper.server.Request;
 import org.apache.zookeeper.server.ServerCnxn;
@@ -22,7 +24,7 @@ import org.apache.zookeeper.server.ServerCnxn;
 /**
  * Detects a source that has lost transactions which a guest holds. Zxids cannot show this, because
  * a source that was rolled back reuses epochs and then passes them. Logs cannot, because they are
- * purged. So each leader appends an entry to a replicated node: a random id and the zxid at which
+ * purged. So each leader appends an entry to a replicated node: a unique id and the zxid at which
  * it took over. The node is created when the first guest connects.
  */
 final class History {
@@ -70,12 +72,29 @@ final class History {
     if (node == null) {
       return true;
     }
-    long recorded = node.stat.getMzxid(), last = tree.lastProcessedZxid;
     var to = new DataOutputStream(leader.getOutputStream());
     to.writeInt(QUERY);
     to.writeLong(ByteBuffer.wrap(node.getData()).getLong(node.getData().length - ENTRY_BYTES));
-    to.writeLong(last >> 32 == recorded >> 32 ? last : recorded); // an entry covers one epoch
+    to.writeLong(endOfLastEntry(tree, node));
     return new DataInputStream(leader.getInputStream()).readBoolean();
+  }
+
+  /** The history of this tree as KEY=VALUE lines, for db/lib/forks.py. */
+  static String describe(DataTree tree) {
+    var node = tree.getNode(PATH);
+    if (node == null) {
+      return "entries=\nend=0";
+    }
+    synchronized (node) {
+      var entries = HexFormat.of().formatHex(node.getData());
+      return "entries=" + entries + "\nend=" + endOfLastEntry(tree, node);
+    }
+  }
+
+  /** The last zxid that is known to belong to the last entry, which covers only one epoch. */
+  private static long endOfLastEntry(DataTree tree, DataNode node) {
+    long recorded = node.stat.getMzxid(), last = tree.lastProcessedZxid;
+    return last >> 32 == recorded >> 32 ? last : recorded;
   }
 
   /** On the leader: answers the query, if the guest sends one. */
@@ -105,11 +124,12 @@ final class History {
     return false;
   }
 
+  /** Ids start with the time, which shows the older branch of a forked history. */
   private static byte[] append(byte[] history) {
     int kept = Math.min(history.length, (MAX_ENTRIES - 1) * ENTRY_BYTES);
     return ByteBuffer.allocate(kept + ENTRY_BYTES)
         .put(history, history.length - kept, kept)
-        .putLong(new SecureRandom().nextLong())
+        .putLong(System.currentTimeMillis() << 20 | new SecureRandom().nextInt(1 << 20))
         .putLong(takeoverZxid)
         .array();
   }

@@ -4,8 +4,8 @@ import java.io.IOException;
 import java.net.InetSocketAddress;
 
 /**
- * The `serverCnxnFactory` while TLS is required: the port for clear text is for this member's verbs
- * only. No setting does that: the port is in the list of members, which takes a quorum to change.
+ * The `serverCnxnFactory` while TLS is required: binds the plaintext port to loopback, for verbs.
+ * No setting can do that, because the port is in the member list, which needs a quorum to change.
  */
 public class Loopback extends NettyServerCnxnFactory {
   @Override
@@ -15,7 +15,7 @@ public class Loopback extends NettyServerCnxnFactory {
     super.configure(own, perClient, backlog, secure);
   }
 
-  /** Nor does another list of members open it. */
+  /** A reconfig must not rebind the port. */
   @Override
   public void reconfigure(InetSocketAddress address) {}
 }

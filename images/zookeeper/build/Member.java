@@ -1,6 +1,8 @@
 package org.apache.zookeeper.server.quorum;
 
 import java.io.IOException;
+import java.net.InetAddress;
+import java.net.ServerSocket;
 import java.net.StandardProtocolFamily;
 import java.net.UnixDomainSocketAddress;
 import java.nio.ByteBuffer;
@@ -12,12 +14,13 @@ import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
 /**
- * ZooKeeper's server, which can take part in a link. Verbs (db/lib/link.py) leave an order in a
- * file; at each connection to a socket beside it the server obeys, and says how it is.
+ * A ZooKeeper server with link support. Verbs (db/lib/link.py) write an order to a file and connect
+ * to a Unix socket. On each connection, the server applies the order and reports its state.
  */
 public abstract class Member extends QuorumPeer {
   static final Logger LOG = LoggerFactory.getLogger(Member.class);
-  /** Tests set the property to run several servers in one container. */
+  /** Tests set these properties to run several servers in one container. */
+  private static final String ADDRESS = System.getProperty("backlot.address", "0.0.0.0");
   private static final Path RUN = Path.of(System.getProperty("backlot.run", "/run/db"));
   private static final Path ORDER = RUN.resolve("link"), SOCKET = RUN.resolve("link.sock");
 
@@ -42,12 +45,15 @@ public abstract class Member extends QuorumPeer {
     System.exit(0);
   }
 
-  /** Brings the order into force; answers with lines of KEY=VALUE. */
-  abstract String obey() throws IOException, InterruptedException;
+  /** Applies the order and returns the link state as KEY=VALUE lines. */
+  abstract String applyOrder() throws IOException, InterruptedException;
 
   @Override
   public synchronized void start() {
     order = readOrder();
+    if (this instanceof Guest || Files.exists(Path.of("released"))) {
+      new Thread(this::serveHistory, "History").start();
+    }
     super.start();
     new Thread(this::listen, "Orders").start();
   }
@@ -69,6 +75,26 @@ public abstract class Member extends QuorumPeer {
     }
   }
 
+  /** Serves db/lib/forks.py. The response is empty while the server loads its data or exits. */
+  private void serveHistory() {
+    try (var listener = new ServerSocket(2890, 50, InetAddress.getByName(ADDRESS))) {
+      while (true) {
+        try (var peer = listener.accept()) {
+          if (getZkDb().isInitialized() && order != Order.RESTART) {
+            var state = "state=" + getPeerState() + "\nreleased=" + (this instanceof Voter) + "\n";
+            var history = History.describe(getZkDb().getDataTree());
+            peer.getOutputStream().write((state + history + "\ncomplete=true").getBytes());
+          }
+        } catch (IOException | RuntimeException error) {
+          LOG.warn("Cannot send the leader history: {}", error.toString());
+          Thread.sleep(100);
+        }
+      }
+    } catch (IOException | InterruptedException error) {
+      LOG.error("Cannot serve the leader history until the server is restarted", error);
+    }
+  }
+
   private void listen() {
     try (var listener = ServerSocketChannel.open(StandardProtocolFamily.UNIX)) {
       Files.deleteIfExists(SOCKET);
@@ -76,14 +102,14 @@ public abstract class Member extends QuorumPeer {
       while (true) {
         try (var verb = listener.accept()) {
           order = readOrder();
-          verb.write(ByteBuffer.wrap((obey() + "\norder=" + order).getBytes()));
+          verb.write(ByteBuffer.wrap((applyOrder() + "\norder=" + order).getBytes()));
         } catch (IOException | RuntimeException error) {
-          LOG.warn("A verb of the link got no answer: {}", error.toString());
+          LOG.warn("Cannot respond to a link control request: {}", error.toString());
           Thread.sleep(100);
         }
       }
     } catch (IOException | InterruptedException error) {
-      LOG.error("No link is possible until the next start", error);
+      LOG.error("The link control socket failed. Restart this member to use links", error);
     }
   }
 }

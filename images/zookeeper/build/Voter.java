@@ -18,30 +18,30 @@ import org.apache.zookeeper.server.quorum.flexible.QuorumVerifier;
 /** A member of its own Database's ensemble. Until its first link it is a plain QuorumPeer. */
 final class Voter extends Member {
   /** How long former guests wait for one that may have more data. */
-  private static final Duration PATIENCE = Duration.ofMinutes(3);
+  private static final Duration ABSENT_MEMBER_TIMEOUT = Duration.ofMinutes(3);
   /** The root under two names, /zookeeper, and its config and quota. */
   private static final int BUILT_IN_NODES = 5;
 
   private final boolean wasGuest = Files.exists(Path.of("released"));
   private final Object fence = new Object();
   private ZooKeeperServer server;
-  private Door door;
+  private LinkListener listener;
 
   Voter() throws SaslException {}
 
   @Override
-  String obey() throws IOException {
+  String applyOrder() throws IOException {
     synchronized (fence) {
       setZooKeeperServer(server);
     }
     if (order == Order.FENCED) {
       closeAllConnections();
     }
-    if (order == Order.OPEN && door == null) {
-      door = new Door(this);
-    } else if (order != Order.OPEN && door != null) {
-      door.close();
-      door = null;
+    if (order == Order.OPEN && listener == null) {
+      listener = new LinkListener(this);
+    } else if (order != Order.OPEN && listener != null) {
+      listener.close();
+      listener = null;
     }
     var tree = getZkDb().getDataTree();
     var root = tree.getNode("/").stat;
@@ -50,7 +50,7 @@ final class Voter extends Member {
     return "synced=" + isInSync() + "\nempty=" + isEmpty;
   }
 
-  /** Fenced, it is to clients as one without a leader. */
+  /** To clients, a fenced server looks like one without a leader. */
   @Override
   public void setZooKeeperServer(ZooKeeperServer server) {
     synchronized (fence) {
@@ -76,16 +76,17 @@ final class Voter extends Member {
   protected Leader makeLeader(FileTxnSnapLog files) throws IOException {
     History.takeoverZxid = getLastLoggedZxid();
     return new Leader(this, new LeaderZooKeeperServer(files, this, getZkDb())) {
-      /** Guests have shown the link's password instead. */
+      /** Guests have authenticated with the link password instead. */
       @Override
       public QuorumAuthServer getQuorumAuthServer() {
-        return Thread.currentThread() instanceof Door.Visit ? null : super.getQuorumAuthServer();
+        boolean isGuest = Thread.currentThread() instanceof LinkListener.Handshake;
+        return isGuest ? null : super.getQuorumAuthServer();
       }
 
       @Override
       public void submitLearnerRequest(Request request) {
-        if (request.type == OpCode.reconfig && request.getOwner() instanceof Door.Feed) {
-          throw new SecurityException("a guest cannot change the members"); // which drops it
+        if (request.type == OpCode.reconfig && request.getOwner() instanceof LinkListener.Feed) {
+          throw new SecurityException("a remote observer cannot run reconfig"); // disconnects it
         }
         super.submitLearnerRequest(request);
       }
@@ -93,8 +94,8 @@ final class Voter extends Member {
   }
 
   /**
-   * A write may have reached one guest only, so their first election takes all of them. Its leader
-   * replaces this list by a usual one, with a version.
+   * A write may have reached one guest only, so their first election needs all of them. Its leader
+   * replaces this list with a regular, versioned one.
    */
   @Override
   public QuorumVerifier setQuorumVerifier(QuorumVerifier list, boolean writeToDisk) {
@@ -106,14 +107,16 @@ final class Voter extends Member {
       @Override
       public boolean containsQuorum(Set<Long> ids) {
         boolean leadsEmpty = leader != null && getZkDb().getDataTreeLastProcessedZxid() <= 0;
-        boolean goesOn = System.nanoTime() - began > PATIENCE.toNanos() && !leadsEmpty;
-        return goesOn ? super.containsQuorum(ids) : ids.containsAll(getVotingMembers().keySet());
+        boolean hasTimedOut = System.nanoTime() - began > ABSENT_MEMBER_TIMEOUT.toNanos();
+        return hasTimedOut && !leadsEmpty
+            ? super.containsQuorum(ids)
+            : ids.containsAll(getVotingMembers().keySet());
       }
     };
     return super.setQuorumVerifier(unanimous, writeToDisk);
   }
 
-  /** Who has missed that election may have more than a log can take back: it gets a snapshot. */
+  /** A member that missed that election gets a snapshot, as truncating its log may not suffice. */
   @Override
   public long getLastLoggedZxid() {
     long last = super.getLastLoggedZxid();

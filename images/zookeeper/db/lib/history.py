@@ -1,5 +1,5 @@
-"""The server's files as of one transaction. A snapshot is written while data changes, so it is
-exact only with the log from its beginning to a transaction after its end."""
+"""Reads the server's files as of one transaction. Snapshots are fuzzy, so a consistent copy needs
+the log from the start of the snapshot to a transaction after its end."""
 
 import gzip
 import zlib
@@ -9,20 +9,20 @@ from struct import Struct, iter_unpack, pack, unpack
 from member import stored
 
 LOG_HEAD = pack(">4siq", b"ZKLG", 2, 0)
-FRAME = Struct(">qi")  # checksum and length of a transaction, which a "B" follows
+FRAME = Struct(">qi")  # checksum and length of a transaction, which is terminated by "B"
 HEADER = Struct(">qiqqi")  # of a transaction: session, request, zxid, time, kind
 CREATE_SESSION, CLOSE_SESSION = -10, -11
 
 
 class Broken(Exception):
-    """Data is cut short or damaged."""
+    """Data is truncated or corrupt."""
 
 
 def pieces(file, size):
     while size > 0:
         piece = file.read(min(size, 1 << 16))
         if not piece:
-            raise Broken("it is cut short")
+            raise Broken("the data is truncated")
         size -= len(piece)
         yield piece
 
@@ -33,7 +33,7 @@ def numbered(kind):
 
 
 def sealed(snapshot):
-    """Its content, which must end with its checksum."""
+    """Yields the snapshot's content and verifies its trailing checksum."""
     snapshot.seek(0)
     total, tail = 1, b""
     while piece := snapshot.read(1 << 16):
@@ -41,16 +41,16 @@ def sealed(snapshot):
         tail += piece
         total, tail = zlib.adler32(tail[:-13], total), tail[-13:]
     if tail != pack(">qic", total, 1, b"/"):
-        raise Broken("the snapshot has changed, or is damaged")
+        raise Broken("the snapshot is corrupt or changed while it was being read")
 
 
 def newest_snapshot():
-    """That is whole: its zxid, the file, its size. What is open outlasts a purge."""
+    """Returns the newest valid snapshot's zxid, file and size. The open file survives a purge."""
     for zxid, path in reversed(numbered("snapshot")):
         with suppress(Broken, EOFError, gzip.BadGzipFile, zlib.error):
             file = (gzip.open if path.endswith(".gz") else open)(path, "rb")
             return zxid, file, sum(map(len, sealed(file)))
-    raise Broken("no snapshot is whole")
+    raise Broken("the data directory contains no valid snapshot")
 
 
 def sessions_in(snapshot):
@@ -60,7 +60,7 @@ def sessions_in(snapshot):
 
 
 def transactions(log):
-    """Where each begins, and its header. Zeros follow the last, or what a crash left of one."""
+    """Yields each transaction's offset and header. Stops at zero padding or a torn write."""
     start = log.seek(len(LOG_HEAD))
     while len(head := log.read(FRAME.size + HEADER.size)) == FRAME.size + HEADER.size:
         wanted, size = FRAME.unpack_from(head)
@@ -71,7 +71,7 @@ def transactions(log):
         if size < HEADER.size or log.read(1) != b"B":
             return
         if total != wanted:
-            raise Broken(f"{log.name} is damaged")
+            raise Broken(f"transaction log {log.name} has a checksum mismatch")
         yield start, HEADER.unpack_from(head, FRAME.size)
         start = log.tell()
 
@@ -86,9 +86,9 @@ def spans(after, last, sessions):
         for start, (session, _, zxid, _, kind) in transactions(log):
             if zxid <= after:  # A follower can log transactions twice when it synchronizes.
                 continue
-            # Each leader counts from 1.
+            # The zxid counter restarts at 1 in each epoch.
             if zxid != after + 1 and not (zxid > after and zxid & 0xFFFFFFFF == 1):
-                raise Broken(f"in the log {zxid:#x} follows {after:#x}")
+                raise Broken(f"the transaction log has a gap: zxid {zxid:#x} follows {after:#x}")
             if not found or found[-1][0] is not log or found[-1][2] != start:
                 found.append([log, start, start])
             found[-1][2] = log.tell()
@@ -99,18 +99,18 @@ def spans(after, last, sessions):
                 sessions.discard(session)
             if after == last:
                 return found, sessions
-    raise Broken(f"the log ends at {after:#x}, before {last:#x}")
+    raise Broken(f"the transaction log ends at zxid {after:#x}, before {last:#x}")
 
 
 def closing(sessions, last):
-    """Transactions that end them: a copy has none of its source's clients, nor their locks."""
+    """Yields closeSession transactions, so that a restore has no sessions or ephemeral nodes."""
     for zxid, session in enumerate(sorted(sessions), last + 1):
         header = HEADER.pack(session, 0, zxid, 0, CLOSE_SESSION)
         yield FRAME.pack(zlib.adler32(header), len(header)) + header + b"B"
 
 
 def one_log(found, sessions, last):
-    """Its size, and its content."""
+    """Merges the ranges into one log. Returns its size and content."""
     ending = b"".join(closing(sessions, last))
 
     def content():

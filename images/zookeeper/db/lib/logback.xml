@@ -3,10 +3,10 @@
     <encoder><pattern>%p %logger{0} %m%n</pattern></encoder>
   </appender>
   <root level="${logLevel}"><appender-ref ref="output"/></root>
-  <!-- The lines about four-letter words would be one a second. -->
+  <!-- Four-letter commands would log one line per second. -->
   <logger name="org.apache.zookeeper.server.NIOServerCnxn" level="warn"/>
   <logger name="org.apache.zookeeper.server.NettyServerCnxn" level="warn"/>
   <logger name="org.apache.zookeeper.server.command" level="warn"/>
-  <!-- 3.9 would say at each connection that it trusts no certificates of clients. -->
+  <!-- 3.9 would warn on every connection that it has no trust store for client certificates. -->
   <logger name="org.apache.zookeeper.common.ClientX509Util" level="error"/>
 </configuration>

@@ -1,5 +1,5 @@
-"""The verbs of one member, which ask servers by four-letter words. Polls are to cost little: so
-`_socket`, which loads in half the time of `socket`."""
+"""Per-member verbs, which query servers with four-letter commands. To keep polls cheap, this module
+uses `_socket`, which loads in half the time of `socket`."""
 
 import os
 from _socket import SOCK_STREAM, getaddrinfo, socket
@@ -7,7 +7,7 @@ from _socket import SOCK_STREAM, getaddrinfo, socket
 from sdk import done, env, fail, holds, members, memory, report, settings
 
 DATA = "/data/zookeeper"
-SERVER = f"server.{env['DB_SELF_NUMERIC_ID']}"  # this member in ZooKeeper's lists of members
+SERVER = f"server.{env['DB_SELF_NUMERIC_ID']}"  # this member's key in the dynamic configuration
 STAGE, FILES = env["DB_TLS"], f"{env['DB_SECRETS']}/tls"
 SPEAKS_TLS = STAGE in ("Preferred", "Required")
 GUEST, RELEASED, ORDER = f"{DATA}/guest", f"{DATA}/released", "/run/db/link"  # see link.py
@@ -31,13 +31,13 @@ def line(one):
 
 
 def parse(text):
-    """`KEY=VALUE`, `KEY: VALUE` and `KEY<tab>VALUE`, a line each."""
+    """Parses lines of the form `KEY=VALUE`, `KEY: VALUE` or `KEY<tab>VALUE`."""
     lines = text.replace(": ", "=").replace("\t", "=").splitlines()
     return dict(line.partition("=")[::2] for line in lines)
 
 
 def is_encrypted(host):
-    """The own server takes clear text from its verbs in every stage."""
+    """The local server accepts plaintext on loopback in every TLS stage."""
     return SPEAKS_TLS and host != "127.0.0.1"
 
 
@@ -46,7 +46,7 @@ def reach(host, port, seconds):
         import tls
 
         return tls.connect(host, seconds)
-    # As bytes: for a text Python loads its rules of international names, which are dear for a poll.
+    # Pass bytes, because a string makes Python load the IDNA codec, which is slow for a poll.
     family, *_, address = getaddrinfo(host.encode(), port, 0, SOCK_STREAM)[0]
     connection = socket(family)
     connection.settimeout(seconds)
@@ -58,7 +58,7 @@ def exchange(text, port, host="127.0.0.1", seconds=2):
     connection = reach(host, port, seconds)
     try:
         connection.send(text.encode())
-    except BrokenPipeError:  # what a reset is called when it is noticed late
+    except BrokenPipeError:  # a connection reset that is noticed late
         raise ConnectionResetError from None
     answer = b"".join(iter(lambda: connection.recv(65536), b""))
     if not answer:
@@ -67,14 +67,14 @@ def exchange(text, port, host="127.0.0.1", seconds=2):
 
 
 def ask(word, *where):
-    """The server's answer. Without a leader it has no values."""
+    """Runs a four-letter command. The response has no values if the server has no leader."""
     return parse(exchange(word, 2181, *where))
 
 
-def crowded_mode(host="127.0.0.1"):
-    """Of a server that has `maxCnxns` clients, by its metrics: they are not counted."""
+def mode_from_metrics(host="127.0.0.1"):
+    """Reads the mode of a server at `maxCnxns` from the metrics port, which has no such limit."""
     if content(ORDER) == "FENCED":
-        return None  # the fence, too, closes connections
+        return None  # a fenced server also closes connections
     page = exchange("GET /metrics HTTP/1.0\r\n\r\n", 7000, host)
     modes = ("leader", "follower", "observer")
     return next((mode for mode in modes if f'memberType="{mode.title()}"' in page), None)
@@ -84,20 +84,20 @@ def is_serving(host):
     try:
         return "Mode" in ask("srvr", host, 1)
     except ConnectionResetError:
-        return bool(crowded_mode(host))
+        return bool(mode_from_metrics(host))
     except OSError:
         return False
 
 
 def reaches_majority():
-    """Whether most voters answer, whatever they say."""
+    """Whether a majority of the voters is reachable, in any state."""
     voters = [one["name"] for one in members() if one["state"] in ("joined", "leaving")]
     reached = 0
     for name in voters:
         try:
             exchange("srvr", 2181, name, 0.4)
         except ConnectionResetError:
-            pass  # it has too many clients, and is there
+            pass  # reachable, but at its connection limit
         except OSError:
             continue
         reached += 1
@@ -105,24 +105,24 @@ def reaches_majority():
 
 
 def role():
-    """Voters and guests that follow a leader take writes; who has no vote is an observer."""
+    """Voters and guests that follow a leader accept writes. Non-voters are observers."""
     try:
-        told = ask("srvr")
+        stats = ask("srvr")
         is_voter = SERVER in ask("conf")
     except ConnectionResetError:
-        mode = crowded_mode()
+        mode = mode_from_metrics()
         done(output={"role": mode or "unknown", "writable": bool(mode)})
     except OSError:
-        told = {}
-    if "Mode" not in told:
+        stats = {}
+    if "Mode" not in stats:
         done(output={"role": "unknown", "writable": False})
-    zxid = int(told["Zxid"], 16)
-    state = {"role": told["Mode"] if is_voter else "observer", "writable": is_voter or is_guest()}
+    zxid = int(stats["Zxid"], 16)
+    state = {"role": stats["Mode"] if is_voter else "observer", "writable": is_voter or is_guest()}
     done(output={**state, "term": zxid >> 32, "position": {"offset": zxid}})
 
 
 def has_digest_mismatch(metrics):
-    """Whether a transaction has given different data here since the server began to serve.
+    """Whether a transaction has caused a digest mismatch since the server began to serve.
 
     Replaying a log with repeated transactions counts mismatches, although the data ends up equal.
     Data that does differ is counted again with every later transaction.
@@ -136,44 +136,48 @@ def has_digest_mismatch(metrics):
 
 def health():
     try:
-        told = ask("srvr")
-        mode = told.get("Mode")
+        stats = ask("srvr")
+        mode = stats.get("Mode")
         voters = [key for key in ask("conf") if key.startswith("server.")]
         is_first_poll = mode and not content(MISMATCHES_AT_START)
         numbers = ask("mntr") if mode in ("leader", "observer") or is_first_poll else {}
         is_inconsistent = has_digest_mismatch(numbers)
     except ConnectionRefusedError:
-        report("unknown", "Loading", "the server reads its data", "starting")
+        report("unknown", "Loading", "ZooKeeper is loading its data", "starting")
     except ConnectionError:
-        cluster = "degraded" if crowded_mode() else "unknown"
-        report(cluster, "TooManyConnections", "no more clients get in: see maxCnxns")
+        cluster = "degraded" if mode_from_metrics() else "unknown"
+        report(cluster, "TooManyConnections", "new connections are rejected. Increase maxCnxns")
     except OSError as error:
         report("unknown", "NoAnswer", str(error), "hung")
     if not mode and content(ORDER) == "FENCED":
-        report("unknown", "Fenced", "the link keeps clients out")
+        report("unknown", "Fenced", "the link has fenced this member, so it rejects clients")
     if not mode and is_guest():
-        report("unknown", "NoSource", "a guest serves only while it follows the source's leader")
+        report("unknown", "NoSource", "the observer is not in sync with the source's leader")
     if not mode and reaches_majority():
-        report("unknown", "NoLeaderYet", "it looks for the leader or takes in its data", "starting")
+        report("unknown", "NoLeaderYet", "leader election or sync is in progress", "starting")
     if not mode:
-        why = "no leader is known: a majority of the members must reach each other"
+        why = (
+            "the ensemble has no leader. A majority of the members must be able to reach each other"
+        )
         report("noQuorum", "NoLeader", why, "starting")
     if SERVER not in voters and not is_guest():
-        report("unknown", "NotAMember", "follows the leader, but is not in the list of members")
+        report("unknown", "NotAMember", "the server follows the leader but is not a voting member")
     synced = int(numbers.get("zk_synced_followers", len(voters))) + 1
     if synced < len(voters):
         report("degraded", "MembersMissing", f"{synced} of {len(voters)} members are in sync")
     if is_inconsistent:
-        report("degraded", "DigestMismatch", "a transaction gave different data on two members")
-    if STAGE != "Disabled":  # a full port for TLS keeps no poll out
+        report("degraded", "DigestMismatch", "the data digest differs between members")
+    if STAGE != "Disabled":  # polls still succeed when the TLS port is at its limit
         with open("/run/db/settings", encoding="utf-8") as file:
-            if 0 < int(parse(file.read())["maxCnxns"]) < int(told["Connections"]):
-                report("degraded", "TooManyConnections", "it has as many clients as maxCnxns")
+            if 0 < int(parse(file.read())["maxCnxns"]) < int(stats["Connections"]):
+                report(
+                    "degraded", "TooManyConnections", "connection limit reached. Increase maxCnxns"
+                )
     report("ok")
 
 
 def reconfigure():
-    """No setting is live, and another stage comes by a restart."""
+    """Only certificates are reloaded. Settings and TLS stages need a restart."""
     if STAGE == "Disabled":
         done(output={"values": {}})
     import tls
@@ -188,10 +192,10 @@ def head(path):
 
 def stored(name):
     """Files on the volume whose names end in a hexadecimal number, the newest last."""
-    from glob import glob  # which polls do without
+    from glob import glob  # imported here to keep polls cheap
 
     found = glob(f"{DATA}/{name}.[0-9a-f]*")
-    # A crash leaves half a file under another name.
+    # A crash can leave an incomplete temporary file.
     whole = (path for path in found if not path.endswith(".tmp"))
     return sorted(whole, key=lambda path: (len(path), path))
 
@@ -207,16 +211,16 @@ def prepare():
         os.unlink(logs.pop())
     if not any(map(head, snapshots)):
         is_used = logs or env["DB_VOLUME_STARTED"] == "true"
-        holds("unreadable" if is_used else "fresh", "there is no snapshot")
+        holds("unreadable" if is_used else "fresh", "the data directory contains no snapshot")
     is_voter = env["DB_SELF_STATE"] in ("joined", "leaving") and not is_guest()
     if is_voter and SERVER not in newest_list():
-        holds("retired", "the other members removed this one")
+        holds("retired", "this member was removed from the ensemble")
     holds("existing")
 
 
 def newest_list():
-    """Of members: as the volume has it in a file named after its version, or as others tell."""
-    lists = [{SERVER: "as long as nobody knows better"}]
+    """Returns the newest dynamic configuration found on the volume or on any reachable member."""
+    lists = [{SERVER: "assumed until a configuration is found"}]
     for path in stored("conf/zoo.cfg.dynamic"):
         with open(path, encoding="utf-8") as file:
             lists.append({**parse(file.read()), "version": path.split(".")[-1]})
@@ -224,7 +228,7 @@ def newest_list():
         try:
             lists.append(ask("conf", one["name"], 1))
         except OSError:
-            pass  # who does not answer proves nothing
+            pass  # an unreachable member is no evidence of a removal
     return max(lists, key=lambda known: int(known.get("version", "0"), 16))
 
 
@@ -243,9 +247,9 @@ def tls_settings():
 
 def render():
     limit, given = memory(160 << 20), settings(typed=False)
-    # Beside the heap Java needs 64 MiB, for TLS 16 more; verbs and agent need 32.
+    # Java needs 64 MiB outside the heap, and 16 MiB more with TLS. Verbs and the agent need 32 MiB.
     heap = int(given.pop("heap") or (limit * 3 // 4 - (64 << 20) if limit else 256 << 20))
-    if limit:  # refused here, at a restart, it would cost a member that was well
+    if limit:  # cap the heap, because an error during a restart would take a healthy member down
         heap = min(heap, limit - ((96 if STAGE == "Disabled" else 112) << 20))
     java = [f"-Xmx{max(heap, 48 << 20) >> 10}k", f"-DlogLevel={given.pop('logLevel')}"]
     java += [f"-Djute.maxbuffer={given.pop('jute.maxbuffer')}"]
@@ -256,24 +260,24 @@ def render():
     lowest = int(given["minSessionTimeout"] or 2 * tick)
     highest = int(given["maxSessionTimeout"] or 20 * tick)
     if lowest > highest:
-        text = f"minSessionTimeout {lowest} is above maxSessionTimeout {highest}"
+        text = f"minSessionTimeout {lowest} must not exceed maxSessionTimeout {highest}"
         fail(20, "InvalidConfig", text)
 
-    founds = env["DB_FOUNDING"] == "true"
-    states = () if founds else ("joined", "leaving")
+    is_bootstrap = env["DB_FOUNDING"] == "true"
+    states = () if is_bootstrap else ("joined", "leaving")
     listed = [
         line(one) for one in members() if one["id"] == env["DB_SELF_ID"] or one["state"] in states
     ]
-    if len(listed) == 1 and not founds:
-        listed = []  # alone it would make an ensemble of its own
+    if len(listed) == 1 and not is_bootstrap:
+        listed = []  # a server that lists only itself would form a separate ensemble
     lines = [f"{key}={value}\n" for key, value in given.items() if value is not None]
     lines += tls_settings()
     with open("/db/lib/jaas.conf", encoding="utf-8") as file:
         files = {"/run/db/jaas.conf": file.read()}
     files |= {"/run/db/settings": "".join(lines), "/run/db/members": "".join(listed)}
     own = {f"{DATA}/myid": env["DB_SELF_NUMERIC_ID"]}
-    if founds:
-        own[f"{DATA}/initialize"] = ""  # only with this file an empty server votes
+    if is_bootstrap:
+        own[f"{DATA}/initialize"] = ""  # allows a server without data to vote
     files = [{"path": path, "content": text} for path, text in files.items()]
     files += [{"path": path, "content": text, "owner": "engine"} for path, text in own.items()]
     restored = {"RESTORED": env["DB_VOLUME_RESTORED"]}

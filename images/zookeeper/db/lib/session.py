@@ -1,4 +1,4 @@
-"""The super user's session."""
+"""Opens superuser sessions."""
 
 from kazoo.client import KazooClient
 from kazoo.exceptions import ConnectionLoss, SessionExpiredError
@@ -6,11 +6,11 @@ from kazoo.handlers.threading import KazooTimeoutError
 from member import FILES, is_encrypted, parse
 from sdk import secret
 
-silent = (OSError, KazooTimeoutError, ConnectionLoss, SessionExpiredError)
+CONNECTION_ERRORS = (OSError, KazooTimeoutError, ConnectionLoss, SessionExpiredError)
 
 
 def connect(*hosts):
-    """To the first that serves. With the list of members, and its version."""
+    """Connects to the first serving host. Returns the client, the member list and its version."""
     login = {"mechanism": "DIGEST-MD5", "username": "super", "password": secret("super")}
     options = {"timeout": 4, "randomize_hosts": False, "sasl_options": login}
     if is_encrypted(hosts[0]):

@@ -1,4 +1,4 @@
-"""Connections to the port for clients with TLS. Polls of a settled member do without this file."""
+"""Connections to the TLS client port. Polls of a healthy member do not import this module."""
 
 import ssl
 from binascii import a2b_base64
@@ -18,7 +18,7 @@ def connect(name, seconds):
     try:
         return context.wrap_socket(create_connection((name, PORT), seconds), server_hostname=name)
     except (ssl.SSLEOFError, ssl.SSLZeroReturnError, BrokenPipeError):
-        raise ConnectionResetError from None  # it has too many clients
+        raise ConnectionResetError from None  # the server is at its connection limit
 
 
 def served():
@@ -29,7 +29,7 @@ def served():
 
 
 def certificate():
-    """The SHA-256 of the given one, when the port serves it. The server watches its files."""
+    """Waits until the server has reloaded the certificate file, and returns its SHA-256."""
     deadline = monotonic() + 10
     while monotonic() < deadline:
         with open(f"{FILES}/server.pem", encoding="utf-8") as file:
@@ -37,4 +37,4 @@ def certificate():
         if served() == given:
             return sha256(given).hexdigest()
         sleep(0.3)
-    later("the port for TLS does not show the certificate yet, or has no room (maxCnxns)")
+    later("the TLS port does not serve the new certificate yet, or has reached maxCnxns")

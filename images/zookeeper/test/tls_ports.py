@@ -1,4 +1,4 @@
-"""doors.py LEADER: what another member, or a stranger in its place, gets from the leader."""
+"""tls_ports.py LEADER: checks which connections the leader accepts while TLS is required."""
 
 import re
 import socket
@@ -30,7 +30,7 @@ for port in 2888, 3888:
     encrypted(port, ssl.TLSVersion.TLSv1_2, "/run/db/secrets/tls/peer.pem").close()
     with refuses((ssl.SSLError, ConnectionError), "ALERT|reset|Broken pipe"):
         encrypted(port, ssl.TLSVersion.TLSv1_2)
-    # Were clear text taken, the server would wait for the rest of these words.
+    # If the port accepted plaintext, the server would wait for the rest of this message.
     with suppress(ConnectionResetError), socket.create_connection((leader, port), 20) as server:
         server.send(bytes(5))
         assert server.recv(1) == b""

@@ -15,14 +15,14 @@ import org.apache.jute.BinaryInputArchive;
 import org.apache.zookeeper.server.EphemeralType;
 
 /**
- * Where the tunnel ends at the source. Who says the password is greeted, and may go on with
- * ZooKeeper's protocol of observers. Nobody gets in under an id that a voter can have.
+ * The tunnel endpoint at the source. A client that sends the link password receives a greeting and
+ * may continue with ZooKeeper's observer protocol. Server ids in the voters' range are rejected.
  */
-final class Door {
+final class LinkListener {
   private final Voter self;
   private final ServerSocket port = new ServerSocket(2889, 50, InetAddress.getByName("127.0.0.1"));
 
-  /** The leader is the first of `voters`, a byte each. From all others `zxid` is -1. */
+  /** `voters` has one byte per id, with the leader first. Non-leaders send -1 as `zxid`. */
   record Greeting(byte[] voters, long zxid, int maxBuffer, boolean hasExtendedTypes) {
     static Greeting read(DataInputStream from) throws IOException {
       var voters = from.readNBytes(from.readUnsignedByte());
@@ -30,9 +30,9 @@ final class Door {
     }
   }
 
-  Door(Voter self) throws IOException {
+  LinkListener(Voter self) throws IOException {
     this.self = self;
-    new Thread(this::accept, "Door").start();
+    new Thread(this::accept, "LinkListener").start();
   }
 
   void close() throws IOException {
@@ -46,7 +46,7 @@ final class Door {
   private void accept() {
     while (!port.isClosed()) {
       try {
-        new Visit(port.accept()).start();
+        new Handshake(port.accept()).start();
       } catch (IOException closedOrOutOfFiles) {
         LockSupport.parkNanos(100_000_000);
       }
@@ -57,10 +57,10 @@ final class Door {
     return leader != null && self.isInSync() && leader.zk.isRunning() && !port.isClosed();
   }
 
-  final class Visit extends Thread {
+  final class Handshake extends Thread {
     private final Socket socket;
 
-    Visit(Socket socket) {
+    Handshake(Socket socket) {
       this.socket = socket;
     }
 
@@ -73,7 +73,7 @@ final class Door {
         var from = new DataInputStream(buffered);
         if (!socket.getInetAddress().getHostAddress().equals("127.3.0.1")
             || !MessageDigest.isEqual(from.readUTF().getBytes(), Member.password().getBytes())) {
-          throw new IOException("it is not of this link");
+          throw new IOException("wrong link password, or the connection bypassed the tunnel");
         }
         var leader = self.leader;
         if (leads(leader)) {
@@ -87,7 +87,7 @@ final class Door {
         History.answerQuery(leader, from, socket);
         if (isGuest(from) && leads(leader)) {
           var feed = new Feed(socket, buffered, leader);
-          leader.addLearnerHandler(feed); // from here on it ends with the leader and the door
+          leader.addLearnerHandler(feed); // now it is closed with the leader or the listener
           if (!leads(leader)) {
             socket.close();
           }
@@ -95,9 +95,9 @@ final class Door {
           feed.join();
         }
       } catch (EOFException greetingWasEnough) {
-        // It looks for the leader, or measures its lag.
+        // The guest was only looking for the leader or measuring its lag.
       } catch (IOException | InterruptedException error) {
-        Member.LOG.warn("A guest is not let in: {}", error.toString());
+        Member.LOG.warn("Rejected a connection from a remote observer: {}", error.toString());
       }
     }
 
@@ -140,11 +140,11 @@ final class Door {
         return;
       }
       long bytes = (Long) getLearnerHandlerInfo().get("queued_packets_size");
-      bytes += 100L * queuedPackets.size(); // the objects around the data
-      if (limitBytes == 0) { // beside what it had missed when it came
+      bytes += 100L * queuedPackets.size(); // object overhead
+      if (limitBytes == 0) { // the backlog from the initial sync does not count
         limitBytes = bytes + Runtime.getRuntime().maxMemory() / 8;
       } else if (bytes > limitBytes && !sockBeingClosed.get()) {
-        Member.LOG.warn("Guest {} is dropped: it lags by {} bytes", sid, bytes);
+        Member.LOG.warn("Disconnecting remote observer {}, which lags by {} bytes", sid, bytes);
         closeSocket();
       }
     }
