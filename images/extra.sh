@@ -1,39 +1,41 @@
 # shellcheck shell=sh
-# What the types' own tests (test/extra) share. Their arguments are the members' containers, that of the leader first; a container that
-# is killed is started again. The agents are at work: what a test changes, they may change back.
+# Helpers for the engine-specific tests (test/extra). A test's arguments are the members' containers,
+# the leader first. Killed containers are restarted. The agents keep running, so they may revert
+# what a test changes.
 
 fail() {
   echo "$*" >&2
   exit 1
 }
 same() { [ "$1" = "$2" ] || fail "expected $2, got $1"; }
-# on MEMBER COMMAND…: runs it in the member's container, as the engine's user.
+# on MEMBER COMMAND…: runs COMMAND in the member's container, as the engine's user.
 on() { "$ENGINE" exec --interactive "$@"; }
-# name MEMBER: its id.
+# name MEMBER: prints the member's ID.
 name() { on "$1" printenv BACKLOT_MEMBER; }
-# call MEMBER VERB [KEY=VALUE…]: the verb's answer, called as by the agent; KEY is a path into the request, VALUE is JSON or a text.
+# call MEMBER VERB [KEY=VALUE…]: calls the verb as the agent would, and prints the response. KEY is
+# a path in the request, and VALUE is JSON or a string.
 call() {
   member=$1 verb=$2
   shift 2
   on "$member" /backlot/agent/backlot-agent call "$verb" --changing "$@" < /dev/null
 }
-# expect JQ MEMBER VERB [KEY=VALUE…]: fails unless the expression is true of the answer: `exit` and the result's fields.
+# expect JQ MEMBER VERB [KEY=VALUE…]: fails unless JQ is true for `exit` and the result's fields.
 expect() {
-  wanted=$1
+  condition=$1
   shift
-  said=$(call "$@") || fail "$*: cannot be called"
-  printf '%s\n' "$said" | jq -e ". + .result | $wanted" > /dev/null || fail "$*: expected $wanted, got $said"
+  last_output=$(call "$@") || fail "$*: cannot be called"
+  printf '%s\n' "$last_output" | jq -e ". + .result | $condition" > /dev/null || fail "$*: expected $condition, got $last_output"
 }
-# within SECONDS COMMAND…: repeats it until it succeeds.
+# within SECONDS COMMAND…: retries COMMAND until it succeeds.
 within() {
   end=$(($(date +%s) + $1))
   shift
-  until said=$("$@" 2>&1); do
-    [ "$(date +%s)" -lt "$end" ] || fail "$said"
+  until last_output=$("$@" 2>&1); do
+    [ "$(date +%s)" -lt "$end" ] || fail "$last_output"
     sleep 0.5
   done
 }
-# damaged MEMBER FILES: without them its engine is not started; it serves again when they are back.
+# damaged MEMBER FILES: checks that the engine does not start without FILES, and recovers with them.
 damaged() {
   on "$1" sh -c "mkdir /data/aside && mv $2 /data/aside"
   "$ENGINE" kill "$1" > /dev/null

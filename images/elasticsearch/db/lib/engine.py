@@ -26,7 +26,12 @@ def read_response(stream):
     status = stream.readline().decode()[9:12]
     if not status:
         raise ConnectionResetError("Elasticsearch closed the connection")
-    if b"chunked" in b"".join(iter(stream.readline, b"\r\n")):
+    headers = b""
+    while (line := stream.readline()) != b"\r\n":
+        if not line:
+            raise ConnectionResetError("Elasticsearch closed the connection")
+        headers += line
+    if b"chunked" in headers:
         chunks = iter(lambda: stream.read(int(stream.readline(), 16) + 2), b"\r\n")
         return status, b"".join(chunk[:-2] for chunk in chunks)
     return status, stream.read()
