@@ -54,6 +54,9 @@ def write(template, values):
         if not is_plain or (star and "backlot-".startswith(start)):
             rule = "start with a-z or 0-9, contain only a-z, 0-9 and _.-*, and not match backlot-*"
             fail(20, "BadPattern", f"invalid index_patterns entry {pattern}: it must {rule}")
+    if is_new and not get(f"/_component_template/{COPIES}"):  # an administrator deleted it
+        copies = {"template": {"settings": call("/_template/copies")["copies"]["settings"]}}
+        call(f"/_component_template/{COPIES}?create=true&{TIMEOUT}", "PUT", copies)
     call(f"{PATH}?create={str(is_new).lower()}&{TIMEOUT}", "PUT", template, seconds=6)
 
 
