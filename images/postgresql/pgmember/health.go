@@ -146,13 +146,13 @@ func (o observation) verdict() healthReport {
 	}
 	if !o.standby && parseNumber(o.status["acks_needed"]) > parseNumber(o.status["acks_available"]) {
 		report.Cluster = "noQuorum"
-		report.add("WritesWait", "too few members confirm writes")
+		report.add("WritesWait", "commits are blocked: too few synchronous standbys are connected")
 	}
 	if missing := o.missingFollowers(); !o.follows && missing != "" {
 		report.add("FollowerMissing", "lagging or disconnected: "+missing)
 	}
 	if parseNumber(o.status["xid_age"]) > 1_500_000_000 {
-		report.add("TransactionIdsRunOut", "vacuum cannot keep up")
+		report.add("TransactionIdsRunOut", "transaction ID wraparound is near: vacuum cannot keep up")
 	}
 	return report
 }

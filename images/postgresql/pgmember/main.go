@@ -33,9 +33,11 @@ var helpers = map[string]func(request) error{
 	"leader-conninfo": printLeaderConninfo,
 	"refill-ballast":  refillBallast,
 	"release-ballast": makeRoomToStart,
+	"stop-receiver":   stopReceiver,
 	"supervise":       supervise,
 	"sync-leader":     printSyncLeader,
 	"upstream":        printUpstream,
+	"wal-end":         printWALEnd,
 	"write-passfile":  writePassfile,
 }
 

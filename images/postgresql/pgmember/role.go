@@ -81,3 +81,24 @@ func livePromotionPoint() (position, error) {
 	}
 	return w.promotionPoint(srv.startup().segment, parseLSN(readOptional(inRunDir(receivedFile))))
 }
+
+// printWALEnd prints the system identifier, the timeline and end of the WAL on disk, the segment
+// size and the minimum recovery point. It does not wait for replay or for consistent data.
+func printWALEnd(request) error {
+	srv, _ := liveData().server() // Its progress only shortens the scan.
+	w, err := liveData().wal()
+	if err != nil {
+		return err
+	}
+	validUntil := srv.receiver().flushed
+	if segment := srv.startup().segment; segment != "" {
+		validUntil = latest(validUntil, w.segmentStart(segment))
+	}
+	end, err := w.endBetween(validUntil.minus(w.segmentSize), noLimit)
+	if err != nil {
+		return err
+	}
+	_, err = fmt.Printf("%s %d %d %d %d\n",
+		w.systemID, end.timeline, end.lsn, w.segmentSize, w.minRecoveryPoint)
+	return err
+}

@@ -64,6 +64,13 @@ func disconnect(config string) error {
 	return replaceFile(inRunDir(receivedFile), receiver.flushed.String())
 }
 
+// stopReceiver terminates the WAL receiver and keeps the upstream configuration.
+func stopReceiver(request) error {
+	srv, err := liveData().server()
+	srv.receiver().signal(syscall.SIGTERM)
+	return err
+}
+
 // conninfo is a libpq connection string for the leader. These connections use psql, because
 // members authenticate each other by SCRAM channel binding, which lib/pq does not implement.
 type conninfo string
@@ -145,16 +152,16 @@ func (r request) passfileLine(user, secret string) string {
 func writePassfile(req request) error {
 	linkLine := req.passfileLine(linkUser, "link/password")
 	chosen := req.passfileLine(replicationUser, "replication/current")
-	trial := filepath.Join(os.Getenv("DB_SCRATCH"), "trial-passfile")
+	candidate := filepath.Join(os.Getenv("DB_SCRATCH"), "candidate-passfile")
 	for _, version := range []string{"next", "previous"} {
 		line := req.passfileLine(replicationUser, "replication/"+version)
 		if line == "" {
 			continue
 		}
-		if err := replaceFile(trial, line); err != nil {
+		if err := replaceFile(candidate, line); err != nil {
 			return err
 		}
-		if (req.conninfoAs(replicationUser) + conninfo(" passfile="+trial)).canLogIn() {
+		if (req.conninfoAs(replicationUser) + conninfo(" passfile="+candidate)).canLogIn() {
 			chosen = line
 			break
 		}

@@ -88,3 +88,19 @@ as() { PGPASSWORD=secret psql -XAtq -h 127.0.0.1 -U "$1" "${DATABASE:-app}" -c "
 denied() { as "$@" | grep -q 'permission denied' || fail "not denied: $*"; }
 # leave_free BYTES FILE: fills the volume. It fails if the server takes space at the same time.
 leave_free() { fallocate -l "$(($(stat -fc '%a * %S' /data) - $1))" "$2"; }
+
+# start_source: runs /data/source as the source of a link, at the tunnel's address.
+start_source() {
+  printf '%s\n' 'host replication all all scram-sha-256' 'local all all trust' \
+    > /data/source/pg_hba.conf
+  echo 'wal_keep_size = 1GB' > /data/source/postgresql.conf
+  pg_ctl start -s -D /data/source -l /tmp/source.log -o '-h 127.2.0.1 -p 7446 -k /tmp -N 20'
+  slot=$(sed -n 's/^primary_slot_name = //p' /run/db/peer.conf)
+  on_source "select from pg_create_physical_replication_slot('$slot', true)"
+}
+on_source() { psql -XAtq -h /tmp -p 7446 app -c "$1"; }
+remove_source() { pg_ctl stop -s -m immediate -D /data/source && rm -r /data/source; }
+act_as_mirror() {
+  mkdir $DB_SECRETS/link && printf secret > $DB_SECRETS/link/password
+  export DB_LINK_ROLE=Mirror DB_LINK_ID=test DB_LINK_EPOCH=1 DB_LINK_TOKEN='' DB_PARAM_LEADS=true
+}

@@ -1,27 +1,27 @@
-# What the verbs share. Secrets go from file to file, never through arguments or the environment.
+# Helpers for all verbs. Secrets are passed in files, never in arguments or the environment.
 # shellcheck shell=sh disable=SC2034
 set -eu
 umask 077
 . /db/lib/sdk.sh
-# Time-outs and libraries that users set are for their own sessions.
+# Timeouts and libraries that users configure must not affect the verbs' sessions.
 USERS='-c idle_session_timeout=0 -c local_preload_libraries='
 # A login takes many seconds if queries use all CPU time. Remote connections set their own timeout.
 export PGCONNECT_TIMEOUT=$((DB_DEADLINE_SECONDS / 2))
 export PGOPTIONS="-c lock_timeout=0 $USERS \
 -c statement_timeout=$((DB_DEADLINE_SECONDS * 1000 - 500))"
 
-# sql [-v NAME=VALUE…]: runs standard input. What comes from elsewhere gets into it as variables.
+# sql [-v NAME=VALUE…]: runs standard input. Pass untrusted values as variables.
 sql() { psql -XAtq -v ON_ERROR_STOP=1 "$@"; }
 
-# A link's role, which no Account can be named like; and its slot, which no member can.
+# The link's role and slot. These names cannot collide with those of an Account or a member.
 LINK_USER=backlot-link LINK_SLOT=backlot_link
 # writes: whether the link, if any, lets clients write. serves: whether the peer may copy from here.
 writes() { case ${DB_LINK_ROLE-} in Fenced | Seeding | Mirror) return 1 ;; esac }
 serves() {
   case ${DB_LINK_ROLE-}:${DB_LINK_SERVES-} in Writer:true | Fenced:true) ;; *) return 1 ;; esac
 }
-must_write() { writes || later "it waits until the link lets this database take writes" 5; }
-# leads: by `promote` or by `link-follow`, whose mark goes with `fence`, `follow` and a start.
+must_write() { writes || later "the link does not allow this database to accept writes yet" 5; }
+# leads: true after `promote` or `link-follow`. `fence`, `follow` and a restart clear the marker.
 leads() { [ ! -e /data/db/standby.signal ] || grep -qx '# leads' /run/db/upstream.conf; }
 
 # is_small FOLDER: whether it takes at most a quarter of the volume.
@@ -29,14 +29,14 @@ is_small() {
   [ $(($(du -sk "$1" | cut -f 1) * 4)) -le "$(df -Pk /data | awk 'END { print $2 }')" ]
 }
 
-# joined: ids of the members that count.
+# joined: prints the IDs of the joined members.
 joined() { members | awk '$3 == "joined" { print $1 }'; }
 
-# Timeline of the newest WAL here: the control file learns of it only at the next checkpoint.
+# The timeline of the newest local WAL. The control file is updated only at the next checkpoint.
 TIMELINE="(select max(('x' || left(name, 8))::bit(32)::int) from pg_ls_waldir()
   where name ~ '^[0-9A-F]{24}$')"
-# Whom WAL comes from. A receiver that is refused says 'streaming' too, for a moment, and its two
-# times are one until a message comes. Its age alone proves nothing: logging in may be slow.
+# The host that sends WAL. A rejected receiver also reports 'streaming' briefly, but its two
+# timestamps are equal until a message arrives. Its age alone proves nothing: a login can be slow.
 SENDER="(select sender_host from pg_stat_wal_receiver join pg_stat_activity using (pid)
   where status = 'streaming' and (last_msg_send_time <> last_msg_receipt_time
     or wait_event = 'WalReceiverMain' and backend_start < clock_timestamp() - interval '0.3 s'))"
@@ -47,9 +47,9 @@ WAITS="exists (select from pg_stat_activity where backend_type = 'startup'
 WAL_END="case when pg_is_in_recovery() then greatest(pg_last_wal_receive_lsn(),
   pg_last_wal_replay_lsn()) else pg_current_wal_flush_lsn() end"
 
-# slot: the own replication slot. Members have dashes where slots have underscores.
+# slot: prints this member's slot name, which is its ID with underscores for dashes.
 slot() { echo "$DB_SELF_ID" | tr - _; }
-# drop_slot NAME: prints whether it was there. Who still runs takes it again at once.
+# drop_slot NAME: prints whether the slot existed. Retries, because a running client reacquires it.
 drop_slot() {
   sql << SQL
 select (count(*) > 0)::text from pg_replication_slots where slot_name = '$1';
@@ -70,34 +70,36 @@ link_password() {
   [ ! -e "$DB_SECRETS/link/password" ] ||
     awk -v user=$LINK_USER '{ print "*:*:*:" user ":" $0 }' "$DB_SECRETS/link/password"
 }
-# For verbs that set passwords: applications can read what statements say, and owners can set
-# defaults for their databases.
+# For verbs that set passwords: applications can read statement texts, and owners can set defaults
+# for their databases.
 DISCREET="-c track_activities=off -c pg_stat_statements.track=none \
 -c log_statement=none -c log_min_duration_statement=-1 -c log_min_error_statement=panic \
 -c password_encryption=scram-sha-256 -c client_min_messages=error -c lock_timeout=3s \
 -c role=postgres -c search_path=pg_catalog,pg_temp -c default_transaction_read_only=off \
 -c synchronous_commit=local"
-# Members know each other by the password, which SCRAM binds to the channel: no date comes into it.
+# Members authenticate each other by SCRAM channel binding, so certificate expiry has no effect.
 case $DB_TLS in
   Preferred | Required) CHANNEL='sslmode=require channel_binding=require' ;;
   *) CHANNEL='sslmode=disable channel_binding=disable' ;;
 esac
-# The tunnel has its own TLS. Under a member's name, the mirror would confirm the peer's writes.
+# The tunnel has its own TLS. With a member's application_name, the mirror would count as a
+# synchronous standby of the source.
 TUNNEL="host=127.2.0.1 port=7446 user=$LINK_USER application_name=$LINK_SLOT sslmode=disable \
 gssencmode=disable connect_timeout=5"
-# from_peer: as `upstream`, of a mirror's leader. Its readers keep no dead rows at the peer.
+# from_peer: prints upstream.conf for a mirror's leader. Its queries do not delay the source's
+# vacuum.
 from_peer() {
   printf '%s\n' \
     "primary_conninfo = '$TUNNEL passfile=/run/db/passfile options=-cwal_sender_timeout=10s'" \
     "primary_slot_name = $LINK_SLOT" 'hot_standby_feedback = off'
 }
-# meet_peer, then peer -c COMMAND…: replication commands at the tunnel's other end.
-meet_peer() {
+# set_up_peer, then peer -c COMMAND…: replication commands at the tunnel's other end.
+set_up_peer() {
   link_password > "$DB_SCRATCH/peer"
   PEER="$TUNNEL passfile=$DB_SCRATCH/peer"
 }
 peer() { timeout 4 psql -XAtq -F ' ' -v ON_ERROR_STOP=1 -d "$PEER replication=true" "$@"; }
-# link_sql FILE: what a link changes in the data.
+# link_sql FILE: runs an SQL script from /db/lib/link.
 link_sql() {
   PGOPTIONS="$PGOPTIONS $DISCREET" sql -v user=$LINK_USER -v id="${DB_LINK_ID-}" \
     -v uid="$DB_CLUSTER_UID" -v secrets="$DB_SECRETS" -f "/db/lib/link/$1"
@@ -110,6 +112,6 @@ require_sql() {
   accepts_sql || later "$DB_SELF_ID accepts no queries yet. If this lasts, end the leader's \
 transactions with over 64 subtransactions (see pg_stat_activity and pg_prepared_xacts)" 1
 }
-# SQL that ends when the engine has read its files again.
+# SQL that returns when the server has reloaded its configuration.
 RELOAD='select pg_conf_load_time() as before, pg_reload_conf() \gset
 \i /db/lib/reloaded.sql'

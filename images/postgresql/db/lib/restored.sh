@@ -1,4 +1,4 @@
-# What `restore` and `verify` share: superuser sessions in databases that applications configure.
+# Helpers for `restore` and `verify`: superuser sessions in databases that applications configure.
 # shellcheck shell=sh
 
 # Overrides what owners can set with ALTER DATABASE.
@@ -33,7 +33,7 @@ roll_back_prepared() {
 }
 
 # After a mask, the old values remain in prepared transactions, dead rows and statistics.
-# No mask reaches other databases than `app`, so they are dropped.
+# A mask applies only to `app`, so other databases are dropped.
 OTHERS="from pg_database where datname not in ('app', 'postgres', 'template0', 'template1')"
 forget_values() {
   roll_back_prepared true || return

@@ -1,10 +1,10 @@
-# postgresql.conf for the wanted settings, durability and members.
+# Generates postgresql.conf from the desired settings, durability and members.
 # shellcheck shell=sh
 memory=$((DB_MEMORY_BYTES > 0 ? DB_MEMORY_BYTES : 1073741824))
 volume=$((${DB_VOLUME_BYTES_DATA:-8589934592} / 1048576))
-within() { echo $(($2 < $1 ? $1 : $2 > $3 ? $3 : $2)); } # LEAST VALUE MOST
-# settings: the users'. More than the member holds is lowered: refused at a restart it would cost a
-# member that was well. Each process has 48 KiB of shared memory, a lock 350 bytes.
+within() { echo $(($2 < $1 ? $1 : $2 > $3 ? $3 : $2)); } # MIN VALUE MAX
+# settings: prints the user's settings, capped to the member's resources so that a healthy member
+# can always restart. A process needs 48 KiB of shared memory, and a lock 350 bytes.
 settings() {
   awk -F '\t' -v q="'" -v cache=$((DB_MEMORY_BYTES * 2 / 5)) -v work=$((DB_MEMORY_BYTES / 4)) \
     -v processes=$((DB_MEMORY_BYTES / 524288)) -v shared=$((DB_MEMORY_BYTES / 16)) \
@@ -19,7 +19,7 @@ settings() {
     }
     $2 == "immutable" || $1 == "logical_replication" || NF < 4 { next }
     most[$1] > 0 && $4 > most[$1] { $4 = most[$1] }
-    NR == FNR { # the first reading counts the processes
+    NR == FNR { # the first pass counts the processes
       if ($1 ~ /^(max_connections|max_(prepared|worker)_.*|autovacuum_max_workers)$/) all += $4
       most["max_locks_per_transaction"] = int(shared / 350 / (all + 20))
       most["track_activity_query_size"] = int(shared / (all + 20))
@@ -29,14 +29,16 @@ settings() {
       print $1 " = " q $4 ($3 == "bytes" ? "B" : $3 == "duration" ? "ms" : "") q }
   ' "$DB_SETTINGS" "$DB_SETTINGS"
 }
-# majority: who confirms writes where no election says it: most of the joined members, this one too.
+# majority: the synchronous standbys until an election sets them. Together with this member, they
+# form a majority of the joined members.
 majority() {
   members | awk -v self="$DB_SELF_ID" '
     $1 != self && $3 == "joined" { n++; names = names "\", \"" $1 }
     END { if (n) printf "ANY %d (\"-%s\")", (n + 1) / 2, names }'
 }
-# is_copy: whether members need the link's role among themselves. A former writer's do not, and
-# its former peer knows the password. `render` cannot ask: `link-apply` comes after the start.
+# is_copy: whether members replicate from each other as the link's role. Those of a former writer
+# must not, because its former peer knows the password. `render` cannot query the server, so
+# `link-apply` updates this after the start.
 is_copy() {
   [ "${DB_LINK_ROLE-}" != Mirror ] || return 0
   ! writes && ! serves && [ "$DB_VERB" != render ] && has_peers_passwords
@@ -52,20 +54,20 @@ has_peers_passwords() {
     and it like 'backlot.cluster=%' and it <> 'backlot.cluster=$DB_CLUSTER_UID'") || exit 31
   [ "$marks" != 0 ]
 }
-# hba: who may come in. The peer comes from 127.3.0.1, and only to copy.
+# hba: prints pg_hba.conf. The peer connects from 127.3.0.1, and only for replication.
 hba() {
   ! serves || echo "host replication $LINK_USER 127.3.0.1/32 scram-sha-256"
   [ -z "${DB_LINK_ROLE-}" ] || echo 'host all,replication all 127.3.0.1/32 reject'
   [ "$DB_TLS" != Required ] || echo 'hostnossl all,replication all all reject'
-  # Amid a switchover, followers may hear before their leader that they are a mirror.
+  # During a switchover, followers can receive the Mirror role before their leader does.
   writes || ! serves || echo "host replication $LINK_USER all scram-sha-256"
   ! is_copy || echo "host replication,postgres $LINK_USER all scram-sha-256"
   [ -z "${DB_LINK_ROLE-}" ] || echo "host all $LINK_USER all reject"
   cat /db/pg_hba.conf
 }
-# configuration: writes postgresql.conf and pg_hba.conf to $DB_SCRATCH, if PostgreSQL takes them.
+# configuration: writes postgresql.conf and pg_hba.conf to $DB_SCRATCH and validates the settings.
 configuration() {
-  [ "$memory" -ge 134217728 ] || fail 20 TooLittleMemory "PostgreSQL needs 128Mi of memory"
+  [ "$memory" -ge 134217728 ] || fail 20 TooLittleMemory "PostgreSQL needs at least 128Mi of memory"
   hba > "$DB_SCRATCH/pg_hba.conf"
   cat > "$DB_SCRATCH/postgresql.conf" << CONF
 shared_buffers = $((memory / 4))B
@@ -75,7 +77,7 @@ work_mem = $((memory / 4 / $(setting max_connections) + 1048576))B
 temp_file_limit = $(within 64 $((volume / 10 + 64)) 2097151)MB
 min_wal_size = 128MB
 max_wal_size = $(within 128 $((volume / 8)) 4096)MB
-# For followers of a leader that is gone: the next one has no slots for them yet.
+# Retains WAL for followers after a failover, until the new leader has slots for them.
 wal_keep_size = $(within 64 $((volume / 16)) 8192)MB
 max_slot_wal_keep_size = $(within 128 $((volume / 4)) 65536)MB
 $(settings)
@@ -93,7 +95,7 @@ superuser_reserved_connections = 5
 tcp_keepalives_idle = 60 # sessions of a dead node would keep their locks for two hours
 tcp_keepalives_interval = 10
 huge_pages = off
-# Always: an engine with less does not start where a slot of logical replication is left.
+# With a lower level, the server would not start while a logical replication slot exists.
 wal_level = logical
 max_wal_senders = 20
 max_replication_slots = 20
@@ -105,6 +107,6 @@ synchronous_standby_names = '$([ "$DB_DURABILITY" != Quorum ] || majority)'
 include_if_exists '/run/db/quorum.conf'
 include_if_exists '/run/db/upstream.conf'
 CONF
-  said=$(postgres -D "$DB_SCRATCH" -C port 2>&1) || fail 20 InvalidSettings \
-    "PostgreSQL refuses the settings: $(echo "$said" | sed '/ skipping /d; s/.*[A-Z]:  //; q')"
+  output=$(postgres -D "$DB_SCRATCH" -C port 2>&1) || fail 20 InvalidSettings \
+    "PostgreSQL rejects the settings: $(echo "$output" | sed '/ skipping /d; s/.*[A-Z]:  //; q')"
 }

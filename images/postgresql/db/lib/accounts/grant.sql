@@ -5,7 +5,7 @@ select case :'access' when 'Read' then 'connect' else 'connect, temporary' end a
   as tables, case :'access' when 'Read' then 'select' else 'select, update, usage' end as sequences,
   coalesce(min(pg_get_userbyid(datdba)), '') as owner,
   case when count(*) = 0 then 'there is no database ' || :'database'
-    when bool_or(rolsuper) then 'the database ' || :'database' || ' is a superuser''s' else '' end
+    when bool_or(rolsuper) then 'a superuser owns the database ' || :'database' else '' end
   as why from pg_database join pg_roles on pg_roles.oid = datdba where datname = :'database' \gset
 \ir refuse.sql
 \connect :"database"
@@ -16,21 +16,14 @@ select count(*) filter (where :'owner' in (owner, 'owner:' || owner)
     and access in (:'access', 'Write')) = 0 as is_new,
   greatest(max(access), :'access') || '=' || :'owner' as record
   from :granted join pg_database on oid = database where datname = :'database' \gset
--- Earlier images used a shared role. Its members get only what the owner left to that role.
-select coalesce(min(rolname), '') as shared from pg_roles
-  where rolname = :'access' || ':database:' || :'database' and pg_has_role(:'name', oid, 'member')
-  \gset
 \if :is_new
 select format('grant usage on schema %I to %I', nspname, :'name')
-  from pg_namespace where nspname !~ '^pg_' and nspname <> 'information_schema'
-  and (:'shared' = '' or has_schema_privilege(:'shared', oid, 'usage')) \gexec
+  from pg_namespace where nspname !~ '^pg_' and nspname <> 'information_schema' \gexec
 -- The superuser's tables are excluded.
 select format('grant %s on %s to %I', string_agg(privilege, ', '), pg_class.oid::regclass, :'name')
   from pg_class join pg_roles on pg_roles.oid = relowner,
     string_to_table(case relkind when 'S' then :'sequences' else :'tables' end, ', ') privilege
   where relkind in ('r', 'p', 'v', 'm', 'f', 'S') and relpersistence <> 't' and not rolsuper
-    and (:'shared' = '' or (:'shared', upper(privilege)) in
-      (select pg_get_userbyid(grantee), privilege_type from aclexplode(relacl)))
   group by pg_class.oid \gexec
 -- The owner's grant may be revoked now and return later (disown.sql).
 select string_agg(quote_ident(rolname), ', ') as owners from pg_roles
@@ -42,5 +35,4 @@ alter default privileges for role :owners grant :sequences on sequences to :"nam
 alter role :"name" in database :"database" set backlot.access = :'record';
 \endif
 grant :entry on database :"database" to :"name";
-select format('revoke %I from %I', :'shared', :'name') where :'shared' <> '' \gexec
 commit;

@@ -1,8 +1,8 @@
--- Whoever is not among :kept is locked out, and loses its sessions: each member has its own.
+-- Disables the logins of accounts that are not in :kept, and ends their sessions on this member.
 select coalesce(array_agg(oid), '{}') as logins, coalesce(array_agg(oid)
     filter (where left(rolname, -2) <> all (string_to_array(:'kept', E'\n'))), '{}') as gone
   from pg_roles where shobj_description(oid, 'pg_authid') = 'backlot login' \gset
--- An open transaction that changes the own password would keep us from changing it.
+-- An open transaction in which a role changes its own password would block ALTER ROLE.
 select pg_terminate_backend(pid) from pg_locks join pg_stat_activity using (pid) where usesysid
   = any (:'logins') and relation = 'pg_authid'::regclass and mode <> 'AccessShareLock' \g /dev/null
 select format('alter role %I nologin password null', rolname) from pg_roles

@@ -1,8 +1,8 @@
--- The three roles of the account :name, their passwords, and no membership beyond :grants.
+-- Creates the three roles of the account :name and sets their passwords.
 select :'name' || '_a' as a, :'name' || '_b' as b \gset
 \set password_a `cat :'secrets'/a 2> /dev/null`
 \set password_b `cat :'secrets'/b 2> /dev/null`
-select coalesce(min('the role ' || rolname || ' is no Account''s. Choose another username'), '')
+select coalesce(min('the role ' || rolname || ' already exists. Choose another username'), '')
   as why from pg_roles where rolname in (:'name', :'a', :'b')
   and shobj_description(oid, 'pg_authid') is distinct from
     case rolname when :'name' then 'backlot account' else 'backlot login' end \gset
@@ -16,15 +16,4 @@ select format('comment on role %I is %L', it, 'backlot login'),
     format('alter role %I %s password %L', it,
       case password when '' then 'nologin' else 'login' end, nullif(password, ''))
   from (values (:'a', :'password_a'), (:'b', :'password_b')) logins (it, password) \gexec
--- Earlier images granted through shared roles. A session keeps such a role after SET ROLE.
-select count(*) > 0 as shrinks, string_agg(quote_ident(rolname), ', ') as revoked
-  from pg_auth_members join pg_roles
-  on oid = roleid where member = quote_ident(:'name')::regrole and rolname like '%:database:%'
-  and rolname <> all (string_to_array(:'grants', ' ')) \gset
-\if :shrinks
-revoke :revoked from :"name";
 commit;
-\ir end-sessions.sql
-\else
-commit;
-\endif

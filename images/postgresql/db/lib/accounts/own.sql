@@ -1,4 +1,4 @@
--- The database :database is that of the account :name. Nobody's is taken away.
+-- Makes the account :name the owner of :database, unless another role owns it.
 select format('create database %I owner %I template template0', :'database', :'name')
   where :'database' not in (select datname from pg_database) \gexec
 -- Takes back what a revocation has transferred, also if that was interrupted.
@@ -12,7 +12,7 @@ select holder as from, :'name' as to, coalesce(datdba = holder or pg_get_userbyi
 \ir transfer.sql
 commit;
 \endif
-select coalesce(min(format('the database %s belongs to %s. Ask for Write', datname,
+select coalesce(min(format('the database %s belongs to %s. Request Write access', datname,
     datdba::regrole)), '') as why
   from pg_database where datname = :'database' and pg_get_userbyid(datdba) <> :'name' \gset
 \ir refuse.sql

@@ -1,2 +1,2 @@
--- Ends with the message :why, unless that is empty.
+-- Raises the error :why, unless that is empty.
 select format('do $$ begin raise ''%%'', %L; end $$', :'why') where :'why' <> '' \gexec

@@ -1,5 +1,5 @@
--- The data says whose passwords it has, from before any peer can copy it. The peer's are replaced,
--- and sessions that came in with them end.
+-- Records which cluster the passwords belong to, before any peer can copy the data. Replaces the
+-- peer's passwords, and terminates the sessions that logged in with them.
 select count(*) = 0 as unmarked, count(*) filter (where it <> 'backlot.cluster=' || :'uid') > 0
   as peers from pg_roles, unnest(rolconfig) it
   where rolname = 'replication' and it like 'backlot.cluster=%' \gset
@@ -13,7 +13,7 @@ alter role app password :'app';
 alter role replication password :'replication';
 select format('alter role %I nologin password null', rolname) from pg_roles
   where shobj_description(oid, 'pg_authid') = 'backlot login' \gexec
-comment on database postgres is null; -- what `account` has noted
+comment on database postgres is null; -- the state that `account` recorded
 \set unmarked true
 \endif
 \if :unmarked
@@ -21,5 +21,5 @@ alter role replication set backlot.cluster = :'uid';
 \echo true
 \endif
 commit;
-select pg_terminate_backend(pid) from pg_stat_activity -- who came back meanwhile
+select pg_terminate_backend(pid) from pg_stat_activity -- clients that have reconnected
   where :'peers' and client_addr is not null and backend_type = 'client backend' \g /dev/null

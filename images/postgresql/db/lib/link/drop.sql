@@ -1,3 +1,3 @@
--- The link's role goes.
+-- Drops the link's role.
 select format('drop owned by %1$I; drop role %1$I; select true::text', rolname) from pg_roles
   where rolname = :'user' \gexec

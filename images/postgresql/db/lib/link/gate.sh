@@ -24,9 +24,58 @@ record_outage() {
 
 report_rollback() {
   close_gate
-  sql -c 'select pid from pg_stat_wal_receiver' | xargs -r sh -c 'kill "$@"' - || :
-  echo "$token" > /run/db/link.rolled-back
+  pgmember stop-receiver || :
+  echo "$timeline:$wal_end" > /run/db/link.rolled-back
   diverged "the source has lost data that this mirror has"
+}
+
+bytes() { echo $((0x${1%/*} << 32 | 0x${1#*/})); }
+
+# Reads the mirror's position from its files, without SQL. Ends the verb if that fails.
+read_wal_end() {
+  if ! pgmember wal-end > own 2> errors; then
+    close_gate
+    flow Connecting "cannot read the mirror's WAL position: $(head -n 1 errors)"
+  fi
+  read -r system timeline wal_end segment min_recovery_point < own
+}
+
+# report_mismatch REASON: a standby at the source may be an outdated former leader.
+report_mismatch() { if [ "$standby" = off ]; then diverged "$1"; else flow Stalled "$1"; fi; }
+
+# Ends the verb unless the source's history contains the mirror's position.
+# Sets their_lsn and end to the source's position, as an LSN and in bytes.
+check_source_history() {
+  set_up_peer
+  reply=$(peer -c 'SHOW in_hot_standby' -c IDENTIFY_SYSTEM -c "READ_REPLICATION_SLOT $LINK_SLOT" \
+    2> errors) || {
+    record_outage
+    flow Connecting "cannot connect to the source$(sed 's/.*failed:/:/; q' errors)"
+  }
+  rm -f /run/db/link.outage
+  # shellcheck disable=SC2086
+  set -- $reply
+  standby=$1 their_timeline=$3 their_lsn=$4 end=$(bytes "$4")
+  [ "$2" = "$system" ] || diverged "the source has a different system identifier"
+  [ "${5-}" ] || flow Connecting "the source has no leader with a replication slot for this mirror"
+
+  history=
+  [ "$their_timeline" = 1 ] || history=$(peer -c "TIMELINE_HISTORY $their_timeline" 2> errors) ||
+    flow Connecting "cannot connect to the source"
+  for number in "$timeline" "$their_timeline"; do
+    known=$(cat "/data/db/pg_wal/$(printf %08X "$number").history" 2> /dev/null) || :
+    case ${history#* } in
+      "$known"*) ;;
+      *) report_mismatch "the source has a different timeline history" ;;
+    esac
+  done
+  [ "$standby:$their_timeline" != "off:$timeline" ] || [ "$wal_end" -le "$end" ] || report_rollback
+  shared=$(printf '%s\n' "${history#* }" "$their_timeline $their_lsn" |
+    awk -v own="$timeline" '$1 == own { print $2 }')
+  [ "$wal_end" -le "$(bytes "${shared:-0/0}")" ] ||
+    report_mismatch "the mirror has writes that the source does not have"
+  # Until the mirror is consistent, its data files are ahead of its WAL.
+  [ "$standby" != off ] || [ "$min_recovery_point" -le "$end" ] || report_rollback
 }
 
 # segment_name POSITION: the WAL file that contains this byte position.
@@ -40,10 +89,10 @@ has_same_wal() {
   return 1
 }
 
-# Compares the replayed part of the current segment with the source's. Ends the verb if it differs.
+# Compares the last segment, up to wal_end, with the source's. Ends the verb if it differs.
 verify_source() {
-  ! grep -qsxF "$token" /run/db/link.rolled-back || report_rollback
-  last=$((replayed - 1)) copy=/data/link.verify code=0
+  ! grep -qsxF "$timeline:$wal_end" /run/db/link.rolled-back || report_rollback
+  last=$((wal_end - 1)) copy=/data/link.verify code=0
   name=$(segment_name $last) length=$((last % segment + 1))
   last=$(printf %X/%X $((last >> 32)) $((last % (1 << 32))))
   rm -rf $copy && mkdir $copy && : > "$copy/$name.partial"

@@ -1,4 +1,4 @@
--- The role of the link :id. Only members of a mirror get to the database: see `hba`.
+-- Creates the role for the link :id. Only a mirror's members can use it for SQL: see `hba`.
 \ir adopt.sql
 select shobj_description(it, 'pg_authid') is distinct from 'backlot link ' || :'id' as is_new
   from to_regrole(quote_ident(:'user')) it \gset

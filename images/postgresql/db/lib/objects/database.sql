@@ -1,4 +1,4 @@
--- Does :act with :database, and tells how it is then. Sessions keep it from being dropped.
+-- Applies :act to :database and prints its state. Open sessions prevent a drop.
 select coalesce(min(format('the database %s belongs to %s', datname, datdba::regrole)), '') as why
   from pg_database where datname = :'database' and datdba <> 'app'::regrole
   and (:'act' <> 'drop' or oid::text = :'id') \gset
@@ -12,10 +12,11 @@ select format('revoke all on database %I from public', datname)
   and datconnlimit <> -2 \gexec
 select format('alter database %I connection limit %s', :'database', nullif(:'limit', '')::int)
   where :'act' = 'apply' and :'limit' <> '' \gexec
--- A drop that is cut off in its own checkpoint leaves a database that nobody can open.
+-- DROP DATABASE leaves an invalid database if it is interrupted during its checkpoint.
 select 'checkpoint', format('drop database %I', datname)
   from pg_database where :'act' = 'drop' and datname = :'database' and oid::text = :'id' \gexec
-select case when count(*) > 0 then 'it is half dropped. Set deletionPolicy: Delete, and delete this'
+select case when count(*) > 0 then 'an interrupted DROP DATABASE left the database invalid. '
+    || 'Set deletionPolicy: Delete and delete this resource'
   else '' end as why from pg_database where datname = :'database' and datconnlimit = -2 \gset
 \ir ../accounts/refuse.sql
 select coalesce((select json_build_object('exists', true, 'id', oid::text,

@@ -1,8 +1,8 @@
--- Does :act with :extension in :database, and tells how it is then. Without `cascade`: what uses it
--- keeps it from being dropped.
+-- Applies :act to :extension in :database and prints its state. Dependent objects prevent a drop.
 select count(*) = 0 as is_missing, coalesce(min(pg_get_userbyid(datdba)), '') as owner,
-  case when bool_or(rolsuper) then 'the database ' || :'database' || ' is a superuser''s'
-    when count(*) = 0 and :'act' in ('create', 'apply') then 'there is no database ' || :'database'
+  case when bool_or(rolsuper) then 'a superuser owns the database ' || :'database'
+    when count(*) = 0 and :'act' in ('create', 'apply')
+      then 'there is no database ' || :'database'
     else '' end
   as why from pg_database join pg_roles on pg_roles.oid = datdba where datname = :'database' \gset
 \ir ../accounts/refuse.sql
