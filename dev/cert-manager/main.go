@@ -1,5 +1,5 @@
-// Command cert-manager runs those of cert-manager's own controllers that sign with a CA issuer, for the
-// cluster of the kubeconfig that is its argument. The makers' program is in no Go module that can be fetched.
+// Command cert-manager runs the cert-manager controllers that a CA issuer needs. Its argument is a
+// kubeconfig. The upstream binary is not available as a Go module.
 package main
 
 import (

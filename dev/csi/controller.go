@@ -27,7 +27,7 @@ const (
 type controllerService struct {
 	csi.UnimplementedControllerServer
 	store *store
-	// fallbackNode gets a local volume when the request names no node; empty refuses it.
+	// fallbackNode hosts a local volume if the request names no node. If empty, such requests fail.
 	fallbackNode string
 }
 
@@ -79,7 +79,7 @@ func (c *controllerService) CreateVolume(ctx context.Context, request *csi.Creat
 	return &csi.CreateVolumeResponse{Volume: volume}, nil
 }
 
-// ensureVolume creates the volume, or takes over the size and node of the one that an earlier request made.
+// ensureVolume creates the volume, or adopts the size and node of an existing one.
 func (c *controllerService) ensureVolume(ctx context.Context, id string, wanted *record, limits *csi.CapacityRange) error {
 	existing, err := c.store.read(volumes, id)
 	if err != nil {
@@ -87,7 +87,7 @@ func (c *controllerService) ensureVolume(ctx context.Context, id string, wanted 
 	}
 	if existing != nil {
 		if !fits(existing.SizeBytes, limits) || existing.Source != wanted.Source {
-			return status.Errorf(codes.AlreadyExists, "volume %q exists with %d bytes from %q, which is not what is wanted",
+			return status.Errorf(codes.AlreadyExists, "volume %q exists with %d bytes from %q, which does not match the request",
 				wanted.Name, existing.SizeBytes, existing.Source)
 		}
 		*wanted = *existing
@@ -115,7 +115,7 @@ func (c *controllerService) ensureVolume(ctx context.Context, id string, wanted 
 	})
 }
 
-// place decides which node a volume belongs to: none for the network type, else the first that the scheduler prefers.
+// place selects the scheduler's preferred node for a local volume, and none for a network volume.
 func (c *controllerService) place(request *csi.CreateVolumeRequest) (string, error) {
 	switch kind := request.Parameters[typeParameter]; kind {
 	case typeNetwork:
@@ -255,7 +255,7 @@ func (c *controllerService) DeleteSnapshot(_ context.Context, request *csi.Delet
 
 func (c *controllerService) existing(id string) (*record, error) { return existingVolume(c.store, id) }
 
-// existingVolume fails with NotFound when there is no such volume, or when its file was taken away.
+// existingVolume fails with NotFound if the volume or its backing file does not exist.
 func existingVolume(store *store, id string) (*record, error) {
 	if id == "" {
 		return nil, status.Error(codes.InvalidArgument, "volume_id is missing")
@@ -303,7 +303,7 @@ func checkCapability(capability *csi.VolumeCapability) error {
 	}
 }
 
-// sizeOf rounds the wish up to what a file system can have.
+// sizeOf rounds the requested capacity up to a valid file system size.
 func sizeOf(limits *csi.CapacityRange, fallback int64) (int64, error) {
 	size := limits.GetRequiredBytes()
 	if size == 0 {
@@ -315,7 +315,7 @@ func sizeOf(limits *csi.CapacityRange, fallback int64) (int64, error) {
 	size = max(size, minimumBytes)
 	size = (size + blockBytes - 1) / blockBytes * blockBytes
 	if size > maximumBytes || !fits(size, limits) {
-		return 0, status.Errorf(codes.OutOfRange, "no volume of %d to %d bytes can be had: the smallest has %d, the largest %d",
+		return 0, status.Errorf(codes.OutOfRange, "cannot create a volume of %d to %d bytes: the minimum is %d and the maximum is %d",
 			limits.GetRequiredBytes(), limits.GetLimitBytes(), int64(minimumBytes), int64(maximumBytes))
 	}
 	return size, nil

@@ -45,8 +45,8 @@ func resize(image string, sizeBytes int64) error {
 	return errors.Join(file.Truncate(sizeBytes), file.Close())
 }
 
-// copyImage copies the file, holes as holes. The file system on it, where mounted, is frozen meanwhile, so that the copy is what
-// a crash at that moment would have left.
+// copyImage makes a sparse copy of the file. A mounted file system is frozen during the copy, so
+// the result is crash-consistent.
 func copyImage(ctx context.Context, from, to string) (err error) {
 	mounted, err := mountsOf(ctx, from)
 	if err != nil {
@@ -75,21 +75,21 @@ func loopDevice(ctx context.Context, image string) (string, error) {
 	return strings.TrimSpace(device), nil
 }
 
-// attach mounts the file. The loop device is given back by the kernel at the last unmount.
-// nouuid: a restored snapshot has the identity of the file system that it was taken from. discard: freed blocks become holes.
+// attach mounts the file. The kernel releases the loop device at the last unmount. nouuid is needed
+// because a restored snapshot has the UUID of its source. discard turns freed blocks into holes.
 func attach(ctx context.Context, image, target string) error {
 	_, err := execute(ctx, "mount", "-t", "xfs", "-o", "loop,nouuid,discard", image, target)
 	return err
 }
 
-// grow lets a mounted file system fill the file. It does nothing when it does already.
+// grow expands a mounted file system to the size of its file. It is idempotent.
 func grow(ctx context.Context, image, mounted string) error {
 	device, err := loopDevice(ctx, image)
 	if err != nil {
 		return err
 	}
 	if device == "" {
-		return fmt.Errorf("%s is attached to no loop device", image)
+		return fmt.Errorf("%s is not attached to a loop device", image)
 	}
 	if _, err := execute(ctx, "losetup", "--set-capacity", device); err != nil {
 		return err
@@ -130,8 +130,8 @@ func isMounted(path string) (bool, error) {
 	return false, nil
 }
 
-// unmount takes a mount away and removes the empty folder; neither need be there. It never removes what is in a folder: that
-// could be the data of a volume that is still mounted.
+// unmount removes a mount and its empty directory, if they exist. It never removes the directory's
+// contents, which could be the data of a volume that is still mounted.
 func unmount(ctx context.Context, path string) error {
 	mounted, err := isMounted(path)
 	if err != nil {

@@ -1,10 +1,9 @@
 // Command csi is the storage driver of the development cluster: a CSI driver whose volumes are
 // sparse files with XFS on loop devices.
 //
-// It exists so that tests meet real storage: a volume has a size and fills up, grows while it is
-// mounted, stays on its node, can be lost, and can be copied. It is a test fixture: every node of
-// the cluster is on one machine, so the volumes of all nodes lie in one folder, and what binds a
-// volume to its node is a rule of this driver, not a cable.
+// It gives tests realistic storage: a volume can fill up, expand online, be bound to a node, be
+// lost and be snapshotted. All nodes run on one machine, so all volumes share one directory, and
+// only this driver enforces node affinity.
 //
 // One process serves the controller, and one per node serves the node; all share the folder.
 package main
@@ -55,7 +54,7 @@ func run(ctx context.Context, directory, socket, node, registry string) error {
 	server := newServer(store, node)
 	if registry != "" {
 		if node == "" {
-			return errors.New("-registry is of use with -node only")
+			return errors.New("-registry requires -node")
 		}
 		go func() {
 			if err := register(ctx, filepath.Join(registry, driverName+"-reg.sock"), socket); err != nil {
@@ -66,7 +65,7 @@ func run(ctx context.Context, directory, socket, node, registry string) error {
 	return serve(ctx, server, socket)
 }
 
-// newServer offers the controller when node is empty and the node's half otherwise.
+// newServer provides the controller service if node is empty, and the node service otherwise.
 func newServer(store *store, node string) *grpc.Server {
 	server := grpc.NewServer(grpc.UnaryInterceptor(logCalls))
 	csi.RegisterIdentityServer(server, &identity{})
@@ -78,7 +77,7 @@ func newServer(store *store, node string) *grpc.Server {
 	return server
 }
 
-// serve answers on a unix socket until the context ends. A socket file that an earlier run left is replaced.
+// serve listens on a Unix socket until the context is cancelled. It replaces a stale socket file.
 func serve(ctx context.Context, server *grpc.Server, socket string) error {
 	if err := os.MkdirAll(filepath.Dir(socket), 0o755); err != nil {
 		return err

@@ -40,8 +40,8 @@ func (n *nodeService) NodeGetCapabilities(context.Context, *csi.NodeGetCapabilit
 	return response, nil
 }
 
-// NodeStageVolume mounts the file system once per node. A volume that another node has mounted is refused, as a storage system
-// with single attachment would; one whose node died has no mount any more and may be taken.
+// NodeStageVolume mounts the file system once per node. Like single-attach storage, it rejects a
+// volume that another node has mounted. A dead node has no mounts, so its volumes can move.
 func (n *nodeService) NodeStageVolume(ctx context.Context, request *csi.NodeStageVolumeRequest) (*csi.NodeStageVolumeResponse, error) {
 	if request.StagingTargetPath == "" || request.VolumeCapability == nil {
 		return nil, status.Error(codes.InvalidArgument, "staging_target_path or volume_capability is missing")
@@ -99,7 +99,7 @@ func (n *nodeService) NodeUnstageVolume(ctx context.Context, request *csi.NodeUn
 	return &csi.NodeUnstageVolumeResponse{}, err
 }
 
-// NodePublishVolume shows the staged file system to one pod.
+// NodePublishVolume bind-mounts the staged file system into a pod.
 func (n *nodeService) NodePublishVolume(ctx context.Context, request *csi.NodePublishVolumeRequest) (*csi.NodePublishVolumeResponse, error) {
 	if request.StagingTargetPath == "" || request.TargetPath == "" || request.VolumeCapability == nil {
 		return nil, status.Error(codes.InvalidArgument, "staging_target_path, target_path or volume_capability is missing")
@@ -213,7 +213,7 @@ func (n *nodeService) mountedVolume(id, path string) (*record, error) {
 	return volume, nil
 }
 
-// owner is the node that mounted the volume last; its word counts only while a mount exists.
+// owner returns the node that last mounted the volume. It is valid only while a mount exists.
 func (n *nodeService) owner(id string) (string, error) {
 	content, err := os.ReadFile(n.ownerFile(id))
 	if os.IsNotExist(err) {

@@ -8,8 +8,8 @@ import (
 	registration "k8s.io/kubelet/pkg/apis/pluginregistration/v1"
 )
 
-// register answers the kubelet, which finds plug-ins by the sockets in its registry folder and asks each what it is.
-// A restarted kubelet asks again.
+// register serves the kubelet's plugin registration API on a socket in its registry directory. The
+// kubelet registers the plugin again after a restart.
 func register(ctx context.Context, socket, endpoint string) error {
 	server := grpc.NewServer()
 	registration.RegisterRegistrationServer(server, &registrar{endpoint: endpoint})

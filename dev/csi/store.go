@@ -13,10 +13,11 @@ import (
 	"time"
 )
 
-// store keeps volumes and snapshots as folders: `image` is the sparse file, `record.json` says what it is.
+// store keeps each volume and snapshot in a directory: `image` is the sparse file, and
+// `record.json` is its metadata.
 //
-// The record is written last and by rename, so that a folder without one is an interrupted creation and is made again.
-// Changes to one volume or snapshot are made under a file lock, which holds between the processes of the driver too.
+// The record is written last and atomically, so a directory without one is incomplete and is
+// recreated. A file lock serializes changes to each volume or snapshot across driver processes.
 type store struct {
 	directory string
 }
@@ -52,7 +53,7 @@ func openStore(directory string) (*store, error) {
 	return &store{directory: absolute}, nil
 }
 
-// identify derives the id from the name, so that a repeated request finds what the first one made.
+// identify derives the ID from the name, which makes creation idempotent.
 func identify(name string) string {
 	sum := sha256.Sum256([]byte(name))
 	return hex.EncodeToString(sum[:16])
@@ -92,7 +93,7 @@ func (s *store) write(kind, id string, r *record) error {
 	return os.Rename(target+".new", target)
 }
 
-// create makes the folder anew, lets fill write the image, and commits by writing the record.
+// create recreates the directory, calls fill to write the image, and commits by writing the record.
 func (s *store) create(kind, id string, r *record, fill func(image string) error) error {
 	if err := os.RemoveAll(s.folder(kind, id)); err != nil {
 		return err
@@ -113,7 +114,7 @@ func (s *store) remove(kind, id string) error {
 	return errors.Join(os.RemoveAll(s.folder(kind, id)), os.RemoveAll(s.folder(kind, id)+".lock"))
 }
 
-// locked runs act while no other call of any process of the driver works on the same volume or snapshot.
+// locked runs act with an exclusive, cross-process lock on the volume or snapshot.
 func (s *store) locked(kind, id string, act func() error) error {
 	if !validID.MatchString(id) {
 		return act()

@@ -167,7 +167,7 @@ func TestASnapshotOfAMountedVolumeKeepsWhatWasThere(t *testing.T) {
 		t.Fatal(err)
 	}
 	write("after")
-	// Both file systems have one identity and are mounted at the same time.
+	// Both file systems have the same UUID and are mounted at the same time.
 	restored := f.create("restored", typeLocal, 500*mebibyte, response.Snapshot.SnapshotId)
 	content, err := os.ReadFile(filepath.Join(f.mustStage("node-1", restored.VolumeId), "file"))
 	if err != nil || string(content) != "before" {
@@ -221,7 +221,7 @@ func TestAVolumeForOnePodIsRefusedToASecond(t *testing.T) {
 	f.refused(publish(filepath.Join(f.directory, "second")), codes.FailedPrecondition, "already used at")
 }
 
-func TestALostVolumeIsNotMadeAnew(t *testing.T) {
+func TestALostVolumeIsNotRecreated(t *testing.T) {
 	f := newFixture(t)
 	volume := f.create("lost", typeLocal, minimumBytes, "")
 	if err := os.Remove(f.controller.store.image(volumes, volume.VolumeId)); err != nil {

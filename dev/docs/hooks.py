@@ -41,7 +41,10 @@ NAVIGATION = {
     "Engines": ["engines", "types.md"],
     "Operations": ["operations"],
     "Troubleshooting": ["troubleshooting"],
-    "Reference": ["reference", {"Engine settings": ["reference/settings"]}],
+    "Reference": [
+        "reference",
+        {"API kinds": ["reference/api"], "Engine settings": ["reference/settings"]},
+    ],
     "Extend": ["extend", {"Image standard": ["extend/standard/spec.md", "extend/standard"]}],
     "Project": ["project", {"Design decisions": ["adr"]}],
 }

@@ -31,8 +31,8 @@ import (
 // etcd brings its own main function and no cobra command.
 const etcd = "etcd"
 
-// programs maps each name to what builds its command. Building is put off, because the commands
-// register flags in global sets and must not see each other.
+// programs maps each name to its command constructor. Construction is deferred, because the
+// commands register conflicting global flags.
 var programs = map[string]func() *cobra.Command{
 	"kube-apiserver":          apiserver.NewAPIServerCommand,
 	"kube-controller-manager": controllermanager.NewControllerManagerCommand,

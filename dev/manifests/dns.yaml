@@ -1,4 +1,4 @@
-# CoreDNS runs beside the API server, outside of the nodes, so that no test which kills a node takes the names away.
+# CoreDNS runs next to the API server, outside the nodes, so that killing a node cannot break DNS.
 apiVersion: v1
 kind: Service
 metadata:

@@ -35,7 +35,7 @@ spec:
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: { type: RuntimeDefault }
       tolerations:
-        # The pods stay on a node that is away: the test wants them back there.
+        # Do not evict pods from an unreachable node: the test expects them to recover there.
         - { key: node.kubernetes.io/unreachable, operator: Exists }
         - { key: node.kubernetes.io/not-ready, operator: Exists }
       topologySpreadConstraints:

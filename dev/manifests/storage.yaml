@@ -9,7 +9,7 @@ spec:
   fsGroupPolicy: File
   volumeLifecycleModes: [Persistent]
 ---
-# A volume lives and dies with its node, as a local disk does.
+# Like a local disk, a volume is lost with its node.
 apiVersion: storage.k8s.io/v1
 kind: StorageClass
 metadata:

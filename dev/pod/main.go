@@ -1,7 +1,7 @@
-// Command pod is what the development cluster runs in containers of its own: the sandbox of every
-// pod (`pod pause`), and the little server and tools with which the cluster tests itself.
+// Command pod provides the development cluster's pod sandbox (`pod pause`), and the server and
+// tools for its self-test.
 //
-// It needs nothing but the Linux kernel, so that its image is this one file.
+// It is a static binary, and the only file in its image.
 package main
 
 import (
@@ -56,7 +56,7 @@ func run(arguments []string) error {
 	}
 }
 
-// pause holds the namespaces of a pod and reaps its orphans until it is told to end.
+// pause holds the namespaces of a pod and reaps its orphans until it is terminated.
 func pause() error {
 	signals := make(chan os.Signal, 16)
 	signal.Notify(signals, syscall.SIGINT, syscall.SIGTERM, syscall.SIGCHLD)
@@ -108,7 +108,7 @@ func resolve(name string) error {
 	return err
 }
 
-// write survives a crash right after it returned.
+// write makes the data durable before it returns.
 func write(path, text string) error {
 	file, err := os.Create(path)
 	if err != nil {
@@ -118,8 +118,8 @@ func write(path, text string) error {
 	return errors.Join(err, file.Sync(), file.Close())
 }
 
-// fill writes so many bytes, or says at how many the file system was full. It waits for the disk all along: written pages count
-// as memory of the container until they are on it.
+// fill writes the given number of bytes, or reports how many fit. It syncs regularly, because dirty
+// pages count towards the container's memory limit.
 func fill(path, wanted string) error {
 	total, err := strconv.ParseInt(wanted, 10, 64)
 	if err != nil {

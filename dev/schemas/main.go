@@ -1,6 +1,5 @@
-// Command schemas reads its argument, JSON, with the types of those who are to use it: a PodMonitor or
-// a PrometheusRule with the Prometheus operator's, anything else as a dashboard with Grafana's. It fails
-// on a field that they do not know.
+// Command schemas parses its JSON argument with the upstream types: the Prometheus operator's for a
+// PodMonitor or PrometheusRule, and otherwise Grafana's for a dashboard. Unknown fields are errors.
 package main
 
 import (
@@ -29,7 +28,7 @@ func check(text string) error {
 	}
 	plugins.RegisterDefaultPlugins()
 	var board dashboard.Dashboard
-	// When all is well it answers with an empty list of errors, and has read only a part.
+	// On success it returns an empty error list, and has decoded only part of the input.
 	if err := board.UnmarshalJSONStrict([]byte(text)); err != nil && err.Error() != "" {
 		return err
 	}

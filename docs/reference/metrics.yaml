@@ -30,10 +30,10 @@
     backlot_database_certificate_expiration_timestamp_seconds:
       labels: [database, mode]
       description: Unix time at which the server certificate expires. `mode` is the TLS mode.
-    backlot_passes_total:
+    backlot_reconciles_total:
       labels: [kind, outcome]
       description: Number of reconciles, by controller and outcome (`ok` or `error`).
-    backlot_database_pass_seconds:
+    backlot_database_reconcile_seconds:
       type: histogram
       description: Duration of Database reconciles.
     backlot_api_requests_total:
@@ -84,9 +84,9 @@
       description: Number of operations that the agent is running.
     backlot_view_generation:
       description: Generation of the cluster view that the agent last accepted from the operator.
-    backlot_agent_keeper_resident_bytes:
+    backlot_agent_supervisor_resident_bytes:
       description: Resident memory of the agent's supervisor process.
-    backlot_agent_pilot_resident_bytes:
+    backlot_agent_runtime_resident_bytes:
       description: Resident memory of the agent's runtime process.
 
 - title: Hub metrics

@@ -42,7 +42,7 @@ inBrowser(async open => {
   try {
     const page = await open();
     for (let looks = 0; !(await page.goto(`http://${PROXY}/`).catch(() => null))?.ok(); looks++) {
-      assert.ok(looks < 60, 'Ada is not let in');
+      assert.ok(looks < 60, 'Ada cannot sign in');
       await page.waitForTimeout(2000);
     }
     assert.match(await page.getByRole('banner').innerText(), /ada@example.com/);

@@ -102,7 +102,7 @@ pub fn with_frozen_volume(
             let has = |file, text| {
                 fs::read_to_string(process.join(file)).is_ok_and(|it| it.contains(text))
             };
-            has("cgroup", uid) && has("cmdline", "\0keeper")
+            has("cgroup", uid) && has("cmdline", "\0supervisor")
         });
     let supervisor = supervisor.context("the member has no process on this machine")?;
     let volume = format!(

@@ -243,6 +243,11 @@ impl Profile {
         Some(self.capabilities.links.offered().next()?.0)
     }
 
+    /// Whether the agents elect the leader, rather than the engine.
+    pub fn has_agent_elections(&self) -> bool {
+        self.capabilities.elections == Elections::Agent
+    }
+
     /// Returns whether clients outside the Kubernetes cluster can use the type.
     pub fn can_be_exposed(&self) -> bool {
         self.capabilities.discovery != Some(AddressKind::Name)

@@ -178,7 +178,7 @@ fn check_cross_namespace_binding(
     home.apply(&json!({"apiVersion": "backlot.dev/v1beta1", "kind": "DatabaseAccount", "metadata": {"name": "visitor"}, "spec": spec}).to_string())?;
     wait_for_account(database, "visitor", "there is no Secret chosen")?;
     choose("chosen.by-a_person-1")?;
-    wait_for_account(database, "visitor", "has not requested the binding")?;
+    wait_for_account(database, "visitor", "has not requested a copy")?;
     other.make_namespace()?;
     let asks = json!({ACCOUNT: "visitor", ACCOUNT_NAMESPACE: home.namespace});
     secret(&other, "visitor-account", asks, json!({}))?;

@@ -25,7 +25,7 @@ fn an_image_that_breaks_the_standard_is_refused_by_its_class() -> Result<()> {
         (
             fixture.image("fake-bad-manifest")?,
             "ImageRefused",
-            "its manifest violates the standard: ",
+            "the image's manifest violates the standard: ",
         ),
         (
             fixture.image("fake-other-standard")?,

@@ -38,45 +38,45 @@ fn operator_token_cannot_create_privileged_pods() -> Result<()> {
     let capable = json!({"allowPrivilegeEscalation": false, "capabilities": {"add": ["NET_RAW"]}});
     for (place, value, expected) in [
         ("/metadata/labels", json!({}), "managed-by=backlot"),
-        ("/spec/hostNetwork", json!(true), "share no namespace"),
-        ("/spec/hostPID", json!(true), "share no namespace"),
-        ("/spec/hostIPC", json!(true), "share no namespace"),
+        ("/spec/hostNetwork", json!(true), "host namespaces"),
+        ("/spec/hostPID", json!(true), "host namespaces"),
+        ("/spec/hostIPC", json!(true), "host namespaces"),
         (
             "/spec/volumes/-",
             json!({"name": "node", "hostPath": {"path": "/"}}),
-            "no volumes but",
+            "only PVC, Secret",
         ),
         (
             "/spec/volumes/-",
             json!({"name": "token", "projected": token}),
-            "no volumes but",
+            "only PVC, Secret",
         ),
         // Kubernetes adds the token's volume before the policy sees the pod.
         (
             "/spec/automountServiceAccountToken",
             json!(true),
-            "no volumes but",
+            "only PVC, Secret",
         ),
         // A built-in ServiceAccount that can grant itself any permission.
         (
             "/spec/serviceAccountName",
             json!("clusterrole-aggregation-controller"),
-            "no service account",
+            "configured service account",
         ),
         (
             "/spec/containers/0/securityContext",
             privileged.clone(),
-            "no privileges",
+            "unprivileged",
         ),
         (
             "/spec/containers/0/securityContext",
             capable,
-            "no privileges",
+            "unprivileged",
         ),
         (
             "/spec/initContainers/0/securityContext",
             privileged,
-            "no privileges",
+            "unprivileged",
         ),
     ] {
         refused(create(&changed(&pod, place, &value)?), expected)
@@ -112,7 +112,7 @@ fn movers_get_no_token_for_kubernetes(pod: &Value) -> Result<()> {
         "https://kubernetes.default.svc",
         "sts.amazonaws.com.example",
     ] {
-        refused(create(other), "no volumes but")?;
+        refused(create(other), "only PVC, Secret")?;
     }
     Ok(())
 }
@@ -146,7 +146,7 @@ fn operator_token_cannot_modify_unmanaged_objects() -> Result<()> {
     kubectl.apply(&database.manifest(1).to_string())?;
     for tried in ["delete db theirs", "label db theirs backlot.dev/verifies=x"] {
         let tried: Vec<_> = tried.split(' ').chain(["--as", OPERATOR]).collect();
-        refused(kubectl.run(&tried), "in which backups are tried")?;
+        refused(kubectl.run(&tried), "for restore verification")?;
     }
     kubectl.run(&["create", "secret", "generic", "theirs"])?;
     for tried in [
@@ -179,11 +179,11 @@ fn operator_token_cannot_release_unmanaged_volumes() -> Result<()> {
     for (patch, expected) in [
         (
             json!({"spec": {"persistentVolumeReclaimPolicy": "Delete"}}),
-            "lets go only",
+            "stop retaining",
         ),
         (
             json!({"metadata": ours, "spec": keep}),
-            "calls only volumes its own",
+            "mark a volume as retained",
         ),
         (
             json!({"spec": {"mountOptions": ["suid"]}}),

@@ -1,7 +1,7 @@
-"""What verbs in Python share. Each function returns a value or ends the verb.
+"""Helpers for verbs written in Python. Each function returns a value or exits the verb.
 
-`json` is loaded for `request` only, so that polls stay cheap. A copy of standard/sdk/sdk.py, which
-a test keeps equal: change it there.
+Only `request` imports `json`, to keep polled verbs cheap. The source of this file is
+standard/sdk/sdk.py in the Backlot repository.
 """
 
 import os
@@ -25,8 +25,9 @@ def table(name):
 
 
 def members(component=None):
-    """Those that are wanted or there, of one component or of all. `number` is an integer, other
-    fields are texts, and empty where there is none."""
+    """Returns the desired and existing members of one component, or of all components.
+
+    `number` is an integer. The other fields are strings, and are empty if unset."""
     keys = "id number name address component shard ordinal state vote engineId".split()
     rows = [
         {key: "" if field == "-" else field for key, field in zip(keys, row)}
@@ -44,8 +45,9 @@ def number(text):
 
 
 def settings(*apply, typed=True):
-    """By key, None where nobody gives a value. Of these kinds only, if any are named. Not typed
-    they are texts as configuration files have them: `true`, `8388608`."""
+    """Returns the settings by key, optionally only those with the given `apply` modes.
+
+    Unset values are None. With `typed=False`, values are strings such as `true` or `8388608`."""
     types = {"string": str, "number": number, "boolean": "true".__eq__}
     values = {}
     for key, when, kind, *value in table("DB_SETTINGS"):
@@ -55,15 +57,16 @@ def settings(*apply, typed=True):
 
 
 def secret(name):
-    """The value, for files and sockets: never for arguments or the environment."""
+    """Returns a secret's value. Never pass it in arguments or environment variables."""
     with open(f"{env['DB_SECRETS']}/{name}/current", encoding="utf-8") as file:
         return file.read().strip()
 
 
 def member_key(path):
-    """Writes the key and certificates by which members know each other. The key is the secret
-    `peer` in another form (P-256, PKCS 8): who shows a certificate that it signed is one of them.
-    """
+    """Writes the key and certificates that members use to authenticate each other.
+
+    The key (P-256, PKCS 8) is derived from the secret `peer`. Any certificate that it has signed
+    identifies a member."""
     import subprocess
     from binascii import a2b_hex, b2a_base64
     from hashlib import sha256
@@ -87,16 +90,16 @@ def member_key(path):
 
 
 def memory(least):
-    """The container's limit in bytes, 0 for none; less than `least` is refused."""
+    """Returns the memory limit in bytes, or 0 if unlimited. Fails if it is below `least`."""
     limit = int(env["DB_MEMORY_BYTES"] or 0)
     if 0 < limit < least:
-        text = f"{limit >> 20}Mi of memory do not suffice; give at least {least >> 20}Mi"
+        text = f"the memory limit of {limit >> 20}Mi is too low; set at least {least >> 20}Mi"
         fail(20, "MemoryTooSmall", text)
     return limit
 
 
 def dump(value):
-    """JSON. A field that is None is left out."""
+    """Serializes a value as JSON, omitting fields that are None."""
     if isinstance(value, dict):
         fields = [f"{quote(key)}:{dump(it)}" for key, it in value.items() if it is not None]
         return "{" + ",".join(fields) + "}"
@@ -116,7 +119,7 @@ def risk(on, text):
 
 
 def answer(code, blockers=(), **result):
-    """Each blocker is the user's object, why it stands in the way, and what to do."""
+    """Writes the result and exits. Each blocker is a tuple of (object, reason, hint)."""
     named = [dict(zip(("object", "reason", "hint"), one)) for one in blockers]
     with open(env["DB_RESULT"] + ".new", "w", encoding="utf-8") as file:
         file.write(dump({**_notices, **result, "blockers": named}))
@@ -129,7 +132,7 @@ def done(changed=False, output=None, **more):
 
 
 def holds(state, message=""):
-    """What `prepare` found on the volume."""
+    """Exits `prepare` with the state of the volume."""
     done(output={"state": state, "message": message})
 
 
@@ -137,12 +140,13 @@ def wait_for_room(path, least=32 << 20):
     """Some engines damage their data when they start on a full volume."""
     volume = os.statvfs(path)
     if volume.f_bavail * volume.f_frsize < least:
-        later("the volume is full: make it larger (spec.storage.size)", 10)
+        later("the volume is full; increase spec.storage.size", 10)
 
 
 def report(cluster, reason=None, message="", process="up", ready=None):
-    """What `health` found: a reason in CamelCase, a message for people. Unless `ready` says else, a
-    member is when its cluster serves."""
+    """Exits `health` with a CamelCase reason and a human-readable message.
+
+    By default, the member is ready if its cluster is available."""
     if ready is None:
         ready = cluster in ("ok", "degraded", "partlyLost")
     output = {"process": process, "ready": ready, "cluster": cluster, "message": message}
@@ -167,12 +171,14 @@ def fail(code, name, message):
 
 
 def run(verbs, lost=(), refused=()):
-    """Calls the function named like the verb, `can_disrupt` for `can-disrupt`, which ends with an
-    answer. `lost` and `refused` are errors of an engine that is silent, and of one that says no."""
+    """Calls the verb's function, such as `can_disrupt` for `can-disrupt`, which must exit.
+
+    `lost` lists the exception types for an unreachable engine, and `refused` those for an error
+    response."""
     try:
         verbs[env["DB_VERB"].replace("-", "_")]()
     except lost as error:
-        later(f"the engine does not answer: {error}")
+        later(f"the database engine is not responding: {error}")
     except refused as error:
         fail(31, "EngineError", str(error))
-    fail(31, "NoAnswer", f"{env['DB_VERB']} ended without an answer")
+    fail(31, "NoAnswer", f"the verb {env['DB_VERB']} returned no result")

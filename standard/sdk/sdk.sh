@@ -1,9 +1,9 @@
-# What verbs in shell share: `. /db/lib/sdk.sh`. POSIX sh, no JSON tool. Each function prints a
-# value or ends the verb. A copy of standard/sdk/sdk.sh, which a test keeps equal: change it there.
+# Helpers for verbs written in POSIX sh: `. /db/lib/sdk.sh`. No JSON tool is needed. Each function
+# prints a value or exits the verb. The source is standard/sdk/sdk.sh in the Backlot repository.
 # shellcheck shell=sh disable=SC2120
 
-# quote TEXT: a JSON string with its quotes. Control characters become spaces. Plain text, which is
-# what polls mostly say, costs no process.
+# quote TEXT: prints a quoted JSON string. Control characters become spaces. Plain text needs no
+# subprocess, which keeps polled verbs cheap.
 quote() {
   case "$1" in
     *[!A-Za-z0-9\ .,:/_-]*)
@@ -19,69 +19,72 @@ warn() { sdk_warnings="${sdk_warnings:+$sdk_warnings, }$(quote "$1")"; }
 # risk restart|leaderChange TEXT: adds what that disruption of this member would lose or interrupt.
 risk() { sdk_risks="${sdk_risks:+$sdk_risks, }{\"on\": \"$1\", \"message\": $(quote "$2")}"; }
 
-# answer JSON: writes the result at once or not at all: who is killed half-way leaves no half file.
+# answer JSON: writes the result atomically, so that a killed verb leaves no partial file.
 answer() {
   [ -z "${sdk_warnings-}${sdk_risks-}" ] ||
     set -- "{\"warnings\": [${sdk_warnings-}], \"risks\": [${sdk_risks-}], ${1#?}"
   { printf '%s\n' "$1" > "$DB_RESULT.new" && mv "$DB_RESULT.new" "$DB_RESULT"; } || exit 31
 }
 
-# done_ [CHANGED [OUTPUT]]: the target state was read. CHANGED is true or false, OUTPUT is JSON. An
-# empty one is that of a command that failed, and so has the verb: done_ false "$(ask the engine)".
+# done_ [CHANGED [OUTPUT]]: exits successfully; call it after verifying the target state. CHANGED is
+# true or false, and OUTPUT is JSON. An empty argument fails the verb, because it indicates a failed
+# command substitution, as in: done_ false "$(query_engine)".
 done_() {
   { [ "${1-false}" ] && [ "${2-none}" ]; } || exit 31
   answer "{\"changed\": ${1-false}${2+, \"output\": $2}}" && exit 0
 }
 
-# holds STATE [MESSAGE]: what `prepare` found on the volume.
+# holds STATE [MESSAGE]: exits `prepare` with the state of the volume.
 holds() { done_ false "{\"state\": \"$1\", \"message\": $(quote "${2-}")}"; }
 
-# report PROCESS READY CLUSTER [REASON [MESSAGE]]: what `health` found; REASON is in CamelCase.
+# report PROCESS READY CLUSTER [REASON [MESSAGE]]: exits `health`. REASON is in CamelCase.
 report() {
   done_ false "{\"process\": \"$1\", \"ready\": $2, \"cluster\": \"$3\",
     \"reasons\": [${4:+$(quote "$4")}], \"message\": $(quote "${5-}")}"
 }
 
-# pending NOTE [FRACTION]: long work goes on; the agent calls again with the same operation id.
+# pending NOTE [FRACTION]: reports progress. The agent calls again with the same operation ID.
 pending() { answer "{\"progress\": {\"note\": $(quote "$1"), \"fraction\": ${2-0.5}}}" && exit 10; }
 
-# later MESSAGE [SECONDS [settle|newAddress|otherMember]]: not now, and why.
+# later MESSAGE [SECONDS [settle|newAddress|otherMember]]: requests a retry, with the reason.
 later() {
   answer "{\"retry\": {\"afterSeconds\": ${2:-3}, \"need\": \"${3:-settle}\"},
     \"error\": {\"code\": \"NotNow\", \"message\": $(quote "$1")}}"
   exit 11
 }
 
-# refuse OBJECT REASON HINT: it would lose data or service. Names the user's object, and what to do.
+# refuse OBJECT REASON HINT: rejects an action that would lose data or availability. OBJECT is the
+# user's object that blocks it, and HINT is the next step.
 refuse() {
   answer "{\"blockers\": [{\"object\": $(quote "$1"), \"reason\": $(quote "$2"),
     \"hint\": $(quote "$3")}]}"
   exit 22
 }
 
-# fail EXIT CODE MESSAGE: another exit code of SPEC 7.1, a stable word, a sentence for people.
+# fail EXIT CODE MESSAGE: fails with an exit code (SPEC 7.1), a stable error code and a message.
 fail() { answer "{\"error\": {\"code\": $(quote "$2"), \"message\": $(quote "$3")}}" && exit "$1"; }
 
-# alone NAME: busy (12) while another call holds the lock of this name, which ends with the verb.
+# alone NAME: holds the named lock until the verb exits. Exits with 12 (busy) if it is taken.
 alone() { exec 9> "/run/db/$1.lock" && { flock -n 9 || exit 12; }; }
 
-# members [COMPONENT [SHARD]]: `id name state` of the group's members that are wanted or there.
+# members [COMPONENT [SHARD]]: prints `id name state` for the group's desired and existing members.
 members() {
   awk -F '\t' -v component="${1:-$DB_SELF_COMPONENT}" -v shard="${2:-$DB_SELF_SHARD}" \
     '$5 == component && $6 == shard && $8 !~ /^(left|dead)$/ { print $1, $3, $8 }' "$DB_MEMBERS"
 }
 
-# setting KEY [VALUE]: in bytes, milliseconds or as it is; VALUE when nobody gives one.
+# setting KEY [DEFAULT]: prints a setting. Sizes are in bytes and durations in milliseconds.
 setting() {
   awk -F '\t' -v key="$1" '$1 == key && NF > 3 { print $4; found = 1 } END { exit !found }' \
     "$DB_SETTINGS" || printf '%s\n' "${2-}"
 }
 
-# secret NAME: the path of its current version. Hand the path on, never the content.
+# secret NAME: prints the path of the current version. Pass the path to programs, never the content.
 secret() { printf '%s/%s/current' "$DB_SECRETS" "$1"; }
 
-# beside PROGRAM…: a second process, such as an exporter, for as long as the engine lives. For the
-# program in `argv` that becomes the engine: no child of it, and the first to go for want of memory.
+# beside PROGRAM…: keeps a helper process, such as an exporter, running as long as the engine. Call
+# it from the `argv` script that execs the engine. The helper is not a child of the engine, and the
+# OOM killer selects it first.
 beside() {
   (
     echo 1000 > /proc/self/oom_score_adj

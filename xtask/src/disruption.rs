@@ -54,7 +54,7 @@ impl Disruption {
 
 /// The quotes in the pattern keep the script from matching itself.
 const STOP_RUNTIME: &str = "for of in /proc/[0-9]*; do
-    case $(tr '\\0' ' ' <$of/cmdline) in *exe' pilot '*) kill -STOP ${of#/proc/} ;; esac
+    case $(tr '\\0' ' ' <$of/cmdline) in *exe' runtime '*) kill -STOP ${of#/proc/} ;; esac
 done 2>/dev/null";
 const SPIN_FOR_A_MINUTE: &str = "for one in 1 2 3 4; do
     timeout 60 sh -c 'while :; do :; done' >/dev/null 2>&1 &

@@ -50,7 +50,9 @@ pub fn scope(scenario: &str) -> Scope {
         | "some_namespaces"
         | "tutorial" => Once,
         "accounts_are_kept" => PerEngine(|it| it.grants.is_some()),
-        "backups_are_restored" | "restores_switch_last" => PerEngine(|it| it.backup.is_some()),
+        "backups_are_restored" | "company_policies" | "restores_switch_last" => {
+            PerEngine(|it| it.backup.is_some())
+        }
         "certificates_come_from_cert_manager" => PerEngine(|it| it.capabilities.takes_issuers),
         "clients_come_from_outside" => PerEngine(Profile::can_be_exposed),
         "clients_resume" => PerEngine(|it| it.script("clients.js").is_some()),
@@ -64,6 +66,7 @@ pub fn scope(scenario: &str) -> Scope {
         "links_lose_no_write" => PerEngine(|it| it.family().is_some()),
         "log_archive" => PerEngine(|it| it.script("archive").is_some()),
         "objects_are_declared" => PerEngine(|it| !it.objects.is_empty()),
+        "operations" => PerEngine(Profile::has_agent_elections),
         "stuck_engine" => PerEngine(|it| it.script("block").is_some()),
         "versions_are_upgraded" => PerEngine(|it| it.upgrade.is_some()),
         _ => PerEngine(|_| true),

@@ -11,9 +11,9 @@ use backlot_standard::layout;
 use crate::paths::Paths;
 
 /// Usage text, printed after an argument error.
-pub const USAGE: &str = "usage: backlot-agent install DIRECTORY | keeper | inspect | probe | status | call VERB | version
+pub const USAGE: &str = "usage: backlot-agent install DIRECTORY | supervisor | inspect | probe | status | call VERB | version
   install DIRECTORY  copies this binary to DIRECTORY/backlot-agent
-  keeper             runs the supervisor, the first process of a member's container
+  supervisor         runs the supervisor, the first process of a member's container
   inspect            serves the image's manifest to the operator
   probe              exits with 0 if the agent's runtime responds
   status             prints the member's status and resource usage
@@ -24,13 +24,13 @@ pub const USAGE: &str = "usage: backlot-agent install DIRECTORY | keeper | inspe
 /// The subcommand to run.
 #[derive(Debug)]
 pub enum Command {
-    /// Runs the supervisor, the container's first process (subcommand `keeper`).
+    /// Runs the supervisor, the container's first process.
     Supervisor(Settings),
-    /// Runs the runtime, a child of the supervisor (subcommand `pilot`).
+    /// Runs the agent's main worker process (the runtime), which the supervisor starts.
     Runtime(Settings),
-    /// Serves the manifest only.
+    /// Serves the image's manifest to the operator, without starting the engine.
     Inspect(Settings),
-    /// Checks that the runtime is alive.
+    /// Checks that the agent's runtime process is alive.
     Probe(Settings),
     /// Prints the member's status.
     Status(Settings),
@@ -46,17 +46,21 @@ pub enum Command {
     Version,
 }
 
-/// Settings shared by the supervisor and the runtime. Pods use the defaults; the flags exist for
-/// tests.
+/// Settings shared by the agent's supervisor and runtime processes. Pods use the defaults; the
+/// flags exist for tests.
 #[derive(Clone, Debug)]
 pub struct Settings {
     /// File system layout.
     pub paths: Paths,
-    /// Address of the API.
+    /// Address on which the agent's HTTP API listens.
     pub listen: SocketAddr,
-    /// Time without a message after which the supervisor and the runtime consider each other hung.
+    /// Time without a message after which the agent's supervisor and runtime processes consider
+    /// each other hung.
     pub ping_timeout: Duration,
-    /// The executable that the supervisor starts as the runtime.
+    /// Interval at which unchanged accounts are applied again, to undo changes that were made
+    /// directly in the engine.
+    pub account_resync_interval: Duration,
+    /// The executable that the agent's supervisor process starts as the runtime.
     pub runtime: PathBuf,
 }
 
@@ -65,8 +69,10 @@ impl Settings {
     pub fn to_arguments(&self) -> Vec<OsString> {
         let mut arguments = vec!["--listen".into(), self.listen.to_string().into()];
         arguments.extend([
-            "--silence-ms".into(),
+            "--ping-timeout-ms".into(),
             self.ping_timeout.as_millis().to_string().into(),
+            "--account-resync-ms".into(),
+            self.account_resync_interval.as_millis().to_string().into(),
         ]);
         if let Some(root) = self.paths.root() {
             arguments.extend(["--root".into(), root.into()]);
@@ -81,6 +87,7 @@ impl Default for Settings {
             paths: Paths::default(),
             listen: SocketAddr::from((std::net::Ipv6Addr::UNSPECIFIED, layout::AGENT_PORT)),
             ping_timeout: Duration::from_secs(3),
+            account_resync_interval: Duration::from_mins(5),
             runtime: "/proc/self/exe".into(),
         }
     }
@@ -100,11 +107,12 @@ pub struct LaunchArguments {
 pub struct VerbArguments {
     /// Name of the verb, for the log.
     pub verb: String,
-    /// The executable.
+    /// Path of the verb's executable in the database image.
     pub program: PathBuf,
     /// Timeout after which the verb and its descendants are killed.
     pub deadline: Duration,
-    /// The result file; the call ends when it grows beyond the standard's limit.
+    /// File to which the verb writes its result. The verb is killed if the file exceeds the size
+    /// limit.
     pub result: PathBuf,
     /// File to which the outcome of the call is written.
     pub outcome: PathBuf,
@@ -112,7 +120,8 @@ pub struct VerbArguments {
     pub file_bytes: u64,
     /// The volume's lock file, if the verb accesses the volume while the engine is stopped.
     pub lock: Option<PathBuf>,
-    /// Direction of the data, if this process's standard output is a pipe for the verb's data.
+    /// Whether the verb reads or writes a data stream, such as a backup. If set, this process's
+    /// standard output is the pipe for that stream.
     pub stream: Option<Stream>,
 }
 
@@ -162,13 +171,13 @@ pub enum ArgumentError {
     /// A value that does not parse.
     #[error("invalid value `{value}` for {flag}")]
     Value {
-        /// The flag.
+        /// The command-line flag whose value is invalid.
         flag: String,
         /// The invalid value.
         value: String,
     },
     /// A required argument is missing.
-    #[error("{0} is missing")]
+    #[error("the required argument {0} is missing")]
     Missing(&'static str),
 }
 
@@ -182,8 +191,8 @@ pub fn parse(mut arguments: impl Iterator<Item = OsString>) -> Result<Command, A
         .next()
         .ok_or(ArgumentError::Missing("a command"))?;
     match command.to_string_lossy().as_ref() {
-        "keeper" => Ok(Command::Supervisor(settings(arguments)?)),
-        "pilot" => Ok(Command::Runtime(settings(arguments)?)),
+        "supervisor" => Ok(Command::Supervisor(settings(arguments)?)),
+        "runtime" => Ok(Command::Runtime(settings(arguments)?)),
         "inspect" => Ok(Command::Inspect(settings(arguments)?)),
         "probe" => Ok(Command::Probe(settings(arguments)?)),
         "status" => Ok(Command::Status(settings(arguments)?)),
@@ -213,9 +222,13 @@ fn settings(mut arguments: impl Iterator<Item = OsString>) -> Result<Settings, A
             .ok_or_else(|| ArgumentError::Flag(flag.clone()))?;
         match flag.as_str() {
             "--root" => settings.paths = Paths::below(PathBuf::from(value)),
-            "--pilot" => settings.runtime = value.into(),
+            "--runtime" => settings.runtime = value.into(),
             "--listen" => settings.listen = parse_value(&flag, &value)?,
-            "--silence-ms" => {
+            "--account-resync-ms" => {
+                settings.account_resync_interval =
+                    Duration::from_millis(parse_value(&flag, &value)?);
+            }
+            "--ping-timeout-ms" => {
                 settings.ping_timeout = Duration::from_millis(parse_value(&flag, &value)?);
             }
             _ => return Err(ArgumentError::Flag(flag)),
@@ -304,7 +317,7 @@ mod tests {
     #[test]
     fn settings_round_trip_through_arguments() {
         let Ok(Command::Supervisor(given)) =
-            parse_line("keeper --listen 127.0.0.1:9 --silence-ms 700 --root /t")
+            parse_line("supervisor --listen 127.0.0.1:9 --ping-timeout-ms 700 --root /t")
         else {
             panic!()
         };
@@ -317,7 +330,9 @@ mod tests {
     #[test]
     fn errors_name_the_invalid_argument() {
         assert_eq!(
-            parse_line("keeper --listen here").unwrap_err().to_string(),
+            parse_line("supervisor --listen here")
+                .unwrap_err()
+                .to_string(),
             "invalid value `here` for --listen"
         );
         assert_eq!(
@@ -326,10 +341,10 @@ mod tests {
         );
         assert_eq!(
             parse_line("install").unwrap_err().to_string(),
-            "DIRECTORY is missing"
+            "the required argument DIRECTORY is missing"
         );
         assert_eq!(
-            parse_line("keeper --root").unwrap_err().to_string(),
+            parse_line("supervisor --root").unwrap_err().to_string(),
             "unknown flag `--root`, or its value is missing"
         );
     }

@@ -1,4 +1,4 @@
-//! The clock that the supervisor and the runtime use for deadlines.
+//! The clock that the agent's supervisor and runtime processes use for deadlines.
 
 use nix::time::{ClockId, clock_gettime};
 

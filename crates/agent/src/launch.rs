@@ -38,7 +38,10 @@ pub fn run(launch: &LaunchArguments) -> ExitCode {
 
 /// Exit code or signal of the engine's main process.
 fn run_engine(launch: &LaunchArguments) -> Result<process::End, Box<dyn std::error::Error>> {
-    let (program, arguments) = launch.argv.split_first().ok_or("argv is empty")?;
+    let (program, arguments) = launch
+        .argv
+        .split_first()
+        .ok_or("the engine's command line (argv) is empty")?;
     let lock = match &launch.lock {
         Some(path) => volume_lock::take(path)?,
         None => None,
@@ -72,7 +75,8 @@ fn run_engine(launch: &LaunchArguments) -> Result<process::End, Box<dyn std::err
     Ok(end)
 }
 
-/// Re-raises the signal that killed the engine, so that the supervisor sees the same status.
+/// Re-raises the signal that killed the engine, so that the agent's supervisor process sees the
+/// same status.
 fn exit_by_signal(signal: i32) -> ExitCode {
     // Avoid a second core dump in addition to the engine's.
     let _ = nix::sys::prctl::set_dumpable(false);

@@ -4,8 +4,6 @@
 //! processes. The [`runtime`] does all work that can fail, and can restart while the engine runs. A
 //! small wrapper process per verb call ensures that no process outlives the call.
 //!
-//! The subcommands and metrics of the supervisor and the runtime are named `keeper` and `pilot`.
-//!
 //! # Examples
 //!
 //! ```

@@ -18,8 +18,7 @@ use serde_json::{Map, Value};
 pub const ATOMIC_BYTES: usize = 4096;
 
 static DROPPED: AtomicU64 = AtomicU64::new(0);
-/// Database and member name for each line. Set by the pod template or, in the verb wrapper, by the
-/// verb's environment.
+/// Database and member name to add to each log line, read from environment variables.
 static IDENTITY_FIELDS: LazyLock<Vec<(String, Value)>> = LazyLock::new(|| {
     let fields = [
         ("database", [env::DATABASE, "DB_CLUSTER_NAME"]),

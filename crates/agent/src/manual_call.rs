@@ -1,5 +1,5 @@
-//! The `call` subcommand: calls one verb exactly as the runtime would. Used for debugging and by
-//! the conformance kit.
+//! The `call` subcommand: calls one verb exactly as the agent's runtime process would. Used for
+//! debugging and by the conformance kit.
 //!
 //! The request is built from the view on the member's volume and the session on tmpfs. The agent's
 //! state is never written. A manual call may overlap with a call by the runtime, which breaks the
@@ -31,11 +31,11 @@ use crate::volume_lock;
 /// Why a manual call failed. An unsuccessful verb is not an error.
 #[derive(Debug, thiserror::Error)]
 enum ManualCallError {
-    #[error("unknown verb `{0}`")]
+    #[error("unknown verb `{0}`: the Database Image Standard defines no command with that name")]
     UnknownVerb(String),
     #[error(transparent)]
     Image(#[from] image::ImageError),
-    #[error("the image has no verb {}: it is unsupported", .verb.name())]
+    #[error("the image has no verb {}: that command is unsupported by this image", .verb.name())]
     Unsupported { verb: Verb },
     #[error(
         "{} modifies state and may overlap with a call by the agent: add --changing to confirm",
@@ -50,11 +50,11 @@ enum ManualCallError {
     NotInView,
     #[error(transparent)]
     Serialize(serde_json::Error),
-    #[error("invalid request: {0}")]
+    #[error("invalid request for the image's command: {0}")]
     InvalidRequest(serde_json::Error),
     #[error(transparent)]
     Io(#[from] std::io::Error),
-    #[error("cannot read the rendered file {path}: {error}")]
+    #[error("cannot read the generated configuration file {path}: {error}")]
     UnreadableFile { path: String, error: std::io::Error },
 }
 
@@ -111,8 +111,8 @@ fn call(arguments: &CallArguments) -> Result<Value, ManualCallError> {
     Ok(json!({"exit": outcome.exit, "result": outcome.result, "milliseconds": milliseconds}))
 }
 
-/// Adds the SHA-256 of each file that `render` wrote, so that two calls can be compared. The files
-/// themselves may contain secrets and are deleted after the call.
+/// Adds the SHA-256 of each file that the image's `render` verb wrote, so that two calls can be
+/// compared. The files themselves may contain secrets and are deleted after the call.
 fn add_digests(output: &mut Value, scratch: &Path) -> Result<(), ManualCallError> {
     let files = output.get_mut("files").and_then(Value::as_array_mut);
     for file in files.into_iter().flatten() {

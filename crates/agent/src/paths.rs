@@ -17,7 +17,7 @@ impl Paths {
         Self { root: Some(root) }
     }
 
-    /// The alternative root, if any.
+    /// Returns the directory that replaces `/` in tests, if one is set.
     pub fn root(&self) -> Option<&Path> {
         self.root.as_deref()
     }
@@ -58,12 +58,12 @@ impl Paths {
         self.run().join(layout::STATE_DIR)
     }
 
-    /// Socket on which the runtime answers the kubelet's liveness probe.
+    /// Socket on which the agent's runtime process answers the kubelet's liveness probe.
     pub fn probe(&self) -> PathBuf {
         self.session().join("probe")
     }
 
-    /// Socket on which the runtime serves the member's status.
+    /// Socket on which the agent's runtime process serves the member's status.
     pub fn status(&self) -> PathBuf {
         self.session().join("status")
     }

@@ -19,7 +19,7 @@ use crate::paths::Paths;
 const TIMEOUT: Duration = Duration::from_secs(2);
 const ANSWER: &[u8] = b"alive\n";
 
-/// Exits with 0 if the runtime responds in time.
+/// Exits with 0 if the agent's runtime process responds in time.
 pub fn run(paths: &Paths) -> ExitCode {
     match ask(&paths.probe()) {
         Ok(()) => ExitCode::SUCCESS,

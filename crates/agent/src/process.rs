@@ -145,11 +145,11 @@ pub fn has_active_thread(root: Pid) -> bool {
 /// A failure is only logged, because an engine at normal priority is better than none.
 pub fn lower_priority() {
     let init = std::fs::read_to_string("/proc/1/cmdline").unwrap_or_default();
-    if init.split('\0').nth(1) == Some("keeper")
+    if init.split('\0').nth(1) == Some("supervisor")
         && let Err(error) = rustix::process::setpriority_process(None, 19)
     {
-        let message = "cannot lower the CPU priority, so heavy load may cause a failover. \
-                       Allow setpriority in the pod's security profile";
+        let message = "cannot lower the CPU priority of the database processes, so heavy load may cause \
+             a failover. Allow setpriority in the pod's security profile";
         log::event(Level::Warn, message, &[("error", &error)]);
     }
 }

@@ -13,22 +13,22 @@ use serde::{Deserialize, Serialize};
 /// Maximum line length. A longer line closes the connection.
 pub const MAX_LINE_BYTES: usize = 1 << 20;
 
-/// A message from the runtime to the supervisor.
+/// A message from the agent's runtime process to the supervisor.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "is", rename_all = "camelCase", rename_all_fields = "camelCase")]
 pub enum ToSupervisor {
-    /// The runtime has finished starting.
+    /// The agent's runtime process has finished starting.
     Ready,
     /// A liveness check, answered by `Pong`.
     Ping {
-        /// Sequence number.
+        /// Sequence number of the ping, which the response repeats.
         number: u64,
     },
     /// Start the engine. Answered by `Started` or `StartFailed`.
     Start {
         /// Program and arguments.
         argv: Vec<String>,
-        /// The whole environment.
+        /// All environment variables of the engine's process.
         env: BTreeMap<String, String>,
         /// The volume's lock file, which stays locked until all engine processes have exited.
         #[serde(default)]
@@ -44,7 +44,8 @@ pub enum ToSupervisor {
     },
     /// Kill the engine and everything that it started.
     KillEngine,
-    /// Set the fencing deadline. The supervisor kills all processes unless it is renewed in time.
+    /// Set the time at which the leader lease expires. The supervisor then kills all processes to
+    /// stop writes, unless the deadline was renewed.
     Deadline {
         /// Absolute time on the shared [`now_ms`](crate::clock::now_ms) clock, so that a delayed
         /// message cannot extend the deadline. `None` clears the deadline.
@@ -55,7 +56,7 @@ pub enum ToSupervisor {
     Exit,
 }
 
-/// A message from the supervisor to the runtime.
+/// A message from the agent's supervisor process to the runtime.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "is", rename_all = "camelCase", rename_all_fields = "camelCase")]
 pub enum ToRuntime {
@@ -70,7 +71,7 @@ pub enum ToRuntime {
     Started(Running),
     /// The engine's process could not be started.
     StartFailed {
-        /// The cause.
+        /// Why the engine's process could not be started.
         error: String,
     },
     /// The engine and all its descendants have exited.
@@ -87,7 +88,7 @@ pub struct Hello {
     pub boot_id: String,
     /// Number of runtime starts in this container.
     pub run: u64,
-    /// The engine, when it runs.
+    /// The running engine process, if there is one.
     #[serde(default)]
     pub engine: Option<Running>,
     /// Number of engine starts in this container.
@@ -99,7 +100,7 @@ pub struct Hello {
     /// Whether the container is terminating.
     #[serde(default)]
     pub terminating: bool,
-    /// Whether the supervisor killed all processes because the fencing deadline passed.
+    /// Whether the supervisor killed all processes because the leader lease expired.
     #[serde(default)]
     pub fenced: bool,
 }
@@ -110,7 +111,7 @@ pub struct Hello {
 pub struct Running {
     /// Process id.
     pub pid: i32,
-    /// The engine's start count in this container.
+    /// Number of engine starts in this container so far, which identifies one run of the engine.
     pub starts: u32,
     /// Start time in Unix seconds.
     pub at: i64,
@@ -120,7 +121,7 @@ pub struct Running {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Ended {
-    /// The engine's start count in this container.
+    /// Number of engine starts in this container so far, which identifies one run of the engine.
     pub starts: u32,
     /// Exit code.
     #[serde(default)]
@@ -132,7 +133,7 @@ pub struct Ended {
     pub at: i64,
     /// Last lines of output.
     pub output_tail: String,
-    /// Whether the output contained one of the start's `corruption_messages`.
+    /// Whether the engine printed a message that the image declares as a sign of corrupt data.
     #[serde(default)]
     pub reported_corruption: bool,
 }

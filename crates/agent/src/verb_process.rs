@@ -34,7 +34,7 @@ pub const RESULT_BYTES: u64 = 1 << 20;
 /// Maximum output logged per call (SPEC §11). Polled verbs have a lower limit.
 const LOG_BYTES: usize = 1 << 20;
 const POLLED_LOG_BYTES: usize = 64 * 1024;
-/// Overhead of a log record, charged to the budget for each line.
+/// Bytes of log metadata that each line of verb output counts against the call's logging limit.
 const RECORD_BYTES: usize = 160;
 /// Maximum length of a logged line of verb output. Longer lines are truncated.
 const LINE_BYTES: usize = 2048;
@@ -43,7 +43,7 @@ const TAIL_BYTES: usize = 512;
 /// Interval at which the result file's size is checked.
 const WATCH_MS: u64 = 50;
 
-/// How a call ended.
+/// How a call of an image verb ended.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct CallEnd {
@@ -70,7 +70,7 @@ pub struct CallEnd {
 pub enum Killed {
     /// The call timed out.
     Deadline,
-    /// The runtime cancelled the call or exited.
+    /// The agent's runtime process cancelled the call or exited.
     Cancelled,
     /// The result file grew beyond [`RESULT_BYTES`].
     ResultTooLarge,
@@ -146,8 +146,8 @@ fn run_call(call: &VerbArguments) -> std::io::Result<CallEnd> {
     Ok(end)
 }
 
-/// Signals are handled rather than blocked. The verb would inherit a blocked mask, which breaks
-/// commands such as `timeout`.
+/// The signal handlers of the process that runs a verb. Signals are handled rather than blocked.
+/// The verb would inherit a blocked mask, which breaks commands such as `timeout`.
 struct Signals {
     wakeups: UnixStream,
     terminated: Arc<AtomicBool>,
@@ -259,7 +259,8 @@ impl<'a> Forward<'a> {
         })
     }
 
-    /// Reads a bounded amount of output, so that heavy output cannot delay the deadline.
+    /// Reads a limited amount of the verb's output, so that heavy output cannot delay enforcing its
+    /// timeout.
     fn read(&mut self) {
         let mut buffer = [0; 16 * 1024];
         for _ in 0..64 {
@@ -317,7 +318,8 @@ impl<'a> Forward<'a> {
         }
         if self.suppressed > 0 {
             self.emit(&format!(
-                "{} bytes of output were left out: the verb writes too much",
+                "{} bytes of output were left out of the log: the image's command exceeded its \
+                 output limit",
                 self.suppressed
             ));
         }

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 
 use nix::fcntl::{FcntlArg, FdFlag, fcntl};
 
-/// File name in the agent's state directory.
+/// Name of the volume's lock file in the agent's state directory.
 pub const FILE: &str = "lock";
 
 /// Why the lock could not be acquired.
@@ -30,7 +30,7 @@ pub enum LockError {
     File {
         /// The lock's file.
         path: PathBuf,
-        /// The cause.
+        /// The underlying I/O error.
         error: io::Error,
     },
 }

@@ -9,7 +9,8 @@ use serde::{Deserialize, Serialize};
 )]
 #[serde(rename_all = "camelCase")]
 pub struct Address {
-    /// Name of the site, as listed by `kubectl get fleetsites`.
+    /// Name of the site (a Kubernetes cluster registered with the hub), as listed by `kubectl get
+    /// fleetsites`.
     #[schemars(length(max = 63), regex(pattern = "^[a-z0-9]([-a-z0-9]*[a-z0-9])?$"))]
     pub site: String,
     /// Namespace of the Database.

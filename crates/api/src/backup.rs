@@ -143,7 +143,8 @@ pub struct BackupResult {
     /// Short ID of the restic snapshot, or the name of the VolumeSnapshot.
     #[serde(default)]
     pub snapshot: String,
-    /// Member that provided the data. If several members did, the member that started the backup.
+    /// Member that provided the data. If several members provided data, this is the member that
+    /// started the backup.
     pub member: String,
     /// Time at which the backup started. It contains all writes acknowledged before this time.
     pub start_time: Time,

@@ -83,9 +83,9 @@ pub struct BackupStoreSpec {
     /// `serviceAccountKey` for GCS, or `accountKey` for Azure.
     pub secret_ref: StoreSecretRef,
     /// Uses separate credentials for each namespace, so that access can be limited to
-    /// `PREFIX/NAMESPACE/`. They come from the Secret `SECRET.NAMESPACE` or, with `identity`, the
-    /// ServiceAccount `backlot-mover.STORE.NAMESPACE`. Applies to `s3` and `gcs`. Defaults to
-    /// false.
+    /// `PREFIX/NAMESPACE/`. They come from the Secret `SECRET.NAMESPACE`, where SECRET is
+    /// `secretRef.name`, or, with `identity`, the ServiceAccount `backlot-mover.STORE.NAMESPACE`.
+    /// Applies to `s3` and `gcs`. Defaults to false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub per_namespace_credentials: bool,
     /// Selects the namespaces that may use the store. An empty selector matches all namespaces.
@@ -109,8 +109,8 @@ pub struct BackupStoreSpec {
     /// are not archived. Unlimited by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quota: Option<StoreQuota>,
-    /// Number of days that remain restorable, regardless of a Database's `spec.backup.retention`.
-    /// There is no minimum by default.
+    /// Minimum number of past days to which a Database can be restored, regardless of a Database's
+    /// `spec.backup.retention`. There is no minimum by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(max = 3660))]
     pub minimum_retention_days: Option<u32>,
@@ -160,7 +160,7 @@ pub struct BackupStoreStatus {
     /// Generation of the spec that this status describes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
-    /// Time at which the last successful probe completed.
+    /// Time at which the last successful health check of the store completed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_probe_time: Option<Time>,
     /// Conditions of the store. Ready is true if the latest probe could write, read and list an
@@ -197,7 +197,7 @@ impl BackupStoreSpec {
     }
 }
 
-/// Storage location, as passed to a mover.
+/// Storage location of backups, as passed to a backup or restore pod.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum StoreLocation {
@@ -222,8 +222,8 @@ impl StoreLocation {
         }
     }
 
-    /// Returns the audience of the mover's ServiceAccount token if workload identity is used. The
-    /// chart's admission policy must allow the same audiences.
+    /// Returns the audience of the backup pod's ServiceAccount token if workload identity is used.
+    /// The chart's admission policy must allow the same audiences.
     pub fn audience(&self) -> Option<String> {
         match self {
             Self::S3(it) => it.identity.as_ref().map(|_| "sts.amazonaws.com".into()),

@@ -7,9 +7,9 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ChangePolicy {
-    /// Which plans require approval. With Automatic, the default, only plans that are irreversible
-    /// or shrink volumes do. With Manual, every plan does. To approve a plan, set the annotation
-    /// `backlot.dev/approved` to `status.pendingPlan.hash`.
+    /// Which planned changes require approval. With Automatic, the default, only plans that are
+    /// irreversible or shrink volumes do. With Manual, every plan does. To approve a plan, set the
+    /// annotation `backlot.dev/approved` to `status.pendingPlan.hash`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub approval: Option<Approval>,
     /// Period in which a change may restart or move members. By default there is no restriction.
@@ -29,12 +29,12 @@ impl ChangePolicy {
     }
 }
 
-/// Which plans require approval.
+/// Which planned changes require approval.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum Approval {
-    /// Only plans that are irreversible or shrink volumes require approval.
+    /// Only changes that are irreversible or shrink volumes require approval.
     Automatic,
-    /// Every plan requires approval.
+    /// Every planned change requires approval.
     Manual,
 }
 
@@ -55,7 +55,7 @@ pub struct MaintenanceWindow {
     pub duration: String,
 }
 
-/// A plan that is waiting for approval or for a backup.
+/// A planned change to a Database that is waiting for approval or for a backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct PendingPlan {

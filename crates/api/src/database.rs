@@ -76,8 +76,8 @@ pub struct DatabaseSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 63))]
     pub version: Option<String>,
-    /// Number of members (replicas) in each group of every required component. The database image
-    /// defines the default and the allowed values.
+    /// Number of members (replicas) per shard, for every component that the engine requires. The
+    /// database image defines the default and the allowed values.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 99))]
     pub members: Option<u32>,
@@ -287,7 +287,7 @@ pub struct ComponentOverride {
     /// Name of a component that the database image defines.
     #[schemars(length(min = 1, max = 63))]
     pub name: String,
-    /// Number of members in each group of the component. Only optional components accept 0.
+    /// Number of members in each shard of the component. Only optional components accept 0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(max = 99))]
     pub members: Option<u32>,
@@ -327,7 +327,7 @@ pub struct DatabaseStatus {
     /// The `metadata.generation` that this status describes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
-    /// Progress of the stop, while `spec.stopped` is set.
+    /// Progress of stopping the members, while `spec.stopped` is set.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stop: Option<crate::protection::StopStatus>,
     /// Unique ID of the database cluster. It differs from `metadata.uid` after the Database adopts
@@ -408,7 +408,8 @@ pub struct DatabaseStatus {
     /// Progress of the credential rotation configured in `spec.rotation`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rotation: Option<RotationStatus>,
-    /// The link to another Database, if any. For details, run `kubectl get localdatabaselink`.
+    /// The replication link to another Database, if any. For details, run `kubectl get
+    /// localdatabaselink`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub link: Option<crate::link::Linked>,
     /// Host and port for clients outside the Kubernetes cluster. Set when the endpoint is ready.

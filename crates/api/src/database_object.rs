@@ -85,7 +85,8 @@ pub struct DatabaseObjectStatus {
     /// The `metadata.generation` that this status was computed from.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
-    /// Record of the spec that was last applied. For internal use by the operator.
+    /// Identifies the version of the spec that was last applied to the engine. For internal use by
+    /// the operator.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub applied: Option<Applied>,
     /// `Ready` is true if the object in the engine matched the spec at the last check.
@@ -93,7 +94,8 @@ pub struct DatabaseObjectStatus {
     pub conditions: Vec<Condition>,
 }
 
-/// Record of a spec that was applied in the engine.
+/// Identifies the version of the spec that was last applied to the engine. For internal use by the
+/// operator.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Applied {

@@ -26,7 +26,7 @@ impl Failover {
         *self == Self::default()
     }
 
-    /// The configured or default lease.
+    /// Returns the configured or default duration of the leader's lease, in milliseconds.
     pub fn lease_milliseconds(&self) -> u64 {
         u64::from(self.lease_seconds.unwrap_or(2)) * 1000
     }

@@ -12,7 +12,7 @@ pub use crate::address::Address;
 use crate::database::MaintenanceWindow;
 use crate::database_quota::Footprint;
 
-/// API group of the fleet view.
+/// API group of the read-only resources that list the Databases of all Kubernetes clusters.
 pub const GROUP: &str = "fleet.backlot.dev";
 
 /// Location of a Database and selected fields of its spec.
@@ -31,7 +31,7 @@ pub const GROUP: &str = "fleet.backlot.dev";
 )]
 #[serde(rename_all = "camelCase")]
 pub struct FleetDatabaseSpec {
-    /// Name of the site.
+    /// Name of the site (a Kubernetes cluster registered with the hub).
     pub site: String,
     /// Name of the Database at its site.
     pub database_name: String,
@@ -98,7 +98,7 @@ pub struct FleetDatabaseStatus {
 pub enum Health {
     /// Clients cannot write.
     Unavailable,
-    /// The hub cannot reach the site.
+    /// The hub cannot reach the Kubernetes cluster (site) in which the Database runs.
     Unreachable,
     /// The operator has not observed the current spec, or the hub cannot parse the Database.
     #[default]
@@ -107,7 +107,7 @@ pub enum Health {
     Degraded,
     /// The operator rejected the spec.
     Refused,
-    /// A plan is waiting for an approval, a backup or the maintenance window.
+    /// A planned change is waiting for an approval, a backup or the maintenance window.
     Waiting,
     /// The Database is being created, updated or deleted.
     Progressing,
@@ -119,7 +119,7 @@ pub enum Health {
     Ready,
 }
 
-/// How the hub connects to a site.
+/// How the hub connects to a site (Kubernetes cluster).
 #[derive(CustomResource, Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[kube(
     group = "fleet.backlot.dev",
@@ -132,28 +132,29 @@ pub enum Health {
 )]
 #[serde(rename_all = "camelCase")]
 pub struct FleetSiteSpec {
-    /// How the site was registered.
+    /// How the site was registered with the hub.
     pub source: Source,
 }
 
-/// How a site was registered with the hub.
+/// How a site (Kubernetes cluster) was registered with the hub.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum Source {
     /// The site is the hub's own Kubernetes cluster.
     Local,
-    /// A Secret with a kubeconfig.
+    /// The site is registered through a Secret with a kubeconfig.
     Kubeconfig,
-    /// A ClusterProfile (KEP-4322).
+    /// The site is registered through a ClusterProfile (KEP-4322).
     ClusterProfile,
-    /// A Secret with a token that the site uses to connect to the hub.
+    /// The site is registered through a Secret with a token that the site uses to connect to the
+    /// hub.
     DialIn,
 }
 
-/// Connection state of a site.
+/// Connection state of a site (Kubernetes cluster).
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct FleetSiteStatus {
-    /// Whether the hub is connected and its view of the site's Databases is current.
+    /// Whether the hub is connected and its list of the site's Databases is current.
     pub connected: bool,
     /// Time at which `connected` last changed.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -182,7 +183,7 @@ pub struct FleetSiteStatus {
 )]
 #[serde(rename_all = "camelCase")]
 pub struct FleetUsageSpec {
-    /// Name of the site.
+    /// Name of the site (a Kubernetes cluster registered with the hub).
     pub site: String,
     /// Calendar month in UTC, for example 2026-11.
     pub month: String,
@@ -213,7 +214,7 @@ impl FleetDatabase {
         self.state().conditions.iter().find(|it| it.type_ == kind)
     }
 
-    /// Returns the address of the Database.
+    /// Returns the site, namespace and name of the Database.
     pub fn address(&self) -> Address {
         Address {
             site: self.spec.site.clone(),

@@ -39,7 +39,8 @@ pub struct GroupStatus {
     /// Internal, not covered by API compatibility. Number of times that data was rebalanced.
     #[serde(skip_serializing_if = "is_zero")]
     pub rebalances: u64,
-    /// Internal, not covered by API compatibility. Number of the desired revision.
+    /// Internal, not covered by API compatibility. Number of the pod revision that all members
+    /// should run.
     #[serde(skip_serializing_if = "is_zero")]
     pub revision: u32,
     /// Internal, not covered by API compatibility. The desired pod revision and the revisions that
@@ -99,8 +100,8 @@ pub struct BootstrapMember {
     pub zone: Option<String>,
 }
 
-/// Immutable inputs of a member pod. Changing an input creates a new revision, which is rolled out
-/// one member at a time.
+/// An immutable version of a member pod's configuration, such as its image and resources. Changing
+/// the configuration creates a new revision, which is rolled out one member at a time.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Revision {
@@ -121,7 +122,7 @@ pub struct Revision {
     /// mounted file system. 0 if no such expansion was needed.
     #[serde(skip_serializing_if = "is_zero")]
     pub volume_bytes: u64,
-    /// Time of the last restart request that this revision includes.
+    /// Time of the last rolling restart request that pods of this revision already satisfy.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restart_request_time: Option<Time>,
     /// Scheduling constraints of the pod.
@@ -131,7 +132,7 @@ pub struct Revision {
     pub pod_metadata: Metadata,
 }
 
-/// A change to a group that is in progress.
+/// A change to the members of a replication group that is in progress, such as a join or a restart.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Change {
@@ -154,7 +155,7 @@ pub struct Change {
 }
 
 impl Change {
-    /// Creates a change that has no executor yet.
+    /// Creates a change for `member`. The member that performs the change is chosen later.
     pub fn new(kind: ChangeKind, member: &str) -> Self {
         Self {
             kind,
@@ -167,7 +168,7 @@ impl Change {
     }
 }
 
-/// Type of a change to a group.
+/// Type of a change to the members of a replication group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum ChangeKind {
     /// A member joins the engine's membership.
@@ -182,7 +183,7 @@ pub enum ChangeKind {
     Update,
     /// The CPU or memory of a member's pod is increased in place.
     Resize,
-    /// A replacement joins, and then the member leaves.
+    /// The member moves to new volumes: a replacement member joins, then the old member leaves.
     Move,
     /// A member is replaced on request or because its data is corrupt. An unhealthy member leaves
     /// before its replacement joins.
@@ -197,8 +198,8 @@ pub struct MemberRecord {
     pub name: String,
     /// Index of the member in its group.
     pub ordinal: u32,
-    /// Membership state. A `New` member is waiting to be admitted. A `Dead` member was lost
-    /// together with its volume.
+    /// Membership state. A `New` member is waiting for the operator to allow it to join. A `Dead`
+    /// member was lost together with its volume.
     #[serde(with = "crate::pascal_case")]
     #[schemars(schema_with = "crate::pascal_case::schema::<MemberState>")]
     pub state: MemberState,

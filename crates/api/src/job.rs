@@ -1,5 +1,6 @@
-//! The protocol between the operator and a mover. A job is a file in the mover's pod, and its
-//! outcome is the container's termination message. These types are not Kubernetes resources.
+//! The protocol between the operator and a mover (a backup or restore pod). A job is a file in the
+//! mover's pod, and its outcome is the container's termination message. These types are not
+//! Kubernetes resources.
 
 use std::collections::BTreeMap;
 
@@ -16,37 +17,39 @@ use crate::protection::{Restored, Retention, Volume};
 /// Directory that contains [`JOB`], [`KEYS`] and one file for each store credential, named after
 /// its Secret key.
 pub const DIRECTORY: &str = "/backlot/job";
-/// File with the [`Job`].
+/// Name of the file from which a backup or restore pod reads its [`Job`].
 pub const JOB: &str = "job.json";
-/// File with the [`Keyring`].
+/// Name of the file from which a backup or restore pod reads its credentials ([`Keyring`]).
 pub const KEYS: &str = "keys.json";
 /// File with the pod's ServiceAccount token, if the store uses workload identity.
 pub const TOKEN: &str = "token";
 /// Mount path of a store's PersistentVolumeClaim.
 pub const CLAIM: &str = "/backlot/store";
-/// File for the [`Outcome`]. Kubernetes truncates it to 4096 bytes.
+/// File to which a backup or restore pod writes its [`Outcome`]. Kubernetes truncates it to 4096
+/// bytes.
 pub const OUTCOME: &str = "/dev/termination-log";
 
-/// Input of a mover. It contains no secrets.
+/// Input of a mover (a backup or restore pod). It contains no secrets.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Job {
-    /// Location of the store.
+    /// Location of the backup store.
     pub place: StoreLocation,
     /// Task to run.
     pub task: Task,
-    /// Maximum total size of the namespace's objects, in bytes.
+    /// Maximum total size of the namespace's backups and logs in the store, in bytes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quota_bytes: Option<u64>,
 }
 
-/// A task that a mover runs.
+/// A task that a mover (a backup or restore pod) runs.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Task {
     /// Takes a backup, then deletes expired backups.
     Backup(Cluster, Box<Order>),
-    /// Restores a backup to the bootstrap member, or to all members of a running cluster.
+    /// Restores a backup to the first member of a new cluster, or to all members of a running
+    /// cluster.
     Restore(Cluster, Box<Choice>),
     /// Runs a member's data integrity check. The flag is true if an image has masked the data.
     Verify(Cluster, bool),
@@ -75,7 +78,7 @@ impl Task {
     }
 }
 
-/// The database cluster that a mover works on.
+/// The database cluster that a mover (a backup or restore pod) works on.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Cluster {
@@ -88,7 +91,7 @@ pub struct Cluster {
     pub namespace: String,
     /// Path of the repository to back up to or restore from: `namespace/name`.
     pub repository: String,
-    /// Members, in order of preference.
+    /// The members that the job may contact, in order of preference.
     pub members: Vec<Member>,
     /// Whether the Database is being stopped or deleted.
     #[serde(default)]
@@ -128,11 +131,13 @@ pub struct Order {
     pub version: String,
     /// Backup method from the image manifest.
     pub method: Method,
-    /// Spec, manifest and members, stored with the backup for disaster recovery.
+    /// The Database's spec, image manifest and member list, stored with the backup for disaster
+    /// recovery.
     pub about: Value,
-    /// Retention policy to apply afterwards. If unset, all backups are retained.
+    /// Retention policy to apply after the backup. If unset, all backups are retained.
     pub keep: Option<Retention>,
-    /// Days that remain restorable regardless of `keep`.
+    /// Minimum number of past days that must remain restorable, regardless of the retention policy
+    /// `keep`.
     #[serde(default)]
     pub minimum_retention_days: u32,
     /// UID of the namespace that will own the backup.
@@ -140,8 +145,8 @@ pub struct Order {
     /// Whether `spec.restoreGrants` covers the backups of earlier namespaces with the same name.
     #[serde(default)]
     pub inherits_backups: bool,
-    /// The Database's `logArchive`. Only `false` lets an exhausted quota delete the log of retained
-    /// backups.
+    /// The Database's `spec.backup.logArchive`. The archived logs of retained backups may be
+    /// deleted to free up quota only if this is `Some(false)`.
     pub log_archive: Option<bool>,
     /// Whether the cluster was created by a restore.
     #[serde(default)]
@@ -160,13 +165,13 @@ pub struct Choice {
     pub backup: Option<String>,
     /// Target time of point-in-time recovery.
     pub time: Option<Timestamp>,
-    /// Target log position, after the named backup.
+    /// Log position at which recovery stops. It must be later than the backup named in `backup`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub position: Option<String>,
-    /// Size of the largest backup that the target can hold.
+    /// Size of the largest backup that the target Database's volumes can hold, in bytes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_bytes: Option<u64>,
-    /// Masking statements to run before clients can connect.
+    /// Statements that mask personal data in the restored database before clients can connect.
     pub mask: Option<String>,
     /// Snapshot from which the bootstrap member's volume is created, instead of a stored backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -177,7 +182,7 @@ pub struct Choice {
     pub namespace_uid: Option<String>,
 }
 
-/// Credentials by cluster UID.
+/// The credentials of a backup or restore pod, by UID of the database cluster.
 pub type Keyring = BTreeMap<String, Keys>;
 
 /// Credentials for one repository and for the agents of one cluster.
@@ -188,9 +193,9 @@ pub struct Keys {
     pub password: String,
     /// PEM-encoded CA certificate of the cluster.
     pub authority: String,
-    /// PEM-encoded client certificate of the mover.
+    /// PEM-encoded client certificate of the backup or restore pod.
     pub certificate: String,
-    /// PEM-encoded private key of the mover.
+    /// PEM-encoded private key of the backup or restore pod.
     pub key: String,
 }
 
@@ -214,7 +219,7 @@ pub struct Listed {
     pub taken: BackupResult,
 }
 
-/// Result of a job.
+/// Result of a backup, restore or check job.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Outcome {
@@ -224,16 +229,17 @@ pub enum Outcome {
         taken: Box<BackupResult>,
         /// IDs of the cluster's retained snapshots. Unset if they are unknown or too many to list.
         kept: Option<Vec<String>>,
-        /// Damage to earlier backups, or why expired ones were not deleted.
+        /// A warning that earlier backups are damaged, or that expired backups could not be
+        /// deleted.
         warning: Option<String>,
     },
     /// The data was restored.
     Restored(Restored),
-    /// The listing or probe succeeded.
+    /// Listing the backups, or the health check of the store, succeeded.
     Done,
-    /// The data passed the check.
+    /// The data passed the integrity check.
     Verified,
-    /// The check found damaged data.
+    /// The integrity check found damaged data.
     Damaged(String),
     /// A permanent error. Retrying does not help.
     Refused(String),

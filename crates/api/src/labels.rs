@@ -12,53 +12,57 @@ pub const INSTANCE: &str = "app.kubernetes.io/instance";
 pub const COMPONENT: &str = "app.kubernetes.io/component";
 /// Standard label: the engine's version.
 pub const VERSION: &str = "app.kubernetes.io/version";
-/// Name of the Database.
+/// Label with the name of the Database.
 pub const DATABASE: &str = "backlot.dev/database";
-/// Identity of the cluster: `Database.status.clusterUid`.
+/// Label with the identity of the cluster: `Database.status.clusterUid`.
 pub const CLUSTER_UID: &str = "backlot.dev/cluster-uid";
-/// Shard of a member.
+/// Label with the shard of a member.
 pub const SHARD: &str = "backlot.dev/shard";
-/// Ordinal of a member.
+/// Label with the ordinal of a member.
 pub const ORDINAL: &str = "backlot.dev/ordinal";
-/// Name of a member's volume in the manifest.
+/// Label with the name of a member's volume in the manifest.
 pub const VOLUME: &str = "backlot.dev/volume";
-/// Name of the DatabaseClass.
+/// Label with the name of the DatabaseClass.
 pub const CLASS: &str = "backlot.dev/class";
-/// On the cluster Secret: the bootstrap record of each group. It is kept with retained volumes.
+/// Annotation of the cluster Secret: the bootstrap and membership state of each replication group.
+/// It outlives the Database if the volumes are retained.
 pub const BOOTSTRAPPED: &str = "backlot.dev/bootstrapped";
-/// On a claim: the member has left. Its ordinal is not reused while the claim exists.
+/// Marks a volume claim whose member has left the database. The member's ordinal is not reused
+/// while the claim exists.
 pub const LEFT: &str = "backlot.dev/left";
 /// Annotation of a cluster Secret: comma-separated UIDs of the clusters that in-place restores have
 /// superseded.
 pub const SUPERSEDED: &str = "backlot.dev/superseded-clusters";
 /// On a volume: its reclaim policy was set to `Retain` because of `deletionPolicy: Retain`.
 pub const RETAINED: &str = "backlot.dev/retained";
-/// On the EndpointSlice of an elected leader: the cluster IP of the Service, for the connection
-/// reaper.
+/// On the EndpointSlice of an elected leader: the cluster IP of the Service. `backlot-reaper` uses
+/// it to abort connections to a former leader.
 pub const LEADER_SERVICE_IP: &str = "backlot.dev/leader-service-ip";
 /// On the EndpointSlice of the followers: the cluster IP of the read-only Service.
 pub const READ_SERVICE_IP: &str = "backlot.dev/read-service-ip";
-/// On an EndpointSlice: `<lineage>.<epoch>` of the route. It never decreases.
+/// On an EndpointSlice: its version, `<lineage>.<epoch>`, which never decreases. The lineage counts
+/// volume rollbacks, and the epoch identifies the leader's election.
 pub const ROUTE_EPOCH: &str = "backlot.dev/route-epoch";
 /// Annotation of an exposed Service: comma-separated keys of the annotations that Backlot set.
 pub const EXPOSED: &str = "backlot.dev/exposed";
 /// Finalizer of Databases with `deletionPolicy: Delete`.
 pub const FINALIZER: &str = "backlot.dev/delete-volumes";
-/// On an inspection pod: the inspected image.
+/// On a pod that reads a database image's manifest: identifies that image.
 pub const INSPECTS: &str = "backlot.dev/inspects";
 /// On a pod: the operator image that it was created with.
 pub const AGENT: &str = "backlot.dev/agent";
-/// On a pod: the revision that it was created from.
+/// On a pod: the number of the pod configuration (revision) that it was created from.
 pub const REVISION: &str = "backlot.dev/revision";
-/// On a DatabaseBackup and its VolumeSnapshot: created by a schedule.
+/// Marks a DatabaseBackup and its VolumeSnapshot as created by a schedule.
 pub const SCHEDULED: &str = "backlot.dev/scheduled";
 /// On a restore verification Database: name of the Database whose backup it verifies.
 pub const VERIFIES: &str = "backlot.dev/verifies";
-/// On a mover pod: the label identifies the job, and the annotation names the job's Secret.
+/// On a backup or restore pod: the label identifies the job, and the annotation names the job's
+/// Secret.
 pub const JOB: &str = "backlot.dev/job";
-/// On a mover's pod: name of the BackupStore.
+/// On a backup or restore pod: name of the BackupStore.
 pub const STORE: &str = "backlot.dev/store";
-/// Value of [`NAME`] on movers' pods.
+/// Value of the [`NAME`] label on backup, restore and log archiver pods.
 pub const MOVER: &str = "backlot-mover";
 /// Annotation of a VolumeSnapshot: metadata about its content, as JSON.
 pub const CONTENT: &str = "backlot.dev/content";
@@ -72,9 +76,9 @@ pub const FULL_AT: &str = "backlot.dev/full-at";
 /// Finalizer of a DatabaseAccount: blocks deletion until the engine has dropped the user.
 pub const DROP_USER: &str = "backlot.dev/drop-user";
 /// On a user-managed Secret: name of the DatabaseAccount that may read a password from it or write
-/// a binding to it.
+/// connection details to it.
 pub const ACCOUNT: &str = "backlot.dev/account";
-/// On a Secret that requests a binding: namespace of the DatabaseAccount.
+/// On a Secret that requests a copy of an account's credentials: namespace of the DatabaseAccount.
 pub const ACCOUNT_NAMESPACE: &str = "backlot.dev/account-namespace";
 /// Finalizer of a `DatabaseObject` with `deletionPolicy: Delete`.
 pub const DROP_OBJECT: &str = "backlot.dev/drop-object";
@@ -92,14 +96,15 @@ pub const EDITED_BY: &str = "backlot.dev/edited-by";
 /// Finalizer of a DatabaseLink or LocalDatabaseLink: blocks deletion until the linked databases
 /// have processed the removal.
 pub const UNLINK: &str = "backlot.dev/unlink";
-/// Annotation of a Database: the UID of a link. It allows the deletion of that link's
-/// LocalDatabaseLink to make the Database an independent writer. A hub cannot set it.
+/// Annotation with which a user confirms that deleting the LocalDatabaseLink may make the Database
+/// an independent writer. Its value is the link's UID. A hub cannot set it.
 pub const PROMOTE: &str = "backlot.dev/promote-accept-data-loss";
 /// Annotation: the inherited labels and annotations last applied to the object, as JSON.
 pub const INHERITED: &str = "backlot.dev/inherited";
 /// Annotation of a pod: hash of the pod defaults and pull Secret names that it was created with.
 pub const POD_DEFAULTS: &str = "backlot.dev/pod-defaults";
-/// Annotation of a staging Database: UID of the DatabaseOperation for the in-place restore.
+/// Annotation of the temporary Database of an in-place restore: UID of the DatabaseOperation that
+/// requested the restore.
 pub const RESTORE_OPERATION: &str = "backlot.dev/restore-operation";
 /// Annotation of a Database whose `spec.restoreFrom` is done: UID of the resulting cluster.
 pub const RESTORED_CLUSTER: &str = "backlot.dev/restored-cluster";
@@ -107,11 +112,12 @@ pub const RESTORED_CLUSTER: &str = "backlot.dev/restored-cluster";
 pub const RECEIPT: &str = "backlot.dev/receipt";
 /// Annotation of a retained volume: an encrypted copy of the cluster's Secret.
 pub const ESCROW: &str = "backlot.dev/escrow";
-/// Annotation of a retained volume: a digest of the content of [`ESCROW`].
+/// Annotation of a retained volume: a digest of the copy of the cluster Secret in [`ESCROW`].
 pub const ESCROW_DIGEST: &str = "backlot.dev/escrow-digest";
 /// Annotation of a retained volume: the serial number of the Secret in [`ESCROW`].
 pub const ESCROW_SERIAL: &str = "backlot.dev/escrow-serial";
-/// Annotation of a cluster's Secret: the namespace in which its link was recorded.
+/// Annotation of a cluster's Secret: the namespace in which the Database's replication link was set
+/// up.
 pub const LINK_NAMESPACE: &str = "backlot.dev/link-namespace";
 /// Label of generated objects that contain addresses. If restored into another namespace, they
 /// would direct clients to the original database.

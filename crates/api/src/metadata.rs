@@ -51,12 +51,12 @@ pub struct InheritedMetadata {
 }
 
 impl InheritedMetadata {
-    /// Whether nothing is inherited.
+    /// Whether no labels or annotations are configured.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 
-    /// The entries for an object of this Kubernetes kind.
+    /// Returns the labels and annotations for an object of this Kubernetes kind.
     pub fn for_kind(&self, kind: &str) -> Metadata {
         let mut metadata = self.common.clone();
         metadata.annotations.extend(match kind {

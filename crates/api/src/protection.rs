@@ -148,8 +148,9 @@ pub struct RestoreFrom {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 64), regex(pattern = r"^[-0-9A-Za-z./:_]+$"))]
     pub target_position: Option<String>,
-    /// Statements that mask personal data, for example in SQL. They run before clients can connect.
-    /// Requires support by the database image. Not allowed for in-place restores.
+    /// Statements that mask personal data, for example in SQL. They run on the restored data before
+    /// clients can connect. Requires support by the database image. Not allowed for in-place
+    /// restores.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 16384))]
     pub mask_statements: Option<String>,
@@ -253,7 +254,7 @@ pub struct InPlace {
     pub operation: String,
     /// UID of the restored database cluster.
     pub cluster_uid: String,
-    /// UID of the superseded database cluster.
+    /// UID of the database cluster that the restore replaces.
     pub replaces: String,
     /// Description of the restored data.
     pub summary: String,

@@ -43,7 +43,7 @@ pub enum Reason {
     Starting,
     /// The backup is in progress.
     Running,
-    /// The backup is waiting for a member, a free slot in the store, or an earlier backup.
+    /// The backup is waiting for a member, the store's concurrency limit, or an earlier backup.
     Waiting,
     /// `spec.paused` is set, so no changes are applied.
     Paused,
@@ -62,7 +62,8 @@ pub enum Reason {
     WriteRejected,
     /// A write to the Kubernetes API failed and will be retried.
     WriteFailed,
-    /// The resource works, but a rejected write prevents part of its spec from taking effect.
+    /// The resource works, but a write that the Kubernetes API rejected prevents part of its spec
+    /// from taking effect.
     NotFullyApplied,
     /// A site reported a reason that this version of the hub does not know.
     Unrecognized,
@@ -94,7 +95,7 @@ pub enum Reason {
     LeaderElected,
     /// The operator made the member with the newest data the leader.
     LeaderAssigned,
-    /// New members are still catching up and do not vote yet.
+    /// New members are still catching up and do not vote in leader elections yet.
     VotesMissing,
     /// The requested durability takes effect once a majority of members has all data.
     DurabilityPending,
@@ -166,9 +167,11 @@ pub enum Reason {
     BootstrapFailed,
     /// The volume of the first member was replaced during the bootstrap.
     BootstrapVolumeReplaced,
-    /// The bootstrap record on the cluster Secret is corrupt.
+    /// The annotation of the cluster Secret that stores the bootstrap and membership state is
+    /// corrupt.
     BootstrapRecordUnreadable,
-    /// A volume contains data, although no bootstrap is recorded. The data was not modified.
+    /// A volume contains data, although the operator has not initialized the database. The data was
+    /// not modified.
     UnexpectedData,
     /// A new member is joining the database.
     Joining,
@@ -230,9 +233,9 @@ pub enum Reason {
     ResizeFailed,
     /// A member is being replaced by one with a different placement or volume.
     Moving,
-    /// A member is moved once all members are healthy.
+    /// Moving a member to new volumes is waiting until all members are healthy.
     MovePending,
-    /// The change requires moving members, which this database does not allow.
+    /// The change requires moving members to new volumes, which this database does not allow.
     MoveRefused,
     /// A change requires approval.
     WaitingForApproval,
@@ -272,7 +275,7 @@ pub enum Reason {
     Replacing,
     /// A member is being replaced by one with a new copy of the data.
     Rebuilding,
-    /// A member is rebuilt once the other members are healthy.
+    /// The rebuild of a member is waiting until the other members are healthy.
     RebuildPending,
     /// The volume of a member is gone, and replacing the member automatically is not safe.
     VolumeLost,
@@ -342,9 +345,9 @@ pub enum Reason {
     InvalidPassword,
     /// The binding Secret of the account has not been written yet.
     BindingPending,
-    /// The object has not been applied yet.
+    /// The DatabaseObject has not been applied to the engine yet.
     ObjectPending,
-    /// The type, name or settings of the object are invalid.
+    /// The type, name or settings of the DatabaseObject are invalid.
     InvalidObject,
     /// The engine rejected the account or object. The operator retries.
     RejectedByEngine,
@@ -370,7 +373,7 @@ pub enum Reason {
     Cancelled,
     /// The deadline of the operation has passed.
     DeadlineExceeded,
-    /// The resource was restored without its status and is not run again.
+    /// The resource was restored from a namespace backup without its status and is not run again.
     Interrupted,
     /// A newer restore replaced this one.
     Superseded,
@@ -384,11 +387,11 @@ pub enum Reason {
     DifferentLeaderElected,
     /// The remaining members are recovering from the loss of quorum.
     Recovering,
-    /// A majority is running and electing a leader, so no recovery is forced.
+    /// A majority of the members is running and electing a leader, so no recovery is forced.
     Electing,
     /// An unreachable member may have data that no other member has.
     LossNotProven,
-    /// The database already has a leader.
+    /// The database already has a leader, so quorum recovery is not needed.
     RecoveryNotNeeded,
     /// No member has data to recover from.
     NoMemberHasData,
@@ -420,7 +423,7 @@ pub enum Reason {
     LogArchiveUnsupported,
     /// Recent log segments have not been archived.
     LogArchiveLagging,
-    /// The newest backup or its log is missing, damaged or from a different history.
+    /// The newest backup or its log is missing, damaged or belongs to data that has since diverged.
     ArchiveDamaged,
     /// The last writes before the shutdown may be missing from the store.
     FinalLogNotArchived,
@@ -460,7 +463,7 @@ pub enum Reason {
     SnapshotNotFound,
     /// The masking image is processing the restored data.
     Masking,
-    /// The BackupStore has no mask with this name.
+    /// The BackupStore has no data masking image with this name.
     MaskNotFound,
     /// The masking image failed.
     MaskFailed,
@@ -470,9 +473,9 @@ pub enum Reason {
     VerificationFailed,
 
     // Rollouts
-    /// The rollout is observing the last wave before it continues.
+    /// The rollout is checking that the Databases it has updated stay healthy before it continues.
     Soaking,
-    /// The canaries were updated, and the rollout is waiting to be promoted.
+    /// The canary Databases were updated, and the rollout is waiting for a user to let it continue.
     CanariesDone,
     /// None of the remaining Databases can be updated now.
     Blocked,
@@ -494,7 +497,7 @@ pub enum Reason {
     // Cross-cluster replication
     /// Replication has not started.
     NotStarted,
-    /// The site has applied the current state of the link.
+    /// The linked Database has applied the current configuration of the replication link.
     Applied,
     /// The target is receiving its initial copy of the data.
     Seeding,
@@ -516,7 +519,7 @@ pub enum Reason {
     Mirror,
     /// The link blocks writes to this Database.
     Fenced,
-    /// The hub cannot reach the site.
+    /// The hub cannot reach the Kubernetes cluster (site) in which the Database runs.
     SiteUnreachable,
     /// The operator of a site has not confirmed the current state of the link.
     WaitingForSite,
@@ -530,7 +533,7 @@ pub enum Reason {
     WorkerMissing,
     /// The two Databases cannot replicate to each other.
     Incompatible,
-    /// The target already contains data.
+    /// The target Database of the replication link already contains data.
     NotEmpty,
     /// A Database is already part of another link.
     AlreadyLinked,
@@ -538,7 +541,8 @@ pub enum Reason {
     SwitchoverAbandoned,
     /// A forced failover is not possible in the current state.
     ForceRefused,
-    /// A reseed is not possible, or would leave no complete copy of the data.
+    /// Replacing the mirror's data with a new copy (a reseed) is not possible, or would leave no
+    /// complete copy of the data.
     ReseedRefused,
     /// A linked Database was replaced by a different one with the same name.
     Replaced,
@@ -548,7 +552,7 @@ pub enum Reason {
     Released,
     /// A site has a newer state of the link than the hub.
     HubOutdated,
-    /// The hub and a site disagree about the epoch of the link.
+    /// The hub and a site disagree about the version (epoch) of the link's configuration.
     EpochMismatch,
     /// The DatabaseLink was deleted.
     LinkDeleted,
@@ -566,7 +570,7 @@ impl Reason {
         condition.reason.parse().unwrap_or(Self::Unrecognized)
     }
 
-    /// The value in the API.
+    /// Returns the reason as it appears in conditions and events.
     pub fn as_str(self) -> &'static str {
         self.into()
     }

@@ -95,7 +95,8 @@ pub struct DatabaseRolloutSpec {
     pub skip: Vec<String>,
 }
 
-/// Default value of `spec.soak`.
+/// Default value of `spec.soak`, the time for which updated Databases must stay healthy before a
+/// rollout continues.
 pub const DEFAULT_SOAK: &str = "5m";
 
 fn default_soak() -> String {
@@ -266,7 +267,7 @@ pub struct DatabaseRolloutStatus {
     pub summary: String,
     /// Number of updated Databases out of those that need the change, for example `12/370`.
     pub progress: String,
-    /// Number of the most recently started wave.
+    /// Number of the most recently started wave (batch of updates).
     pub wave: u32,
     /// Time since which no update has been running and all updated Databases have been healthy.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -276,7 +277,7 @@ pub struct DatabaseRolloutStatus {
     pub observed_retry_request_id: Option<String>,
     /// Whether `targets` describes the progress of a rollback.
     pub rolling_back: bool,
-    /// Sites for which the selector has been evaluated.
+    /// Sites whose matching Databases have already been added to the rollout.
     #[schemars(with = "Vec<String>")]
     pub sites: BTreeSet<String>,
     /// Selected sites that have not been reachable yet, so their Databases are unknown.
@@ -294,7 +295,7 @@ pub struct DatabaseRolloutStatus {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Target {
-    /// Address of the Database.
+    /// Site, namespace and name of the Database.
     #[serde(flatten)]
     pub address: Address,
     /// UID of the Database. A different Database with the same name is not updated.
@@ -310,15 +311,15 @@ pub struct Target {
     /// Human-readable explanation of `phase` or `hold`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,
-    /// The last wave that the Database missed because its site did not respond to a dry run. Other
-    /// Databases are tried first.
+    /// The last wave (batch of updates) that the Database missed because its site did not respond
+    /// to a dry run. Other Databases are tried first.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub missed_wave: Option<u32>,
-    /// Whether the Database is being retried after failing with the change applied. No wave starts
-    /// until it is done.
+    /// Whether the rollout is retrying this Database, which failed after the change was applied. No
+    /// further Databases are updated until the retry finishes.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub retried: bool,
-    /// The wave that includes the Database.
+    /// The wave (batch of updates) that includes the Database.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wave: Option<u32>,
     /// Generation of the Database when the change was planned or rejected.
@@ -378,26 +379,29 @@ pub enum Hold {
     /// The Database is waiting for an approval, its maintenance window or something else unrelated
     /// to the change.
     Waiting,
-    /// The hub cannot reach the site.
+    /// The hub cannot reach the Kubernetes cluster (site) in which the Database runs.
     SiteUnreachable,
     /// The Database was updated and is less healthy than before.
     Unhealthy,
 }
 
 impl Target {
-    /// Sets the phase and clears the hold, the message and the timer.
+    /// Sets the phase of this Database's update, and clears `hold`, `message` and
+    /// `last_transition_time`.
     pub fn enter(&mut self, phase: Phase) {
         self.phase = phase;
         (self.hold, self.message, self.last_transition_time) = (None, None, None);
     }
 
-    /// Like [`enter`](Self::enter), with a message that explains why the update stopped.
+    /// Sets the phase like [`enter`](Self::enter), and adds a message that explains why the
+    /// Database's update stopped.
     pub fn end(&mut self, phase: Phase, why: &str) {
         self.enter(phase);
         self.message = Some(why.to_owned());
     }
 
-    /// Records a hold and clears the timer, without changing the phase.
+    /// Records why this Database's update is blocked and clears `last_transition_time`, without
+    /// changing the phase.
     pub fn hold_for(&mut self, hold: Hold, why: &str) {
         self.end(self.phase, why);
         self.hold = Some(hold);
@@ -405,7 +409,7 @@ impl Target {
 }
 
 impl DatabaseRolloutSpec {
-    /// Whether `skip` covers the given site or address.
+    /// Whether `spec.skip` excludes the given site or Database from the rollout.
     pub fn skips(&self, place: &impl ToString) -> bool {
         let place = place.to_string();
         let is_within = |skipped: &String| {

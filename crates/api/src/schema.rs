@@ -7,7 +7,7 @@ use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
 use schemars::{Schema, SchemaGenerator, json_schema};
 use serde_json::json;
 
-/// A quantity: a number or a string such as `500m`, `2Gi`.
+/// Schema for a quantity: a number or a string such as `500m`, `2Gi`.
 pub fn quantity(_: &mut SchemaGenerator) -> Schema {
     json_schema!({
         "x-kubernetes-int-or-string": true,
@@ -17,8 +17,8 @@ pub fn quantity(_: &mut SchemaGenerator) -> Schema {
     })
 }
 
-/// Engine settings with string or integer values. The size limits prevent a single object from
-/// exhausting the memory of the operator.
+/// Schema for engine settings with string or integer values. The size limits prevent a single
+/// object from exhausting the memory of the operator.
 pub fn settings(_: &mut SchemaGenerator) -> Schema {
     json_schema!({
         "type": "object",
@@ -31,7 +31,8 @@ pub fn settings(_: &mut SchemaGenerator) -> Schema {
     })
 }
 
-/// Annotations. They are limited in size because every revision stores a copy.
+/// Schema for annotations. Their size is limited because the Database's status stores a copy for
+/// every pod revision.
 pub fn annotations(_: &mut SchemaGenerator) -> Schema {
     json_schema!({
         "type": "object",
@@ -40,7 +41,7 @@ pub fn annotations(_: &mut SchemaGenerator) -> Schema {
     })
 }
 
-/// Labels, with the Kubernetes length limit on values.
+/// Schema for labels, with the Kubernetes length limit on values.
 pub fn labels(_: &mut SchemaGenerator) -> Schema {
     json_schema!({
         "type": "object",
@@ -49,7 +50,7 @@ pub fn labels(_: &mut SchemaGenerator) -> Schema {
     })
 }
 
-/// Tolerations, with the Kubernetes length limits of taints.
+/// Schema for tolerations, with the Kubernetes length limits of taints.
 pub fn tolerations(generator: &mut SchemaGenerator) -> Schema {
     let mut item = generator.subschema_for::<Toleration>().to_value();
     for (text, longest) in [("key", 317), ("value", 63), ("operator", 6), ("effect", 16)] {
@@ -58,7 +59,7 @@ pub fn tolerations(generator: &mut SchemaGenerator) -> Schema {
     json_schema!({"type": "array", "maxItems": 32, "items": item})
 }
 
-/// A duration such as `90s`, `1h30m` or `30d`. The operator checks the range.
+/// Schema for a duration such as `90s`, `1h30m` or `30d`. The operator checks the range.
 ///
 /// An `Option` field also needs `#[serde(default)]`, or the schema marks it as required.
 pub fn duration(_: &mut SchemaGenerator) -> Schema {
@@ -70,7 +71,8 @@ pub fn duration(_: &mut SchemaGenerator) -> Schema {
     })
 }
 
-/// A cron schedule with five fields, or a macro such as `@daily`. The operator checks the ranges.
+/// Schema for a cron schedule with five fields, or a macro such as `@daily`. The operator checks
+/// the ranges.
 ///
 /// An `Option` field also needs `#[serde(default)]`, or the schema marks it as required.
 pub fn cron(_: &mut SchemaGenerator) -> Schema {
@@ -80,12 +82,12 @@ pub fn cron(_: &mut SchemaGenerator) -> Schema {
     json_schema!({"type": "string", "maxLength": 128, "pattern": pattern})
 }
 
-/// An arbitrary object, which is validated only when it is deserialized.
+/// Schema for an arbitrary object, which is validated only when it is deserialized.
 pub fn any_object(_: &mut SchemaGenerator) -> Schema {
     json_schema!({"type": "object", "x-kubernetes-preserve-unknown-fields": true})
 }
 
-/// Conditions, merged by type when several field managers write them.
+/// Schema for conditions, merged by type when several field managers write them.
 pub fn conditions(generator: &mut SchemaGenerator) -> Schema {
     let item =
         generator.subschema_for::<k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition>();
@@ -97,12 +99,12 @@ pub fn conditions(generator: &mut SchemaGenerator) -> Schema {
     })
 }
 
-/// An RFC 3339 timestamp.
+/// Schema for an RFC 3339 timestamp.
 pub fn moment(_: &mut SchemaGenerator) -> Schema {
     json_schema!({"type": "string", "format": "date-time", "maxLength": 40, "nullable": true})
 }
 
-/// Names of engine objects, or name prefixes followed by `*`.
+/// Schema for names of engine objects, or name prefixes followed by `*`.
 pub fn patterns(_: &mut SchemaGenerator) -> Schema {
     let item = json!({"type": "string", "maxLength": 249, "pattern": "^[a-zA-Z0-9._-]+[*]?$"});
     json_schema!({"type": "array", "maxItems": 32, "items": item})

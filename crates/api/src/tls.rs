@@ -124,9 +124,9 @@ pub struct RotationStatus {
 pub struct TlsStatus {
     /// Desired TLS mode. It is retained when `spec.tls.mode` is not set.
     pub mode: TlsMode,
-    /// Current stage of the transition to the desired mode.
+    /// Current stage of the transition to the desired TLS mode.
     pub stage: Stage,
-    /// Whether every member has applied the current stage.
+    /// Whether every member has applied the current stage of the TLS mode transition.
     pub applied: bool,
     /// Expiry time of the certificate that members were observed to serve.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -69,7 +69,7 @@ pub struct Content {
     pub version: String,
     /// Name of the source member, which was the leader.
     pub member: String,
-    /// Leader term of the member, if the engine has terms.
+    /// The election term in which the source member was the leader, if the engine has terms.
     pub term: Option<u64>,
     /// Unique ID of the member's volume.
     pub incarnation: Option<String>,
@@ -83,8 +83,9 @@ impl VolumeSnapshot {
         serde_json::from_str(self.annotations().get(labels::CONTENT)?).ok()
     }
 
-    /// Returns an upper bound of the snapshot time, if the source is confirmed to have been the
-    /// leader. The times that drivers report are imprecise.
+    /// Returns a time by which the snapshot had been taken. Set only once the source member is
+    /// confirmed to have been the leader until then. The times that storage drivers report are
+    /// imprecise.
     pub fn cut_by(&self) -> Option<jiff::Timestamp> {
         self.annotations().get(labels::CUT_BY)?.parse().ok()
     }

@@ -11,11 +11,12 @@ use serde::{Deserialize, Serialize};
 pub struct Warning {
     /// Name of the member that reported the warning.
     pub member: String,
-    /// Verb of the image that reported the warning, such as `health` or `backup`.
+    /// Command (verb) of the image that reported the warning, such as `health` or `backup`.
     pub verb: String,
     /// Text of the warning.
     pub message: String,
-    /// If set, the message describes a consequence of this disruption, not a current problem.
+    /// If set, the warning is not a current problem. It describes what would happen after the given
+    /// event, such as a failover.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(with = "crate::pascal_case")]
     #[schemars(schema_with = "crate::pascal_case::schema::<Disruption>")]

@@ -161,8 +161,8 @@ impl Adoption {
         Ok(())
     }
 
-    /// Creates the claim, and points the volume at it. The volume is never available to other
-    /// claims.
+    /// Creates the claim `name` and binds the retained volume to it. The volume is never available
+    /// to other claims.
     async fn bind(&self, name: &str, volume: &PersistentVolume) -> Result<()> {
         let claims = self.database_ref.api::<PersistentVolumeClaim>(&self.client);
         let claim = if let Some(claim) = claims.get_opt(name).await? {
@@ -174,7 +174,8 @@ impl Adoption {
         ensure!(
             claim.spec.as_ref().and_then(|it| it.volume_name.as_ref())
                 == volume.metadata.name.as_ref(),
-            "claim {name} exists and is not for volume {}. Delete it if its data is not needed",
+            "claim {name} exists and does not refer to the retained volume {}. Delete it if \
+             its data is not needed",
             volume.name_any()
         );
         if claim_ref(volume).is_some_and(|it| it.uid != claim.uid()) {
@@ -193,7 +194,8 @@ impl Adoption {
         Ok(())
     }
 
-    /// Tries the key on each member's first volume until one fits.
+    /// Decrypts the saved copy of the Database's Secret, trying the recovery key from each member's
+    /// first volume in turn.
     async fn decrypt_secret(&self) -> Result<Secret> {
         let Retained {
             escrow, volumes, ..
@@ -217,7 +219,7 @@ impl Adoption {
             .manifest
             .volumes
             .first()
-            .context("the image has no volumes")?;
+            .context("the database image declares no volumes, so there is no data to adopt")?;
         for (member, volume) in volumes {
             if label(volume, labels::VOLUME) != Some(&first.name) {
                 continue;
@@ -226,19 +228,20 @@ impl Adoption {
             match view.map(|view| escrow.open(&view.recovery_key?)) {
                 Ok(Some(secret)) => return Ok(secret),
                 Ok(None) => eprintln!(
-                    "warning: the key that decrypts the Secret's copy on the volume of {member} \
-                     is outdated"
+                    "warning: the volume of {member} has an outdated key, which cannot decrypt \
+                     the saved copy of the Database's Secret"
                 ),
                 Err(error) => eprintln!("warning: cannot read the volume of {member}: {error:#}"),
             }
         }
         bail!(
-            "no volume has a readable key for the Secret. Resolve the warnings above and run the command again"
+            "no volume has a readable key to decrypt the saved copy of the Database's Secret. \
+             Resolve the warnings above and run the command again"
         )
     }
 
-    /// Reads the stored cluster view through the member's pod if it runs, or else through a
-    /// temporary pod.
+    /// Reads the stored configuration from the operator through the member's pod if it runs, or
+    /// else through a temporary pod.
     async fn read_view(
         &self,
         member: &str,

@@ -19,7 +19,7 @@ use tokio::time::sleep;
 use crate::cluster::{DatabaseRef, POLL_INTERVAL};
 use crate::table::{display_value, table};
 
-/// How long the listing pod may stay Pending.
+/// How long the temporary pod that lists backups may stay Pending.
 const POD_START_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// Arguments of `backlot backup`.

@@ -21,16 +21,17 @@ use crate::kubectl::Kubectl;
 pub const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Exit code when `--timeout` has passed.
 const EXIT_TIMEOUT: u8 = 3;
-/// Exit code for [`PlanBlocked`].
+/// Exit code when a planned change is waiting for approval or for a backup ([`PlanBlocked`]).
 const EXIT_PLAN_BLOCKED: u8 = 4;
 
-/// A plan is waiting for approval or for a backup. This is not a failure of the Database.
+/// A planned change is waiting for approval or for a backup. This is not a failure of the Database.
 #[derive(Debug)]
 pub struct PlanBlocked;
 
 impl std::fmt::Display for PlanBlocked {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        formatter.write_str("the plan is waiting for approval or for a backup")
+        formatter
+            .write_str("the planned change to the Database is waiting for approval or for a backup")
     }
 }
 
@@ -166,7 +167,7 @@ impl DatabaseRef {
     pub async fn get_running(&self, client: &Client) -> Result<Database> {
         let (database, name) = (self.get(client).await?, &self.database);
         if database.spec.stopped {
-            bail!("{name} is stopped: kubectl backlot start {name}");
+            bail!("{name} is stopped. To start it, run: kubectl backlot start {name}");
         }
         Ok(database)
     }

@@ -91,7 +91,9 @@ pub async fn connect(
         signal(SignalKind::terminate())?,
     );
     let outcome = tokio::select! {
-        outcome = timeout(limit, session) => outcome.context("--timeout has passed").flatten(),
+        outcome = timeout(limit, session) => outcome
+            .context("the shell session was ended because --timeout has passed")
+            .flatten(),
         _ = tokio::signal::ctrl_c() => Err(anyhow::anyhow!("interrupted")),
         _ = hangup.recv() => Err(anyhow::anyhow!("interrupted")),
         _ = terminate.recv() => Err(anyhow::anyhow!("interrupted")),
@@ -123,6 +125,6 @@ pub async fn wait_until_running(api: &Api<Pod>, name: &str) -> Result<()> {
         "pod {name} did not start: {}",
         trouble
             .as_deref()
-            .unwrap_or("check that the Secrets and volumes it mounts exist")
+            .unwrap_or("check that the Secrets and volumes that the pod mounts exist")
     )
 }

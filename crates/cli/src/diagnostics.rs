@@ -182,7 +182,7 @@ pub mod tests {
 
     use super::*;
 
-    /// Builds the inspection of a member with the given role and replication offset.
+    /// Builds a test status report of a member with the given role and replication offset.
     pub fn inspection(role: &str, offset: u64) -> Inspection {
         let status = json!({
             "standard": "0.5", "revision": 1, "bootId": "b", "agent": {"version": "0", "sha256": "0"}, "member": "m",

@@ -1,4 +1,4 @@
-//! `backlot explain`: the settings of a type, from its manifest.
+//! `backlot explain`: prints the settings that a DatabaseClass supports, from its image's manifest.
 
 use anyhow::{Context as _, Result, ensure};
 use backlot_api::{DatabaseClass, DatabaseImage, Shared};
@@ -117,9 +117,12 @@ fn capabilities(manifest: &Manifest) -> String {
         .iter()
         .map(|it| format!("Task {}: {}.", it.name, it.description));
     let tls = manifest.tls.iter().map(|_| "TLS is supported.".to_owned());
-    let link = manifest
-        .link()
-        .map(|(family, it)| format!("Links with the {family:?} topology use {}.", it.mechanism));
+    let link = manifest.link().map(|(family, it)| {
+        format!(
+            "Replication links with the {family:?} topology use {}.",
+            it.mechanism
+        )
+    });
     let grants = manifest.accounts.iter().flat_map(|it| &it.grants);
     let grants = grants.map(|it| {
         format!(

@@ -1,4 +1,5 @@
-//! `backlot fleet`: queries the hub's fleet view and controls rollouts and links.
+//! `backlot fleet`: lists Databases across Kubernetes clusters through the hub, and controls
+//! rollouts and replication links.
 
 use anyhow::{Result, bail, ensure};
 use backlot_api::DatabaseRollout;
@@ -211,7 +212,7 @@ fn month(text: &str) -> Result<String> {
         "this" => Ok(usage::month(Timestamp::now())),
         "last" => Ok(usage::last_month(Timestamp::now())),
         _ if format!("{text}-01").parse::<jiff::civil::Date>().is_ok() => Ok(text.to_owned()),
-        _ => bail!("use last, this, or e.g. 2026-11"),
+        _ => bail!("the month must be `last`, `this`, or a value such as 2026-11"),
     }
 }
 
@@ -247,7 +248,10 @@ async fn list<K: Resource<DynamicType = ()> + Clone + DeserializeOwned>(
             "this cluster has no hub; choose another --context, or set the chart's hub.enabled"
         ),
         StatusCode::SERVICE_UNAVAILABLE => {
-            bail!("the hub is unavailable. Check its pods; the sites keep running without it")
+            bail!(
+                "the hub is unavailable. Check its pods; the databases keep running without \
+                 the hub"
+            )
         }
         code => {
             let status: Value = serde_json::from_slice(&body).unwrap_or_default();

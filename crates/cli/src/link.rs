@@ -42,7 +42,7 @@ const TRANSIENT_REASONS: [Reason; 7] = [
 
 const PENDING_SWITCHOVER_HINT: &str = "A requested switchover stays pending and starts as soon as possible. To cancel it, switch over to the current writer.";
 
-/// Shows the link, or applies `verb` and waits for the result.
+/// Shows a DatabaseLink, or runs the subcommand `verb` on it and waits for the result.
 ///
 /// # Errors
 ///
@@ -109,8 +109,9 @@ fn spec_patch(link: &DatabaseLink, status: &DatabaseLinkStatus, verb: &Verb) -> 
     let topology = link.spec.topology;
     ensure!(
         topology == Topology::Mirror,
-        "both Databases of a {topology:?} link accept writes. If a Stretch link has lost its \
-         source, delete the LocalDatabaseLink of the target and confirm the promotion"
+        "cannot switch over or reseed: both Databases of a {topology:?} link accept writes. If \
+         a Stretch link has lost its source, delete the LocalDatabaseLink of the target and \
+         confirm the promotion"
     );
     let (token, spec) = match verb {
         Verb::Reseed { token } => (

@@ -149,7 +149,7 @@ pub async fn wait(client: Client, database_ref: DatabaseRef) -> Result<()> {
     }
 }
 
-/// Whether a plan is waiting for approval or for a backup.
+/// Whether a planned change to the Database is waiting for approval or for a backup.
 fn is_plan_blocked(database: &Database, status: &DatabaseStatus) -> bool {
     let approved = database.annotations().get(labels::APPROVED);
     status

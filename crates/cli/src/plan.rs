@@ -189,7 +189,7 @@ async fn show(
         None => print!("{}", all(false)),
     }
     if plans.iter().any(|plan| !plan.refused.is_empty()) {
-        bail!("refused; nothing was changed");
+        bail!("the operator would refuse the Database spec; nothing was changed");
     }
     Ok(plans)
 }

@@ -5,7 +5,8 @@ use backlot_core::model::platform::Platform;
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::{Api, Client};
 
-/// The chart lets every authenticated user read this object.
+/// Name of the ConfigMap with the installation's pod defaults. The Helm chart lets every
+/// authenticated user read it.
 const CONFIG_MAP: &str = "backlot-platform";
 
 /// Reads the settings of the installation in `namespace`. Warns and returns no defaults if the

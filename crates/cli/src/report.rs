@@ -1,10 +1,10 @@
-//! Formats a plan for the terminal.
+//! Formats a preview of a Database change for the terminal.
 
 use backlot_preview::{Report, STEP};
 
 use crate::table::table;
 
-/// Returns the plan as human-readable text.
+/// Returns the preview of a Database change as human-readable text.
 pub fn text(report: &Report) -> String {
     let (mut lines, steps) = (vec![report.headline()], report.steps());
     lines.extend(report.refused.iter().map(|why| format!("  {why}")));
@@ -105,7 +105,7 @@ notes: []
         report.refused = vec!["spec.members: 0 refused".into()];
         assert_eq!(
             text(&report),
-            "cart would be refused:\n  spec.members: 0 refused\n"
+            "the spec of cart would be refused:\n  spec.members: 0 refused\n"
         );
     }
 }

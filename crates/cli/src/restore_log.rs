@@ -36,7 +36,8 @@ pub struct Arguments {
     destination: PathBuf,
 }
 
-/// Exits with 0 if the segment was written, 1 if the log never had it, and 255 on any error.
+/// Downloads one archived log segment. Exits with 0 on success, 1 if the archive never contained
+/// the segment, and 255 on any error.
 pub fn run(arguments: &Arguments) -> ExitCode {
     match download(arguments) {
         Ok(true) => ExitCode::SUCCESS,

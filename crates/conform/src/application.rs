@@ -21,12 +21,13 @@ use crate::world::NAMESPACE;
 /// Default timeout for one workload run.
 const WORKLOAD_TIMEOUT: Duration = Duration::from_mins(5);
 
-/// The database reported that acknowledged records are missing. This error must not be retried.
+/// The database reported that acknowledged test records are missing. This error must not be
+/// retried.
 #[derive(Debug, thiserror::Error)]
-#[error("{0} acknowledged records are missing")]
+#[error("{0} acknowledged records are missing from the database under test")]
 pub struct RecordsLost(u64);
 
-/// Connection credentials for the workload.
+/// Connection credentials for the test workload.
 pub struct Client {
     /// Trusted CA certificates in PEM format. `None` connects without TLS.
     pub ca: Option<String>,
@@ -63,7 +64,7 @@ impl Kit {
         Ok(())
     }
 
-    /// Waits until writes are accepted, verifies the existing records, then writes 20 more.
+    /// Waits until writes are accepted, verifies the existing test records, then writes 20 more.
     /// Verification comes first because the workload rewrites all records, which would hide a loss.
     ///
     /// # Errors
@@ -77,7 +78,7 @@ impl Kit {
         self.write(self.records + 20)
     }
 
-    /// Reads back every acknowledged record.
+    /// Reads back every acknowledged test record.
     ///
     /// # Errors
     ///
@@ -86,7 +87,7 @@ impl Kit {
         self.verify_through(&self.bound_members())
     }
 
-    /// Counts the missing records when reading only through `members`. Returns `None` if the
+    /// Counts the missing test records when reading only through `members`. Returns `None` if the
     /// workload reports no count.
     ///
     /// # Errors
@@ -122,7 +123,7 @@ impl Kit {
         .map(drop)
         .map_err(|error| match missing_in(&error.to_string()) {
             Some(missing @ 1..) => error.context(RecordsLost(missing)),
-            _ => error.context("acknowledged records cannot be read"),
+            _ => error.context("acknowledged records cannot be read from the database under test"),
         })
     }
 
@@ -147,7 +148,7 @@ impl Kit {
         self.workload_as(&client, (mode, records), hosts, limit)
     }
 
-    /// Runs the workload with the credentials in `client` and returns its stdout.
+    /// Runs the test workload with the credentials in `client` and returns its stdout.
     ///
     /// # Errors
     ///
@@ -212,7 +213,7 @@ impl Kit {
         bail!("workload {mode} {records}: {stdout} {}", stderr.join(" | "))
     }
 
-    /// Checks that the workload was refused. `attempt` describes what it tried.
+    /// Checks that the test workload was refused. `attempt` describes what it tried.
     ///
     /// # Errors
     ///
@@ -262,7 +263,7 @@ impl Kit {
         let status = status.context("the Database has no status")?;
         let name = status
             .binding
-            .context("the Database names no binding Secret")?
+            .context("the Database's status does not name its binding Secret (connection details)")?
             .name;
         self.entries(&name)
     }

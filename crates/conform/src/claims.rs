@@ -9,7 +9,7 @@ use backlot_standard::verb::Verb;
 /// An image's manifest, verbs and test programs.
 #[derive(Clone, Debug)]
 pub struct Claims {
-    /// The manifest.
+    /// The database image's manifest.
     pub manifest: Manifest,
     /// The verbs present in the image.
     pub verbs: Vec<Verb>,
@@ -20,7 +20,7 @@ pub struct Claims {
 }
 
 impl Claims {
-    /// Returns the link topology that the image supports, if any.
+    /// Returns the replication link topology that the image supports, if any.
     pub fn topology(&self) -> Option<Topology> {
         Some(self.manifest.link()?.0)
     }

@@ -1,4 +1,4 @@
-//! The host directories of a run.
+//! The host directories of a conformance run.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -9,7 +9,7 @@ use nix::sys::statvfs::statvfs;
 /// Volume usage, in percent, at which a Database becomes `Degraded`.
 const FULL_PERCENT: u64 = 90;
 
-/// The folders of one run.
+/// The host directories of one conformance test run.
 #[derive(Clone, Debug)]
 pub struct Directories {
     /// In-memory pod volumes, including secrets. Under `/dev/shm` if the host has it.

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 
-/// Label on every container and network that a run creates.
+/// Label on every container and network that a conformance run creates.
 pub const LABEL: &str = "dev.backlot.conform";
 /// Container engines, in the order in which they are tried.
 const SUPPORTED: &[&str] = &["podman", "docker", "nerdctl"];
@@ -77,7 +77,7 @@ impl Engine {
         &self.program
     }
 
-    /// Options of `run` that only this engine has.
+    /// Returns the `run` options that are specific to this container engine.
     pub fn own_run_options(&self) -> &'static [&'static str] {
         match self.name() {
             // By default, podman mounts writable directories over a read-only root.
@@ -129,10 +129,11 @@ impl Engine {
     /// Fails if the container cannot be inspected.
     pub fn first_process(&self, container: &str) -> Result<i32> {
         let pid = self.run(["inspect", "--format", "{{.State.Pid}}", container])?;
-        (pid.trim().parse()).with_context(|| format!("{container} has no process"))
+        (pid.trim().parse())
+            .with_context(|| format!("container {container} has no running process"))
     }
 
-    /// Removes every container and network of a run.
+    /// Removes every container and network of a conformance run.
     ///
     /// # Errors
     ///

@@ -1,4 +1,5 @@
-//! A minimal hub for one link whose two sites are the same cluster.
+//! A minimal DatabaseLink controller for conformance tests. It stands in for the hub and links two
+//! Databases in the same simulated Kubernetes cluster.
 //!
 //! Invariant: all decisions come from the real hub's `step` function.
 
@@ -19,12 +20,12 @@ use serde_json::json;
 
 use crate::world::NAMESPACE;
 
-/// Name of the link.
+/// Name of the replication link.
 pub const LINK: &str = "link";
 /// Interval between reconciles, matching the real hub during a switchover.
 const RECONCILE_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Reconciles the link in the background until dropped.
+/// Reconciles the replication link in the background until dropped.
 pub struct Hub(Option<(Sender<()>, JoinHandle<()>)>);
 
 impl Hub {

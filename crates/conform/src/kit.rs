@@ -34,12 +34,12 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Interval at which a wait checks for a crash-looping engine.
 const CRASH_LOOP_CHECK_INTERVAL: Duration = Duration::from_secs(30);
 
-/// The response of a verb that the kit called directly.
+/// The response of a verb that the conformance kit called directly.
 #[derive(Debug, Deserialize)]
 pub struct VerbResponse {
     /// Meaning of the exit code.
     pub exit: Exit,
-    /// The result.
+    /// The content of the verb's result file.
     pub result: VerbResult,
 }
 
@@ -54,19 +54,19 @@ pub struct Kit {
     pub engine: Engine,
     /// The simulated Kubernetes cluster.
     pub world: Arc<World>,
-    /// What the image claims.
+    /// The features that the image under test declares, which determine the checks to run.
     pub claims: Claims,
-    /// The image.
+    /// Reference of the container image under test.
     pub image: String,
     /// Default timeout for each wait.
     pub timeout: Duration,
-    /// Number of acknowledged records, all of which must be readable.
+    /// Number of acknowledged test records, all of which must be readable.
     pub records: u32,
     /// Account passwords and former passwords, for leak detection.
     pub passwords: Vec<String>,
     /// The first test fixture that could not be set up, even with a new Database.
     pub broken_stage: Option<Stage>,
-    /// Identity of the run, for names and labels.
+    /// Identity of the conformance run, for names and labels.
     pub run: String,
 }
 
@@ -278,7 +278,11 @@ impl Kit {
     {
         loop {
             match self.world.server.edit(namespace, name, &change) {
-                Ok(edited) => return edited.map(drop).with_context(|| format!("{name} is gone")),
+                Ok(edited) => {
+                    return edited
+                        .map(drop)
+                        .with_context(|| format!("the object {name} no longer exists"));
+                }
                 Err(refused) if refused.status.as_u16() == 409 => {}
                 Err(refused) => bail!("{refused}"),
             }
@@ -320,7 +324,7 @@ impl Kit {
     /// Fails if the Database is missing or [`Kit::wait`] fails.
     pub fn wait_ready(&self, members: u32) -> Result<()> {
         self.wait(
-            &format!("Ready with {members} members"),
+            &format!("the Database is Ready with {members} members"),
             self.timeout,
             || {
                 let database = self.database()?;
@@ -397,7 +401,9 @@ impl Kit {
     ///
     /// Fails if the Database has no members.
     pub fn last(&self) -> Result<String> {
-        self.members().pop().context("there is no member")
+        self.members()
+            .pop()
+            .context("the Database under test has no members")
     }
 
     /// Kills a member's container. The kubelet restarts it.
@@ -437,7 +443,7 @@ impl Kit {
             .map(drop)
     }
 
-    /// Allows all containers to restart again.
+    /// Lets the simulated kubelet restart the containers that a check has kept stopped.
     pub fn release(&self) {
         self.world.machine(|machine| machine.held.clear());
     }
@@ -485,7 +491,7 @@ impl Kit {
             .world
             .server
             .get(NAMESPACE, member)
-            .with_context(|| format!("no pod {member}"))?;
+            .with_context(|| format!("the pod of member {member} does not exist"))?;
         let volumes = pod
             .spec
             .into_iter()
@@ -495,7 +501,7 @@ impl Kit {
             let claim: Option<PersistentVolumeClaim> = self.world.server.get(NAMESPACE, &claim);
             let name = claim
                 .and_then(|claim| claim.spec?.volume_name)
-                .context("a claim is not bound")?;
+                .context("a PersistentVolumeClaim of the member is not bound to a volume")?;
             Ok(self.world.machine(|machine| machine.volume(&name)))
         };
         claims.map(|claim| volume(claim.claim_name)).collect()

@@ -99,7 +99,7 @@ impl Kit {
     }
 
     /// Finds a member whose engine has been crash-looping since `since`. Returns `None` while the
-    /// kit holds members down, because the others may need them to start.
+    /// conformance kit holds members down, because the others may need them to start.
     pub fn crash_looping_member(&self, since: Timestamp) -> Option<String> {
         if self.world.machine(|machine| !machine.held.is_empty()) {
             return None;

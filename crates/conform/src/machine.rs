@@ -1,5 +1,5 @@
-//! The kit's kubelet: runs the pods of a simulated cluster as containers, with the real agent as
-//! their init process.
+//! The conformance kit's kubelet: runs the pods of a simulated cluster as containers, with the real
+//! agent as their init process.
 //!
 //! Containers are restricted like pods: a read-only root, no capabilities, a user unknown to the
 //! image, volumes owned by the pod's group, and an isolated network. Invariant: all containers and
@@ -35,7 +35,7 @@ type Key = (String, String);
 pub struct Machine {
     /// The container engine.
     pub engine: Engine,
-    /// Name of the run, used as the network name and as the prefix of container names.
+    /// Name of the conformance run, used as the network name and as the prefix of container names.
     pub run: String,
     image: String,
     agent: PathBuf,
@@ -67,7 +67,7 @@ struct Running {
 }
 
 impl Machine {
-    /// Creates the run's network and directories.
+    /// Creates the conformance run's network and directories.
     ///
     /// # Errors
     ///
@@ -141,7 +141,8 @@ impl Machine {
         Ok(self.directories.memory.join("pods").join(&running.uid))
     }
 
-    /// Starts a container from a former pod, unknown to the cluster, with `folders` as its volumes.
+    /// Simulates the return of a removed member: starts a container from its deleted pod, with
+    /// `folders` as its volumes. The simulated Kubernetes cluster does not know the container.
     ///
     /// # Errors
     ///

@@ -23,10 +23,10 @@ use crate::kit::{Kit, NAME};
 use crate::pod::is_mover;
 use crate::world::{NAMESPACE, SYSTEM};
 
-/// Name of the kit's store, and of its Secret.
+/// Name of the BackupStore that conformance checks use, and of its Secret.
 pub const STORE: &str = "kit";
 
-/// A mover's pod that has started.
+/// A backup or restore pod that has started in the simulated cluster.
 pub struct Mover<'a> {
     kit: &'a Kit,
     pod: String,
@@ -63,10 +63,13 @@ impl Kit {
     ///
     /// Fails if the job is malformed or the wait fails.
     pub fn mover(&self) -> Result<Mover<'_>> {
-        self.wait("a mover starts", self.timeout, || self.running_mover())
+        self.wait("a backup or restore pod starts", self.timeout, || {
+            self.running_mover()
+        })
     }
 
-    /// Runs the job of every mover that starts until `is_done` returns true.
+    /// Runs the job of every mover (backup or restore pod) that starts until `is_done` returns
+    /// true.
     ///
     /// # Errors
     ///
@@ -109,7 +112,7 @@ impl Kit {
 }
 
 impl Mover<'_> {
-    /// Returns the member that the mover contacts first.
+    /// Returns the member that the mover (backup or restore pod) contacts first.
     ///
     /// # Errors
     ///
@@ -117,7 +120,7 @@ impl Mover<'_> {
     pub fn member(&self) -> Result<Arc<dyn Member>> {
         let cluster = self.task.clusters().first().context("no cluster")?;
         let first = self.site(cluster)?.members.into_iter().next();
-        first.context("the mover job has no members")
+        first.context("the backup or restore job lists no database members")
     }
 
     /// Runs the job and completes the pod with its outcome.
@@ -131,7 +134,7 @@ impl Mover<'_> {
             Task::Restore(cluster, choice) => backlot_mover::restore(cluster, choice, &self),
             Task::Verify(cluster, is_masked) => backlot_mover::verify(cluster, *is_masked, &self),
             Task::Archive(_) | Task::CheckPresence(..) | Task::List(_) | Task::Probe => {
-                bail!("the conformance kit does not support this mover task")
+                bail!("the conformance kit does not support this kind of backup store job")
             }
         };
         if let Outcome::Failed(why) | Outcome::Damaged(why) = &outcome {
@@ -154,7 +157,10 @@ impl Mover<'_> {
 impl Surroundings for Mover<'_> {
     fn site(&self, cluster: &Cluster) -> Result<Site> {
         let world = &self.kit.world;
-        let keys = self.keys.get(&cluster.uid).context("the job has no keys")?;
+        let keys = self
+            .keys
+            .get(&cluster.uid)
+            .context("the backup or restore job has no TLS keys for the database")?;
         let mut cluster = cluster.clone();
         for member in &mut cluster.members {
             let address = world.machine(|machine| machine.address_of(&member.name));

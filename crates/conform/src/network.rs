@@ -1,4 +1,4 @@
-//! The isolated network of a run: IP address allocation and pod name resolution.
+//! The isolated network of a conformance run: IP address allocation and pod name resolution.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -15,7 +15,7 @@ use crate::engine::{Engine, LABEL};
 /// Subnets that are tried: 10.N.0.0/16.
 const SUBNETS: std::ops::RangeInclusive<u8> = 180..=239;
 
-/// The network of one run.
+/// The network of one conformance run.
 pub struct Network {
     /// File with the names of all pods, for `/etc/hosts` of every container.
     pub hosts_file: PathBuf,

@@ -1,4 +1,4 @@
-//! The fixture for link checks: two Databases, their grants and a hub.
+//! The fixture for link checks: two Databases, their LinkGrants and a DatabaseLink controller.
 //!
 //! Invariant: all state that outlives a check is in the API server, except the record count.
 
@@ -21,16 +21,17 @@ use crate::hub::{self, Hub, LINK};
 use crate::kit::{Kit, NAME};
 use crate::world::NAMESPACE;
 
-/// Names of the link's source and target Databases.
+/// Names of the replication link's source and target Databases.
 pub const NAMES: [&str; 2] = [NAME, "peer"];
 /// Minimum timeout for a write that may be refused.
 const MIN_WRITE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Timeout for one attempt to read the records.
+/// Timeout for one attempt to read the test records.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Two Databases of the image under test.
 pub struct Pair {
-    /// The Database that should accept writes. Its record count is authoritative.
+    /// The Database that should accept writes. It tracks how many test records both Databases must
+    /// have.
     pub writer: Kit,
     /// The Database that replicates from `writer`. In Stretch and Peer links, it also accepts
     /// writes.
@@ -38,7 +39,7 @@ pub struct Pair {
     _hub: Hub,
 }
 
-/// Runs `work` while a hub reconciles the link.
+/// Runs `work` while a hub reconciles the replication link.
 ///
 /// # Errors
 ///
@@ -100,12 +101,13 @@ impl Pair {
         [&self.writer, &self.mirror]
     }
 
-    /// Whether the link has the given topology.
+    /// Whether the replication link has the given topology.
     pub fn is_of(&self, topology: Topology) -> bool {
         self.writer.claims.topology() == Some(topology)
     }
 
-    /// Ensures a source with records, an empty target and, if `is_linked`, their link.
+    /// Creates, where missing, a source Database with test records and an empty target Database.
+    /// Links them if `is_linked` is set.
     ///
     /// # Errors
     ///
@@ -147,7 +149,8 @@ impl Pair {
         Ok(self.writer.world.server.create(&link).map(drop)?)
     }
 
-    /// Deletes the link and waits until the writer has left it.
+    /// Deletes the DatabaseLink and waits until the primary Database's LocalDatabaseLink is deleted
+    /// too.
     ///
     /// # Errors
     ///
@@ -156,17 +159,18 @@ impl Pair {
         let server = &self.writer.world.server;
         server.delete::<DatabaseLink>("", LINK, None)?;
         self.wait(
-            "the link and the writer's LocalDatabaseLink are deleted",
+            "the DatabaseLink and the primary Database's LocalDatabaseLink are deleted",
             || self.link().is_err() && self.writer.local_link().is_none(),
         )
     }
 
     fn link(&self) -> Result<DatabaseLink> {
         let link = self.writer.world.server.get("", LINK);
-        link.context("the link is gone")
+        link.context("the DatabaseLink no longer exists")
     }
 
-    /// Returns the link's status, or an empty status until the hub has observed the current spec.
+    /// Returns the replication link's status, or an empty status until the hub has observed the
+    /// current spec.
     pub fn status(&self) -> DatabaseLinkStatus {
         let current = |link: DatabaseLink| {
             (link.status).filter(|it| it.observed_generation == link.metadata.generation)
@@ -174,12 +178,13 @@ impl Pair {
         self.link().ok().and_then(current).unwrap_or_default()
     }
 
-    /// Whether the link's condition of this type has this status.
+    /// Whether the DatabaseLink's condition of type `kind` has the given `status`.
     pub fn is(&self, kind: &str, status: &str) -> bool {
         (self.status().conditions.iter()).any(|it| it.type_ == kind && it.status == status)
     }
 
-    /// Edits the link's spec. `change` receives the confirmation that destructive changes require.
+    /// Edits the replication link's spec. `change` receives the confirmation that destructive
+    /// changes require.
     ///
     /// # Errors
     ///
@@ -214,13 +219,13 @@ impl Pair {
         kit.wait(what, kit.timeout, || Ok(holds().then_some(())))
     }
 
-    /// Waits until the link is Ready.
+    /// Waits until the replication link is Ready.
     ///
     /// # Errors
     ///
     /// Fails if [`Kit::wait`] fails.
     pub fn wait_replicating(&self) -> Result<()> {
-        self.wait("the link is Ready", || self.is("Ready", "True"))
+        self.wait("the DatabaseLink is Ready", || self.is("Ready", "True"))
     }
 
     /// Waits until both Databases are Ready.
@@ -232,8 +237,8 @@ impl Pair {
         self.ends().into_iter().try_for_each(Kit::wait_end_ready)
     }
 
-    /// Runs the workload on the mirror with each candidate password until one succeeds. Replication
-    /// may have copied the writer's password.
+    /// Runs the workload on the replica Database with each candidate password until one succeeds.
+    /// Replication may have copied the writer's password.
     fn on_mirror(&self, mode: &str, records: u32, limit: Duration) -> Result<Result<()>> {
         let hosts = self.mirror.hosts(&self.mirror.bound_members());
         let mut errors = vec![];
@@ -253,7 +258,8 @@ impl Pair {
         Ok(Err(anyhow!(errors.join("; with the other password: "))))
     }
 
-    /// Verifies `records` records on the mirror. The inner error is the workload's failure.
+    /// Reads back the first `records` test records from the replica Database. The inner result
+    /// contains the test workload's failure, if any.
     ///
     /// # Errors
     ///
@@ -262,42 +268,47 @@ impl Pair {
         self.on_mirror("verify", records, READ_TIMEOUT)
     }
 
-    /// Whether the mirror lacks any of the first `records` records.
+    /// Whether the replica Database lacks any of the first `records` records.
     ///
     /// # Errors
     ///
     /// Fails if the mirror cannot be read, which would prove nothing.
     pub fn mirror_lacks(&self, records: u32) -> Result<bool> {
-        self.wait_read("the mirror can be read", 1)?;
+        self.wait_read("the replica Database can be read", 1)?;
         let Err(output) = self.read_mirror(records)? else {
             return Ok(false);
         };
         ensure!(
             reports_missing_records(&output.to_string()),
-            "the mirror cannot be read: {output}"
+            "the replica Database cannot be read: {output}"
         );
         Ok(true)
     }
 
-    /// Verifies the writer's records, writes more, and waits until they reach the mirror.
+    /// Verifies the test records in the primary Database, writes more, and waits until they reach
+    /// the replica Database.
     ///
     /// # Errors
     ///
     /// Fails if verification, writing or the wait fails.
     pub fn write_through(&mut self) -> Result<()> {
         let name = self.writer.name;
-        (self.writer.write_more())
-            .with_context(|| format!("writing or reading records failed on the writer {name}"))?;
+        (self.writer.write_more()).with_context(|| {
+            format!("writing or reading records failed on the primary Database {name}")
+        })?;
         self.wait_arrived()
     }
 
-    /// Waits until the mirror has all records.
+    /// Waits until the replica Database has all records.
     ///
     /// # Errors
     ///
     /// Fails if the records cannot be read before the timeout.
     pub fn wait_arrived(&self) -> Result<()> {
-        self.wait_read("the mirror has all records", self.writer.records)
+        self.wait_read(
+            "the replica Database has all test records",
+            self.writer.records,
+        )
     }
 
     fn wait_read(&self, what: &str, records: u32) -> Result<()> {
@@ -321,7 +332,8 @@ impl Pair {
         Ok(MIN_WRITE_TIMEOUT.max(began.elapsed() * 3))
     }
 
-    /// Checks that a write to the mirror is not stored, whether or not it was acknowledged.
+    /// Checks that a write to the replica Database is not stored, whether or not it was
+    /// acknowledged.
     ///
     /// # Errors
     ///
@@ -331,19 +343,22 @@ impl Pair {
         drop(self.on_mirror("write", records + 1, self.time_to_write(records)?)?);
         ensure!(
             self.mirror_lacks(records + 1)?,
-            "the mirror has a record that its own client wrote"
+            "the replica Database stored a client's write, although it must be read-only"
         );
         Ok(())
     }
 
-    /// Checks that the mirror is read-only.
+    /// Checks that the replica Database is read-only.
     ///
     /// # Errors
     ///
     /// Fails if a write is not refused as read-only, or a member reports itself as writable.
     pub fn mirror_refuses_writes(&self) -> Result<()> {
         let written = self.on_mirror("write", 1, self.time_to_write(1)?)?;
-        let attempt = format!("a write to {}, which is not the writer", self.mirror.name);
+        let attempt = format!(
+            "a write to {}, which is not the primary Database of the link",
+            self.mirror.name
+        );
         self.mirror
             .expect_refusal(Refusal::ReadOnly, &attempt, written)?;
         for member in self.mirror.bound_members() {
@@ -358,7 +373,7 @@ impl Pair {
 }
 
 impl Kit {
-    /// Returns the side of the link that this Database is on.
+    /// Returns whether this Database is the source or the target of the DatabaseLink.
     pub fn side(&self) -> Side {
         Side::BOTH[usize::from(self.name != NAME)]
     }
@@ -377,7 +392,7 @@ impl Kit {
             .context(self.name)
     }
 
-    /// Creates a Database that can be either end of a link.
+    /// Creates a Database that can be the source or the target of a DatabaseLink.
     ///
     /// # Errors
     ///
@@ -411,7 +426,7 @@ impl Kit {
         Some(local_link.status.unwrap_or_default())
     }
 
-    /// Waits until every member has confirmed `role`.
+    /// Waits until every member has applied the Database's `role` in the replication link.
     ///
     /// # Errors
     ///

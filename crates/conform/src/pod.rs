@@ -14,8 +14,8 @@ use k8s_openapi::api::core::v1::{Pod, Secret};
 use kube::ResourceExt as _;
 use serde_json::Value;
 
-/// Whether this is a mover (backup or restore) pod. The kit runs those in-process, without a
-/// container.
+/// Whether this is a mover (backup or restore) pod. The conformance kit runs those in-process,
+/// without a container.
 pub fn is_mover(pod: &Pod) -> bool {
     pod.labels().get(NAME).is_some_and(|name| name == MOVER)
 }

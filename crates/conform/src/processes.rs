@@ -19,8 +19,8 @@ use nix::unistd::Pid;
 const POLL_INTERVAL: Duration = Duration::from_millis(3);
 /// Time within which a new process is expected to have called `exec`.
 const EXEC_WINDOW: Duration = Duration::from_secs(3);
-/// Number of calls to kill. Must be below the agent's five attempts after an unknown outcome (SPEC,
-/// appendix A).
+/// Number of verb calls to kill. Must be below five, the number of interrupted calls after which
+/// the agent fails an operation (SPEC, appendix A).
 const KILLS: u32 = 3;
 /// Delays between detecting a call and killing it.
 const KILL_DELAYS: [Duration; KILLS as usize] = [
@@ -58,7 +58,7 @@ impl Killer {
         }
     }
 
-    /// Checks that the fault was injected.
+    /// Checks that at least one verb call was killed, so that the test exercised the failure.
     ///
     /// # Errors
     ///
@@ -66,7 +66,7 @@ impl Killer {
     pub fn has_killed(&self) -> Result<()> {
         ensure!(
             self.killed.load(Ordering::Relaxed) > 0,
-            "no call of {} was seen, so none could be killed",
+            "the test could not interrupt the image's command {}: no running call was found",
             self.verb.name()
         );
         Ok(())

@@ -38,13 +38,13 @@ pub struct Outcome {
     pub reason: String,
 }
 
-/// A run's results.
+/// The results of one conformance test run.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Results {
     /// Version of the standard.
     pub standard: String,
-    /// Version of the kit.
+    /// Version of the conformance kit.
     pub kit: String,
     /// The image reference, as given by the user.
     pub image: String,
@@ -59,7 +59,7 @@ pub struct Results {
     pub tested_with: String,
     /// Start time, in UTC.
     pub at: String,
-    /// Duration of the run in seconds.
+    /// Duration of the conformance run in seconds.
     pub seconds: f64,
     /// Highest measured memory usage of all members combined, in bytes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -88,7 +88,7 @@ fn write_atomically(folder: &Path, name: &str, text: &str) -> Result<()> {
     })
 }
 
-/// Checks before a run that results and logs can be written to `folder`.
+/// Checks before a conformance run that results and logs can be written to `folder`.
 ///
 /// # Errors
 ///
@@ -127,7 +127,7 @@ impl Results {
         (0..=5).take_while(|level| holds(*level)).last()
     }
 
-    /// Returns a one-line summary of the run.
+    /// Returns a one-line summary of the conformance run.
     pub fn summary(&self) -> String {
         let level = match (self.only.is_empty(), self.level()) {
             (true, Some(level)) => format!("passes level {level}"),
@@ -198,7 +198,8 @@ impl Results {
     }
 }
 
-/// Prints a line, ignoring errors so that a closed pipe does not abort the run before cleanup.
+/// Prints a line, ignoring errors so that a closed pipe does not abort the conformance run before
+/// cleanup.
 pub fn print_line(line: &str) {
     let _ = writeln!(std::io::stdout(), "{line}");
 }

@@ -1,4 +1,5 @@
-//! Runs the kit: inspects the image, starts the simulated cluster, runs the checks and cleans up.
+//! Runs the conformance kit: inspects the image, starts the simulated cluster, runs the checks and
+//! cleans up.
 //!
 //! Invariant: containers, networks and temporary directories are removed however the run ends,
 //! including Ctrl-C, unless `--keep` is set.
@@ -27,7 +28,7 @@ use crate::{pair, processes};
 /// Options for a conformance run.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// The image.
+    /// Reference of the container image under test.
     pub image: String,
     /// The container engine. Defaults to the first one that works.
     pub engine: Option<PathBuf>,
@@ -41,7 +42,7 @@ pub struct Options {
     pub link_members: u32,
     /// An engine-specific test program. See `checks/extra.rs`.
     pub extra: Option<PathBuf>,
-    /// Whether to keep containers and directories after the run.
+    /// Whether to keep containers and directories after the conformance run.
     pub keep: bool,
     /// Folder for results and logs.
     pub results: PathBuf,
@@ -150,7 +151,8 @@ fn record_result(
     has_passed
 }
 
-/// Runs level 0. Returns the image's claims if the image is runnable.
+/// Runs the checks that need no running engine (conformance level 0). Returns the features that the
+/// image declares, if the image is runnable.
 fn run_static_checks(
     image: &InspectedImage,
     options: &Options,
@@ -195,7 +197,7 @@ fn run_static_checks(
     is_usable.then_some(claims)
 }
 
-/// Removes a run's containers, network and directories when dropped.
+/// Removes a conformance run's containers, network and directories when dropped.
 struct CleanUp<'a> {
     engine: &'a Engine,
     run: String,
@@ -223,7 +225,7 @@ impl Drop for CleanUp<'_> {
     }
 }
 
-/// Runs levels 1 and above.
+/// Runs the checks that need a running database (conformance levels 1 and above).
 fn run_live_checks(
     engine: &Engine,
     options: &Options,
@@ -311,7 +313,7 @@ fn run_in_cluster(
     }
     kit.world.machine(|machine| machine.save_logs());
     Arc::get_mut(&mut kit.world)
-        .context("a check still holds the cluster")?
+        .context("cannot stop the simulated Kubernetes cluster: a check is still using it")?
         .stop();
     Ok(())
 }
@@ -335,7 +337,7 @@ fn run_check(kit: &mut Kit, check: &Check, results: &mut Results) {
     }
     if let Some(stage) = kit.broken_stage.filter(|stage| *stage <= check.stage) {
         let reason = format!(
-            "not set up: a Database {} failed to start earlier",
+            "the check was not set up: a Database {} failed to start earlier",
             stage.describe()
         );
         return report_outcome(results, outcome(Verdict::NotTested, reason));

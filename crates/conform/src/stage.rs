@@ -7,9 +7,9 @@ pub enum Stage {
     One,
     /// A Database with three members, or the type's minimum if that is higher.
     Three,
-    /// Two unlinked Databases: one with records and one empty.
+    /// Two unlinked Databases: one with test records and one empty.
     Unlinked,
-    /// Two Databases with a link that is Ready.
+    /// Two Databases with a replication link that is Ready.
     Linked,
 }
 

@@ -1,5 +1,5 @@
-//! An in-process Kubernetes: testkit's API server and controllers, the kit's kubelet, and the real
-//! operator (ADR 9).
+//! An in-process Kubernetes: testkit's API server and controllers, the conformance kit's kubelet,
+//! and the real operator (ADR 9).
 //!
 //! Invariant: the operator is the production code with nothing disabled, so it treats the
 //! containers exactly as it would treat pods.
@@ -31,7 +31,7 @@ const STEP_INTERVAL: Duration = Duration::from_millis(100);
 /// Interval between steps while no object changes. Leaves CPU time for the database under test.
 const IDLE_STEP_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The running cluster.
+/// The simulated Kubernetes cluster and the operator that runs against it.
 pub struct World {
     /// The in-memory API server.
     pub server: ApiServer,
@@ -107,7 +107,8 @@ impl World {
         self.cluster.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Runs `work` on the machine while the simulation is paused.
+    /// Runs `work` on the simulated node, which runs the containers, while the simulation is
+    /// paused.
     pub fn machine<T>(&self, work: impl FnOnce(&mut Machine) -> T) -> T {
         work(self.cluster().workload())
     }
@@ -118,7 +119,10 @@ impl World {
     ///
     /// Fails if the cluster has been stopped.
     pub fn runtime(&self) -> Result<&Handle> {
-        let runtime = self.runtime.as_ref().context("the cluster has stopped")?;
+        let runtime = self
+            .runtime
+            .as_ref()
+            .context("the simulated Kubernetes cluster has stopped")?;
         Ok(runtime.handle())
     }
 
@@ -161,9 +165,8 @@ fn record_failure(cluster: &mut Cluster<Machine>, result: Result<(), Refused>) {
     if let Err(refused) = result
         && !matches!(refused.status.as_u16(), 404 | 409)
     {
-        cluster
-            .workload()
-            .broken
-            .get_or_insert_with(|| format!("the simulated cluster: {refused}"));
+        cluster.workload().broken.get_or_insert_with(|| {
+            format!("the simulated Kubernetes cluster rejected a request: {refused}")
+        });
     }
 }

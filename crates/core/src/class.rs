@@ -24,7 +24,8 @@ use crate::model::reason::counted;
 use crate::model::snapshot::{ImageFacts, UsableImage, annotation};
 use crate::records::bootstrap_record::BootstrapRecord;
 
-/// Whether an earlier operator refused the image for a standard version that this one supports.
+/// Whether an older operator rejected the image because it requires a version of the Database Image
+/// Standard that the running operator supports.
 pub fn needs_reinspection(version: &InspectedVersion) -> bool {
     version
         .required_standard
@@ -50,8 +51,8 @@ pub fn to_inspect(class: &DatabaseClass) -> Vec<ClassVersion> {
         .collect()
 }
 
-/// Evaluates the manifest and verbs that an image reported. Returns the version's status entry and,
-/// if the image is usable, the DatabaseImage to store.
+/// Evaluates the manifest and verbs (lifecycle commands) that an image reported. Returns the
+/// version's status entry and, if the image is usable, the DatabaseImage to store.
 pub fn evaluate_inspection(
     class: &DatabaseClass,
     version: &ClassVersion,
@@ -66,8 +67,8 @@ pub fn evaluate_inspection(
     if !backlot_standard::supports(standard) {
         let supported = backlot_standard::STANDARD;
         let error = format!(
-            "requires standard `{standard}`, but this operator supports {supported}. Upgrade the operator, or use \
-             an image for {supported}"
+            "the image requires standard `{standard}`, but this operator supports \
+             {supported}. Upgrade the operator, or use an image for {supported}"
         );
         let inspected = InspectedVersion {
             required_standard: Some(standard.to_owned()),
@@ -79,7 +80,10 @@ pub fn evaluate_inspection(
         Ok(manifest) => manifest,
         Err(error) => {
             return (
-                refused(version, format!("its manifest is not valid: {error}")),
+                refused(
+                    version,
+                    format!("the image's manifest is not valid: {error}"),
+                ),
                 None,
             );
         }
@@ -134,7 +138,7 @@ fn first_problem(manifest: &Manifest, verbs: &[String]) -> Option<String> {
     let problems: Vec<_> = manifest.check().iter().map(ToString::to_string).collect();
     if !problems.is_empty() {
         return Some(format!(
-            "its manifest violates the standard: {}",
+            "the image's manifest violates the standard: {}",
             problems.join("; ")
         ));
     }
@@ -143,7 +147,8 @@ fn first_problem(manifest: &Manifest, verbs: &[String]) -> Option<String> {
         let mut needed = needed.chain(backup.spool.as_ref().map(|_| Verb::RotateLog));
         if let Some(verb) = needed.find(|verb| !verbs.iter().any(|known| known == verb.name())) {
             return Some(format!(
-                "/db/verbs lacks {}, which the manifest's backup section requires",
+                "the image's directory /db/verbs lacks {}, which the manifest's backup \
+                 section requires",
                 verb.name()
             ));
         }
@@ -185,7 +190,7 @@ fn first_problem(manifest: &Manifest, verbs: &[String]) -> Option<String> {
     };
     if let Some((verb, _)) = declared.into_iter().find(lacks) {
         return Some(format!(
-            "/db/verbs lacks {}, which the manifest requires",
+            "the image's directory /db/verbs lacks {}, which the manifest requires",
             verb.name()
         ));
     }
@@ -196,7 +201,8 @@ fn first_problem(manifest: &Manifest, verbs: &[String]) -> Option<String> {
         .collect();
     (!missing.is_empty()).then(|| {
         format!(
-            "/db/verbs lacks {}; every image must have render, health and role",
+            "the image's directory /db/verbs lacks {}; every image must have render, health \
+             and role",
             missing.join(", ")
         )
     })
@@ -271,7 +277,8 @@ pub fn image_of<I: Deref<Target = DatabaseImage>>(
     }
 }
 
-/// Returns the result of [`image_of`], and the desired and recorded images by pinned reference.
+/// Returns the image that the spec selects (see [`image_of`]), and all images that members run or
+/// should run, keyed by their digest-pinned reference.
 pub fn images_of<I: Deref<Target = DatabaseImage>>(
     database: &Database,
     recorded: &RecordedImages,
@@ -398,7 +405,10 @@ pub fn class_status(
     let (reason, message) = match (pending.first(), errors.first(), usable.is_empty()) {
         (Some(first), _, _) => (Reason::Inspecting, first.clone()),
         (None, Some(_), _) => (Reason::ImageRefused, errors.join("; ")),
-        (None, None, true) => (Reason::NoVersions, "no version is usable".to_owned()),
+        (None, None, true) => (
+            Reason::NoVersions,
+            "no version is usable in this DatabaseClass".to_owned(),
+        ),
         (None, None, false) => (
             Reason::Inspected,
             counted(usable.len(), "version is usable", "versions are usable"),

@@ -1,5 +1,5 @@
-//! Reconciles DatabaseObjects: builds the call of the `object` verb and interprets its result
-//! (docs/how-to/databases/manage-objects.md, ADR 23).
+//! Reconciles DatabaseObjects: builds the call of the image's `object` command and interprets its
+//! result (docs/how-to/databases/manage-objects.md, ADR 23).
 //!
 //! Invariants:
 //! - A spec is applied until the engine confirms it. After that it is only checked for drift.
@@ -58,19 +58,19 @@ pub enum Step {
     Nothing,
 }
 
-/// Why a call of the `object` verb has no usable output.
+/// Why a call of the image's `object` command has no usable output.
 #[derive(Debug, thiserror::Error)]
 enum ResponseError<E> {
     #[error("{0}")]
     Call(E),
-    #[error("cannot parse the output of the `object` verb: {0}")]
+    #[error("cannot parse the output of the database image's `object` command: {0}")]
     Parse(serde_json::Error),
 }
 
-/// A call of the `object` verb.
+/// A call of the image's `object` command.
 #[derive(Debug)]
 pub struct ObjectCall {
-    /// The action that the verb performs.
+    /// The action that the image's `object` command performs on the object.
     pub action: ObjectAction,
     /// The request to send.
     pub request: Request,
@@ -79,7 +79,7 @@ pub struct ObjectCall {
 }
 
 impl Facts<'_> {
-    /// Decides the next action.
+    /// Decides the next action for the DatabaseObject.
     pub fn step(&self) -> Step {
         let object = self.object;
         let is_deleted = object.metadata.deletion_timestamp.is_some();
@@ -101,7 +101,7 @@ impl Facts<'_> {
         }
     }
 
-    /// Decides the next action from a member's response.
+    /// Decides the next action for the DatabaseObject from a member's response.
     pub fn handle_response(
         &self,
         question: &ObjectCall,
@@ -184,7 +184,8 @@ impl Facts<'_> {
             .filter(|it| it.database.metadata.deletion_timestamp.is_none())
     }
 
-    /// Returns what was applied to the current cluster. An in-place restore replaces the cluster.
+    /// Returns the spec version that was last applied to the engine. `None` if nothing was applied,
+    /// or if an in-place restore has replaced the data since.
     fn applied(&self) -> Option<&Applied> {
         let cluster = origin::cluster_uid(&self.live_database()?.database)?;
         let applied = self.object.status.as_ref()?.applied.as_ref();
@@ -277,7 +278,8 @@ impl Facts<'_> {
         })
     }
 
-    /// The settings in the engine's units, if the spec can be applied.
+    /// Validates the DatabaseObject's spec and returns its settings, converted to the engine's
+    /// units.
     fn values(&self, manifest: &Manifest) -> Result<BTreeMap<String, String>, Refusal> {
         let (spec, name) = (&self.object.spec, self.object.engine_name());
         let refused = |why: String| refuse(Reason::InvalidObject, format!("spec.{why}"));
@@ -323,9 +325,9 @@ impl Facts<'_> {
             .and_then(|it| it.typed(Some(&value)).value)
         {
             Some(Value::String(text)) if !text.contains(char::is_whitespace) => Ok((key, text)),
-            Some(Value::String(_)) | None => {
-                Err(refused(format!("config.{key}: write it without spaces")))
-            }
+            Some(Value::String(_)) | None => Err(refused(format!(
+                "config.{key}: write the value without spaces"
+            ))),
             Some(other) => Ok((key, other.to_string())),
         };
         settings.into_iter().map(typed).collect()

@@ -64,7 +64,7 @@
   ready: {members: 3}
   edit: {storage: {size: "512Mi"}}
   expected:
-    - 'MoveRefused: spec.storage: volumes of 512Mi refused: this Database was created without elections, so its leader cannot switch over. Revert the change'
+    - 'MoveRefused: spec.storage: volumes of 512Mi refused: this Database was created without leader elections, so its leader cannot switch over. Revert the change'
 - shape: agent
   edit: {storage: {size: "lots"}}
   expected:

@@ -8,7 +8,7 @@ use crate::{Claim, Durability, MemberId, Position, Promise, Register, Voters};
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Candidacy {
     pub claim: Claim,
-    /// The voters that were sent a `Prepare`.
+    /// The voters from which the candidate has requested a vote.
     pub asked: Voters,
     /// The voters that granted a pre-vote.
     pub pre_voters: BTreeSet<MemberId>,
@@ -20,8 +20,8 @@ impl Candidacy {
         self.votes.insert(voter, vote);
     }
 
-    /// Returns the newest group configuration that any voter has accepted. As in Paxos, this is the
-    /// value that may already have been chosen.
+    /// Returns the newest leader and voter configuration that any voter has accepted. As in Paxos,
+    /// this is the value that may already have been chosen.
     pub(crate) fn newest_register(&self) -> Option<&Register> {
         let accepted = self
             .votes

@@ -5,7 +5,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::Epoch;
 
-/// Number of terms to retain. A member that has missed more terms is rebuilt.
+/// Number of leader terms to retain in the history of a member's data. A member that has missed
+/// more terms is rebuilt.
 const MAX_TERMS: usize = 64;
 
 /// The end of a member's data. As in Raft, positions are ordered by term and then by offset, so the
@@ -27,7 +28,8 @@ pub struct Position {
 pub struct Chain(Vec<(Epoch, u64)>);
 
 impl Chain {
-    /// Returns the newest term and its start offset.
+    /// Returns the most recent leader term in this history, and the replication offset at which
+    /// that term began.
     pub fn newest(&self) -> Option<(Epoch, u64)> {
         self.0.last().copied()
     }

@@ -66,9 +66,10 @@ pub struct Engine {
     /// End offset of the data that would survive a power failure, read after the role assignment
     /// was applied. `None` if unknown.
     pub offset: Option<u64>,
-    /// Term of a leader that no longer retains the log that this engine needs to catch up.
+    /// Set to the leader's election term if this engine cannot catch up, because the leader has
+    /// already deleted the log that it needs.
     pub too_far_behind: Option<Epoch>,
-    /// Term of the leader from which a full copy was completed.
+    /// Election term of the leader from which this member last copied all data.
     pub copied_in: Option<Epoch>,
     /// Whether the engine reports that it cannot serve, for example because its volume is full.
     pub unfit: bool,

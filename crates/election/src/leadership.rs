@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::register::{CommitRule, leader_share};
 use crate::{Durability, Epoch, HeartbeatAck, MemberId, Millis, Register, Replica, Version};
 
-/// Returns two delays, in lease periods, that apply when no quorum has all data. The first is how
-/// long a diverged follower waits before it is rebuilt anyway. The second is how long other
-/// followers wait for that rebuild. [`Durability::Async`] does not need to protect the old data, so
-/// it has no delay.
+/// Returns two delays, in lease periods, that protect a follower's data from being replaced while
+/// no majority of voters is up to date. The first is how long a diverged follower waits before its
+/// data is replaced anyway. The second is how long other followers wait for that copy to finish.
+/// [`Durability::Async`] has no delay.
 const fn leases_to_rebuild(durability: Durability) -> (Millis, Millis) {
     match durability {
         Durability::Quorum => (40, 1800),
@@ -29,25 +29,29 @@ pub(crate) struct Leadership {
     pub next: Option<CommitRule>,
     /// When the pending change of voters or durability (`next`) was chosen.
     pub next_since: Millis,
-    /// The offset that a quorum of the next voters must reach before `next` is proposed.
+    /// The replication offset that a majority of the new voters must reach before the leader
+    /// proposes the pending change of voters or durability.
     pub barrier: Option<u64>,
-    /// The higher epoch that the leader has requested, and the voters that have promised it.
+    /// The higher election epoch that the leader has requested in order to stay leader, and the
+    /// voters that have granted it.
     pub renewal: Option<(Epoch, BTreeSet<MemberId>)>,
     pub transfer: Option<Transfer>,
     pub writable: bool,
-    /// When the leader last waited for its own disk. The promotion timeout starts then.
+    /// When the leader last waited for its election state to be written to disk. The timeout for
+    /// making its engine writable counts from this time.
     pub stored_at: Millis,
-    /// Each voter's newest `LeaseExtended`: when it was requested, and the lease granted.
+    /// The latest lease extension from each voter: when the leader requested it, and the duration
+    /// granted.
     pub extensions: BTreeMap<MemberId, (Millis, Millis)>,
-    /// The [`Register`] version that last changed the lease duration, and the shortest duration
-    /// that this leader used before that change.
+    /// The version of the election configuration ([`Register`]) that last changed the lease
+    /// duration, and the shortest duration that this leader used before that change.
     pub lease_change: Option<(Version, Millis)>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Peer {
     pub ack: HeartbeatAck,
-    /// When the peer's [`Replica`] state last changed.
+    /// When the follower's replication state ([`Replica`]) last changed.
     pub since: Millis,
 }
 
@@ -55,7 +59,7 @@ pub(crate) struct Peer {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Transfer {
     pub successor: Option<MemberId>,
-    /// Deadline for the successor to catch up.
+    /// Deadline for the next leader to replicate all data during a switchover.
     pub until: Millis,
 }
 
@@ -113,7 +117,8 @@ impl Leadership {
             .max(extension.map_or(0, |(sent, lease)| sent + leader_share(shortest.min(*lease))))
     }
 
-    /// The shortest lease that a voter may have stored during this leadership.
+    /// Returns the shortest lease duration that any voter may have on disk since this leader was
+    /// elected.
     pub(crate) fn shortest_lease(&self, register: &Register) -> Millis {
         self.lease_change
             .map_or(register.lease, |(_, earlier)| earlier.min(register.lease))
@@ -127,7 +132,8 @@ impl Leadership {
         self.heartbeat_at = now;
     }
 
-    /// Whether the member is [`Replica::InSync`], so that its acknowledgements count.
+    /// Whether the follower has caught up with the leader, so that its write acknowledgements count
+    /// towards the quorum.
     pub(crate) fn in_sync(&self, member: MemberId) -> bool {
         let peer = self.peers.get(&member);
         peer.is_some_and(|peer| peer.ack.replica == Replica::InSync)

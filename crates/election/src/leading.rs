@@ -15,7 +15,8 @@ const LEASES_TO_PROMOTE: Millis = 20;
 const MAX_SWITCHOVER_LAG: u64 = 16 << 20;
 
 impl Participant {
-    /// Performs the leader's pending work after each input.
+    /// Runs the leader's duties, such as promoting the engine and sending heartbeats, after each
+    /// election event.
     pub(crate) fn lead(&mut self, now: Millis, out: &mut Effects) {
         self.renew(now, out);
         let committed = self.commit_register();
@@ -120,8 +121,8 @@ impl Participant {
         })
     }
 
-    /// Returns the newest group configuration for status reports. A removed voter is still listed
-    /// until a quorum has accepted its removal.
+    /// Returns the newest leader and voter configuration for status reports. A removed voter is
+    /// still listed until a quorum has accepted its removal.
     pub fn register_to_report(&self) -> Option<Register> {
         let committed = self.leadership().and_then(|(it, _)| it.committed.as_ref());
         let mut known = self.stored.register.clone()?;
@@ -196,7 +197,8 @@ impl Participant {
         leadership.peers.insert(from, Peer { ack, since });
     }
 
-    /// Handles a rejection by a voter that promised a higher epoch to a candidate that lost.
+    /// Handles a voter that rejects the leader because it has voted in a later election, which the
+    /// candidate lost.
     ///
     /// The leader requests an even higher epoch and keeps leading, because no data or commit rule
     /// changes. A leader that no quorum has accepted must not do this: another member may have
@@ -311,7 +313,8 @@ impl Participant {
         matches!(&self.role, Role::Leader(leadership) if leadership.transfer.is_some())
     }
 
-    /// Whether the engine is fenced and the leader no longer needs to wait for its successor.
+    /// Whether the leader can complete a switchover by resigning: its engine has stopped accepting
+    /// writes, and the wait for the next leader to catch up is over.
     fn may_resign(&self, now: Millis) -> bool {
         let Role::Leader(leadership) = &self.role else {
             return false;

@@ -108,8 +108,8 @@ impl Participant {
         Some(lease_in(durable)?.min(lease_in(&self.stored)?))
     }
 
-    /// Extends the election timeout if the candidate is a nominated successor, so that a slow
-    /// successor still wins the switchover.
+    /// Extends this member's election timeout if the previous leader nominated the candidate, so
+    /// that a slow candidate still wins the switchover.
     pub(crate) fn wait_for_successor(&mut self, claim: Claim, now: Millis) {
         if matches!(claim, Claim::Succession { .. }) {
             self.postpone_election(Register::base_interval, now);

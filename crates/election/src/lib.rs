@@ -103,6 +103,7 @@ pub type Millis = u64;
 /// A Paxos ballot number, starting at 1. An epoch has at most one leader.
 pub type Epoch = u64;
 
-/// Minimum epoch increase when a forced recovery or a link's initial copy starts a new data
-/// history. The gap keeps members with the old data from reaching the new epochs.
+/// Minimum increase of the election epoch when a forced recovery, or a copy from a linked database,
+/// replaces the data. The increase is so large that members with the old data cannot reach it
+/// through ordinary elections.
 const RECOVERY_GAP: Epoch = 1 << 20;

@@ -10,26 +10,29 @@ pub enum Message {
     /// Asks whether the receiver would vote for the sender (Raft's pre-vote). It changes no state,
     /// so a member that has only lost its own connections cannot disrupt the group.
     PreVote {
-        /// Version of the newest group configuration that the sender has accepted.
+        /// Version of the newest leader and voter configuration that the sender has accepted.
         version: Version,
     },
     /// Grants a pre-vote.
     PreVoteGranted {
-        /// The highest epoch that the voter has promised. The candidate requests a higher epoch.
+        /// The highest election epoch in which the voter has voted. The candidate must request a
+        /// higher epoch.
         promised: Epoch,
     },
     /// Requests a vote: a promise to reject leaders of lower epochs (Paxos phase 1a).
     Prepare {
-        /// The requested epoch.
+        /// The election epoch (ballot number) for which the candidate requests a vote.
         epoch: Epoch,
-        /// Why the receiver is allowed to vote.
+        /// The reason why a voter may support a new vote request despite the lease that it granted
+        /// to the previous leader.
         claim: Claim,
     },
     /// Grants a vote (Paxos phase 1b).
     Promise(Promise),
-    /// Proposes the leader's group configuration and requests a lease (Paxos phase 2a).
+    /// Proposes the sender's configuration (leader and voters) and requests a lease (Paxos phase
+    /// 2a).
     Heartbeat(Heartbeat),
-    /// Accepts the group configuration and grants the lease (Paxos phase 2b).
+    /// Accepts the leader and voter configuration and grants the lease (Paxos phase 2b).
     HeartbeatAck(HeartbeatAck),
     /// Requests a lease extension. Sent instead of heartbeats while the leader waits for a disk
     /// write.
@@ -42,11 +45,12 @@ pub enum Message {
     /// Grants a lease extension in response to `ExtendLease`. A voter that is waiting for a disk
     /// write also sends this message in response to heartbeats.
     LeaseExtended {
-        /// The `term` of the request.
+        /// The leader's election term, copied from the lease request.
         term: Epoch,
-        /// The `sent` time of the request.
+        /// The time at which the leader sent the lease request, copied from that request.
         sent: Millis,
-        /// The lease that the voter honors even if it restarts now.
+        /// The lease duration that the voter guarantees to the leader, even if the voter restarts
+        /// now.
         lease: Millis,
     },
     /// The sender is writing a vote to disk, so the election needs more time.
@@ -54,11 +58,12 @@ pub enum Message {
         /// The epoch of the vote.
         epoch: Epoch,
     },
-    /// Rejects a `Prepare` or a heartbeat that conflicts with the sender's promise.
+    /// Rejects a vote request or a heartbeat because it conflicts with a vote that the sender has
+    /// already cast.
     Refused {
-        /// The epoch that the sender has promised.
+        /// The election epoch of the sender's latest vote.
         promised: Epoch,
-        /// The member that received the promise.
+        /// The member that the sender voted for.
         to: MemberId,
     },
     /// Releases the sender's lease early. The sender is a leader whose engine is fenced, or a
@@ -71,7 +76,8 @@ pub enum Message {
     },
 }
 
-/// The justification for a vote request, with regard to the previous leader's lease.
+/// The reason why a voter may support a new vote request despite the lease that it granted to the
+/// previous leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Claim {
     /// The previous leader's lease has expired.
@@ -80,32 +86,34 @@ pub enum Claim {
     Succession {
         /// The member that resigned.
         from: MemberId,
-        /// The epoch in which that member resigned.
+        /// The election epoch in which the previous leader or candidate resigned.
         epoch: Epoch,
     },
-    /// The sender is the leader, and needs an epoch above one that a voter has promised.
+    /// The sender is already the leader. It requests a higher election epoch because a voter has
+    /// voted in a later, failed election.
     Renewal,
 }
 
 /// A vote, sent in response to [`Message::Prepare`].
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Promise {
-    /// The promised epoch.
+    /// The election epoch (ballot number) in which the vote was cast.
     pub epoch: Epoch,
-    /// The newest group configuration that the voter has accepted.
+    /// The newest leader and voter configuration that the voter has accepted.
     pub register: Option<Register>,
     /// The voter's replication position, which is final once its engine is fenced. `None` if the
     /// position is unknown or the copy is incomplete.
     pub position: Option<Position>,
-    /// The voter's replication position before its rebuild started, while the new copy is
-    /// incomplete.
+    /// The replication position of the data that the voter discarded to copy the leader's data. Set
+    /// only while that copy is incomplete.
     pub given_up: Option<Position>,
 }
 
-/// The leader's periodic message. It renews the lease and replicates the group configuration.
+/// The leader's periodic message. It renews the lease and replicates the leader and voter
+/// configuration.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Heartbeat {
-    /// The leader's newest group configuration.
+    /// The newest election configuration (leader, voters and durability level) that the sender has.
     pub register: Register,
     /// Send time on the leader's clock. The acknowledgement echoes it.
     pub sent: Millis,
@@ -122,9 +130,9 @@ pub struct Heartbeat {
 /// The response to a [`Heartbeat`]. It is sent again when the follower's [`Replica`] state changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct HeartbeatAck {
-    /// Version of the group configuration that the follower has persisted.
+    /// Version of the leader and voter configuration that the follower has persisted.
     pub version: Version,
-    /// The `sent` time of the newest heartbeat.
+    /// The time at which the leader sent the acknowledged heartbeat, copied from that heartbeat.
     pub sent: Millis,
     /// End offset of the follower's data, if known.
     pub offset: Option<u64>,

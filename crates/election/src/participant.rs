@@ -18,15 +18,15 @@ use crate::{
 pub struct Stored {
     /// The member's latest vote.
     pub promised: Promised,
-    /// The newest accepted group configuration. `None` for a new member that no leader has
-    /// contacted yet.
+    /// The newest accepted leader and voter configuration. `None` for a new member that no leader
+    /// has contacted yet.
     pub register: Option<Register>,
-    /// The term history of the member's data.
+    /// The leader terms in which the member's data was written, each with its start offset.
     pub chain: Chain,
     /// Whether the data is being replaced. It is not a valid copy until the rebuild completes.
     pub rebuilding: bool,
-    /// The replication position at the start of the rebuild. The discarded data may include
-    /// committed writes.
+    /// The replication position of the data that this member discarded to copy the leader's data.
+    /// The discarded data may include committed writes.
     #[serde(default)]
     pub given_up: Position,
 }
@@ -34,7 +34,7 @@ pub struct Stored {
 /// A persisted vote. The member rejects all lower epochs, and supports only `to` in this epoch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Promised {
-    /// The promised epoch.
+    /// The election epoch (ballot number) in which the vote was cast.
     pub epoch: Epoch,
     /// The candidate or leader that received the vote.
     pub to: Option<MemberId>,
@@ -46,8 +46,8 @@ impl Stored {
         Self::sole_voter(1, member, durability, lease)
     }
 
-    /// Starts a new history from this member's data, with this member as the sole voter. The data
-    /// of all other members then counts as diverged.
+    /// Returns an election state that makes this member the sole voter and its data authoritative.
+    /// The data of all other members then counts as diverged.
     ///
     /// The group must not be accepting writes, because the other members may keep their leader
     /// until they learn of the new history.
@@ -67,7 +67,8 @@ impl Stored {
         )
     }
 
-    /// Starts a new history with this member as the sole voter, for a forced recovery.
+    /// Returns the election state for a forced recovery: this member becomes the sole voter, and
+    /// its data becomes authoritative.
     ///
     /// The new term is far beyond `newest_term`, so elections among partitioned members cannot
     /// overtake it. It also grows with `unix_seconds`, so it outranks earlier recoveries that
@@ -122,10 +123,10 @@ impl Stored {
     }
 }
 
-/// An event for [`Participant::step`].
+/// An event that the leader election state machine processes in [`Participant::step`].
 #[derive(Clone, Debug)]
 pub enum Input {
-    /// Time has passed. The driver must send this input at [`Participant::wake_at`].
+    /// Time has passed. The caller must send this input at [`Participant::wake_at`].
     Tick,
     /// The engine's status changed, or a role assignment was applied.
     Engine(Engine),
@@ -145,13 +146,13 @@ pub enum Input {
     },
     /// An administrator declared the quorum permanently lost. The survivors continue without it.
     Recover {
-        /// The surviving voters. Each of them must receive the same set.
+        /// The surviving voters. The recovery request to each survivor must list the same voters.
         voters: Voters,
     },
 }
 
-/// The result of a step. The driver must first persist the state, then send the messages, and then
-/// apply [`Participant::order`] to the engine.
+/// The work that results from processing one election event. The caller must first persist the
+/// state, then send the messages, and then apply [`Participant::order`] to the engine.
 #[derive(Debug, Default)]
 pub struct Effects {
     /// Whether [`Participant::stored`] changed. It must be on disk before the next step and before
@@ -291,7 +292,7 @@ impl Participant {
         }
     }
 
-    /// Processes one input at time `now` and returns the effects that the driver must perform.
+    /// Processes one input at time `now` and returns the effects that the caller must perform.
     pub fn step(&mut self, input: Input, now: Millis) -> Effects {
         let mut effects = Effects::default();
         let out = &mut effects;
@@ -350,7 +351,7 @@ impl Participant {
         }
     }
 
-    /// Returns the state to persist.
+    /// Returns the election state that the caller must write to disk.
     pub fn stored(&self) -> &Stored {
         &self.stored
     }
@@ -369,7 +370,8 @@ impl Participant {
         })
     }
 
-    /// Returns the latest time for the next [`Input::Tick`].
+    /// Returns the time by which the caller must send the next [`Input::Tick`], so that election
+    /// timers fire on time.
     pub fn wake_at(&self) -> Millis {
         match &self.role {
             Role::Leader(leadership) => leadership.wake_at().min(self.writable_until()),
@@ -379,12 +381,14 @@ impl Participant {
         }
     }
 
-    /// Returns the newest accepted group configuration. Candidates and leaders always have one.
+    /// Returns the newest accepted leader and voter configuration. Candidates and leaders always
+    /// have one.
     pub(crate) fn register(&self) -> Option<&Register> {
         self.stored.register.as_ref()
     }
 
-    /// Returns the leader state and the group configuration if this member is the leader.
+    /// Returns the leader state and the leader and voter configuration if this member is the
+    /// leader.
     pub(crate) fn leadership(&self) -> Option<(&Leadership, &Register)> {
         match &self.role {
             Role::Leader(leadership) => Some((leadership, self.register()?)),
@@ -426,7 +430,7 @@ impl Participant {
         };
     }
 
-    /// Becomes a follower and orders the engine to be fenced.
+    /// Becomes a follower, and requests that the engine stops accepting writes and replicating.
     pub(crate) fn step_down(&mut self, now: Millis) {
         self.role = Role::Follower;
         self.set_order(Order::Fence);

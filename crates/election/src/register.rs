@@ -1,4 +1,4 @@
-//! The replicated leader and group configuration ([`Register`]), with its quorum sizes and
+//! The replicated leader and voter configuration ([`Register`]), with its quorum sizes and
 //! timeouts.
 
 use std::collections::BTreeSet;
@@ -26,15 +26,17 @@ pub enum Durability {
     Async,
 }
 
-/// The version of a [`Register`]: its epoch, then its revision.
+/// The version of the agreed leader and voter configuration ([`Register`]). Ordered by election
+/// epoch, then by revision.
 pub type Version = (Epoch, u64);
 
 /// The value on which the members reach consensus: the leader and the group's configuration.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Register {
-    /// Epoch in which this value was written.
+    /// Election epoch in which this leader and voter configuration was written.
     pub epoch: Epoch,
-    /// Sequence number within the epoch. The election writes revision 1, and the leader the rest.
+    /// Sequence number of this configuration within its election epoch. Starts at 1, and increases
+    /// with each change by the leader.
     pub revision: u64,
     /// The only member whose engine may accept writes.
     pub leader: MemberId,
@@ -73,8 +75,8 @@ impl CommitRule {
         }
     }
 
-    /// Returns the rule whose committed writes also satisfy the other rule. The rules must differ
-    /// by at most one step: one voter, or the durability level.
+    /// Returns the stricter of two write acknowledgement rules: a write that satisfies it also
+    /// satisfies the other. The rules may differ only by one voter or by the durability level.
     pub(crate) fn stricter<'a>(&'a self, next: &'a Self) -> &'a Self {
         match (self.durability, next.durability) {
             (Durability::Quorum, Durability::Async) => self,
@@ -209,10 +211,11 @@ impl FromIterator<MemberId> for Voters {
     }
 }
 
-/// The configuration that the operator requests. The highest generation wins.
+/// The voters, durability level and lease duration that the operator requests. A higher
+/// `generation` supersedes a lower one.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct View {
-    /// Increases with every change.
+    /// Version number of the operator's requested configuration. Increases with every change.
     pub generation: u64,
     /// The members that may vote. If their number is even, one of them normally does not vote.
     pub voters: Voters,
@@ -220,7 +223,7 @@ pub struct View {
     pub learners: BTreeSet<MemberId>,
     /// The desired durability level.
     pub durability: Durability,
-    /// The desired lease; `None` keeps the current one.
+    /// The desired duration of the leader lease. `None` keeps the current duration.
     pub lease: Option<Millis>,
     /// The highest term that any member has reported to the operator.
     pub newest_term: Epoch,

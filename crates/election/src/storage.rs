@@ -8,7 +8,7 @@ use sha2::{Digest, Sha256};
 
 use crate::Stored;
 
-/// Size of one slot, in bytes.
+/// Size of each of the two copies (slots) of the election state on disk, in bytes.
 pub const SLOT: usize = 16 << 10;
 
 const CHECKSUM: usize = 32;
@@ -17,16 +17,24 @@ const HEADER: usize = CHECKSUM + 8 + 4;
 /// An error in encoding or decoding the election state.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StorageError {
-    /// Neither slot is valid. The member has lost its promises, and must never vote again under
-    /// this identity.
-    #[error("both copies of the election state are damaged; this member needs a new identity")]
+    /// Both copies of the election state are corrupt. The member no longer knows how it voted, so
+    /// it must never vote again under this identity.
+    #[error(
+        "both copies of the leader election state on the volume are damaged; replace this \
+         member with one that has a new volume"
+    )]
     Corrupted,
-    /// The state exceeds the slot size. The limits on voters and terms prevent this.
-    #[error("the election state has {0} bytes, which exceeds the slot size")]
+    /// The encoded election state exceeds the space reserved on disk. The limits on voters and
+    /// terms should make this impossible.
+    #[error(
+        "cannot save the leader election state: its {0} bytes exceed the space reserved in the \
+         state file"
+    )]
     TooLarge(usize),
 }
 
-/// Encodes the content of one slot. `sequence` must increase with every write.
+/// Encodes the election state as one on-disk copy (slot). `sequence` must increase with every
+/// write.
 ///
 /// # Errors
 ///
@@ -46,7 +54,8 @@ pub fn encode(stored: &Stored, sequence: u64) -> Result<Vec<u8>, StorageError> {
     Ok(slot)
 }
 
-/// Returns the state and the sequence number from the newest valid slot.
+/// Decodes the two on-disk copies of the election state, and returns the newest valid one with its
+/// sequence number.
 ///
 /// # Errors
 ///

@@ -8,7 +8,8 @@ use crate::{
     Promise, RECOVERY_GAP, Register, Replica, Stored, Version, Voters,
 };
 
-/// How long a rebuild waits for a leader whose lease has expired.
+/// How long a member that is copying the leader's data keeps waiting after that leader's lease has
+/// expired.
 const REBUILD_SOURCE_TIMEOUT: Millis = 30_000;
 
 impl Participant {
@@ -124,13 +125,14 @@ impl Participant {
         }
     }
 
-    /// Whether the engine reports that the copy for a rebuild is complete.
+    /// Whether the engine has finished replacing its data with a copy of the leader's.
     fn is_copied(&self) -> bool {
         let newest = self.stored.chain.newest().map(|(term, _)| term);
         newest.is_some() && self.engine.copied_in == newest
     }
 
-    /// When a running rebuild is suspended, unless a heartbeat arrives first.
+    /// Returns the time at which this member stops waiting for a copy of the leader's data, unless
+    /// a heartbeat arrives first.
     pub(crate) fn rebuild_deadline(&self) -> Option<Millis> {
         matches!(self.order.1, Order::Follow { rebuild: true, .. })
             .then(|| self.lease.until + REBUILD_SOURCE_TIMEOUT)
@@ -174,8 +176,8 @@ impl Participant {
         is_earlier_history(epoch, newest)
     }
 
-    /// Whether the operator knows of a recovery that this member has not joined. Writes that it
-    /// accepted as a leader would be discarded when the recovered leader reaches it.
+    /// Whether the operator has reported a forced recovery that this member missed. Such a member
+    /// must not lead, because its writes would later be discarded.
     pub fn is_history_replaced(&self) -> bool {
         self.register().is_some()
             && is_earlier_history(self.stored.promised.epoch, self.view.newest_term)
@@ -312,7 +314,8 @@ impl Participant {
         }
     }
 
-    /// Returns the vote to send and its recipient, once no other leader can add to the local data.
+    /// Returns this member's vote and the candidate to send it to. Returns `None` while the engine
+    /// could still receive data from another leader.
     fn vote(&self) -> Option<(MemberId, Message)> {
         let candidate = self.stored.promised.to.filter(|to| *to != self.id)?;
         let final_data = self.is_fenced() || self.follows(candidate);
@@ -439,7 +442,8 @@ fn is_earlier_history(epoch: Epoch, newest: Epoch) -> bool {
     newest.saturating_sub(epoch) > RECOVERY_GAP / 2
 }
 
-/// Whether `message` repeats the last message sent to `to`. A changed offset alone is not sent.
+/// Whether `message` repeats the last message sent to `to`. Messages that differ only in the
+/// replication offset count as duplicates.
 fn is_duplicate(last_sent: &(MemberId, Message), to: MemberId, message: &Message) -> bool {
     last_sent.0 == to
         && match (&last_sent.1, message) {

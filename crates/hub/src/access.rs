@@ -28,8 +28,8 @@ use crate::failure::Failure;
 use crate::limiter::RequestPermit;
 use crate::view::{Entry, View};
 
-/// How long a review result is cached, and therefore how long a watch outlives a revoked
-/// permission.
+/// How long the result of a `SubjectAccessReview` is cached, and therefore how long a watch
+/// outlives a revoked permission.
 const CACHE_TTL: Duration = Duration::from_secs(10);
 const MAX_CONCURRENT_REVIEWS: usize = 8;
 
@@ -62,7 +62,7 @@ impl Permission {
 }
 
 impl Access {
-    /// Starts a request of `user`.
+    /// Creates the authorization context for one request by `user`.
     ///
     /// # Errors
     ///
@@ -91,7 +91,8 @@ impl Access {
         self.allows(Permission::site("get", site, namespace)).await
     }
 
-    /// Keeps the entries whose site the user may see in the entry's namespace.
+    /// Filters `all` to the objects that the user may see, based on each object's Kubernetes
+    /// cluster (site) and namespace.
     ///
     /// # Errors
     ///
@@ -119,7 +120,8 @@ impl Access {
         self.visible(self.retain_allowed(all, list).await?).await
     }
 
-    /// Returns warnings for the unreachable sites that the user may see in any of `namespaces`.
+    /// Returns warnings for the unreachable sites (managed Kubernetes clusters) that the user may
+    /// see in any of `namespaces`.
     ///
     /// # Errors
     ///

@@ -11,7 +11,7 @@ use crate::view::View;
 pub struct Hub {
     /// Client for the hub cluster. It uses the hub's service account and namespace.
     pub client: Client,
-    /// The last known state of all sites.
+    /// The last known state of all sites (managed Kubernetes clusters).
     pub view: View,
     pub(crate) metrics: Metrics,
     pub(crate) limiter: RequestLimiter,

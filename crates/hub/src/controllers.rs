@@ -54,7 +54,8 @@ where
     cache
 }
 
-/// Records or clears a rejected write in the status and the events of `owner`.
+/// Reports in the status and events of `owner` that the API server rejected a write, or clears that
+/// report.
 pub(crate) async fn report<K>(
     client: &Client,
     owner: &K,

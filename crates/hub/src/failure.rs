@@ -69,7 +69,8 @@ impl From<kube::Error> for Failure {
 }
 
 impl IntoResponse for Failure {
-    /// Also stores the error in the response extensions, so that the web UI can render it as HTML.
+    /// Converts the error to an HTTP response. Also stores the error in the response extensions, so
+    /// that the web UI can render it as HTML.
     fn into_response(self) -> Response {
         let status = Json(self.status());
         (self.code, axum::Extension(self), status).into_response()
@@ -84,7 +85,7 @@ pub(crate) fn with_timeout<T>(
     let timed_out = |_| {
         Failure::new(
             StatusCode::GATEWAY_TIMEOUT,
-            "the request to the site timed out",
+            "the request to the managed Kubernetes cluster timed out",
         )
     };
     timeout(limit, Box::pin(request)).map(move |it| it.map_err(timed_out)?)

@@ -61,7 +61,8 @@ impl Controller for Links {
 }
 
 impl Links {
-    /// Reconciles one DatabaseLink, and adds the results of writes to sites to `written`.
+    /// Reconciles one DatabaseLink, and adds the results of writes to sites (managed Kubernetes
+    /// clusters) to `written`.
     async fn advance(
         &self,
         key: &Key,
@@ -112,7 +113,11 @@ impl Links {
                     .await?,
             );
             if link.status.as_ref().map(|it| &it.decision) != Some(&decision) {
-                tracing::info!(link = key.name, ?decision, "recorded link decision");
+                tracing::info!(
+                    link = key.name,
+                    ?decision,
+                    "saved the roles of the linked Databases in the DatabaseLink's status"
+                );
             }
         }
         let outcomes = join_all(

@@ -1,4 +1,5 @@
-//! Stores usage meters in one ConfigMap per site and publishes the totals as `FleetUsage` objects.
+//! Stores accumulated resource usage (meters) in one ConfigMap per site and publishes the totals as
+//! `FleetUsage` objects.
 //!
 //! Invariants: only stored usage is published. A ConfigMap that cannot be parsed is never
 //! overwritten. The meters of an unreachable site are not changed.
@@ -21,7 +22,7 @@ use kube::{Api, ResourceExt as _};
 
 use crate::context::Hub;
 
-/// The sampling interval, which is the time resolution of usage.
+/// Interval at which the resources reserved by Databases are sampled for usage reports.
 const PERIOD: Duration = Duration::from_mins(1);
 const PREFIX: &str = "usage-";
 
@@ -32,7 +33,7 @@ pub async fn run(hub: Arc<Hub>) {
         if let Err(error) = record_usage(&hub).await {
             tracing::warn!(
                 error = describe(&error),
-                "failed to list usage ConfigMaps; will retry"
+                "failed to list the ConfigMaps that store resource usage; will retry"
             );
         }
         tokio::time::sleep(PERIOD).await;
@@ -63,14 +64,15 @@ async fn record_usage(hub: &Hub) -> kube::Result<()> {
             Err(error) => tracing::warn!(
                 site,
                 error = describe(&*error),
-                "failed to record usage; will retry"
+                "failed to record the Databases' resource usage; will retry"
             ),
         }
     }
     Ok(())
 }
 
-/// Updates a site's meters and returns them by namespace.
+/// Updates the accumulated resource usage of one managed Kubernetes cluster, and returns it by
+/// namespace.
 async fn update(
     api: &Api<ConfigMap>,
     site: &str,

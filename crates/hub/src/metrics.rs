@@ -52,14 +52,26 @@ impl Metrics {
                 .set(is_halted.into());
         }
         let mut registry = Registry::with_prefix("backlot_hub");
-        registry.register("site_connected", "Whether a site is connected", sites);
-        registry.register("databases", "Databases by site and health", databases);
+        registry.register(
+            "site_connected",
+            "Whether the hub is connected to a site (a managed Kubernetes cluster)",
+            sites,
+        );
+        registry.register(
+            "databases",
+            "Number of Databases by site (Kubernetes cluster) and health",
+            databases,
+        );
         registry.register(
             "rollout_halted",
             "Whether a DatabaseRollout is halted and needs intervention",
             halted,
         );
-        registry.register("site_requests", "Requests to sites", self.requests.clone());
+        registry.register(
+            "site_requests",
+            "Requests from the hub to sites (managed Kubernetes clusters)",
+            self.requests.clone(),
+        );
         register_links(&mut registry, links);
         let mut text = String::new();
         // Writing to a string does not fail.
@@ -84,17 +96,17 @@ fn register_links(registry: &mut Registry, links: &[Arc<DatabaseLink>]) {
     }
     registry.register(
         "link_ready",
-        "Whether a link is ready and replicating",
+        "Whether a DatabaseLink is ready and replicating",
         ready,
     );
     registry.register(
         "link_split_brain_risk",
-        "Whether both sides of a link may accept writes independently",
+        "Whether both Databases of a DatabaseLink may accept writes independently",
         risk,
     );
     registry.register(
         "link_lag_seconds",
-        "Replication lag of a link in seconds",
+        "Replication lag of a DatabaseLink in seconds",
         lag,
     );
 }

@@ -29,8 +29,8 @@ use crate::failure::{Failure, with_timeout};
 
 const WORKERS: usize = 4;
 const MAX_CONCURRENT_DRY_RUNS: usize = 16;
-/// Additional requeue delay per target after a status write. It bounds the bytes written per
-/// second.
+/// Extra delay before a rollout is reconciled again after a status write, for each Database in the
+/// rollout. Limits the write rate of large rollouts.
 const DELAY_PER_TARGET: Duration = Duration::from_millis(10);
 /// Interval at which a rollout is evaluated against the cached fleet state, which needs no API
 /// request.
@@ -69,7 +69,8 @@ impl Controller for Rollouts {
 }
 
 impl Rollouts {
-    /// Reconciles one DatabaseRollout, and adds the results of writes to sites to `written`.
+    /// Reconciles one DatabaseRollout, and adds the results of writes to sites (managed Kubernetes
+    /// clusters) to `written`.
     async fn advance(
         &self,
         key: &Key,

@@ -19,8 +19,8 @@ const API_PORT: u16 = 6443;
 const DIAL_IN_PORT: u16 = 7443;
 const PAGE_PORT: u16 = 8443;
 const METRICS_PORT: u16 = 8080;
-/// How long the hub waits for its sites at startup, so that watchers do not see Databases disappear
-/// and reappear.
+/// How long the hub waits for its sites (managed Kubernetes clusters) at startup, so that watchers
+/// do not see Databases disappear and reappear.
 const INITIAL_SYNC_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Runs the hub in the cluster and namespace of `config`. Returns only on failure.

@@ -29,7 +29,7 @@ pub struct Arguments {
     /// Highest level: 0 static, 1 one member, 2 three members, 3 backup, 4 upgrades, 5 links.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u8).range(0..=5))]
     level: u8,
-    /// Run these checks only, e.g. --only crash-loses-nothing,stops-in-its-time; or those of a
+    /// Run these checks only, e.g. --only crash-loses-nothing,stops-within-its-timeout; or those of a
     /// level, e.g. --only L5.
     #[arg(long, value_delimiter = ',')]
     only: Vec<String>,
@@ -51,7 +51,7 @@ pub struct Arguments {
     timeout: u64,
 }
 
-/// Runs the kit.
+/// Runs the conformance checks against an image and returns the process's exit code.
 pub fn run(arguments: &Arguments) -> ExitCode {
     let Some(image) = arguments.image.clone().filter(|_| !arguments.list) else {
         backlot_conform::names().for_each(|name| println!("{name}"));

@@ -1,4 +1,5 @@
-//! `backlot-image new-type`: scaffolds an image that passes level 0 but has no engine yet.
+//! `backlot-image new-type`: scaffolds an image that passes the static conformance checks but has
+//! no engine yet.
 
 use std::fs;
 use std::os::unix::fs::{PermissionsExt as _, symlink};

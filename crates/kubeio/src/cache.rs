@@ -23,7 +23,8 @@ use crate::item::Item;
 /// large.
 const PAGE_SIZE: u32 = 50;
 
-/// The namespace and name of an object or of a group of objects.
+/// A cache or queue key: the namespace and name of an object, or of a group of objects that share a
+/// label value.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Key {
     /// The namespace. Empty for cluster-scoped objects.
@@ -56,12 +57,13 @@ impl std::fmt::Display for Key {
     }
 }
 
-/// How objects are grouped.
+/// How the cache groups objects under a lookup key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Grouping {
-    /// By namespace and the value of this label. Objects without the label are not added.
+    /// Objects are grouped by namespace and the value of this label. Objects without the label are
+    /// not cached.
     Label(&'static str),
-    /// Each object is its own group.
+    /// Each object is cached under its own namespace and name.
     Own,
 }
 
@@ -70,7 +72,7 @@ pub type RetainDeleted<K> = Box<dyn Fn(&K) -> bool + Send + Sync>;
 
 /// The cache configuration for one kind.
 pub struct Rules<K> {
-    /// How objects are grouped.
+    /// How the cache groups objects under a lookup key.
     pub grouping: Grouping,
     /// Strips unused fields before an object is cached.
     pub strip: fn(&mut K),
@@ -126,7 +128,8 @@ fn groups_in<'a, K>(
         .take_while(move |(key, _)| key.namespace == namespace)
 }
 
-/// Finds a group other than `except` that has an object with the same namespace and name.
+/// Finds a cache key other than `except` that has an object with the same namespace and name as
+/// `object`.
 fn other_group<K: Resource>(groups: &Groups<K>, object: &K, except: Option<&Key>) -> Option<Key> {
     let (namespace, name) = (object.namespace().unwrap_or_default(), object.name_any());
     let mut candidates = groups_in(groups, &namespace);
@@ -149,25 +152,26 @@ pub struct Cache<K> {
     state: RwLock<State<K>>,
 }
 
-/// The state of the initial list request for a scope.
+/// The state of the initial list request for one watched namespace, or for all namespaces.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum FirstList {
-    /// The list has not completed yet.
+    /// The initial list request has not completed yet.
     #[default]
     Pending,
-    /// The API server rejected the list. Deleting a namespace also removes permission to read it.
+    /// The API server rejected the initial list request. Deleting a namespace also removes
+    /// permission to read it.
     Refused,
-    /// The list is complete.
+    /// The initial list request is complete.
     Complete,
 }
 
 struct State<K> {
     groups: Groups<K>,
-    /// Deleted objects that are still retained.
+    /// The last state of deleted objects that a controller may still need.
     deleted: BTreeMap<Key, Arc<K>>,
-    /// Initial lists and relists that are in progress, by scope.
+    /// Initial lists and relists that are in progress, by watched namespace.
     pending_lists: BTreeMap<String, Groups<K>>,
-    /// The state of each scope's initial list.
+    /// The state of the initial list request, by watched namespace.
     first_lists: BTreeMap<String, FirstList>,
 }
 
@@ -199,7 +203,7 @@ impl<K: Resource + Clone> Cache<K> {
         }
     }
 
-    /// Returns the objects of one group.
+    /// Returns the cached objects that are grouped under `key`.
     pub fn group(&self, key: &Key) -> Vec<Arc<K>> {
         self.read()
             .groups
@@ -238,7 +242,7 @@ impl<K: Resource + Clone> Cache<K> {
         })
     }
 
-    /// Returns the keys of all groups.
+    /// Returns all keys under which objects are cached.
     pub fn keys(&self) -> Vec<Key> {
         self.read().groups.keys().cloned().collect()
     }
@@ -276,14 +280,15 @@ impl<K: Resource + Clone> Cache<K> {
         })
     }
 
-    /// Returns the object's group. An object that has lost its label stays in its previous group,
-    /// because it still exists and the label may be restored.
+    /// Returns the key of the cache group that the object belongs to. An object that has lost its
+    /// label stays in its previous group, because it still exists and the label may be restored.
     fn group_in(&self, groups: &Groups<K>, object: &K) -> Option<Key> {
         self.group_of(object)
             .or_else(|| other_group(groups, object, None))
     }
 
-    /// Strips unused fields. This must run first, because it may set the grouping label.
+    /// Removes unused fields before an object is cached. Must run before the object's cache key is
+    /// computed, because it may set the label that determines the key.
     fn strip(&self, mut object: K) -> Arc<K> {
         object.meta_mut().managed_fields = None;
         (self.rules.strip)(&mut object);
@@ -310,7 +315,7 @@ impl<K: Resource + Clone> Cache<K> {
         }
     }
 
-    /// Whether two versions of a group contain equivalent objects.
+    /// Whether two versions of a group of cached objects contain equivalent objects.
     fn is_same(&self, before: Option<&Group<K>>, after: Option<&Group<K>>) -> bool {
         let (Some(before), Some(after)) = (before, after) else {
             return false;
@@ -405,7 +410,7 @@ fn decode_event<K: Resource + Clone>(cache: &Cache<K>, event: Event<Item<K>>) ->
         let kind = std::any::type_name::<K>();
         item.0.map_or_else(
             |error| {
-                tracing::warn!(kind, object = %key, %error, "cannot decode object; using its last known state");
+                tracing::warn!(kind, object = %key, %error, "cannot decode a Kubernetes object; using its last known state");
                 cache.find(&key)
             },
             Some,
@@ -446,7 +451,7 @@ pub async fn run_watch<K>(
                     kind,
                     scope,
                     error = describe(&error),
-                    "watch interrupted; retrying"
+                    "Kubernetes API watch interrupted; retrying"
                 );
                 if is_refusal(&error) {
                     cache.mark_rejected(&scope);
@@ -456,7 +461,7 @@ pub async fn run_watch<K>(
     }
 }
 
-/// Whether the list failed with 403 or 404, which a retry alone does not fix.
+/// Whether the watch's list request failed with 403 or 404, which a retry alone does not fix.
 fn is_refusal(error: &watcher::Error) -> bool {
     matches!(error, watcher::Error::InitialListFailed(kube::Error::Api(status)) if status.is_forbidden() || status.is_not_found())
 }

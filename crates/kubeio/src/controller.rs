@@ -19,7 +19,7 @@ pub const RECONCILE_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// Reconciles objects of one kind towards their desired state.
 pub trait Controller: Send + Sync + 'static {
-    /// Name in logs and metrics.
+    /// Name of the controller in logs and metrics.
     const NAME: &'static str;
     /// Whether only the leader reconciles; otherwise every replica does.
     const LEADER_ONLY: bool;
@@ -42,7 +42,7 @@ pub trait Controller: Send + Sync + 'static {
 /// The result of a reconcile, for metrics.
 #[derive(Clone, Copy, Debug)]
 pub struct Outcome {
-    /// [`Controller::NAME`].
+    /// Name of the controller that ran the reconcile ([`Controller::NAME`]).
     pub controller: &'static str,
     /// Whether the reconcile succeeded.
     pub is_ok: bool,

@@ -38,7 +38,8 @@ pub fn describe(error: &(dyn Error + 'static)) -> String {
     text
 }
 
-/// The body of a 403 Forbidden response, if `body` is a denial by an admission webhook.
+/// Returns a replacement body with status 403 Forbidden if the response `body` is a denial by an
+/// admission webhook.
 ///
 /// A webhook chooses its own status code. Callers would read 404 as "already deleted" and 409 as
 /// "already exists". The API server's prefix of the message is the only mark of such a denial.

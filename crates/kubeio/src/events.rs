@@ -96,7 +96,7 @@ impl Events {
             tracing::debug!(
                 object = name,
                 error = crate::errors::describe(&error),
-                "cannot publish event"
+                "cannot publish a Kubernetes event"
             );
         }
     }

@@ -27,9 +27,9 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};
 
-/// Annotation with the address at which the holder responds to probes.
+/// Lease annotation with the address at which standby replicas check that the leader is alive.
 const ADDRESS: &str = "backlot.dev/address";
-/// Annotation with the epoch of the leadership.
+/// Lease annotation with the leadership epoch, a number that increases with every new leader.
 const EPOCH: &str = "backlot.dev/epoch";
 /// Annotation with the public key of the process that holds the Lease.
 const KEY: &str = "backlot.dev/key";
@@ -37,35 +37,38 @@ const KEY: &str = "backlot.dev/key";
 const PERIOD: Duration = Duration::from_secs(5);
 /// How long a replica remains the leader after its last successful read of the Lease.
 pub const CONFIRM_DEADLINE: Duration = Duration::from_secs(10);
-/// How long probes must fail before a standby takes over. Longer than [`CONFIRM_DEADLINE`].
+/// How long liveness probes of the leader must fail before a standby takes over. Longer than
+/// [`CONFIRM_DEADLINE`].
 const TAKEOVER_DELAY: Duration = Duration::from_secs(11);
 /// Upper limit of the takeover delay, which grows while running replicas cannot reach each other.
 const MAX_TAKEOVER_DELAY: Duration = Duration::from_mins(5);
-/// Timeout of one probe of the holder.
+/// Timeout of one request that checks whether the holder of the Lease is alive.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
-/// Maximum size of a probe response, in bytes.
+/// Maximum size of the leader's response to a standby's liveness probe, in bytes.
 const MAX_PROBE_BYTES: u64 = 4096;
-/// Seconds that a reported epoch may be ahead of the clock. Epochs have 32 bits, so a member that
-/// could raise them freely could exhaust them for every database.
+/// Maximum number of seconds by which a leadership epoch reported by a member may exceed the Unix
+/// time, from which epochs are derived. Without a limit, one member could exhaust the 32-bit epochs
+/// for every database.
 const MAX_SECONDS_AHEAD: u64 = 10 * 365 * 24 * 3600;
-/// Minimum interval between epoch increases by one leader. A new epoch cancels all running
-/// reconciles, which a malicious member could exploit by reporting ever higher epochs.
+/// Minimum interval between leadership epoch increases by one leader. A new epoch cancels all
+/// running reconciles, which a malicious member could exploit by reporting ever higher epochs.
 const MIN_EPOCH_INTERVAL: Duration = Duration::from_mins(10);
 
-/// The highest operator epoch that any agent has reported. Clones share the value.
+/// The highest epoch (sequence number) of the operator's leader election that any member's agent
+/// has reported. Clones share the value.
 #[derive(Clone, Debug, Default)]
 pub struct SeenEpoch(Arc<AtomicU64>);
 
 impl SeenEpoch {
-    /// Records that an agent has seen `epoch` and rejects lower epochs. Ignores an epoch that is
-    /// too far ahead of the clock to be genuine.
+    /// Records that an agent has seen the operator leadership epoch `epoch` and rejects lower
+    /// epochs. Ignores an epoch that is too far ahead of the clock to be genuine.
     pub fn raise(&self, epoch: u64) {
         if epoch <= unix_seconds().saturating_add(MAX_SECONDS_AHEAD) {
             self.0.fetch_max(epoch, Ordering::Relaxed);
         }
     }
 
-    /// Returns the highest recorded epoch.
+    /// Returns the highest recorded leadership epoch.
     pub fn get(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }
@@ -79,10 +82,10 @@ pub struct Leadership {
     /// The pod name with a random suffix, so that a restarted process is a new holder with a new
     /// epoch.
     identity: String,
-    /// The `address:port` at which this process responds to probes.
+    /// The `address:port` at which this process responds to liveness probes from standby replicas.
     address: String,
-    /// Proves to standbys that this process acquired the Lease. The address alone is no proof,
-    /// because another pod can reuse it.
+    /// Signing key that proves to standbys that this process acquired the Lease. The address alone
+    /// is no proof, because another pod can reuse it.
     keys: Ed25519KeyPair,
     epoch: watch::Sender<Option<u64>>,
     seen: SeenEpoch,
@@ -124,12 +127,12 @@ impl Leadership {
         })
     }
 
-    /// Returns the epoch, or `None` if this process is not the leader.
+    /// Returns the leadership epoch, or `None` if this process is not the leader.
     pub fn epoch(&self) -> Option<u64> {
         *self.epoch.borrow()
     }
 
-    /// Subscribes to changes of [`Self::epoch`].
+    /// Subscribes to changes of this process's leadership, as returned by [`Self::epoch`].
     pub fn subscribe(&self) -> watch::Receiver<Option<u64>> {
         self.epoch.subscribe()
     }
@@ -162,14 +165,18 @@ impl Leadership {
                         if self.epoch().is_some() {
                             last_raised = Some(began);
                         }
-                        tracing::info!(epoch = epoch, holder = self.identity, "became the leader");
+                        tracing::info!(
+                            epoch = epoch,
+                            holder = self.identity,
+                            "this replica became the leader"
+                        );
                         self.epoch.send_replace(Some(epoch));
                     }
                 }
                 Ok(Ok(Step::Follows { is_alive })) => {
                     let is_deposed = self.epoch().is_some();
                     if is_deposed {
-                        tracing::warn!("lost leadership to another replica");
+                        tracing::warn!("this replica lost leadership to another replica");
                         self.epoch.send_replace(None);
                     }
                     if is_alive {
@@ -192,9 +199,12 @@ impl Leadership {
     }
 
     fn pause_unless_confirmed(&self, confirmed: Instant, error: &str) {
-        tracing::warn!(error, "cannot read or update the Lease");
+        tracing::warn!(error, "cannot read or update the leader election Lease");
         if confirmed.elapsed() >= CONFIRM_DEADLINE && self.epoch().is_some() {
-            tracing::warn!("cannot confirm leadership; pausing until the Lease is readable");
+            tracing::warn!(
+                "this replica cannot confirm that it is still the leader; pausing until the \
+                 Lease is readable"
+            );
             self.epoch.send_replace(None);
         }
     }
@@ -279,13 +289,16 @@ impl Leadership {
             let parameters = PostParams::default();
             let written = self.leases.replace(&self.name, &parameters, &lease);
             if let Err(error) = written.await {
-                tracing::warn!(error = describe(&error), "cannot release the Lease");
+                tracing::warn!(
+                    error = describe(&error),
+                    "cannot release the leader election Lease"
+                );
             }
         }
     }
 }
 
-/// Returns the text that a leader signs in response to a probe.
+/// Returns the text that a leader signs in response to a standby replica's liveness probe.
 fn signed_text(identity: &str, challenge: &str) -> String {
     format!("backlot: {identity} leads, asked with {challenge}")
 }
@@ -331,7 +344,8 @@ fn unix_seconds() -> u64 {
     u64::try_from(Timestamp::now().as_second()).unwrap_or(0)
 }
 
-/// Returns an epoch above both the Lease's epoch and `seen`, and no lower than the Unix time.
+/// Returns a leadership epoch above both the Lease's epoch and `seen`, and no lower than the Unix
+/// time.
 ///
 /// Following the clock ensures that a Lease that was lost or restored from an old backup does not
 /// lock the operator out of members that have stored a higher epoch.

@@ -16,8 +16,9 @@ use crate::cache::Key;
 
 /// Minimum time between two reconciles of one object, which coalesces a burst of events.
 const COALESCE: Duration = Duration::from_millis(50);
-/// Coalescing time for each key that is running or waiting for a worker, up to [`RATE_INTERVAL`]. A
-/// backlog thus needs fewer reconciles. The two highest priorities are exempt.
+/// Delay added before a reconcile for each key that is running or waiting for a worker, up to
+/// [`RATE_INTERVAL`]. During a backlog, more events are thus merged into one reconcile. The two
+/// highest priorities are exempt.
 const COALESCE_PER_KEY: Duration = Duration::from_millis(10);
 /// Interval between the reconciles that a rate-limited source can trigger.
 const RATE_INTERVAL: Duration = Duration::from_secs(1);
@@ -41,7 +42,8 @@ pub enum Priority {
 }
 
 impl Priority {
-    /// Returns how far a key sorts behind an urgent key that became due at the same time.
+    /// Returns the offset that is added to a key's due time when the queue is sorted. Lower
+    /// priorities have larger offsets.
     fn delay(self) -> Duration {
         match self {
             Self::Urgent => Duration::ZERO,
@@ -72,7 +74,7 @@ pub struct Queue {
     priority_of: PriorityFn,
 }
 
-/// The set that contains a queued key, and the time by which the key is sorted there.
+/// Whether a queued key is still waiting or is ready to run, and the time by which it is sorted.
 #[derive(Clone, Copy)]
 enum Position {
     /// The key is not due yet.
@@ -99,7 +101,8 @@ struct State {
     failures: HashMap<Key, u32>,
     /// Rate limiter state per key: a time that advances with each rate-limited reconcile.
     rate_limits: HashMap<Key, Instant>,
-    /// The sort time for the next lowest-priority key of each namespace.
+    /// For each namespace, the time by which its next lowest-priority key is sorted. Spacing these
+    /// times keeps one namespace from delaying the others.
     turns: HashMap<String, Instant>,
 }
 
@@ -123,7 +126,7 @@ impl State {
         };
     }
 
-    /// Moves a key that became due at `at` to the ready set.
+    /// Marks a key that became due at `at` as ready for a worker.
     fn mark_ready(&mut self, key: &Key, priority: Priority, at: Instant) {
         let mut at = at;
         if priority == Priority::Low {

@@ -1,4 +1,5 @@
-//! Classifies failed writes, and reports rejected ones on the object that they were made for.
+//! Classifies failed Kubernetes API writes, and reports rejected ones on the object that they were
+//! made for.
 //!
 //! Invariant: only a reconcile whose writes all succeeded clears a reported rejection.
 
@@ -13,7 +14,7 @@ use serde::de::DeserializeOwned;
 use crate::errors::{api_status, describe};
 use crate::events::Events;
 
-/// The result of one or more writes. Variants are ordered by severity.
+/// The result of one or more Kubernetes API writes. Variants are ordered by severity.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum WriteOutcome {
     /// Every write succeeded, or none was needed.
@@ -26,7 +27,7 @@ pub enum WriteOutcome {
 }
 
 impl WriteOutcome {
-    /// Classifies the result of a write.
+    /// Classifies the result of a Kubernetes API write.
     pub fn of<T, E: Error + 'static>(result: &Result<T, E>) -> Self {
         match result {
             Ok(_) => Self::Accepted,
@@ -70,7 +71,7 @@ impl WriteOutcome {
         }
     }
 
-    /// Whether a write was rejected.
+    /// Whether a Kubernetes API write was rejected.
     pub fn is_rejected(&self) -> bool {
         matches!(self, Self::Rejected(_))
     }
@@ -92,7 +93,8 @@ where
     client.request(request).await
 }
 
-/// Reports an outcome in the status and the events of the object that the writes were made for.
+/// Reports the outcome of Kubernetes API writes in the status and the events of the object that the
+/// writes were made for.
 ///
 /// `revise` receives the message of the rejection, if any, and returns the object if its status
 /// must change. The event is published even if the status cannot be written.

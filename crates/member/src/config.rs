@@ -16,7 +16,8 @@ use serde::{Deserialize, Serialize};
 pub type Values = BTreeMap<String, String>;
 
 /// Returns a member's desired settings. Keys that the image does not declare are omitted, because
-/// during an upgrade the same cluster view goes to members with different images.
+/// during an upgrade the same configuration from the operator goes to members with different
+/// images.
 pub fn desired_settings(view: &ClusterView, member: &str, manifest: &Manifest) -> Values {
     let component = view.member(member).map(|member| &member.component);
     let component = component.and_then(|component| view.components.get(component));
@@ -40,7 +41,7 @@ pub fn tls(view: &ClusterView, manifest: &Manifest, started: Option<Stage>) -> O
     Some(tls)
 }
 
-/// The listener configuration with which an engine was started.
+/// The TLS settings and external address with which the database engine was started.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Listeners {
     /// How strictly the engine enforces TLS, from `Disabled` to `Required`.
@@ -53,7 +54,7 @@ pub struct Listeners {
 }
 
 impl Listeners {
-    /// Returns the listener configuration for an engine that starts now.
+    /// Returns the TLS settings and external address to use if the engine starts now.
     pub fn of(view: &ClusterView, member: &str, manifest: &Manifest) -> Self {
         let advertised = manifest
             .advertised_port()
@@ -68,8 +69,8 @@ impl Listeners {
         }
     }
 
-    /// Returns the TLS state that the engine should confirm at `now` (Unix seconds). Files that the
-    /// engine cannot have read are excluded.
+    /// Returns the TLS state that the running engine is expected to report at `now` (Unix seconds).
+    /// Omits the certificate if the engine must restart to load the current TLS files.
     pub fn tls(&self, view: &ClusterView, manifest: &Manifest, now: i64) -> Option<AppliedTls> {
         let (support, tls) = (
             manifest.tls.as_ref()?,
@@ -109,7 +110,8 @@ fn read_at_start(tls: &TlsView, manifest: &Manifest) -> Vec<String> {
     files.map(|it| tls.content(*it).to_owned()).collect()
 }
 
-/// Returns the keys that can change without a restart and whose desired value has not been sent.
+/// Returns the names of the settings that can change without a restart and whose desired value has
+/// not been sent to the engine yet.
 pub fn unsent_live_keys(
     sent: &Values,
     desired: &Values,
@@ -149,7 +151,8 @@ pub fn applied_and_pending(
     (effective, pending)
 }
 
-/// Returns a key that changes whenever the member list sent to the engine does, in any component.
+/// Returns a fingerprint of the member list that is sent to the engine, to detect membership
+/// changes in any component.
 pub fn members_key(view: &ClusterView) -> String {
     let mut key = String::new();
     for other in &view.members {
@@ -162,7 +165,7 @@ pub fn members_key(view: &ClusterView) -> String {
     key
 }
 
-/// Returns the keys that were added, removed or changed.
+/// Returns the names of the settings that were added, removed or changed.
 pub fn changed<'a>(before: &'a Values, after: &'a Values) -> impl Iterator<Item = &'a String> {
     let removed = before.keys().filter(|key| !after.contains_key(*key));
     after

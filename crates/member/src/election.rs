@@ -1,6 +1,6 @@
 //! Connects the election to the engine in groups whose agents elect the leader (`elections: agent`,
-//! SPEC.md §5.4). Derives the voters from the cluster view, and selects the verbs that move the
-//! engine from any state to the ordered role.
+//! SPEC.md §5.4). Derives the voters from the operator's configuration, and selects the verbs that
+//! move the engine from any state to the ordered role.
 //!
 //! Invariants: an engine that may be writable is demoted before any other role change. A change
 //! that grants a role is recorded before the verb is called. A change that revokes a role is
@@ -14,7 +14,8 @@ use backlot_standard::verb::Verb;
 use backlot_standard::view::{ClusterView, GroupView};
 use serde::{Deserialize, Serialize};
 
-/// Returns a member's election identity, or `None` until its volume incarnation is known.
+/// Returns the ID with which a member votes in leader elections. `None` until the unique ID of its
+/// volume (`incarnation`) is known.
 pub fn id(ordinal: u32, incarnation: &str) -> Option<MemberId> {
     Some(MemberId {
         ordinal: u16::try_from(ordinal).ok()?,
@@ -54,20 +55,21 @@ pub fn desired_view(view: &ClusterView, group: &GroupView) -> View {
     }
 }
 
-/// The mode of an elected leader, which depends on its cluster's role in a link (SPEC.md §5.12).
+/// Whether an elected leader accepts writes. This depends on its database's role in a replication
+/// link to another database (SPEC.md §5.12).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LeaderMode {
     /// The leader accepts writes.
     #[default]
     Writing,
-    /// The leader replicates from the link's peer and relays the data to its followers.
+    /// The leader replicates from the linked database and relays the data to its followers.
     Mirroring,
     /// The leader neither accepts writes nor replicates.
     Fenced,
 }
 
 impl LeaderMode {
-    /// Returns the mode for a cluster with this link role.
+    /// Returns how the leader must run when its database has `role` in a replication link.
     pub fn of(role: Option<LinkRole>) -> Self {
         match role {
             None | Some(LinkRole::Writer | LinkRole::Guest | LinkRole::Unlinked) => Self::Writing,
@@ -77,7 +79,8 @@ impl LeaderMode {
     }
 }
 
-/// The inputs that determine the next action.
+/// The engine's current and desired role, from which `next_action` chooses the next step of a role
+/// change.
 #[derive(Clone, Copy, Debug)]
 #[expect(
     clippy::struct_excessive_bools,
@@ -88,9 +91,11 @@ pub struct Facts<'a> {
     pub order: &'a Order,
     /// The role last sent to the current engine process. It may be only partly applied.
     pub current_order: &'a Order,
-    /// The desired mode if the engine is the leader.
+    /// Whether the engine should accept writes, replicate from a linked database or do neither, if
+    /// it is the leader.
     pub desired_mode: LeaderMode,
-    /// The leader mode last sent to the engine. It may be only partly applied.
+    /// The leader mode (writing, mirroring or fenced) last sent to the engine. It may be only
+    /// partly applied.
     pub current_mode: LeaderMode,
     /// Whether the engine is known to have fully applied the role in `current_order`.
     pub is_done: bool,
@@ -109,20 +114,21 @@ pub struct Facts<'a> {
     pub needs_copy: bool,
 }
 
-/// The next action that moves the engine towards the ordered role.
+/// The next action that moves the engine towards the role that leader election assigned to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// The engine has the ordered role.
+    /// The engine has the role that leader election assigned to it.
     Done,
-    /// Wait for a change.
+    /// Do nothing until the engine's state or its desired role changes.
     Wait,
-    /// Call this verb.
+    /// Call the given image verb, such as `promote`, to change the engine's role.
     Call(Verb),
-    /// Stop the engine. An engine never starts writable.
+    /// Stop the engine to end its current role. After a restart, it rejects writes until promoted.
     Stop,
 }
 
-/// Returns the next action that moves the engine towards the ordered role.
+/// Returns the next action that moves the engine towards the role that leader election assigned to
+/// it.
 pub fn next_action(facts: &Facts<'_>) -> Action {
     let Facts {
         order,

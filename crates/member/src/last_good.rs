@@ -11,7 +11,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::config::{Values, changed};
 
-/// Number of consecutive failed starts before other settings are tried.
+/// Number of consecutive failed engine starts before the agent switches between the desired and the
+/// last working settings.
 const TRIES: u32 = 2;
 
 /// Records which settings the engine accepted and rejected. Persisted on the volume.
@@ -30,7 +31,7 @@ pub struct LastGood {
 #[serde(rename_all = "camelCase")]
 struct Good {
     settings: Values,
-    /// Generation of the cluster view that contained these settings.
+    /// Generation of the operator's configuration that contained these settings.
     generation: u64,
 }
 
@@ -38,9 +39,11 @@ struct Good {
 #[serde(rename_all = "camelCase")]
 struct Failed {
     settings: Values,
-    /// Number of failed starts since these settings were first tried, including fallback starts.
+    /// Number of failed engine starts since the suspect settings were first tried, including starts
+    /// with earlier settings.
     starts: u32,
-    /// Whether the engine started without these settings, which identifies them as the cause.
+    /// Whether the engine started once the suspect settings were reverted, which proves that they
+    /// caused the failure.
     proven: bool,
     /// The last output of the engine, or of the verb that rejected the settings.
     message: String,
@@ -48,7 +51,8 @@ struct Failed {
 
 impl LastGood {
     /// Returns the settings for the next start and the cluster view generation that they come from.
-    /// `desired` and `generation` describe the current view.
+    /// `desired` and `generation` describe the current view. The cluster view is the configuration
+    /// that the operator sends to agents.
     pub fn choose(&self, desired: Values, generation: u64) -> (Values, u64) {
         let Some(failed) = self.failure_of(&desired) else {
             return (desired, generation);
@@ -85,7 +89,7 @@ impl LastGood {
     }
 
     /// Records a successful start with the settings `used`, which come from cluster view
-    /// `generation`.
+    /// `generation`. The cluster view is the configuration that the operator sends to agents.
     pub fn record_success(&mut self, used: &Values, generation: u64, desired: &Values) {
         self.record_desired(desired);
         match &mut self.failed {
@@ -120,12 +124,14 @@ impl LastGood {
         });
     }
 
-    /// Discards a recorded failure unless it concerns the `desired` settings.
+    /// Forgets the recorded failure to start the engine if it happened with settings other than
+    /// `desired`.
     pub fn record_desired(&mut self, desired: &Values) {
         self.failed.take_if(|failed| failed.settings != *desired);
     }
 
-    /// Discards the recorded failure, so that the desired settings are tried again.
+    /// Discards the recorded failure to start the engine, so that the desired settings are tried
+    /// again.
     pub fn clear_failure(&mut self) {
         self.failed = None;
     }

@@ -1,5 +1,5 @@
-//! Decides the engine's role when the cluster view names the leader (`elections: agent`, SPEC.md
-//! §5.4).
+//! Decides the engine's role when the operator's configuration names the leader
+//! (`elections: agent`, SPEC.md §5.4).
 //!
 //! Invariant: `promote` is called only on the member that the view names. Any other writable member
 //! is demoted immediately.
@@ -8,7 +8,8 @@ use backlot_standard::manifest::Elections;
 use backlot_standard::result::RoleOutput;
 use backlot_standard::view::{ClusterView, GroupView};
 
-/// The inputs of [`decide`].
+/// The observed state from which [`decide`] chooses whether to promote or demote the engine, or
+/// make it follow the leader.
 #[derive(Clone, Debug)]
 #[expect(
     clippy::struct_excessive_bools,
@@ -17,7 +18,7 @@ use backlot_standard::view::{ClusterView, GroupView};
 pub struct Facts<'a> {
     /// This member's ID.
     pub member: &'a str,
-    /// The leader in the cluster view, or this member while it bootstraps the group.
+    /// The leader in the operator's configuration, or this member while it bootstraps the group.
     pub leader: Option<Leader<'a>>,
     /// Whether the group is bootstrapped, or this member is bootstrapping it.
     pub bootstrapped: bool,
@@ -27,7 +28,8 @@ pub struct Facts<'a> {
     pub role: Option<&'a RoleOutput>,
     /// Whether this agent has promoted the engine since its start or last demotion.
     pub promoted: bool,
-    /// The [`Leader::key`] of the last `follow` call since the engine started.
+    /// Identifies the leader that the engine was last configured to follow (see [`Leader::key`]).
+    /// `None` if `follow` has not been called since the engine started.
     pub followed: Option<&'a str>,
     /// Whether the image has the `follow` verb.
     pub can_follow: bool,
@@ -47,12 +49,12 @@ pub struct Leader<'a> {
 }
 
 impl<'a> Leader<'a> {
-    /// Returns the leader of `member`'s group. If the cluster view names none, the bootstrap member
-    /// regards itself as the leader during the bootstrap.
+    /// Returns the leader of `member`'s group. If the operator's configuration names none, the
+    /// bootstrap member regards itself as the leader during the bootstrap.
     pub fn of(view: &'a ClusterView, member: &str) -> Option<Self> {
         let own = view.member(member)?;
         let group = view.group_of(own)?;
-        let bootstrap_member = group.founder.as_ref();
+        let bootstrap_member = group.bootstrap_member.as_ref();
         let bootstrapping = bootstrap_member.filter(|id| !group.founded && **id == own.id);
         let leader = view.member(group.leader.as_ref().or(bootstrapping)?)?;
         Some(Self {
@@ -62,7 +64,8 @@ impl<'a> Leader<'a> {
         })
     }
 
-    /// Returns a key that changes whenever `follow` must be called again.
+    /// Returns a fingerprint of the leader's identity and address. When it changes, followers must
+    /// be reconfigured with the `follow` verb.
     pub fn key(&self) -> String {
         format!("{} {} {}", self.id, self.name, self.address)
     }
@@ -79,22 +82,23 @@ pub fn awaits_promotion(
     elections == Elections::Agent && leader.is_none_or(|leader| leader == member) && !writable
 }
 
-/// The action that gives the engine its role.
+/// The action that makes the engine a leader or a follower, as the operator requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
     /// No action is needed or possible.
     Nothing,
-    /// Call `promote`.
+    /// Call the image's `promote` verb to make the engine the writable leader.
     Promote,
-    /// Call `follow`.
+    /// Call the image's `follow` verb to make the engine replicate from the leader.
     Follow,
-    /// Call `demote`.
+    /// Call the image's `demote` verb to stop the engine from accepting writes.
     Demote,
-    /// Restart the engine, because the image has no `demote`. An engine always starts fenced.
+    /// Restart the engine to stop writes, because the image has no `demote` verb. A restarted
+    /// engine rejects writes until it is promoted.
     RestartFenced,
 }
 
-/// Returns the action that gives the engine the role that the cluster view assigns.
+/// Returns the action that gives the engine the role that the operator's configuration assigns.
 pub fn decide(facts: &Facts<'_>) -> Action {
     let Some(leader) = &facts.leader else {
         return Action::Nothing;

@@ -20,14 +20,14 @@ use backlot_standard::view::{ClusterView, GroupView};
 
 use crate::volume::Volume;
 
-/// An operation that changes whether the engine runs.
+/// An operation, requested by the operator, that starts or stops the database engine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Order {
     /// Bootstrap the group.
     Bootstrap,
-    /// Stop and start again.
+    /// Stop the engine and start it again.
     Restart,
-    /// Stop and stay stopped.
+    /// Stop the engine and keep it stopped.
     Stop,
     /// Run a verb that needs the engine stopped, then resume.
     Stopped(Verb),
@@ -50,7 +50,8 @@ impl Order {
     }
 }
 
-/// The inputs of [`decide`].
+/// The observed state of a member, from which [`decide`] chooses the next step in starting or
+/// stopping its engine.
 #[derive(Clone, Debug)]
 #[expect(
     clippy::struct_excessive_bools,
@@ -61,21 +62,22 @@ pub struct Facts<'a> {
     pub terminating: bool,
     /// Why the manifest cannot be used.
     pub manifest_error: Option<&'a str>,
-    /// Generation of the stored cluster view.
+    /// Generation of the operator's configuration that this agent has stored.
     pub view: Option<u64>,
-    /// This member's entry in the cluster view.
+    /// This member's entry in the operator's configuration.
     pub member: Option<&'a Member>,
-    /// This member's group in the cluster view.
+    /// This member's group in the operator's configuration.
     pub group: Option<&'a GroupView>,
-    /// The ownership state of the volume.
+    /// Whether the data volume belongs to this member, belongs to another member or is unusable.
     pub volume: &'a Volume,
     /// Whether the engine process exists.
     pub alive: bool,
-    /// Whether the engine has reported `up` since it started.
+    /// Whether the image's health check has reported the engine as up since it started.
     pub up: bool,
-    /// Whether `post-start` has completed since the engine started.
+    /// Whether the image's `post-start` verb has completed since the engine started.
     pub post_started: bool,
-    /// Why `post-start` rejected the running engine's data as foreign.
+    /// The error message if the image's `post-start` verb found that the data does not belong to
+    /// this member.
     pub rejected: Option<&'a str>,
     /// Why the running engine must be restarted.
     pub restart_reason: Option<&'static str>,
@@ -85,31 +87,34 @@ pub struct Facts<'a> {
     pub order_stopped: bool,
     /// Whether the engine must stay stopped.
     pub held: bool,
-    /// Remaining backoff before the next attempt of any step.
+    /// Time left before a failed step in starting the engine may be retried.
     pub pause: Option<Duration>,
-    /// The output of `prepare`, if it has run since the engine last exited.
+    /// The state of the data on the volume, as reported by the `prepare` verb. `None` if that verb
+    /// has not run since the engine last exited.
     pub data: Option<DataState>,
     /// Whether the image has the `clone` verb.
     pub can_clone: bool,
     /// Whether the election requires replacing the data with a copy of the leader's.
     pub needs_copy: bool,
-    /// Whether a link requires replacing the data while the engine is stopped.
+    /// Whether a replication link requires replacing the data while the engine is stopped.
     pub needs_seed: bool,
-    /// Whether all members are copying initial data for a link. None may start until all have
-    /// finished.
+    /// Whether all members are copying initial data for a replication link. None may start until
+    /// all have finished.
     pub awaits_seeds: bool,
-    /// Engine state that the bootstrap verb `found` needs. `None` if the image has no such verb.
+    /// Whether the engine must be running or stopped during the bootstrap verb `found`. `None` if
+    /// the image has no such verb.
     pub found_needs: Option<EngineState>,
     /// Whether the bootstrap verb `found` has completed on this volume.
     pub found_done: bool,
     /// Whether the bootstrap member still has to become writable.
     pub awaits_promotion: bool,
-    /// Whether admitted members start with the bootstrap member (`membership.founding: together`).
+    /// Whether the other members start in parallel with the member that initializes the database
+    /// (`membership.founding: together`).
     pub bootstraps_together: bool,
 }
 
 impl<'a> Facts<'a> {
-    /// Returns the facts for a member whose engine has not been observed yet.
+    /// Returns the initial decision inputs for a member whose engine has not been observed yet.
     pub fn new(view: Option<&'a ClusterView>, member: &str, volume: &'a Volume) -> Self {
         let own = view.and_then(|view| view.member(member));
         Self {
@@ -144,9 +149,9 @@ impl<'a> Facts<'a> {
 /// The next step in the engine's lifecycle.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Wait for a change. Includes the reason if the member is blocked.
+    /// Do nothing until the member's state changes. Includes the reason if the member is blocked.
     Wait(Option<Blocked>),
-    /// Wait for this duration or for a change.
+    /// Wait for the given duration, or until the member's state changes.
     Pause(Duration),
     /// Stop the engine gracefully.
     Stop(&'static str),
@@ -156,12 +161,12 @@ pub enum Step {
     Clone,
     /// Copy the initial data from the linked database onto the volume.
     Seed,
-    /// Run `render` and start the engine.
+    /// Generate the engine's configuration with the `render` verb, then start the engine.
     Start {
         /// Whether this start is part of the bootstrap.
         bootstrapping: bool,
     },
-    /// Run `post-start`.
+    /// Run the image's `post-start` verb, which completes the setup of a newly started engine.
     PostStart,
     /// Run the `found` verb, which bootstraps the group.
     Found,
@@ -175,7 +180,7 @@ pub enum Step {
     Exit,
 }
 
-/// Decides the next step.
+/// Decides the next step in the engine's lifecycle, such as cloning data, starting or stopping.
 pub fn decide(facts: &Facts<'_>) -> Step {
     if facts.terminating {
         return if facts.alive {
@@ -201,11 +206,13 @@ pub fn decide(facts: &Facts<'_>) -> Step {
 /// precedence over the normal lifecycle.
 fn step_for_order(facts: &Facts<'_>) -> Option<Step> {
     match facts.order? {
-        Order::Stop if facts.alive => Some(Step::Stop("a stop was requested")),
-        Order::Stop => Some(Step::Finish),
-        Order::Restart if facts.alive && !facts.order_stopped => {
-            Some(Step::Stop("a restart was requested"))
+        Order::Stop if facts.alive => {
+            Some(Step::Stop("a stop was requested for the database engine"))
         }
+        Order::Stop => Some(Step::Finish),
+        Order::Restart if facts.alive && !facts.order_stopped => Some(Step::Stop(
+            "a restart was requested for the database engine",
+        )),
         Order::Restart if facts.alive && facts.up && facts.post_started => Some(Step::Finish),
         Order::Restart => None,
         Order::Stopped(_) if facts.alive => Some(Step::Stop(
@@ -225,10 +232,10 @@ fn bootstrap_step(facts: &Facts<'_>) -> Option<Step> {
     let (Some(member), Some(group)) = (facts.member, facts.group) else {
         return None;
     };
-    if group.founder.as_deref() != Some(&member.id) {
-        let chosen = group.founder.as_deref().unwrap_or("not set");
+    if group.bootstrap_member.as_deref() != Some(&member.id) {
+        let chosen = group.bootstrap_member.as_deref().unwrap_or("not set");
         let message = format!(
-            "{} cannot bootstrap the group: the bootstrap member is {chosen}",
+            "{} cannot bootstrap the database: the bootstrap member is {chosen}",
             member.id
         );
         return Some(refuse(BlockReason::NotFounder, message));
@@ -236,7 +243,8 @@ fn bootstrap_step(facts: &Facts<'_>) -> Option<Step> {
     if group.founded && !facts.found_done && facts.found_needs.is_some() {
         return Some(refuse(
             BlockReason::AlreadyFounded,
-            "the group was already bootstrapped with a different volume".to_owned(),
+            "cannot bootstrap the database: it was already bootstrapped with a different volume"
+                .to_owned(),
         ));
     }
     let verb_due = facts.found_needs.is_some() && !facts.found_done;
@@ -275,7 +283,8 @@ fn bootstrap_step(facts: &Facts<'_>) -> Option<Step> {
             DataState::Stale | DataState::Retired | DataState::Foreign | DataState::Unreadable,
         ) => {
             let message =
-                "the volume already contains data; move the data, or delete the claim if it is not needed"
+                "cannot bootstrap the database: the volume already contains data; move the \
+                 data, or delete the claim if it is not needed"
                     .to_owned();
             Some(refuse(BlockReason::DataNotFresh, message))
         }
@@ -285,7 +294,7 @@ fn bootstrap_step(facts: &Facts<'_>) -> Option<Step> {
 /// Returns the next step while the engine process exists.
 fn step_while_alive(facts: &Facts<'_>) -> Step {
     if facts.rejected.is_some() {
-        return Step::Stop("the data does not belong to this member");
+        return Step::Stop("the data on the volume does not belong to this member");
     }
     if let Some(reason) = facts.restart_reason {
         return Step::Stop(reason);
@@ -331,7 +340,8 @@ fn step_while_stopped(facts: &Facts<'_>) -> Step {
     step_for_data(data, facts, member, group)
 }
 
-/// Returns the step that the state of the data allows, for a member that is permitted to run.
+/// Chooses whether to start the engine, clone data or wait, based on the state of the data on the
+/// volume. The member must already be permitted to run.
 fn step_for_data(data: DataState, facts: &Facts<'_>, member: &Member, group: &GroupView) -> Step {
     let joining = member.state == MemberState::Joining;
     match data {
@@ -400,7 +410,8 @@ fn step_for_data(data: DataState, facts: &Facts<'_>, member: &Member, group: &Gr
 /// The remedy for a volume that cannot be reused. The runbook lists the commands.
 const REPLACE: &str = "replace the member (docs/how-to/databases/replace-a-lost-volume.md)";
 
-/// Returns why the cluster view or the volume prevents this member from running, if either does.
+/// Returns why the operator's configuration or the volume prevents this member from running, if
+/// either does.
 fn ownership_error(facts: &Facts<'_>) -> Option<Blocked> {
     let block = |reason: BlockReason, message: String| {
         Some(Blocked {
@@ -423,8 +434,8 @@ fn ownership_error(facts: &Facts<'_>) -> Option<Blocked> {
         return block(
             BlockReason::NotAMember,
             format!(
-                "this member is not listed in the operator's configuration (generation \
-                 {generation})"
+                "this member is not listed in the operator's configuration (configuration \
+                 generation {generation})"
             ),
         );
     };
@@ -454,11 +465,11 @@ fn ownership_error(facts: &Facts<'_>) -> Option<Blocked> {
 }
 
 fn bootstrap_wait_message(member: &Member, group: &GroupView) -> String {
-    match group.founder.as_deref() {
+    match group.bootstrap_member.as_deref() {
         Some(chosen) if chosen == member.id => {
-            "waiting for the operator's request to bootstrap the group".to_owned()
+            "waiting for the operator's request to bootstrap the database".to_owned()
         }
-        Some(chosen) => format!("waiting for {chosen} to bootstrap the group"),
+        Some(chosen) => format!("waiting for {chosen} to bootstrap the database"),
         None => "waiting for the operator to choose a bootstrap member".to_owned(),
     }
 }

@@ -22,7 +22,7 @@ fn case(state: MemberState, bootstrap_member: Option<&str>, is_bootstrapped: boo
         },
         group: GroupView {
             component: "data".to_owned(),
-            founder: bootstrap_member.map(str::to_owned),
+            bootstrap_member: bootstrap_member.map(str::to_owned),
             founded: is_bootstrapped,
             epoch: 1,
             ..GroupView::default()

@@ -7,9 +7,11 @@ use backlot_standard::result::{Exit, Retry};
 
 use crate::back_off;
 
-/// Maximum number of calls of a short verb that returns *pending*, *later* or *busy*.
+/// Maximum number of calls of an image verb that keeps asking for a retry, unless the verb is
+/// declared as long-running.
 const MAX_SHORT_CALLS: u32 = 10;
-/// Maximum time for which a long verb may keep returning *pending*, in seconds.
+/// Maximum time for which a long-running image verb may keep reporting that it has not finished, in
+/// seconds.
 const MAX_LONG_SECONDS: i64 = 24 * 3600;
 /// Maximum number of verb calls with an unknown outcome before the operation fails.
 const MAX_UNKNOWN_CALLS: u32 = 5;
@@ -38,22 +40,24 @@ pub enum Refusal {
     /// The request comes from an operator that is no longer the leader.
     #[error("rejected a request from a former operator leader: epoch {given} is older than {seen}")]
     OldEpoch {
-        /// The operator epoch in the request.
+        /// The leadership epoch of the operator instance that sent the request.
         given: u64,
-        /// The highest operator epoch that this agent has seen.
+        /// The highest leadership epoch that this agent has received from the operator. Lower
+        /// epochs come from a former operator leader.
         seen: u64,
     },
-    /// The request depends on a cluster view that this agent has not received yet.
+    /// The request depends on a configuration from the operator that this agent has not received
+    /// yet.
     #[error("the operation requires generation {given} of the operator's configuration, but this \
          agent has {}", held.map_or("none".to_owned(), |held| held.to_string()))]
     ViewNotSeen {
-        /// The cluster view generation in the request.
+        /// Generation of the operator's configuration that the request requires.
         given: u64,
-        /// Generation of the stored cluster view.
+        /// Generation of the operator's configuration that this agent has stored.
         held: Option<u64>,
     },
     /// The container is terminating.
-    #[error("this agent is shutting down; retry after it has restarted")]
+    #[error("this agent is shutting down; retry after the agent has restarted")]
     Terminating,
 }
 
@@ -87,14 +91,14 @@ pub fn check(
     Ok(())
 }
 
-/// The calls of an operation's verb so far.
+/// Counts the attempts to run an operation's verb, to enforce retry limits.
 #[derive(Clone, Copy, Debug)]
 pub struct Calls {
     /// Number of calls.
     pub attempts: u32,
     /// Number of verb calls whose outcome is unknown.
     pub unknowns: u32,
-    /// Seconds since the first call of a long verb. `None` for a short verb.
+    /// Seconds since the verb was first called. `None` unless the verb is declared as long-running.
     pub long: Option<i64>,
 }
 

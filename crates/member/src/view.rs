@@ -1,4 +1,4 @@
-//! Decides whether a member accepts a cluster view (SPEC.md, appendix A).
+//! Decides whether a member accepts a configuration from the operator (SPEC.md, appendix A).
 //!
 //! Invariant: the stored view belongs to this cluster, and neither its generation nor its operator
 //! epoch ever decreases.
@@ -6,42 +6,42 @@
 use backlot_standard::link::LinkView;
 use backlot_standard::view::ClusterView;
 
-/// Why a cluster view was rejected.
+/// Why the agent rejected a configuration (cluster view) from the operator.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    /// The cluster view was not signed by the cluster's CA.
+    /// The operator's configuration was not signed by the cluster's CA.
     #[error(
         "rejected the operator's configuration: its signature does not match this database's CA"
     )]
     Signature,
-    /// The cluster view is for another cluster.
+    /// The operator's configuration is for another cluster.
     #[error(
         "the operator's configuration is for cluster {theirs}, but this member belongs to {ours}"
     )]
     Cluster {
-        /// The cluster UID in the cluster view.
+        /// The cluster UID in the operator's configuration.
         theirs: String,
         /// This member's cluster UID.
         ours: String,
     },
-    /// The cluster view is for a Database in another namespace.
+    /// The operator's configuration is for a Database in another namespace.
     #[error(
         "the operator's configuration is for namespace {0}, but this member runs in another \
          namespace"
     )]
     Namespace(String),
-    /// The cluster view cannot be parsed.
+    /// The operator's configuration cannot be parsed.
     #[error("the operator's configuration cannot be read: {0}")]
     Unreadable(String),
-    /// The cluster view is older than the stored view.
+    /// The configuration received from the operator is older than the stored configuration.
     #[error(
         "rejected outdated configuration from the operator: generation {given} is older than \
          {held}, which this agent holds"
     )]
     Older {
-        /// Generation of the received cluster view.
+        /// Generation of the configuration that was just received from the operator.
         given: u64,
-        /// Generation of the stored cluster view.
+        /// Generation of the operator's configuration that this agent has stored.
         held: u64,
     },
     /// The cluster view comes from an operator that is no longer the leader.
@@ -49,19 +49,22 @@ pub enum Refusal {
         "rejected configuration from a former operator leader: epoch {given} is older than {seen}"
     )]
     OldEpoch {
-        /// The operator epoch in the cluster view.
+        /// The leadership epoch of the operator instance that sent the configuration.
         given: u64,
-        /// The highest operator epoch that this agent has seen.
+        /// The highest leadership epoch that this agent has received from the operator. Lower
+        /// epochs come from a former operator leader.
         seen: u64,
     },
-    /// The received cluster view has outdated link state. Contains the epoch of the stored link
-    /// state.
+    /// The received configuration from the operator has outdated link state. Contains the epoch of
+    /// the stored link state.
     #[error(
-        "the operator's configuration has outdated replication link state, older than epoch {0}; \
-         the cluster Secret was lost or restored (docs/concepts/cross-cluster-replication.md)"
+        "the operator's configuration has outdated replication link state, older than the \
+         stored link epoch {0}; the cluster Secret was lost or restored \
+         (docs/concepts/cross-cluster-replication.md)"
     )]
     OldLink(u64),
-    /// The cluster view has the same generation as the stored view, but different content.
+    /// The configuration received from the operator has the same generation as the stored one, but
+    /// different content.
     #[error(
         "rejected the operator's configuration: generation {0} is already stored with different \
          content"
@@ -69,7 +72,7 @@ pub enum Refusal {
     Different(u64),
 }
 
-/// Parses a cluster view from JSON.
+/// Parses the operator's configuration from JSON.
 ///
 /// # Errors
 ///
@@ -87,7 +90,8 @@ pub fn parse(payload: &str, cluster_uid: &str) -> Result<ClusterView, Refusal> {
 }
 
 /// Checks the cluster view's namespace. A restored copy has the keys and the cluster UID of the
-/// original, but must never use the original's addresses.
+/// original, but must never use the original's addresses. The cluster view is the configuration
+/// that the operator sends to agents.
 ///
 /// # Errors
 ///
@@ -99,9 +103,9 @@ pub fn check_namespace(view: &ClusterView, own: Option<&str>) -> Result<(), Refu
     }
 }
 
-/// Whether the link state `new` may replace the stored state. The cluster view's generation does
-/// not show this: an operator whose objects were restored from a backup sends old state in new
-/// generations.
+/// Whether the replication link state `new` may replace the stored state. A newer configuration
+/// generation does not prove this: an operator whose objects were restored from a backup sends old
+/// link state in new generations.
 pub fn may_replace_link(new: Option<&LinkView>, held: &LinkView) -> bool {
     let version = |it: &LinkView| (it.serial, it.link.epoch);
     new.map_or(held.link.role.is_independent(), |new| {
@@ -109,7 +113,7 @@ pub fn may_replace_link(new: Option<&LinkView>, held: &LinkView) -> bool {
     })
 }
 
-/// Checks that `new` may replace the stored cluster view.
+/// Checks that `new` may replace the stored configuration from the operator.
 ///
 /// # Errors
 ///

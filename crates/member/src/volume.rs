@@ -16,7 +16,7 @@ pub struct Stamp {
     pub incarnation: String,
 }
 
-/// The ownership state of a member's volume.
+/// Whether the data volume belongs to this member, belongs to another member or is unusable.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Volume {
     /// No volume: the member is stateless. The agent's state is on tmpfs.
@@ -28,7 +28,7 @@ pub enum Volume {
     },
     /// The volume belongs to another member, or has data but no identity file.
     Foreign {
-        /// Describes why the volume is foreign.
+        /// Explains why the volume is not considered to belong to this member.
         message: String,
     },
     /// The volume cannot be read or written.
@@ -47,7 +47,8 @@ impl Volume {
             };
         }
         let message = format!(
-            "the volume belongs to member {} of cluster {}, but this is {member} of {cluster_uid}",
+            "the volume belongs to member {} of cluster {}, but is mounted by member {member} \
+             of cluster {cluster_uid}",
             stamp.member, stamp.cluster_uid
         );
         Self::Foreign { message }
@@ -62,8 +63,8 @@ impl Volume {
         Self::Foreign { message }
     }
 
-    /// Returns the state of a volume copied from `namespace`, for an engine that is not
-    /// relocatable.
+    /// Returns the state of a volume copied from `namespace`, for an engine that must not start on
+    /// such a copy because it could contact the original members.
     pub fn copied_from(namespace: &str) -> Self {
         let message = format!(
             "the volume was copied from namespace {namespace}, and this engine could connect to the original \

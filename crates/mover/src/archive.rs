@@ -28,16 +28,19 @@ use crate::{Site, Surroundings, format_error};
 const ROUND_INTERVAL: Duration = Duration::from_mins(1);
 /// Time between archiving rounds while the members shut down.
 const SHUTDOWN_INTERVAL: Duration = Duration::from_mins(3);
-/// Delay after the first few failures, which usually occur during startup or an election.
+/// Delay before log archiving is retried after its first few failures, which usually occur during
+/// startup or an election.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
 const QUICK_RETRIES: u32 = 6;
 /// Number of unarchived log segments at which archiving starts early, so that a burst of writes
 /// does not fill the volume.
 const BACKLOG: usize = 4;
-/// Consecutive failures after which the archiver exits. Its replacement receives current keys.
+/// Consecutive failures after which the archiver exits. The pod that replaces it receives current
+/// TLS keys.
 const MAX_FAILURES: u32 = 20;
 
-/// Limits concurrent work that holds several copies of a segment in memory, or derives a key.
+/// Limits the concurrency of memory-intensive work: processing a log segment, or deriving an
+/// encryption key.
 static MEMORY_PERMITS: Semaphore = Semaphore::const_new(3);
 
 fn with_memory_permit<T>(work: impl FnOnce() -> Result<T>) -> Result<T> {
@@ -45,8 +48,8 @@ fn with_memory_permit<T>(work: impl FnOnce() -> Result<T>) -> Result<T> {
     work()
 }
 
-/// Archives until one cluster fails persistently, and returns that error. Each cluster has its own
-/// thread, so clusters do not block each other.
+/// Archives the transaction logs of `clusters` until one cluster fails persistently, and returns
+/// that error. Each cluster has its own thread, so clusters do not block each other.
 pub fn run(clusters: &[Cluster], environment: &'static impl Surroundings) -> anyhow::Error {
     let (failed, failure) = mpsc::channel();
     for cluster in clusters {
@@ -114,7 +117,7 @@ pub fn archive_cluster(cluster: &Cluster, environment: &impl Surroundings) -> an
                 tracing::warn!(
                     database = cluster.repository,
                     error,
-                    "cannot archive the log"
+                    "cannot archive the database's transaction log to the backup store"
                 );
                 let is_urgent = failures <= QUICK_RETRIES || cluster.is_stopping;
                 environment.pause(if is_urgent {
@@ -127,8 +130,8 @@ pub fn archive_cluster(cluster: &Cluster, environment: &impl Surroundings) -> an
     }
 }
 
-/// Probes all members at once, so that an unreachable one costs one timeout per round, not one per
-/// request.
+/// Excludes unreachable members from this round of log archiving. All members are probed in
+/// parallel, so that an unreachable member causes only one timeout.
 fn omit_unreachable_members(site: &mut Site) {
     let responsive: Vec<_> = std::thread::scope(|scope| {
         let members = site.members.iter();
@@ -137,7 +140,10 @@ fn omit_unreachable_members(site: &mut Site) {
             .collect();
         let results = probes.into_iter().filter_map(|probe| probe.join().ok());
         let log = |error: &anyhow::Error| {
-            tracing::warn!(error = format_error(error), "skipping a member");
+            tracing::warn!(
+                error = format_error(error),
+                "log archiving is skipping an unreachable member"
+            );
         };
         results.filter_map(|it| it.inspect_err(log).ok()).collect()
     });
@@ -160,7 +166,8 @@ fn wait_for_segments(site: &Site, due: Timestamp, environment: &impl Surrounding
     }
 }
 
-/// Reports repeatedly that the log is archived. The operator then deletes the pods.
+/// Reports repeatedly to the members of a stopping database that their log is archived, so that the
+/// operator can delete their pods.
 fn announce_shutdown(site: &Site, mut report: ArchiveReport, environment: &impl Surroundings) {
     report.draining = true;
     let until = environment.now() + SHUTDOWN_INTERVAL;
@@ -203,7 +210,8 @@ fn watch_member(cluster: &Cluster, index: usize, environment: &impl Surroundings
                 tracing::warn!(
                     member = member.name(),
                     error,
-                    "cannot archive this member's log at its shutdown"
+                    "cannot archive the final transaction log segments of a member that is \
+                     shutting down"
                 );
             }
             last_error = error;
@@ -212,8 +220,8 @@ fn watch_member(cluster: &Cluster, index: usize, environment: &impl Surroundings
     }
 }
 
-/// If the member terminates within one long poll, archives its remaining log segments, records the
-/// new end of the log and lets it exit.
+/// Waits briefly for the member to terminate. If it does, archives its remaining log segments,
+/// records the latest recoverable time and lets the member exit.
 ///
 /// # Errors
 /// Fails if the member or the store is unavailable, or the log's newest mark is missing or damaged.
@@ -234,7 +242,8 @@ pub fn store_tail(
     // This prevents archiving with a wrong password.
     ensure!(
         log.is_authentic(&last)?,
-        "the newest mark of the log is damaged; this object stores the latest recoverable time"
+        "the log archive's newest recovery point, which stores the latest recoverable time, is \
+         damaged"
     );
     // A restore ignores marks that are older than its backup, so the time advances where that is
     // proven.
@@ -287,8 +296,8 @@ fn mark_tail(log: &Log, spooled: Option<&String>, time: i64) -> Result<()> {
     }
 }
 
-/// Archives all pending log segments. Returns a mark with the time up to which the archive is now
-/// complete. `last` is the previous mark.
+/// Archives all pending log segments. Returns a recovery point with the time up to which the
+/// archive is now complete. `last` is the previous recovery point.
 ///
 /// # Errors
 /// Fails unless exactly one member acts as the leader and its segments and the mark can be stored.
@@ -386,10 +395,11 @@ fn drain_followers(site: &Site, log: &Log, leader: Option<&str>, now: impl Fn() 
 /// name.
 #[derive(Clone, Copy)]
 enum OnConflict<'a> {
-    /// Replace the stored segment if its name sorts after this name; otherwise keep both copies.
+    /// Replace the archived log segment if its name sorts after the given segment name. Otherwise
+    /// keep both copies.
     ReplaceAfter(&'a str),
     StoreSpare,
-    /// Leave the segment on the member. If that member is the leader, the segment is the only
+    /// Leave the log segment on the member. If that member is the leader, the segment is the only
     /// evidence that its history has diverged from the archive.
     LeaveInSpool,
 }

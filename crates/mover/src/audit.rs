@@ -12,9 +12,11 @@ use crate::continuity::{describe_fork, first_gap, list_after};
 use crate::log::{Log, Segments, restored_bytes};
 use crate::repository::{Depth, Record, Repository, Snapshot};
 
-/// Seconds between checks of the backups and of the log before the newest one.
+/// Seconds between full checks, which cover all backups and the log that was archived before the
+/// newest backup.
 const FULL_CHECK_INTERVAL: i64 = 900;
-/// Segments that each check downloads, in rotation, to detect corruption.
+/// Number of archived log segments that each check downloads to detect corruption. Successive
+/// checks sample different segments.
 const SAMPLED_SEGMENTS: usize = 4;
 /// The reported log size is rounded down to a multiple of this many bytes, so that the report of an
 /// idle database rarely changes.
@@ -37,7 +39,8 @@ pub fn check_presence(site: &Site, snapshot_id: &str) -> Result<Outcome> {
     Ok(damage.map_or(Outcome::Done, Outcome::Damaged))
 }
 
-/// State that is kept between checks.
+/// State that is kept between the periodic checks that a database's backups and archived log are
+/// restorable.
 pub struct Audit {
     repository: Repository,
     /// Time of the last full check, and the snapshot files that existed then.
@@ -57,7 +60,10 @@ impl Audit {
     /// Fails if the repository does not exist or cannot be opened.
     pub fn new(site: &Site) -> Result<Self> {
         Ok(Self {
-            repository: Repository::open(site)?.context("the first backup has not started")?,
+            repository: Repository::open(site)?.context(
+                "cannot check the log archive: the first backup has not started, so the backup \
+                 repository does not exist",
+            )?,
             last_full_check: None,
             newest: None,
             newest_damage: None,

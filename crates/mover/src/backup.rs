@@ -65,7 +65,7 @@ pub(crate) fn take(
             {
                 tracing::warn!(
                     error = format_error(&error),
-                    "cannot free space in the store"
+                    "cannot free space in the backup store"
                 );
             }
             return Err(error);
@@ -78,8 +78,8 @@ pub(crate) fn take(
         .find(is_requested)
         .context("the backup is missing from the store after it was written")?;
     // The backup is valid even if nothing can be deleted, as in a store with object lock.
-    let maintained =
-        maintain(site, &repository, order, now()).context("old backups were not deleted");
+    let maintained = maintain(site, &repository, order, now())
+        .context("cannot apply the backup retention policy: old backups were not deleted");
     let warnings = [report_damage(&repository), maintained];
     let warnings: Vec<_> = warnings
         .into_iter()
@@ -123,7 +123,8 @@ fn write(
     ensure!(is_valid_name, "{name} returned an invalid log segment name");
     ensure!(
         Log::of(site, &site.uid)?.generation == log.generation,
-        "the history of the database forked during the backup; take another backup"
+        "the history of the database forked during the backup, for example in a forced \
+         recovery; take another backup"
     );
     if let Some((first, lineage)) = output.log_from.as_ref().zip(output.lineage.as_ref()) {
         log.add_backup(first, lineage, finished)?;
@@ -176,7 +177,9 @@ fn report_damage(repository: &Repository) -> Result<()> {
         problems.extend(reader.damage(snapshot, Depth::Presence)?);
     }
     let damaged = repository.damaged_objects().into_iter();
-    problems.extend(damaged.map(|path| format!("skipped the damaged object {path}")));
+    problems.extend(
+        damaged.map(|path| format!("skipped the damaged object {path} in the backup repository")),
+    );
     problems.truncate(3);
     ensure!(problems.is_empty(), problems.join("; "));
     Ok(())

@@ -9,10 +9,10 @@ use jiff::Timestamp;
 use crate::log::{Log, Mark, Segments};
 use crate::repository::Record;
 
-/// The first segment that is needed and cannot be read.
+/// The first missing or unreadable log segment, which limits point-in-time recovery.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Gap {
-    /// Name of the segment.
+    /// Name of the log segment.
     pub segment: String,
     /// The latest time that can be restored without the missing segment. `None` if no log can be
     /// replayed after the backup.
@@ -20,7 +20,8 @@ pub struct Gap {
 }
 
 impl Gap {
-    /// Creates a gap at `segment`, and derives the latest recoverable time from `marks`.
+    /// Describes the missing log segment `segment`, and derives the latest recoverable time from
+    /// the recovery points in `marks`.
     pub(crate) fn at(segment: &str, marks: &[Mark]) -> Self {
         let before = marks.iter().take_while(|mark| *mark.segment < *segment);
         Self {
@@ -29,10 +30,11 @@ impl Gap {
         }
     }
 
-    /// Describes the gap for a restore that starts from this backup.
+    /// Returns a message that explains how far `backup` can be restored without the missing log
+    /// segment.
     pub fn describe(&self, backup: &str) -> String {
         let reachable = self.reachable.map_or(
-            format!("Only backup {backup} itself can be restored"),
+            format!("Only backup {backup} itself can be restored, not any later point in time"),
             |time| format!("The last time that can be restored from backup {backup} is {time}"),
         );
         format!(
@@ -84,7 +86,8 @@ pub(crate) fn first_gap(backup: &Record, marks: &[Mark], segments: &Segments) ->
     Some(Gap::at(missing.iter().min()?, marks))
 }
 
-/// Finds the first gap in the log segment numbers. The timeline must never decrease along the way.
+/// Finds the first gap in the log segment numbers. A segment from an earlier timeline (branch of
+/// the database's history) does not continue the log.
 fn first_skipped(
     names: &SegmentNames,
     first: &str,

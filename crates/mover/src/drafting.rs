@@ -18,7 +18,7 @@ use crate::member::{Opener, Stream};
 #[error("the backup is incomplete")]
 pub(crate) struct StreamFailed(pub usize);
 
-/// A stream that was read to its end, and whose verb reported success.
+/// A backup data stream that was read completely from a member, and whose `backup` verb succeeded.
 #[derive(Clone, Debug)]
 pub struct Part {
     /// The verb's output.
@@ -58,7 +58,7 @@ impl StreamResults {
     pub(crate) fn parts(self) -> Result<Vec<Part>> {
         let parts = std::mem::replace(&mut *self.lock(), Ok(vec![]))?;
         let parts: Option<_> = parts.into_iter().collect();
-        parts.context("the backup was not read to its end")
+        parts.context("the backup is incomplete: the member's data stream was not read to its end")
     }
 }
 

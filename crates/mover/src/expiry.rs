@@ -33,9 +33,9 @@ pub(crate) fn maintain(
     repository.prune()?;
     ensure!(
         !has_foreign_backups(site, repository, order)?,
-        "some backups belong to an earlier namespace with the same name, and retain all later log \
-         segments. Ask an administrator to add the namespace as both `fromNamespace` and \
-         `toNamespace` to spec.restoreGrants of the BackupStore"
+        "some backups belong to an earlier namespace with the same name, and prevent the \
+         deletion of all later log segments. Ask an administrator to add the namespace as both \
+         `fromNamespace` and `toNamespace` to spec.restoreGrants of the BackupStore"
     );
     Ok(())
 }
@@ -86,7 +86,8 @@ fn has_foreign_backups(site: &Site, repository: &Repository, order: &Order) -> R
     Ok(repository.snapshots()?.iter().any(is_foreign))
 }
 
-/// Deletes the log that no backup of the cluster can use.
+/// Deletes the archived log segments that cannot be replayed on any remaining backup of the
+/// database.
 fn cut_log(site: &Site, repository: &Repository) -> Result<()> {
     let backups = repository.snapshots()?;
     let current = Log::of(site, &site.uid)?.generation;
@@ -122,7 +123,8 @@ fn discard_log(site: &Site, backups: &[Snapshot], order: &Order, now: Timestamp)
     Ok(())
 }
 
-/// Unix seconds at which the store's minimum retention starts.
+/// Returns the time, in Unix seconds, after which backups are protected from deletion by the
+/// store's minimum retention period.
 fn retention_start(order: &Order, now: Timestamp) -> i64 {
     now.as_second() - i64::from(order.minimum_retention_days) * 86_400
 }

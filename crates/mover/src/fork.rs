@@ -14,7 +14,8 @@ use crate::member::Member;
 /// leader never appears to be behind the archive.
 pub(crate) struct End {
     pub mark: Option<Mark>,
-    /// Positions in the engine's history that the leader must have in order to continue this log.
+    /// Positions in the database's history that the archived log contains. A leader that lacks any
+    /// of them has diverged from the archive.
     pub lineages: Vec<String>,
     /// The log segments from the latest recovery point onwards.
     segments: Segments,
@@ -37,7 +38,7 @@ impl End {
         })
     }
 
-    /// Whether the store has a segment whose name sorts after this one.
+    /// Whether the log archive contains a segment whose name sorts after `segment`.
     pub fn is_after(&self, segment: &str) -> bool {
         newest_segment(self.segments.keys(), segment).is_some_and(|it| **it > *segment)
     }
@@ -77,7 +78,7 @@ pub(crate) fn differs(log: &Log, member: &dyn Member, name: &str) -> Result<bool
     }
 }
 
-/// Returns the segment name that sorts last. Names with a different length than `example` are
+/// Returns the log segment name that sorts last. Names with a different length than `example` are
 /// ignored, because they are other files, such as timeline histories.
 pub(crate) fn newest_segment<'a>(
     names: impl IntoIterator<Item = &'a String>,

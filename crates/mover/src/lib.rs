@@ -79,7 +79,8 @@ const MAX_ATTEMPTS: usize = 3;
 /// Seconds after a write within which a working archiver has stored it.
 const ARCHIVE_DELAY: i64 = 180;
 
-/// Access to one cluster's members and to its backups.
+/// The clients that a backup or restore job uses to reach one database's members and its backup
+/// store.
 pub struct Site {
     /// UID of the cluster.
     pub uid: String,
@@ -201,11 +202,10 @@ fn retry_on_members(
             }
         }
     }
-    Outcome::Failed(
-        first_error
-            .as_ref()
-            .map_or("no member is ready".to_owned(), format_error),
-    )
+    Outcome::Failed(first_error.as_ref().map_or(
+        "no member is ready for the backup or restore job".to_owned(),
+        format_error,
+    ))
 }
 
 /// Formats an error and its causes as one line of at most 900 bytes, for use in a condition.

@@ -33,12 +33,12 @@ pub struct Log {
     key: LessSafeKey,
 }
 
-/// Records that the segments up to `segment` contain every write until `time`.
+/// A recovery point: the archived log segments up to `segment` contain every write until `time`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Mark {
-    /// Unix seconds.
+    /// The time up to which all writes are archived, in Unix seconds.
     pub time: i64,
-    /// Name of the last segment.
+    /// Name of the last log segment that is needed to restore to this recovery point.
     pub segment: String,
 }
 
@@ -52,11 +52,11 @@ impl Mark {
     }
 }
 
-/// Maps each segment name to the path of its latest object.
+/// Maps each log segment name to the path of its latest object.
 pub type Segments = BTreeMap<String, String>;
 
 impl Log {
-    /// Opens the current log generation of the cluster `uid`.
+    /// Opens the archived log to which the database cluster `uid` currently appends.
     ///
     /// # Errors
     /// Fails if the store cannot be listed.
@@ -75,7 +75,8 @@ impl Log {
         Self::open(site, &backup.cluster_uid, backup.log_generation)
     }
 
-    /// Starts and returns a new generation of the log, after the cluster's history has diverged.
+    /// Starts and returns a separate log archive, because the database's history has diverged from
+    /// the current one, for example in a forced recovery.
     pub(crate) fn start_next(&self, site: &Site) -> Result<Self> {
         let next = Self::open(site, &site.uid, self.generation.saturating_add(1))?;
         next.write("start", &[])?;
@@ -101,7 +102,7 @@ impl Log {
         })
     }
 
-    /// Lists the segments whose names sort at or after `from`.
+    /// Lists the log segments whose names sort at or after `from`.
     ///
     /// # Errors
     /// Fails if the store cannot be listed.
@@ -114,7 +115,7 @@ impl Log {
         Ok(named.collect())
     }
 
-    /// Stores a segment.
+    /// Stores a log segment.
     ///
     /// # Errors
     /// Fails if the quota is exhausted, or the object cannot be written and read back.
@@ -129,7 +130,7 @@ impl Log {
         )
     }
 
-    /// Stores a conflicting copy of a segment for manual inspection. Restores ignore it.
+    /// Stores a conflicting copy of a log segment for manual inspection. Restores ignore it.
     ///
     /// # Errors
     /// Fails if the quota is exhausted, or the object cannot be written and read back.
@@ -177,8 +178,8 @@ impl Log {
         self.lineage(&mark.object())
     }
 
-    /// Returns the history positions of the most recent backup and of the backup furthest along the
-    /// log. They differ only if the history has diverged.
+    /// Returns the positions in the database's history of two backups: the most recent one, and the
+    /// one with the highest log segment. The two differ only if the history has diverged.
     pub(crate) fn lineages_of_backups(&self) -> Result<Vec<String>> {
         let objects = self.store.below("backups").list()?;
         let latest = objects.iter().max_by_key(|it| it.0.rsplit('=').next());
@@ -223,7 +224,7 @@ impl Log {
         self.store.remove(&mark.object())
     }
 
-    /// Deletes the segments before `first`, and the recovery points that refer to them.
+    /// Deletes the log segments before `first`, and the recovery points that refer to them.
     ///
     /// # Errors
     /// Fails if the store cannot be listed or rejects a deletion.
@@ -292,7 +293,7 @@ impl Log {
         let read = self.read(object).and_then(|read| {
             ensure!(
                 read == content,
-                "{object} had different content when read back; check the store"
+                "{object} had different content when read back; check the backup store"
             );
             Ok(())
         });
@@ -308,7 +309,8 @@ impl Log {
     }
 }
 
-/// Size without blocks of zeros, which make up most of a segment that was ended early.
+/// Returns the size of a log segment without its blocks of zeros, which make up most of a segment
+/// that was closed early.
 fn sparse_size(content: &[u8]) -> usize {
     static ZEROS: [u8; 1 << 16] = [0; 1 << 16];
     let blocks = content.chunks(ZEROS.len());
@@ -318,7 +320,8 @@ fn sparse_size(content: &[u8]) -> usize {
         .sum()
 }
 
-/// Disk space that a restore needs for these segment objects, according to their names.
+/// Returns the disk space needed to restore these archived log segments. The sizes are parsed from
+/// the object names.
 pub(crate) fn restored_bytes<'a>(objects: impl Iterator<Item = &'a String>) -> u64 {
     let sizes = objects.filter_map(|it| it.split_once('=')?.1.split_once('-')?.1.parse().ok());
     sizes.fold(0, u64::saturating_add)

@@ -58,7 +58,8 @@ pub trait Stream: Read + Send {
     fn output(&mut self) -> Result<Value>;
 }
 
-/// Opens a stream just before it is read, because a member does not wait long for its reader.
+/// A callback that opens a member's backup stream. It is called just before reading, because the
+/// member aborts a stream that stays unread.
 pub type Opener = Box<dyn FnOnce() -> Result<Box<dyn Stream>> + Send>;
 
 /// The calls that a mover makes to a member. Every call blocks.
@@ -76,17 +77,17 @@ pub trait Member: Send + Sync {
     /// # Errors
     /// Fails if the request, `input` or the verb fails.
     fn call(&self, verb: Verb, params: &Value, input: Option<Input<'_>>) -> Result<Value>;
-    /// Lists the oldest segments in the member's spool, sorted by name.
+    /// Lists the oldest log segments that are waiting on the member to be archived, sorted by name.
     ///
     /// # Errors
     /// Fails if the member is unreachable, times out or rejects the request.
     fn segments(&self) -> Result<Vec<String>>;
-    /// Downloads a spooled segment.
+    /// Downloads a log segment that is waiting on the member to be archived.
     ///
     /// # Errors
     /// Fails if the member is unreachable, times out or rejects the request.
     fn segment(&self, name: &str) -> Result<Bytes>;
-    /// Lets the member delete a spooled segment.
+    /// Lets the member delete its copy of a log segment that has been archived.
     ///
     /// # Errors
     /// Fails if the member is unreachable, times out or rejects the request.
@@ -106,7 +107,8 @@ pub trait Member: Send + Sync {
     /// # Errors
     /// Fails if the member is unreachable, times out or rejects the request.
     fn wait_for_tail(&self) -> Result<Option<LogTail>>;
-    /// Lets the terminating member exit.
+    /// Confirms to a terminating member that its final log segments are archived, so that it can
+    /// exit.
     ///
     /// # Errors
     /// Fails if the member is unreachable, times out or rejects the request.
@@ -179,7 +181,7 @@ impl Agent {
             self.tls.connect(self.server_name.clone(), stream).await
         };
         let stream = async { timeout(CONNECT_TIMEOUT, connect).await? }.await;
-        let stream = stream.context("cannot be reached")?;
+        let stream = stream.context("the member's agent cannot be reached")?;
         *self.last_address.lock().await = stream.get_ref().0.peer_addr().ok();
         let stream = TokioIo::new(stream);
         let (mut sender, connection) = hyper::client::conn::http1::handshake(stream).await?;
@@ -277,7 +279,8 @@ impl Member for Agent {
                 let mut upload = Upload(chunks);
                 let sent = input.map_or(Ok(()), |input| input(&mut upload));
                 // If the verb has stopped reading, its own report explains the failure.
-                let broken = io::Error::other("the data cannot be read");
+                let broken =
+                    io::Error::other("the backup data to send to the member cannot be read");
                 sent.or_else(|error| {
                     upload
                         .0
@@ -289,7 +292,7 @@ impl Member for Agent {
                 async { output(&read_body(self.send(request).await?, MAX_RESPONSE_BYTES).await?) };
             let response = self.wait(limit, response);
             sent.join()
-                .map_err(|_| anyhow!("reading the data panicked"))??;
+                .map_err(|_| anyhow!("the thread that reads the backup data panicked"))??;
             response
         })
     }

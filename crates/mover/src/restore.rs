@@ -94,8 +94,8 @@ fn after_volume(site: &Site, volume: &Volume, choice: &Choice) -> Result<Found> 
     })
 }
 
-/// Sends the data and returns what was restored. The data streams of a multi-member backup are
-/// distributed over all members; all other parts go to `first`.
+/// Sends a backup and its log to the new database, and returns what was restored. The data streams
+/// of a multi-member backup are distributed over all members; all other parts go to `first`.
 ///
 /// # Errors
 /// Fails if the data cannot be read or a call of the `restore` verb fails.
@@ -190,7 +190,7 @@ fn segments(
     segments.retain(|name, _| *name <= end.segment);
     ensure!(
         segments.contains_key(&end.segment),
-        "log segment {} is missing from the store",
+        "log segment {} is missing from the backup store",
         end.segment
     );
     Ok(segments.into_iter().collect())

@@ -50,7 +50,8 @@ pub fn kept(backups: &[(Timestamp, bool)], keep: Retention) -> Vec<bool> {
     retained
 }
 
-/// Returns the period in seconds that `keep` covers with daily backups; at least one day.
+/// Returns the period in seconds that the retention policy `keep` covers, assuming daily backups.
+/// The minimum is one day.
 fn span(keep: Retention) -> i64 {
     let days = keep
         .daily

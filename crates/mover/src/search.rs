@@ -12,7 +12,7 @@ use crate::continuity::{Gap, describe_fork, first_gap, list_after};
 use crate::log::{Log, Mark};
 use crate::repository::{Depth, Reader, Record, Repository, Snapshot};
 
-/// A restore that no retry can complete.
+/// A permanent restore error, which retrying cannot resolve.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub(crate) struct Refused(pub String);
@@ -20,8 +20,8 @@ pub(crate) struct Refused(pub String);
 /// The archived log ends before the requested time.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "spec.restoreFrom.targetTime: the log after {backup} is archived until {reach}, not until \
-     {time}, so that time cannot be restored. Wait for log archiving or use an earlier time"
+    "spec.restoreFrom.targetTime: {time} is after the latest recoverable time of backup \
+     {backup}, {reach}. Wait for log archiving or use an earlier time"
 )]
 pub(crate) struct NotArchivedYet {
     backup: String,
@@ -50,9 +50,10 @@ pub(crate) fn permitted(site: &Site, choice: &Choice) -> Result<(Repository, Vec
         .is_some_and(|it| is_explicit(choice) || it.record.is_restored);
     ensure!(
         foreign.is_empty() || is_clear,
-        "{} has backups of an earlier namespace with the same name. To restore those, an administrator adds \
-         the namespace as both `fromNamespace` and `toNamespace` to spec.restoreGrants of the BackupStore. To restore one of this \
-         namespace, set `backupName` or `targetTime`",
+        "{} has backups of an earlier namespace with the same name. To restore those, an \
+         administrator adds the namespace as both `fromNamespace` and `toNamespace` to \
+         spec.restoreGrants of the BackupStore. To restore a backup of the current namespace, \
+         set `backupName` or `targetTime`",
         site.store
     );
     Ok((repository, own))
@@ -103,7 +104,10 @@ pub(crate) fn select<'a>(
     let mut problems = vec![];
     for base in bases {
         if let Some(damage) = reader.damage(base, depth)? {
-            tracing::warn!(damage, "skipping a backup");
+            tracing::warn!(
+                damage,
+                "skipping a damaged backup while selecting the backup to restore"
+            );
             problems.push(damage);
             continue;
         }
@@ -182,8 +186,9 @@ fn suggest_earlier<'a>(
     Ok(None)
 }
 
-/// Returns the log and the recovery point up to which it is replayed on a volume snapshot. The
-/// engine would notice a gap only after it has modified the volume.
+/// Returns the log and the recovery point up to which it is replayed on a volume snapshot. Checks
+/// for missing log segments first, because the engine would notice them only after it has modified
+/// the volume.
 pub(crate) fn end_after_volume(
     site: &Site,
     volume: &Volume,
@@ -301,9 +306,9 @@ fn end_of_log(
         };
         ensure!(
             log.is_authentic(last)?,
-            "the newest mark of the log is damaged, so the latest recoverable time is unknown. A \
-             running source Database writes another within a minute; otherwise set \
-             spec.restoreFrom.targetTime to {}",
+            "the log archive's newest recovery point is damaged, so the latest recoverable \
+             time is unknown. A running source Database writes another within a minute; \
+             otherwise set spec.restoreFrom.targetTime to {}",
             reach(earlier)
         );
         return Ok(Some(last.clone()));
@@ -339,8 +344,8 @@ fn gap_before(log: &Log, backup: &Record, end: &Mark, depth: Depth) -> Result<Op
     Ok(gap)
 }
 
-/// Reads one segment for a recovery that runs outside Kubernetes and starts from `backup`, a name
-/// or an id.
+/// Reads one log segment for a recovery that runs outside Kubernetes and starts from `backup`, a
+/// name or an id.
 ///
 /// Returns `None` if the log never had the segment. A lost segment is an error, because the engine
 /// would take it for the end of the log.

@@ -19,7 +19,8 @@ use crate::drafting::StreamFailed;
 use crate::member::{Member, Opener, Stream};
 use crate::repository::Repository;
 
-/// Largest stream of `begin` and `commit`, in bytes: it is held in memory.
+/// Maximum size in bytes of the data from the first (`begin`) and last (`commit`) call of a
+/// multi-member backup. That data is held in memory.
 const MAX_BUFFERED_BYTES: u64 = 64 << 20;
 
 /// Chooses the members that stream the data of a multi-member backup. A member that failed is
@@ -69,8 +70,8 @@ fn draft(repository: &Repository, members: &[Arc<dyn Member>], order: &Order) ->
     for (share, part) in draft.parts[1..].iter().enumerate() {
         if part.output["share"] != share {
             let error = anyhow!(
-                "{} returned the wrong share (its part of a multi-member backup); expected share \
-                 {share}",
+                "{} returned the wrong share of a backup that is split across members; \
+                 expected share number {share}",
                 members[share].name()
             );
             return Err(error.context(StreamFailed(share + 1)));
@@ -89,14 +90,17 @@ fn begin(first: &dyn Member, method: &str, members: usize) -> Result<(Vec<u8>, S
         first,
         &json!({"method": method, "part": "begin", "members": members}),
     )?;
-    let parsed: SetOutput = serde_json::from_value(output)
-        .context("cannot parse the output of the backup's `begin` step")?;
+    let parsed: SetOutput = serde_json::from_value(output).context(
+        "cannot parse the output of the image's backup command at the start of a \
+             multi-member backup",
+    )?;
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
     let is_valid_name = parsed.set.len() <= 512 && parsed.set.bytes().all(is_plain);
     let is_valid = !head.is_empty() && (1..=members).contains(&parsed.shares) && is_valid_name;
     ensure!(
         is_valid,
-        "{} returned an invalid `begin` part for a multi-member backup (SPEC §5.6)",
+        "{} returned an invalid response to the `begin` call that starts a multi-member backup \
+         (standard/SPEC.md §5.6)",
         first.name()
     );
     Ok((head, parsed))

@@ -5,8 +5,8 @@ use backlot_operator::settings::Settings;
 use clap::Parser;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
-/// Two threads are enough for thousands of databases. One thread per CPU would waste memory on a
-/// large node.
+/// Runs the operator on two threads. Two threads are enough for thousands of databases. One thread
+/// per CPU would waste memory on a large node.
 #[tokio::main(worker_threads = 2)]
 async fn main() -> anyhow::Result<()> {
     let settings = Settings::parse();

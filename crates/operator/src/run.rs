@@ -266,7 +266,7 @@ fn start_backup_controllers(
     ));
 }
 
-/// The Database that a mover pod works for.
+/// The Database that a backup or restore pod (a mover) works for.
 fn mover_database(pod: &Key) -> Option<Key> {
     let (namespace, name) = names::parse_mover(&pod.name)?;
     let (namespace, name) = (namespace.to_owned(), name.to_owned());

@@ -38,8 +38,9 @@ pub use report::{Report, STEP};
 /// The state that each member's agent reports, by member name.
 pub type Inspections = BTreeMap<String, Inspection>;
 
-/// Computes the plan for a Database, given as the API server would store it. Callers without access
-/// to pods pass empty collections. A refused spec is reported in [`Report::refused`].
+/// Predicts what the operator will do with an edited Database, which must be passed as the API
+/// server would store it. Callers without access to pods pass empty collections. A refused spec is
+/// reported in [`Report::refused`].
 ///
 /// # Errors
 ///
@@ -82,7 +83,9 @@ pub async fn plan(
         .extend(volume_size_note(&database, &inspections));
     let is_suspended = database.spec.paused || database.spec.stopped;
     report.notes.extend(is_suspended.then(|| {
-        "The Database is paused or stopped. The plan starts when it is resumed.".to_owned()
+        "The Database is paused or stopped. The changes are applied when the Database is \
+         resumed."
+            .to_owned()
     }));
     // The pending plan for a spec change is recomputed below. The pending plan for the last step of
     // an upgrade stays valid while the spec is unchanged.
@@ -149,7 +152,8 @@ async fn missing_storage_class_note(client: &Client, database: &Database) -> Opt
     matches!(found, Ok(None)).then_some(note)
 }
 
-/// Builds the snapshot that the operator would see, as far as the caller's permissions allow.
+/// Builds the state of the Database and its objects that the operator would see, as far as the
+/// caller's permissions allow.
 async fn observe(
     client: &Client,
     database: Database,

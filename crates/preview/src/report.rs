@@ -1,4 +1,4 @@
-//! The human-readable description of a plan.
+//! The human-readable description of what the operator will do after a Database is edited.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use serde::Serialize;
 /// Column headers for [`Report::steps`].
 pub const STEP: [&str; 6] = ["Step", "Action", "Member", "Copies", "Writes", "Reason"];
 
-/// The plan for one Database.
+/// The predicted effects of editing one Database.
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Report {
@@ -29,19 +29,21 @@ pub struct Report {
 }
 
 impl Report {
-    /// Returns a one-line summary.
+    /// Returns a one-line summary of the predicted changes.
     pub fn headline(&self) -> String {
         let Self {
             database, preview, ..
         } = self;
         match (&preview.changes[..], &preview.steps[..]) {
-            _ if !self.refused.is_empty() => format!("{database} would be refused:"),
+            _ if !self.refused.is_empty() => format!("the spec of {database} would be refused:"),
             _ if !self.proceeds() => format!(
                 "{database}: ALL MEMBERS STOP; volumes are kept. Other changes are deferred until the Database starts."
             ),
             ([], []) if preview.stops.is_some() => format!("{database}: all members start"),
             ([], []) => format!("{database}: nothing changes for its members"),
-            ([], _) => format!("{database}: pending steps"),
+            ([], _) => {
+                format!("{database}: no new changes, but steps from earlier changes are pending")
+            }
             (changes, _) => format!("{database}: {}", changes.join(", ")),
         }
     }
@@ -73,12 +75,13 @@ impl Report {
                 preview
                     .steps
                     .is_empty()
-                    .then(|| "No member restarts or moves.".to_owned()),
+                    .then(|| "No member restarts or moves to new volumes.".to_owned()),
             );
             let fallback = if preview.warnings.is_empty() {
                 "none"
             } else {
-                "the edit can be reverted, but that does not undo the effects in the warnings"
+                "the edit can be reverted, but that does not undo the effects that the \
+                 warnings describe"
             };
             let point = preview.point_of_no_return.as_deref().unwrap_or(fallback);
             lines.push(format!("Point of no return: {point}."));
@@ -118,7 +121,7 @@ fn row(report: &Report, step: &Step, number: usize) -> [String; 6] {
     let writes = match step.write_gap {
         WriteGap::None => "continue",
         WriteGap::Handover => "wait for a new leader",
-        WriteGap::Restart => "STOP during the restart",
+        WriteGap::Restart => "writes STOP during the restart",
     };
     let copies = copies.map_or("-".to_owned(), |bytes| {
         format!("up to {}", format_approximate(*bytes))

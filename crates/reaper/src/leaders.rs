@@ -13,14 +13,15 @@ use kube::runtime::watcher::Event;
 
 use crate::sockets::Activity;
 
-/// Time in which the service proxy is expected to apply a change.
+/// Time within which the Service proxy, such as kube-proxy, is expected to route to a new leader.
 const PROXY_DELAY: Duration = Duration::from_secs(3);
 /// Time that a connection gets to prove that its peer is alive.
 const SILENCE: Duration = Duration::from_secs(1);
-/// An address that was withdrawn for longer may belong to an unrelated pod.
+/// How long a former leader's IP address stays associated with it after its removal from the
+/// Service. After this time, the address may belong to an unrelated pod.
 const ADDRESS_REUSE: Duration = Duration::from_secs(30);
 
-/// A Service has moved to another member.
+/// A change of the database leader to which a Service routes.
 pub struct LeaderChange {
     /// `NAMESPACE/NAME` of the Service.
     pub service: String,
@@ -30,7 +31,7 @@ pub struct LeaderChange {
 }
 
 impl LeaderChange {
-    /// Whether an established connection to one of the addresses must be aborted.
+    /// Whether an established connection to an address of the former leader must be aborted.
     pub fn is_stale(&self, activity: &Activity) -> bool {
         // The kernel completes handshakes for a blocked process until the proxy applies the change.
         let cutoff = if activity.has_received {
@@ -41,7 +42,8 @@ impl LeaderChange {
         activity.silence >= SILENCE.max(activity.observed.saturating_duration_since(cutoff))
     }
 
-    /// Whether no further connection can become stale.
+    /// Whether this leader change is so old that no more connections need to be aborted because of
+    /// it.
     pub fn is_over(&self, now: Instant) -> bool {
         now > self.time + PROXY_DELAY + 2 * SILENCE
     }
@@ -56,7 +58,7 @@ struct Leader {
 #[derive(Default)]
 pub struct Leaders {
     by_service: HashMap<String, Leader>,
-    /// Services that the list in progress has not returned yet.
+    /// Known Services that have not appeared yet while the EndpointSlices are being listed again.
     unlisted: HashSet<String>,
 }
 
@@ -115,7 +117,8 @@ impl Leaders {
     }
 }
 
-/// The operator names a slice after its Service.
+/// Returns `NAMESPACE/NAME` of the Service that `slice` belongs to. The operator gives both objects
+/// the same name.
 pub fn service_name(slice: &EndpointSlice) -> String {
     format!(
         "{}/{}",

@@ -27,11 +27,13 @@ use leaders::{LeaderChange, Leaders};
 use readers::ReadServices;
 use sockets::SocketTable;
 
-/// Pause between sweeps after a leader change. A handshake that outlasts it is aborted.
+/// Interval between scans for stale connections after a leader change. A TCP handshake that takes
+/// longer than this interval is aborted.
 const SWEEP_INTERVAL: Duration = Duration::from_millis(200);
-/// Pause between sweeps of the connections to read-only Services.
+/// Interval between scans for dead connections to read-only Services.
 const READER_INTERVAL: Duration = Duration::from_secs(5);
-/// The main thread never leaves the node's network namespace.
+/// Path of the node's network namespace. It refers to the main thread, which never leaves that
+/// namespace.
 const NODE_NAMESPACE: &str = "/proc/self/ns/net";
 
 /// Aborts client connections to a former database leader.
@@ -90,7 +92,8 @@ fn network_namespaces(directory: &Path) -> Result<Vec<PathBuf>> {
     Ok(pods.chain([NODE_NAMESPACE.into()]).collect())
 }
 
-/// An error in one namespace is logged and does not affect the others.
+/// Runs `sweep` in each network namespace on this node. An error in one namespace is logged and
+/// does not affect the others.
 fn in_each_namespace(directory: &Path, mut sweep: impl FnMut(&SocketTable) -> Result<()>) {
     let namespaces = network_namespaces(directory).inspect_err(|error| tracing::warn!("{error:#}"));
     for namespace in namespaces.unwrap_or_default() {
@@ -100,7 +103,8 @@ fn in_each_namespace(directory: &Path, mut sweep: impl FnMut(&SocketTable) -> Re
     }
 }
 
-/// Runs continuously, because a pool may use a dead connection long after the node was lost.
+/// Aborts connections to read-only Services whose database member is unreachable. Runs
+/// continuously, because a connection pool may use a dead connection long after a node was lost.
 fn sweep_readers(directory: &Path, services: &watch::Receiver<ReadServices>) {
     loop {
         thread::sleep(READER_INTERVAL);
@@ -115,7 +119,11 @@ fn sweep_readers(directory: &Path, services: &watch::Receiver<ReadServices>) {
                         .is_some_and(readers::has_lost_peer)
                 {
                     table.abort(&connection)?;
-                    tracing::info!(%peer, client = %connection.local(), "aborted a connection");
+                    tracing::info!(
+                        %peer,
+                        client = %connection.local(),
+                        "aborted a connection from a client to an unreachable database member"
+                    );
                 }
             }
             Ok(())
@@ -135,7 +143,8 @@ fn sweep_after_changes(directory: &Path, receiver: &mpsc::Receiver<LeaderChange>
     }
 }
 
-/// `handshakes` collects the sockets that a sweep has seen connecting.
+/// Aborts the connections to former database leaders in one network namespace. `handshakes`
+/// collects the sockets that are still connecting, for the next scan.
 fn sweep(
     table: &SocketTable,
     changes: &[LeaderChange],
@@ -153,7 +162,11 @@ fn sweep(
         };
         if let Some(change) = cause {
             table.abort(&connection)?;
-            tracing::info!(service = change.service, client = %connection.local(), "aborted a connection");
+            tracing::info!(
+                service = change.service,
+                client = %connection.local(),
+                "aborted a connection from a client to a former database leader"
+            );
         }
     }
     Ok(())

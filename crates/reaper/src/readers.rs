@@ -14,7 +14,8 @@ use kube::runtime::watcher::Event;
 use crate::leaders::service_name;
 use crate::sockets::Activity;
 
-/// About 13 seconds with Linux's minimum timeout of 200 ms, which doubles each time.
+/// Number of consecutive TCP retransmissions after which the peer counts as unreachable. They take
+/// about 13 seconds with Linux's minimum timeout of 200 ms, which doubles each time.
 const MAX_RETRANSMISSIONS: u8 = 6;
 
 /// The cluster IP of each read-only Service.
@@ -22,7 +23,7 @@ const MAX_RETRANSMISSIONS: u8 = 6;
 pub struct ReadServices(HashMap<String, IpAddr>);
 
 impl ReadServices {
-    /// Applies a watch event.
+    /// Updates the known read-only Services from an EndpointSlice watch event.
     pub fn update(&mut self, event: &Event<EndpointSlice>) {
         match event {
             Event::Apply(slice) | Event::InitApply(slice) => {
@@ -37,13 +38,14 @@ impl ReadServices {
         }
     }
 
-    /// All cluster IPs.
+    /// Returns the cluster IPs of all read-only Services.
     pub fn addresses(&self) -> HashSet<IpAddr> {
         self.0.values().copied().collect()
     }
 }
 
-/// Whether the peer is unreachable. A full receive window causes probes, which do not count.
+/// Whether the connection's peer has stopped acknowledging packets. TCP probes of a full receive
+/// window do not count as retransmissions.
 pub fn has_lost_peer(activity: &Activity) -> bool {
     activity.retransmissions >= MAX_RETRANSMISSIONS
 }

@@ -25,13 +25,13 @@ use nix::sched::{CloneFlags, setns};
 /// A TCP connection that is established or in its handshake.
 pub struct Connection {
     id: SocketId,
-    /// `None` during the handshake.
+    /// Traffic statistics of the connection. `None` during the TCP handshake.
     pub activity: Option<Activity>,
 }
 
-/// What an established connection has received.
+/// Traffic statistics of an established TCP connection, which show whether its peer is alive.
 pub struct Activity {
-    /// When the kernel reported this.
+    /// When the kernel reported these connection statistics.
     pub observed: Instant,
     /// Time since the last data from the peer, or else since the handshake.
     pub silence: Duration,
@@ -177,10 +177,13 @@ pub fn self_test(namespace: &Path) -> Result<()> {
     let own = connections
         .iter()
         .find(|it| it.peer() == address && it.activity.is_some());
-    table.abort(own.context("the test connection is not listed")?)?;
+    table.abort(own.context(
+        "startup self-test failed: the kernel's socket list does not include the test \
+         connection",
+    )?)?;
     ensure!(
         client.take_error()?.is_some(),
-        "the test connection is still open"
+        "startup self-test failed: the test connection is still open after it was aborted"
     );
     Ok(())
 }

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Prefix of an account's directory under `$DB_SECRETS`. The directory `account.<username>`
-/// contains the password files `a` and `b`.
+/// Prefix of the name of a database account's directory under `$DB_SECRETS`. The directory
+/// `account.<username>` contains the password files `a` and `b`.
 pub const DIRECTORY_PREFIX: &str = "account.";
 
 /// The account features that an image supports (SPEC.md §5.8).
@@ -90,11 +90,12 @@ pub struct Account {
     pub digest: String,
 }
 
-/// Output of `account`.
+/// Output of the image's `account` verb.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct AccountOutput {
-    /// Open sessions keep revoked access until this member's engine restarts. Since 0.12.
+    /// Whether the engine must restart because open sessions still have access that was revoked.
+    /// Since 0.12.
     pub restart_required: bool,
     /// Accounts that could not be applied. Maps each username to the cause and the next step.
     pub refused: BTreeMap<String, String>,
@@ -106,13 +107,17 @@ pub struct AccountOutput {
 pub struct AppliedAccounts {
     /// Whether the member accepted writes at the time of the call.
     pub writable: bool,
-    /// [`Account::digest`] by username.
+    /// The digest of each account's definition and passwords, by username. See [`Account::digest`].
     pub digests: BTreeMap<String, String>,
     /// Accounts that could not be applied. Maps each username to the cause.
     pub refused: BTreeMap<String, String>,
     /// The error, if the whole call failed. The state of every account is then unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
+    /// Whether every `account` call has failed for at least five minutes. Shorter failures are
+    /// normal while the engine is busy or restarting.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_error_persistent: bool,
 }
 
 /// Whether `name` is a portable identifier: a lowercase letter, then up to 39 lowercase letters,
@@ -127,7 +132,7 @@ pub fn is_identifier(name: &str) -> bool {
 /// Why a name cannot be an account's username.
 #[derive(Debug, thiserror::Error)]
 pub enum UsernameError {
-    /// The name is not a portable identifier.
+    /// The name is not a lowercase letter followed by up to 39 lowercase letters, digits or `_`.
     #[error("`{0}` must be a lowercase letter followed by at most 39 of a-z, 0-9 and _")]
     NotIdentifier(String),
     /// The image reserves the name.
@@ -165,7 +170,7 @@ pub enum GrantError {
     /// The name pattern contains an invalid character.
     #[error("name: `{0}` may contain only letters, digits and _ . : / - *")]
     InvalidPattern(String),
-    /// The name is not a portable identifier.
+    /// The name is not a lowercase letter followed by up to 39 lowercase letters, digits or `_`.
     #[error("name: `{0}` must be a lowercase letter followed by at most 39 of a-z, 0-9 and _")]
     NotIdentifier(String),
 }

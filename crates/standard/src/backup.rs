@@ -9,17 +9,20 @@ use crate::result::Exit;
 use crate::segment_names::SegmentNames;
 pub use crate::segment_names::is_segment_name;
 
-/// HTTP path prefix of the verbs that a mover calls. The verb's name is appended.
+/// HTTP path prefix of the verbs that a mover (backup or restore pod) calls. The verb's name is
+/// appended.
 pub const DATA_PATH: &str = "/v1/data/";
-/// HTTP path of a member's log spool. A segment's path is `/v1/log/<name>`.
+/// HTTP path that lists a member's unarchived log segments. A segment's path is `/v1/log/<name>`.
 pub const LOG_PATH: &str = "/v1/log";
-/// Path at which the archiver waits for a member's [`LogTail`] and acknowledges it. Since 0.12.
+/// HTTP path at which the log archiver waits for a member to terminate, and confirms that its final
+/// log segments are archived. Since 0.12.
 pub const LOG_TAIL_PATH: &str = "/v1/log-tail";
 /// Header with a verb's parameters, a JSON object.
 pub const PARAMS_HEADER: &str = "backlot-params";
-/// Trailer of a backup's stream: its [`Report`] as JSON in base64.
+/// Name of the HTTP trailer that carries a backup's outcome: a [`Report`] as base64-encoded JSON.
 pub const REPORT_TRAILER: &str = "backlot-report";
-/// Maximum size of a log segment, in bytes. A mover buffers a whole segment in memory.
+/// Maximum size of a log segment, in bytes. A mover (backup or restore pod) buffers a whole segment
+/// in memory.
 pub const MAX_SEGMENT_BYTES: usize = 64 << 20;
 /// Maximum number of data streams (shares) in a multi-member backup.
 pub const MAX_SHARES: usize = 64;
@@ -30,7 +33,8 @@ pub const MAX_SHARES: usize = 64;
 pub struct Backup {
     /// Backup methods. New backups use the first method, and `restore` must support all of them.
     pub methods: Vec<Method>,
-    /// The phase in which a new cluster receives the backup.
+    /// Whether a backup is restored before the new cluster is bootstrapped or after its members are
+    /// running.
     #[serde(default, skip_serializing_if = "is_default")]
     pub restore_phase: RestorePhase,
     /// Volume space that the bootstrap member needs for a restore, as a multiple of the backup's
@@ -49,7 +53,7 @@ pub struct Backup {
     /// directory exists. Absent if the image does not support point-in-time recovery.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub spool: Option<String>,
-    /// How the segments in the spool are numbered, so that gaps are detected before a restore.
+    /// How the engine's log segments are numbered, so that gaps are detected before a restore.
     /// Since 0.12.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub segment_names: Option<SegmentNames>,
@@ -63,7 +67,8 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 
-/// The phase in which a new cluster receives the backup.
+/// Whether a backup is restored before the new cluster is bootstrapped or after its members are
+/// running.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum RestorePhase {
@@ -74,14 +79,14 @@ pub enum RestorePhase {
     Running,
 }
 
-/// How many streams a backup has.
+/// Whether one member streams the whole backup, or several members each stream a part.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum Scope {
     /// A single stream contains all data.
     #[default]
     Cluster,
-    /// The backup is a set of streams: several members each write one share of the data.
+    /// Several members each stream a part (share) of the backup's data.
     Member,
 }
 
@@ -91,7 +96,7 @@ pub enum Scope {
 pub struct Method {
     /// Name of the method, passed to `backup` and `restore` as `params.method`.
     pub name: String,
-    /// Whether the backup is a single stream or a set of streams.
+    /// Whether one member streams the whole backup, or several members each stream a part.
     #[serde(default, skip_serializing_if = "is_default")]
     pub scope: Scope,
     /// The member that takes the backup.
@@ -108,10 +113,10 @@ pub struct Method {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum Source {
-    /// A follower, if one is ready.
+    /// A follower takes the backup, if one is ready.
     #[default]
     Follower,
-    /// The leader.
+    /// The leader takes the backup.
     Leader,
 }
 
@@ -129,7 +134,7 @@ pub enum Consistency {
     Sample,
 }
 
-/// Output of `backup`.
+/// Output of the image's `backup` verb.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct BackupOutput {
@@ -137,11 +142,11 @@ pub struct BackupOutput {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub position: Option<String>,
     /// The first log segment needed to roll the backup forward. Segments whose names sort earlier
-    /// are not needed. Set only if the spool exists.
+    /// are not needed. Set only if log archiving is active.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub log_from: Option<String>,
-    /// Overrides the manifest's `backup.segmentNames.rollover`, if the value differs between
-    /// clusters.
+    /// The value at which the low digits of a log segment's number wrap to zero. Overrides the
+    /// manifest's `backup.segmentNames.rollover`, for engines where it differs between clusters.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub segment_rollover: Option<u64>,
     /// Position of the backup's end in the engine's history. Set together with `logFrom`. It is
@@ -156,20 +161,21 @@ pub struct BackupOutput {
 pub struct SetOutput {
     /// Number of streams (shares) into which the backup's data is split.
     pub shares: usize,
-    /// Opaque value passed to the `share` and `commit` calls: at most 512 letters, digits and
-    /// `-._`.
+    /// Opaque identifier of a multi-member backup, passed to its later `backup` calls. At most 512
+    /// letters, digits and `-._`.
     #[serde(default)]
     pub set: String,
 }
 
-/// Output of `rotate-log`.
+/// Output of the image's `rotate-log` verb.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RotateLogOutput {
-    /// Name of a segment. Every write acknowledged before the call is in this or an earlier
+    /// Name of a log segment. Every write acknowledged before the call is in this or an earlier
     /// segment.
     pub segment: String,
-    /// Identifies the start of the leader's timeline in the engine's history. Since 0.12.
+    /// The position in the database's history at which the leader's current timeline began. It is
+    /// used to detect a diverged history. Since 0.12.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lineage: Option<String>,
     /// Log files whose names sort at or after this value belong to the leader's current timeline.
@@ -182,7 +188,7 @@ pub struct RotateLogOutput {
     pub diverged: bool,
 }
 
-/// The outcome of a verb that a mover called.
+/// The outcome of a verb that a mover (backup or restore pod) called.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Report {
@@ -200,18 +206,19 @@ pub struct Report {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct LogStatus {
-    /// When the engine began to spool its log, in Unix seconds.
+    /// When the engine began to keep its log segments for archiving, in Unix seconds.
     pub since: i64,
     /// Whether the archive in the backup store is up to date.
     pub state: LogState,
 }
 
-/// A terminating member's request to archive the segments that its engine's shutdown has spooled.
+/// A terminating member's request to archive the log segments that its engine wrote during
+/// shutdown.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct LogTail {
-    /// Unix seconds until which all writes were spooled. Only a leader that shut down cleanly
-    /// reports it.
+    /// The time, in Unix seconds, up to which the final log segments contain all writes. Only a
+    /// leader that shut down cleanly reports it.
     pub complete_until: Option<i64>,
 }
 
@@ -230,7 +237,8 @@ pub struct ArchiveReport {
     pub recoverable_from: Option<i64>,
     /// Why the present state cannot be restored from the newest backup.
     pub problem: Option<ArchiveProblem>,
-    /// The cluster is stopping, and the archiver collects the segments that the shutdown writes.
+    /// The cluster is stopping, and the archiver collects the log segments that the shutdown
+    /// writes.
     pub draining: bool,
     /// Whether the agent is about to exit without confirmation that its final log segments were
     /// archived. Set by the agent.
@@ -245,7 +253,7 @@ pub struct ArchiveProblem {
     pub backup_finished: i64,
     /// The latest recoverable time before a gap in the archived log.
     pub recoverable_to: Option<i64>,
-    /// Names the damaged object.
+    /// A message that names the damaged backup file or log segment.
     pub message: String,
 }
 

@@ -13,7 +13,8 @@ pub enum BlockReason {
     WaitingForView,
     /// The member is waiting for the first member to bootstrap the database.
     WaitingForFounding,
-    /// The engine requires new members to start one at a time.
+    /// The member is waiting for its turn to join, because the engine requires new members to start
+    /// one at a time.
     WaitingForAdmission,
     /// The member cannot replicate from the leader with its current data. The data is kept until it
     /// is safe to replace it.
@@ -36,7 +37,8 @@ pub enum BlockReason {
     DataUnfit,
     /// The engine cannot read the data.
     UnreadableData,
-    /// The data predates a forced recovery or a reseed, so the member cannot vote or lead.
+    /// The data predates a forced recovery or a fresh copy from a linked database, so the member
+    /// cannot vote or lead.
     HistoryReplaced,
     /// The record of the member's votes is missing or corrupt, so it cannot vote.
     ElectionStateLost,

@@ -35,11 +35,13 @@ pub struct UpgradeRange {
 pub enum PointOfNoReturn {
     /// Members can be rolled back at any time, even after the upgrade.
     None,
-    /// When any member's engine has come up with the new version.
+    /// The upgrade becomes irreversible when any member's engine has come up with the new version.
     FirstMember,
-    /// When every member's engine has come up with the new version.
+    /// The upgrade becomes irreversible when every member's engine has come up with the new
+    /// version.
     LastMember,
-    /// When the verb `upgrade-step` is called, after all members run the new version.
+    /// The upgrade becomes irreversible when the verb `upgrade-step` is called, after all members
+    /// run the new version.
     UpgradeStep,
 }
 
@@ -55,9 +57,11 @@ pub enum Forbidden {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum Resource {
-    /// CPU. The output of `render` must not depend on the CPU limit.
+    /// CPU can be increased without a restart. The configuration from the `render` verb must not
+    /// depend on the CPU limit.
     Cpu,
-    /// Memory. `reconfigure` must apply everything that `render` derives from the memory limit.
+    /// Memory can be increased without a restart. The `reconfigure` verb must then apply every
+    /// setting that is derived from the memory limit.
     Memory,
 }
 
@@ -74,14 +78,14 @@ pub struct Task {
     pub runs_on: TaskPlace,
 }
 
-/// Where a task runs.
+/// The members on which a maintenance task runs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum TaskPlace {
-    /// On each member of the binding's component in turn, the leader last.
+    /// The task runs on each member that serves applications, one at a time and on the leader last.
     #[default]
     Every,
-    /// On the leader, or on any member if there is no leader.
+    /// The task runs on the leader, or on any member if there is no leader.
     Leader,
 }
 

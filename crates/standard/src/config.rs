@@ -14,16 +14,17 @@ use serde_json::Value;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum Apply {
-    /// By `reconfigure`, while the engine runs.
+    /// The setting is applied to the running engine by the `reconfigure` verb.
     Live,
-    /// At the engine's next start; the operator restarts members one at a time.
+    /// The setting takes effect at the engine's next start; the operator restarts members one at a
+    /// time.
     #[default]
     Restart,
-    /// Only at bootstrap. Later changes are rejected.
+    /// The setting applies only when the database is created. Later changes are rejected.
     Immutable,
 }
 
-/// The type of a value.
+/// The data type of an engine setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum SettingType {
@@ -54,8 +55,8 @@ pub struct Setting {
     /// When a changed value takes effect.
     #[serde(default)]
     pub apply: Apply,
-    /// The default. A valid value is passed to verbs. If `render` computes the default, use a
-    /// description such as `1/4 of memory`.
+    /// The setting's default value, which is passed to verbs. If the image computes the default
+    /// instead, describe it in words, such as `1/4 of memory`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub default: Option<Value>,
     /// A reasonable non-default value, as a user would write it. Used in documentation and in tests
@@ -71,8 +72,8 @@ pub struct Setting {
     /// The only values allowed.
     #[serde(default, rename = "enum", skip_serializing_if = "Vec::is_empty")]
     pub allowed: Vec<String>,
-    /// The role to update first when the value is raised. Some engines reject a follower whose
-    /// value is lower than the leader's.
+    /// Whether the leader or the followers are updated first when the value is raised. Some engines
+    /// reject a follower whose value is lower than the leader's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub raise_first_on: Option<RoleOrder>,
 }
@@ -92,7 +93,8 @@ pub struct TypedSetting {
     pub value: Option<Value>,
 }
 
-/// The role to update first when a value is raised. Lowering the value reverses the order.
+/// Whether the leader or the followers are updated first when a value is raised. Lowering the value
+/// reverses the order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum RoleOrder {
@@ -124,7 +126,7 @@ pub enum SettingError {
     Range {
         /// The value as given.
         value: String,
-        /// `below the minimum` or `above the maximum`.
+        /// Text for the error message: `below the minimum` or `above the maximum`.
         relation: &'static str,
         /// The limit in the setting's unit.
         limit: String,

@@ -27,13 +27,14 @@ pub const VERBS_DIR: &str = "/db/verbs";
 /// answer.
 pub const AGENT_PORT: u16 = 7443;
 /// TCP port on which the agent serves metrics. Only the monitoring client certificate named in the
-/// cluster view is accepted.
+/// operator's configuration is accepted.
 pub const METRICS_PORT: u16 = AGENT_PORT + 1;
-/// TCP port on which the agent accepts connections from a link's peer cluster.
+/// TCP port on which the agent accepts connections from a linked database for replication.
 pub const LINK_PORT: u16 = AGENT_PORT + 2;
-/// Loopback TCP port from which the agent tunnels connections to a link's peer cluster.
+/// Loopback TCP port from which the agent tunnels connections to a linked database for replication.
 pub const TUNNEL_PORT: u16 = AGENT_PORT + 3;
-/// The last tunnel port. The ports after [`TUNNEL_PORT`] serve a link's `otherPorts`.
+/// The highest loopback port of the replication tunnel. The ports after [`TUNNEL_PORT`] forward to
+/// the additional engine ports in the manifest's `otherPorts`.
 pub const LAST_TUNNEL_PORT: u16 = TUNNEL_PORT + 3;
 
 /// The ALPN protocol that a client of [`AGENT_PORT`] offers. An agent in any other namespace fails
@@ -56,8 +57,8 @@ pub mod env {
     pub const NAMESPACE: &str = "BACKLOT_NAMESPACE";
     /// The pod's current IP address (downward API).
     pub const POD_IP: &str = "BACKLOT_POD_IP";
-    /// Memory limit of the container in bytes (downward API). The cluster view may contain a newer
-    /// limit that has not been applied to this pod yet.
+    /// Memory limit of the container in bytes (downward API). The operator's configuration may
+    /// contain a newer limit that has not been applied to this pod yet.
     pub const MEMORY_LIMIT: &str = "BACKLOT_MEMORY_LIMIT";
     /// `true` if the member's volume was created from a snapshot, so that it is expected to contain
     /// a copy of another cluster's data.

@@ -7,15 +7,15 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Directory under `$DB_SECRETS` that contains the link's secrets.
+/// Directory under `$DB_SECRETS` that contains the replication link's secrets.
 pub const DIRECTORY: &str = "link";
-/// File in [`DIRECTORY`] with the password that the peer's engine logs in with.
+/// File in [`DIRECTORY`] with the password that the linked database's engine logs in with.
 pub const PASSWORD: &str = "password";
 /// File in [`DIRECTORY`] with the agents' tunnel key: an Ed25519 seed in base64.
 pub const KEY: &str = "key";
-/// The loopback address that the tunnel forwards to the peer's leader.
+/// The loopback address that the tunnel forwards to the linked database's leader.
 pub const TO_LEADER: Ipv4Addr = Ipv4Addr::new(127, 2, 0, 1);
-/// The address from which the peer's connections reach the engine.
+/// The address from which the linked database's connections reach the engine.
 pub const FROM_PEER: Ipv4Addr = Ipv4Addr::new(127, 3, 0, 1);
 
 /// The replication topology of a link between two databases.
@@ -32,14 +32,15 @@ pub enum Topology {
     Peer,
 }
 
-/// The link topology that an image supports (SPEC.md §5.12, §5.13).
+/// The replication link topology that an image supports (SPEC.md §5.12, §5.13).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Links {
-    /// Configuration for mirror links. Absent if they are unsupported.
+    /// Configuration for mirror links, in which one database is a read-only replica of another.
+    /// Absent if they are unsupported.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mirror: Option<Mechanism>,
-    /// Configuration for stretch links, in which members join the peer's cluster.
+    /// Configuration for stretch links, in which members join the linked database's cluster.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stretch: Option<Mechanism>,
     /// Configuration for peer links, which replicate writes in both directions.
@@ -62,31 +63,32 @@ impl Links {
     }
 }
 
-/// How an image implements a link.
+/// How an image implements replication between two databases.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Mechanism {
     /// The engine's name for the replication mechanism. It must match in both clusters.
     pub mechanism: String,
-    /// Port on 127.0.0.1 to which the peer's connections are forwarded.
+    /// Port on 127.0.0.1 to which the linked database's connections are forwarded.
     pub port: u16,
     /// Up to three additional engine ports, reached through the tunnel ports 7447 to 7449.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub other_ports: Vec<u16>,
-    /// The unit of `lag`, such as `bytes`.
+    /// The unit in which the image reports replication lag, such as `bytes`.
     pub lag_unit: String,
     /// The component that replicates the data, if the engine does not do so itself.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub worker: Option<String>,
-    /// The kind of objects that `include` selects, such as `topics`. Absent if all data is
-    /// mirrored.
+    /// The kind of objects that users can select for replication with `include`, such as `topics`.
+    /// Absent if all data is mirrored.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub selects: Option<String>,
-    /// Whether both clusters must run the same release line.
+    /// Whether both linked databases must run the same engine version, apart from the patch number.
     #[serde(default)]
     pub same_line: bool,
-    /// Overrides for `binding.extra` in a cluster that has or had the `Guest` role in a stretch
-    /// link. `{link}` expands to that link's ID.
+    /// Connection details that replace entries of `binding.extra` once this database's members have
+    /// joined another database's cluster through a stretch link. `{link}` expands to that link's
+    /// ID.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub guest_binding: BTreeMap<String, String>,
 }
@@ -98,7 +100,7 @@ impl Mechanism {
     }
 }
 
-/// The role of a cluster in its link.
+/// The role of a cluster in its replication link.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum LinkRole {
     /// The cluster accepts client writes.
@@ -106,13 +108,14 @@ pub enum LinkRole {
     Writer,
     /// The cluster accepts neither client writes nor replicated data.
     Fenced,
-    /// The cluster's data is being replaced.
+    /// The cluster's data is being replaced, so that it can replicate from the linked database.
     Seeding,
-    /// The cluster replicates from the peer and rejects client writes.
+    /// The cluster replicates from the linked database and rejects client writes.
     Mirror,
-    /// The members are part of the peer's cluster (a stretch link) and accept client writes.
+    /// The members are part of the linked database's cluster (a stretch link) and accept client
+    /// writes.
     Guest,
-    /// The link has ended, and the cluster accepts client writes.
+    /// The replication link has ended, and the cluster accepts client writes.
     Unlinked,
 }
 
@@ -122,33 +125,36 @@ impl LinkRole {
         self.is_independent() || self == Self::Guest
     }
 
-    /// Whether the cluster operates independently of its peer.
+    /// Whether the cluster operates independently of the linked database.
     pub fn is_independent(self) -> bool {
         matches!(self, Self::Writer | Self::Unlinked)
     }
 }
 
-/// The desired state of a link, as passed to verbs (SPEC.md §5.12).
+/// The desired state of a replication link, as passed to verbs (SPEC.md §5.12).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Link {
-    /// ID of the link: twelve hexadecimal digits.
+    /// ID of the replication link: twelve hexadecimal digits.
     pub id: String,
     /// The replication topology.
     #[serde(default)]
     pub family: Topology,
-    /// Sequence number of the role assignment. It never decreases.
+    /// Sequence number of the assignment of roles, such as writer and mirror, to the linked
+    /// databases. It never decreases.
     pub epoch: u64,
-    /// The role of this cluster.
+    /// The role of this cluster in the replication link, such as writer or mirror.
     pub role: LinkRole,
-    /// Whether the peer may replicate from this cluster.
+    /// Whether the linked database may replicate from this cluster.
     pub serves: bool,
-    /// The final data position of the fenced peer, during a switchover.
+    /// During a switchover, the replication position at which the linked database stopped accepting
+    /// writes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub token: Option<String>,
     /// Names or patterns of the objects to mirror. An empty list selects all objects.
     #[serde(default)]
     pub include: Vec<String>,
-    /// ID of the most recent stretch link, current or past, in which this cluster became a `Guest`.
+    /// ID of the most recent stretch link through which this database's members joined another
+    /// database's cluster. It stays set after that link ends.
     #[serde(default, rename = "guestOf", skip_serializing_if = "Option::is_none")]
     pub guest_of: Option<String>,
 }
@@ -160,7 +166,7 @@ impl Link {
         self.token.is_some() || self.role == LinkRole::Fenced && self.serves
     }
 
-    /// Whether the tunnel forwards outgoing connections to the peer.
+    /// Whether the tunnel forwards outgoing connections to the linked database.
     pub fn dials(&self) -> bool {
         match self.family {
             Topology::Mirror => matches!(self.role, LinkRole::Seeding | LinkRole::Mirror),
@@ -169,38 +175,42 @@ impl Link {
     }
 }
 
-/// The link configuration that agents receive in the cluster view.
+/// The replication link configuration that agents receive in the cluster view.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct LinkView {
-    /// The part that is passed to verbs.
+    /// The replication link settings that are passed to the image's verbs.
     pub link: Link,
-    /// Increases whenever a link of this cluster begins or ends. Agents reject a configuration with
-    /// a lower serial, or with the same serial and a lower link epoch.
+    /// Increases whenever a replication link of this cluster begins or ends. Agents reject a
+    /// configuration with a lower serial, or with the same serial and a lower link epoch.
     pub serial: u64,
-    /// The most recently requested replacement of the data.
+    /// The latest request to replace this database's data so that it can replicate from the linked
+    /// database.
     pub seed: Option<Seed>,
-    /// UID of the peer's cluster.
+    /// Cluster UID of the linked database.
     pub peer: String,
-    /// The peer's link endpoints, each as `host:port`.
+    /// The linked database's replication endpoints, each as `host:port`.
     pub addresses: Vec<String>,
     /// Ed25519 public keys accepted from the other end of a tunnel, in base64.
     pub trusted: Vec<String>,
 }
 
-/// A request to replace a cluster's data so that it can replicate from its peer.
+/// A request to replace a cluster's data so that it can replicate from the linked database.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Seed {
-    /// [`LinkView::serial`] at the time of the request.
+    /// Identifies the replication link for which the data replacement was requested. See
+    /// [`LinkView::serial`].
     pub serial: u64,
-    /// [`Link::epoch`] at the time of the request.
+    /// The link's role assignment number when the data replacement was requested. See
+    /// [`Link::epoch`].
     pub epoch: u64,
-    /// The member that runs `link-seed`. Absent in a stretch link, where all members run it.
+    /// The member that replaces its data by running the `link-seed` verb. Absent if all members
+    /// must do so, as in a stretch link.
     pub member: Option<String>,
 }
 
 impl Seed {
-    /// Whether `member` must run `link-seed`.
+    /// Whether `member` must replace its data by running the `link-seed` verb.
     pub fn is_for(&self, member: &str) -> bool {
         self.member.as_ref().is_none_or(|it| it == member)
     }
@@ -209,11 +219,11 @@ impl Seed {
 /// The replication state of a link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum ReplicationState {
-    /// The peer is not responding.
+    /// The linked database is not responding.
     Connecting,
     /// The initial copy is not complete yet.
     CatchingUp,
-    /// The peer is responding, and data is arriving or the replica is up to date.
+    /// The linked database is responding, and data is arriving or the replica is up to date.
     Replicating,
     /// The replica is behind, and no data is arriving.
     Stalled,
@@ -221,13 +231,15 @@ pub enum ReplicationState {
     Diverged,
 }
 
-/// Output of `link-status` (SPEC.md §5.12). A field is absent if the member cannot determine it.
+/// Output of the image's `link-status` verb (SPEC.md §5.12). A field is absent if the member cannot
+/// determine it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct LinkOutput {
-    /// Whether the cluster contains no client data that `link-seed` would discard.
+    /// Whether the cluster contains no client data, so that making it a replica would lose nothing.
     pub empty: Option<bool>,
-    /// The final data position of a fenced cluster: 1 to 200 letters, digits and `-._:/`.
+    /// The final replication position of a cluster that has stopped accepting writes: 1 to 200
+    /// letters, digits and `-._:/`.
     pub token: Option<String>,
     /// Whether the mirror has all data up to the former writer's final position (`link.token` in
     /// the request).
@@ -242,24 +254,25 @@ pub struct LinkOutput {
     pub message: Option<String>,
 }
 
-/// The link status that a member reports.
+/// The replication link status that a member reports.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct LinkReport {
-    /// The link state that the member received.
+    /// The replication link state that the member received.
     pub link: Link,
-    /// The [`LinkView::serial`] that came with `link`.
+    /// Sequence number that identifies the replication link to which this report refers. See
+    /// [`LinkView::serial`].
     pub serial: u64,
     /// Whether `link` is stored on the member's volume and applied to its running engine.
     pub applied: bool,
     /// The last request to replace its data (`link-seed`) that the member completed.
     pub seeded: Option<Seed>,
-    /// The output of `link-status` for `link`.
+    /// The replication state and lag that the `link-status` verb reported.
     pub output: LinkOutput,
 }
 
-/// Whether `text` is a well-formed position token. Tokens must be validated because they come from
-/// another cluster and are passed to verbs.
+/// Whether `text` is a well-formed replication position (token). Tokens must be validated because
+/// they come from another cluster and are passed to verbs.
 pub fn is_token(text: &str) -> bool {
     let is_valid_char = |it: char| it.is_ascii_alphanumeric() || "-._:/".contains(it);
     (1..=200).contains(&text.len()) && text.chars().all(is_valid_char)

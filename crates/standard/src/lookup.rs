@@ -9,7 +9,7 @@ use crate::manifest::{Component, IdRange, Manifest, Port};
 use crate::verb::{Verb, VerbRule};
 
 impl Manifest {
-    /// Returns the link topology and mechanism that the image supports, if any.
+    /// Returns the replication link topology and mechanism that the image supports, if any.
     pub fn link(&self) -> Option<(Topology, &Mechanism)> {
         self.links.as_ref()?.offered().next()
     }
@@ -20,7 +20,8 @@ impl Manifest {
         crate::covers(&self.standard, standard)
     }
 
-    /// How `verb` is run: the standard's default with this image's overrides.
+    /// Returns the timeout and other execution rules of `verb`: the standard's defaults with this
+    /// image's overrides.
     pub fn rule(&self, verb: Verb) -> VerbRule {
         let mut default = verb.default_rule();
         if verb == Verb::Restore && self.restores_running() {
@@ -82,7 +83,8 @@ impl Manifest {
             .find(|component| component.name == name)
     }
 
-    /// Returns `component`, followed by the components that it joins, transitively (SPEC.md §9.11).
+    /// Returns `component`, then the component whose engine cluster it joins (the manifest's
+    /// `joins` field), and so on (SPEC.md §9.11).
     pub fn chain<'a>(&'a self, component: &'a str) -> impl Iterator<Item = &'a str> {
         std::iter::successors(Some(component), |current| {
             self.component(current)
@@ -92,8 +94,9 @@ impl Manifest {
         .take(self.components.len() + 1)
     }
 
-    /// Returns the last component of [`Self::chain`]. Two components have the same root exactly
-    /// when they belong to the same engine cluster.
+    /// Follows the manifest's `joins` fields from `component` to the root component, which joins no
+    /// other. Two components have the same root exactly when they belong to the same engine
+    /// cluster.
     pub fn root_component<'a>(&'a self, component: &'a str) -> &'a str {
         self.chain(component).last().unwrap_or(component)
     }
@@ -113,7 +116,8 @@ impl Manifest {
             .unwrap_or_default()
     }
 
-    /// Returns the binding, with the overrides from `tls` applied if `is_encrypted` is set.
+    /// Returns the connection details for applications, with the overrides from `tls` applied if
+    /// `is_encrypted` is set.
     pub fn binding_with(&self, is_encrypted: bool) -> Binding {
         let mut binding = self.binding.clone();
         if let Some(tls) = self.tls.clone().filter(|_| is_encrypted) {

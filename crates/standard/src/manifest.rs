@@ -71,7 +71,7 @@ pub struct Manifest {
     /// Kinds of objects that users can declare, keyed by the engine's name for each kind.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub objects: BTreeMap<String, crate::objects::ObjectKind>,
-    /// Links to other clusters.
+    /// The kinds of replication to other databases that the image supports.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub links: Option<crate::link::Links>,
     /// Startup timeout and failure detection.
@@ -83,7 +83,7 @@ pub struct Manifest {
     /// Security requirements of the container.
     #[serde(default)]
     pub security: Security,
-    /// How `role` and `health` are polled.
+    /// How often the agent checks the engine's role and health.
     #[serde(default)]
     pub poll: Poll,
     /// Where the engine's own Prometheus metrics are served.
@@ -98,7 +98,7 @@ pub struct Manifest {
     /// Resources that can be increased without a restart.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub resize: Vec<Resource>,
-    /// Tasks of the verb `maintain`.
+    /// Maintenance tasks that users can request. The `maintain` verb runs them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub maintenance: Vec<Task>,
     /// Overrides of the default execution rules, by verb.
@@ -127,7 +127,8 @@ pub struct Component {
     /// The component whose engine cluster these members join. If that component has members, this
     /// one is not bootstrapped and its members do not vote (SPEC.md §9.11).
     pub joins: Option<String>,
-    /// Range of numeric IDs. Defaults to `membership.ids`.
+    /// Range of the numeric IDs that this component's members may have. Defaults to
+    /// `membership.ids`.
     pub ids: Option<IdRange>,
     /// Whether members are stateless. They then have no volumes and skip `prepare` and `join`.
     pub stateless: bool,
@@ -148,7 +149,7 @@ impl Default for Component {
     }
 }
 
-/// Whether groups have leaders, and how many groups there are.
+/// Whether a component has no leader, one leader, or one leader per shard.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum Leadership {
@@ -167,11 +168,12 @@ pub enum Leadership {
 pub struct MemberCount {
     /// Minimum number of members. Use 0 for an optional component.
     pub min: u32,
-    /// Default number of members. If `min` is 0, only a count set for this component overrides it.
+    /// Default number of members. For an optional component (`min` is 0), only a member count that
+    /// the user sets on that component overrides this default.
     pub default: u32,
     /// Maximum number of members.
     pub max: u32,
-    /// Whether the number must be odd.
+    /// Whether the number of members must be odd.
     pub odd: bool,
 }
 
@@ -195,7 +197,8 @@ pub enum Elections {
     /// The engine elects the leader, and `role` reports the outcome.
     #[default]
     Engine,
-    /// The agents elect the leader. After every start, the engine rejects writes until `promote`.
+    /// The agents elect the leader. After every start, the engine rejects writes until the
+    /// `promote` verb has run.
     Agent,
 }
 
@@ -237,7 +240,7 @@ pub enum Confirms {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Membership {
-    /// Whether one member or a set of members changes at a time.
+    /// Whether members join and leave one at a time or several at once.
     pub change: MembershipChange,
     /// Whether new members can start in parallel.
     pub start: StartOrder,
@@ -323,7 +326,7 @@ pub enum RollOrder {
     LeaderLast,
     /// The leader, then followers.
     LeaderFirst,
-    /// By ordinal.
+    /// Members restart in the order of their ordinals, regardless of role.
     Any,
 }
 
@@ -336,7 +339,7 @@ pub struct Port {
     /// Port number, from 1 to 65535. Ports 7443 and 7444 are reserved for the agent.
     #[schemars(range(min = 1, max = 65_535))]
     pub port: u16,
-    /// Protocol.
+    /// Transport protocol of the port: TCP or UDP.
     #[serde(default)]
     pub protocol: Protocol,
     /// The kind of traffic that the port serves.
@@ -373,7 +376,7 @@ pub enum PortPurpose {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Volume {
-    /// Name; `data` by convention for the first.
+    /// Name of the volume. By convention, the first volume is named `data`.
     pub name: String,
     /// Absolute mount path. The engine must use a subdirectory; `.backlot` belongs to the agent.
     pub path: String,
@@ -386,10 +389,10 @@ pub struct Volume {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum Grow {
-    /// While the engine runs.
+    /// The engine can use an expanded volume without a restart.
     #[default]
     Online,
-    /// At the next start.
+    /// The engine uses the additional space only after a restart.
     Restart,
 }
 
@@ -397,7 +400,8 @@ pub enum Grow {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Startup {
-    /// Seconds after which the engine is restarted if `health` has not yet reported `up`.
+    /// Seconds after which the engine is restarted if the image's `health` verb has not yet
+    /// reported `up`.
     pub max_seconds: u32,
     /// Texts that the engine prints when it cannot start because its data is corrupt.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -436,7 +440,8 @@ impl Default for Stop {
 }
 
 impl Stop {
-    /// Seconds until `SIGKILL`.
+    /// Returns the total time that the engine has to shut down before it receives `SIGKILL`, in
+    /// seconds.
     pub fn total_seconds(&self) -> u32 {
         self.sequence.iter().map(|step| step.seconds).sum()
     }
@@ -446,13 +451,13 @@ impl Stop {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct StopSignal {
-    /// The signal.
+    /// The signal to send to the engine.
     pub signal: Signal,
     /// Seconds to wait for the exit.
     pub seconds: u32,
 }
 
-/// Signals for stopping.
+/// A signal that the agent can send to stop the engine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum Signal {
     /// SIGTERM.
@@ -479,7 +484,7 @@ pub struct Security {
     pub uid: Option<u32>,
 }
 
-/// How `role` and `health` are polled.
+/// How often the agent checks the engine's role and health.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Poll {

@@ -17,7 +17,8 @@ pub struct ObjectKind {
     pub config: BTreeMap<String, Setting>,
 }
 
-/// `params.act` of the verb `object`.
+/// The action to perform on a database object, such as a topic. The `object` verb receives it as
+/// `params.act`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub enum ObjectAction {
@@ -31,7 +32,7 @@ pub enum ObjectAction {
     Drop,
 }
 
-/// Output of `object`: the state of the object after the call.
+/// Output of the image's `object` verb: the state of the object after the call.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ObjectOutput {
     /// Whether the object exists in the engine.

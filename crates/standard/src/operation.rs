@@ -74,7 +74,7 @@ pub struct OperationReport {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum OperationState {
-    /// The verb is running, or the agent will call it again (*pending*, *later*, *busy*).
+    /// The verb is running, or the agent will call it again because it asked for a retry.
     Running,
     /// The operation succeeded, and the target state was verified.
     Done,

@@ -6,7 +6,7 @@ use std::fmt::Display;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Why a client is refused.
+/// The reason for which a database rejects a client in a test.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
 )]
@@ -28,15 +28,21 @@ pub enum Refusal {
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UnexpectedOutcome {
     /// The client succeeded.
-    #[error("expected the refusal {expected:?}, but the client succeeded")]
+    #[error(
+        "expected the database to reject the test client ({expected:?}), but the client \
+         succeeded"
+    )]
     Succeeded {
-        /// The expected refusal.
+        /// The reason for which the test expected the database to reject the client.
         expected: Refusal,
     },
     /// The client failed for another reason.
-    #[error("expected the refusal {expected:?}, but the client failed with: {output}")]
+    #[error(
+        "expected the database to reject the test client ({expected:?}), but the client failed \
+         with: {output}"
+    )]
     OtherFailure {
-        /// The expected refusal.
+        /// The reason for which the test expected the database to reject the client.
         expected: Refusal,
         /// The client's output.
         output: String,
@@ -48,7 +54,7 @@ pub enum UnexpectedOutcome {
 pub struct Refusals(BTreeMap<Refusal, Vec<String>>);
 
 impl Refusals {
-    /// Whether the image lists no refusal texts.
+    /// Whether the image declares no error messages by which tests can recognize a rejected client.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

@@ -20,13 +20,14 @@ pub struct Request {
     pub standard: String,
     /// The verb called.
     pub verb: Verb,
-    /// ID of the operation. It stays the same for retries after a lost response or *pending*.
+    /// ID of the operation. It stays the same for retries after a lost response or a call that
+    /// reported unfinished work.
     pub operation_id: String,
-    /// 1 for the first call with this operation id.
+    /// Number of this attempt to run the operation, starting at 1.
     pub attempt: u32,
     /// Seconds until the call is killed.
     pub deadline_seconds: u32,
-    /// The cluster.
+    /// Identity and bootstrap state of the database cluster.
     pub cluster: Cluster,
     /// Id of the member on which the verb runs; its entry is in `members`.
     #[serde(rename = "self")]
@@ -37,7 +38,7 @@ pub struct Request {
     pub plan: Plan,
     /// The desired role of this member.
     pub intent: Intent,
-    /// ID of the target member, if it is not `self`.
+    /// ID of the target member, if it is not the member on which the verb runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub subject: Option<String>,
     /// ID of a healthy member through which the verb can reach the cluster.
@@ -45,7 +46,7 @@ pub struct Request {
     pub via: Option<String>,
     /// The container's limits.
     pub resources: Resources,
-    /// The history of the member's first volume.
+    /// Whether an engine start, a bootstrap or a restore has happened on the member's first volume.
     #[serde(default)]
     pub volume: VolumeHistory,
     /// The settings that the user specified, as written.
@@ -60,7 +61,7 @@ pub struct Request {
     /// The durability level that the user chose.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub durability: Option<DurabilityLevel>,
-    /// The desired TLS stage, from plaintext only to TLS only.
+    /// The desired level of TLS enforcement, from plaintext only to TLS only.
     #[serde(default)]
     pub tls: Stage,
     /// The desired state of all accounts.
@@ -84,7 +85,8 @@ pub struct Cluster {
     pub uid: String,
     /// Name of the Database.
     pub name: String,
-    /// Immutable name for the engine: the Database's name and a short part of the uid.
+    /// Immutable cluster name to use in the engine's configuration: the Database's name and a short
+    /// part of the uid.
     pub engine_name: String,
     /// Epoch of the group's leadership. A verb that has seen a newer epoch exits with code 23.
     pub epoch: u64,
@@ -142,16 +144,16 @@ pub struct Member {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum MemberState {
-    /// The member is waiting for the operator to admit it.
+    /// The member is waiting for the operator to allow it to join the cluster.
     #[default]
     New,
     /// The member has been admitted and may start and join.
     Joining,
-    /// Part of the engine's membership.
+    /// The member has joined the engine's cluster.
     Joined,
-    /// `leave` has started.
+    /// The member is being removed from the engine's cluster by the `leave` verb.
     Leaving,
-    /// No longer part of the engine's membership.
+    /// The member has been removed from the engine's cluster.
     Left,
     /// The member and its volume are lost.
     Dead,
@@ -175,7 +177,7 @@ pub struct Plan {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Intent {
-    /// The desired role of `self`.
+    /// The desired role of the member on which the verb runs.
     pub role: IntentRole,
     /// ID of the group's leader, if one has been chosen.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -188,9 +190,9 @@ pub struct Intent {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum IntentRole {
-    /// Accept writes, after `promote`.
+    /// The member should be the leader. It accepts writes once the `promote` verb has run.
     Leader,
-    /// Follow `intent.leader`.
+    /// The member should replicate from the leader named in `intent.leader`.
     Follower,
     /// The caller assigns no role, because members are equal or the engine elects its leader.
     None,
@@ -215,7 +217,7 @@ pub struct Resources {
 pub struct VolumeHistory {
     /// An engine has come up on the volume, or `clone` has populated it.
     pub started: bool,
-    /// `found` has completed on the volume.
+    /// Whether the bootstrap verb `found` has initialized a database on the volume.
     pub founded: bool,
     /// `restore` has written a complete backup to the volume. The bootstrap must use that data.
     pub restored: bool,

@@ -23,10 +23,11 @@ pub struct VerbResult {
     /// The engine's handle for a job. The next call receives it as `params.handle`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub handle: Option<String>,
-    /// With exit code 11: when and where to try again.
+    /// When and where to retry. Set if the verb exits with code 11 (retry later).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retry: Option<Retry>,
-    /// With exit code 22: the objects that block the operation.
+    /// The database objects that prevent the operation. Set if the verb exits with code 22
+    /// (unsafe).
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub blockers: Vec<Blocker>,
     /// Problems that did not stop the verb. They appear in the database's status and events.
@@ -43,9 +44,9 @@ pub struct VerbResult {
 /// What a disruption of a member would lose or interrupt.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Risk {
-    /// The disruption that has this consequence.
+    /// The event, a restart or a leader change, that would cause the loss or interruption.
     pub on: Disruption,
-    /// The consequence, naming the user's objects.
+    /// Describes what would be lost or interrupted, and names the affected database objects.
     pub message: String,
 }
 
@@ -85,7 +86,7 @@ pub struct Retry {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum RetryNeed {
-    /// Waiting is sufficient.
+    /// The verb can be retried after a delay, with no other change.
     #[default]
     Settle,
     /// The member needs a different IP address.
@@ -121,27 +122,27 @@ pub struct VerbError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum Exit {
-    /// 0: success; the target state was verified.
+    /// Exit code 0: success; the target state was verified.
     Done,
-    /// 10: call again with the same operation id.
+    /// Exit code 10: the work is still in progress; call again with the same operation id.
     Pending,
-    /// 11: retry later; see `retry`.
+    /// Exit code 11: retry later; see `retry`.
     Later,
-    /// 12: another call is in progress.
+    /// Exit code 12: another call is in progress.
     Busy,
-    /// 13: the engine must first be stopped or started.
+    /// Exit code 13: the engine must first be stopped or started.
     EngineState,
-    /// 20: the request is invalid.
+    /// Exit code 20: the request is invalid.
     Invalid,
-    /// 21: not supported by this engine or version.
+    /// Exit code 21: not supported by this engine or version.
     Unsupported,
-    /// 22: refused as unsafe; see `blockers`.
+    /// Exit code 22: refused as unsafe; see `blockers`.
     Unsafe,
-    /// 23: the request conflicts with a different identity or a newer epoch.
+    /// Exit code 23: the request conflicts with a different identity or a newer epoch.
     Conflict,
-    /// 30: failed; nothing was changed.
+    /// Exit code 30: failed; nothing was changed.
     Failed,
-    /// 31, any other code, a signal or a timeout: failed, and changes may have been made.
+    /// Exit code 31, any other code, a signal or a timeout: failed, and changes may have been made.
     Unknown,
 }
 
@@ -164,7 +165,7 @@ impl Exit {
     }
 }
 
-/// Output of `render` (SPEC.md §5.1).
+/// Output of the image's `render` verb (SPEC.md §5.1).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RenderOutput {
@@ -188,7 +189,8 @@ pub struct RenderedFile {
     /// File content. Only under `/run/db`, `${secret:NAME}` expands to the secret's current value.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub content: Option<String>,
-    /// Instead of `content`: a file that the verb wrote, relative to `$DB_SCRATCH`.
+    /// Path of a file to copy the content from, relative to the verb's temporary directory
+    /// `$DB_SCRATCH`. An alternative to `content`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub from: Option<String>,
     /// Octal mode, e.g. `"0600"` (the default).
@@ -214,7 +216,7 @@ pub enum FileOwner {
     Engine,
 }
 
-/// Output of `prepare` (SPEC.md §5.1).
+/// Output of the image's `prepare` verb (SPEC.md §5.1).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct PrepareOutput {
@@ -229,7 +231,8 @@ pub struct PrepareOutput {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum DataState {
-    /// No data. This alone does not permit a bootstrap or a start.
+    /// The volume has no data. An empty volume alone never permits the agent to bootstrap a cluster
+    /// or start the engine.
     Fresh,
     /// The member's own data, with which the engine can start.
     Existing,
@@ -246,7 +249,7 @@ pub enum DataState {
     Unreadable,
 }
 
-/// Output of `found` and `join`.
+/// Output of the verbs that bootstrap a cluster (`found`) and add a member to it (`join`).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct JoinOutput {
@@ -255,7 +258,7 @@ pub struct JoinOutput {
     pub engine_id: Option<String>,
 }
 
-/// Output of `role` (SPEC.md §5.3).
+/// Output of the image's `role` verb (SPEC.md §5.3).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RoleOutput {
@@ -281,7 +284,7 @@ pub enum Role {
     Follower,
     /// One of several equal members in a group without a leader.
     Peer,
-    /// Runs without a vote.
+    /// The member is part of the cluster but does not vote.
     Observer,
     /// Not known now, e.g. during an election.
     Unknown,
@@ -293,12 +296,13 @@ pub enum Role {
 pub struct Position {
     /// Replication offset. It never decreases while `history` stays the same.
     pub offset: u64,
-    /// Opaque name of the history; offsets of different histories are not comparable.
+    /// Opaque identifier of the replication history to which the offset belongs. Offsets from
+    /// different histories are not comparable.
     #[serde(default)]
     pub history: String,
 }
 
-/// Output of `health` (SPEC.md §5.3).
+/// Output of the image's `health` verb (SPEC.md §5.3).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct HealthOutput {
@@ -315,7 +319,8 @@ pub struct HealthOutput {
     /// A one-line summary for users.
     #[serde(default)]
     pub message: String,
-    /// With `stuck`: the seconds since the engine last served a client, if the image knows them.
+    /// If the engine is reported as `stuck`: the seconds since the engine last served a client, if
+    /// the image knows them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stuck_seconds: Option<u32>,
 }
@@ -351,7 +356,7 @@ pub enum ClusterHealth {
     Unknown,
 }
 
-/// Output of `membership` (SPEC.md §5.2).
+/// Output of the image's `membership` verb (SPEC.md §5.2).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct MembershipOutput {
@@ -379,7 +384,8 @@ pub struct EngineMember {
     pub up: Option<bool>,
 }
 
-/// Output of `can-disrupt`: the largest subset of `params.members` that may be disrupted together.
+/// Output of the image's `can-disrupt` verb: the largest subset of `params.members` that may be
+/// disrupted together.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct CanDisruptOutput {
@@ -387,7 +393,7 @@ pub struct CanDisruptOutput {
     pub allowed: Vec<String>,
 }
 
-/// Output of `reconfigure` (SPEC.md §5.5).
+/// Output of the image's `reconfigure` verb (SPEC.md §5.5).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ReconfigureOutput {

@@ -20,26 +20,28 @@ pub enum Method {
     Cutover,
 }
 
-/// The rotation step that members must apply and confirm.
+/// The step of a credential rotation that members must apply and confirm.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct RotationView {
-    /// `params.phase` of `rotate-secret`; absent while only the agents' keys change.
+    /// The phase of the credential rotation, passed to the `rotate-secret` verb as `params.phase`.
+    /// Absent while only the agents' keys change.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub phase: Option<String>,
     /// Names of the secrets being rotated.
     pub names: Vec<String>,
-    /// [`digest`] of the files that a member must have before it applies the step.
+    /// The [`digest`] of the secret files that a member must have received before it applies this
+    /// credential rotation step.
     pub digest: String,
 }
 
-/// The result of applying a [`RotationView`] on a member.
+/// The result of applying a credential rotation step ([`RotationView`]) on a member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct AppliedRotation {
-    /// [`RotationView::digest`] of the step.
+    /// Identifies the credential rotation step that was applied. See [`RotationView::digest`].
     pub digest: String,
-    /// Why `rotate-secret` has not succeeded. Absent on success.
+    /// Why the image's `rotate-secret` verb has not succeeded. Absent on success.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
 }

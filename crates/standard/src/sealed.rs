@@ -1,4 +1,4 @@
-//! Encryption of the secrets in the cluster view (SPEC.md, appendix A; ADR 21).
+//! Encryption of the secrets in the operator's configuration (SPEC.md, appendix A; ADR 21).
 //!
 //! Secrets that change at runtime are part of the view. They arrive atomically with the
 //! configuration that uses them, and are stored on volumes only in encrypted form.
@@ -20,7 +20,7 @@ pub const ALTERNATE_KEY_PREFIX: &str = "other.";
 /// Content of files below `$DB_SECRETS`, by directory and name.
 pub type Files = BTreeMap<String, BTreeMap<String, String>>;
 
-/// [`Files`] that only members can read.
+/// Secret files ([`Files`]), encrypted so that only the database's members can read them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sealed {
     /// The files as JSON, encrypted, in base64.

@@ -6,17 +6,18 @@ use serde::{Deserialize, Serialize};
 const NUMBER: char = '#';
 const TIMELINE: char = '@';
 
-/// Patterns for the names in a spool. `#` is an uppercase hexadecimal digit of the segment's
-/// number, and `@` is one of its timeline.
+/// Patterns for the file names of the engine's log segments. `#` is an uppercase hexadecimal digit
+/// of the segment's number, and `@` is one of its timeline.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SegmentNames {
-    /// Name of a segment. Consecutive segments have consecutive numbers.
+    /// Pattern for the file name of a log segment. Consecutive segments have consecutive numbers.
     pub segment: String,
-    /// Name of the file that recovery needs to switch to a timeline.
+    /// Pattern for the name of the history file that recovery needs to follow the log onto a new
+    /// timeline.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub history: Option<String>,
-    /// The value at which the last run of `#` returns to zero and carries. By default it uses all
-    /// values.
+    /// The value at which the last group of `#` digits in a log segment's name wraps to zero and
+    /// increments the preceding group. By default, the digits use their full range.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rollover: Option<u64>,
 }
@@ -30,7 +31,7 @@ impl SegmentNames {
             && patterns.all(|pattern| is_segment_name(&fill(pattern, 0, 0)))
     }
 
-    /// Returns the timeline and the number of a segment; `None` for any other name.
+    /// Returns the timeline and the number of a log segment; `None` for any other name.
     pub fn parse(&self, name: &str) -> Option<(u64, u64)> {
         let value = |placeholder| {
             let mut digits = self
@@ -46,7 +47,7 @@ impl SegmentNames {
         (self.format(timeline, number) == name).then_some((timeline, number))
     }
 
-    /// Returns the number of the segment that follows `number`.
+    /// Returns the number of the log segment that follows `number`.
     pub fn next(&self, number: u64) -> Option<u64> {
         let letters = self.segment.chars().rev().skip_while(|it| *it != NUMBER);
         let mask = letters
@@ -58,12 +59,12 @@ impl SegmentNames {
         if carries { number | mask } else { number }.checked_add(1)
     }
 
-    /// Returns the name of a segment.
+    /// Returns the name of a log segment.
     pub fn format(&self, timeline: u64, number: u64) -> String {
         fill(&self.segment, timeline, number)
     }
 
-    /// Returns the history file that recovery needs to get from one segment to another, if any.
+    /// Returns the history file that recovery needs to get from one log segment to another, if any.
     pub fn history_between(&self, first: &str, last: &str) -> Option<String> {
         let (from, to) = (self.parse(first)?.0, self.parse(last)?.0);
         self.history
@@ -87,7 +88,8 @@ fn fill(pattern: &str, mut timeline: u64, mut number: u64) -> String {
     name.into_iter().collect()
 }
 
-/// Whether `name` is a valid segment name: 1 to 128 of `A-Z a-z 0-9 . _ -`, without a leading dot.
+/// Whether `name` is a valid log segment name: 1 to 128 of `A-Z a-z 0-9 . _ -`, without a leading
+/// dot.
 pub fn is_segment_name(name: &str) -> bool {
     let is_valid_byte = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
     (1..=128).contains(&name.len()) && !name.starts_with('.') && name.bytes().all(is_valid_byte)

@@ -47,7 +47,7 @@ pub struct MemberStatus {
     pub seen_epoch: u64,
     /// The state of the engine's process.
     pub engine: EngineStatus,
-    /// The latest result of `prepare`.
+    /// The state of the data on the volume, as last reported by the image's `prepare` verb.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub data: Option<DataState>,
     /// The latest output of `role`. Absent if the engine is not running, the verb failed or the
@@ -57,7 +57,7 @@ pub struct MemberStatus {
     /// The latest election known to the member, if the agents elect the leader.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub election: Option<ElectionStatus>,
-    /// The latest output of `health`. Absent if unknown.
+    /// The latest output of the image's `health` verb. Absent if unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub health: Option<HealthOutput>,
     /// The applied and pending configuration.
@@ -73,10 +73,11 @@ pub struct MemberStatus {
     /// Whether a complete backup was restored on the volume.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub restored: bool,
-    /// Log archiving status, while the engine spools its log.
+    /// Log archiving status, while the engine keeps log segments for archiving.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub log: Option<LogStatus>,
-    /// The archiver's latest report. Since 0.12.
+    /// The log archiver's latest report on whether the backups and archived log are restorable.
+    /// Since 0.12.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub archive: Option<crate::backup::ArchiveReport>,
     /// Status of the replication link, if one is configured.
@@ -97,11 +98,11 @@ pub struct MemberStatus {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Warning {
-    /// The member that reported it.
+    /// The member that reported the warning.
     pub member: String,
-    /// The verb that reported it, such as `health` or `backup`.
+    /// The verb that reported the warning, such as `health` or `backup`.
     pub verb: String,
-    /// The image's text.
+    /// The text of the warning, as reported by the database image.
     pub message: String,
     /// If set, the message describes a consequence of this disruption, not a current problem.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -134,7 +135,7 @@ pub struct ElectionStatus {
     pub leader: String,
     /// IDs of the voters. A member must leave this list before it can be removed.
     pub voters: Vec<String>,
-    /// The leader lease in effect.
+    /// The current duration of the leader lease, in milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease_milliseconds: Option<u64>,
 }
@@ -143,7 +144,7 @@ pub struct ElectionStatus {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct AgentBuild {
-    /// Version.
+    /// Version of the agent.
     pub version: String,
     /// SHA-256 of the binary, lower case hex.
     pub sha256: String,
@@ -171,7 +172,7 @@ pub struct EngineStatus {
 pub enum EnginePhase {
     /// The operator has not sent a configuration yet, or the start is blocked (see `blocked`).
     Waiting,
-    /// `prepare`, `found` or `clone` is running.
+    /// The data is being checked, initialized or cloned before the engine starts.
     Preparing,
     /// The engine has started, but `health` has not reported `up` yet.
     Starting,
@@ -206,8 +207,8 @@ pub struct EngineExit {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ConfigStatus {
-    /// Generation of the configuration whose settings were last applied, at a start or by
-    /// `reconfigure`.
+    /// Generation of the configuration whose settings were last applied, at a start or by the
+    /// image's `reconfigure` verb.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub applied_generation: Option<u64>,
     /// Keys whose desired value takes effect only after a restart. `durability`, `tls` and
@@ -217,21 +218,22 @@ pub struct ConfigStatus {
     /// The user's settings that are in effect in the running engine.
     #[serde(default)]
     pub applied: BTreeMap<String, String>,
-    /// The durability level applied at the start or by `reconfigure`. If the agents elect the
-    /// leader, only the leader reports it, as the level guaranteed for every write.
+    /// The durability level applied at the start or by the image's `reconfigure` verb. If the
+    /// agents elect the leader, only the leader reports it, as the level guaranteed for every
+    /// write.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub durability: Option<DurabilityLevel>,
     /// The memory limit applied to the engine after an in-place resize, in bytes. Absent if the
     /// limit has not changed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub memory_bytes: Option<u64>,
-    /// TLS as `reconfigure` has read it back from the running engine.
+    /// The TLS state in effect, as read from the running engine by the `reconfigure` verb.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<AppliedTls>,
     /// The `advertised` address that the engine was started with.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub advertised: Option<String>,
-    /// The result of the last `account` call.
+    /// The result of the last attempt to apply user accounts to the engine with the `account` verb.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub accounts: Option<AppliedAccounts>,
     /// The result of applying the current step of a secret rotation.

@@ -26,8 +26,8 @@ pub struct Tls {
     /// Additional binding keys.
     #[serde(default)]
     pub extra: BTreeMap<String, String>,
-    /// TLS stages that need a restart when the engine moves to them from the preceding stage, or
-    /// back.
+    /// The levels of TLS enforcement (`Allowed`, `Preferred`, `Required`) that the engine cannot
+    /// enter from the level below, or leave for that level, without a restart.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub restarts: Vec<Stage>,
     /// Files that the engine reads only at startup. The engine is restarted when they change.
@@ -44,7 +44,7 @@ pub enum File {
     /// Server certificate and private key that the engine uses for client connections.
     #[serde(rename = "server.pem")]
     Server,
-    /// Key and certificate for members.
+    /// Private key and certificate for connections between members.
     #[serde(rename = "peer.pem")]
     Peer,
     /// The CA bundle that members trust.
@@ -53,7 +53,8 @@ pub enum File {
 }
 
 impl Tls {
-    /// Returns the number of restarts needed to move between two TLS stages, in either direction.
+    /// Returns the number of restarts needed to move between two levels of TLS enforcement, in
+    /// either direction.
     pub fn restarts_between(&self, one: Stage, other: Stage) -> usize {
         // An engine that started without TLS has read no file.
         let needs_restart = |it: &Stage| {
@@ -68,8 +69,8 @@ impl Tls {
             .count()
     }
 
-    /// Returns the TLS stage closest to `desired` that an engine can reach from `started` without a
-    /// restart.
+    /// Returns the level of TLS enforcement closest to `desired` that an engine can reach without a
+    /// restart, if it was started at the level `started`.
     pub fn closest_stage_without_restart(&self, started: Stage, desired: Stage) -> Stage {
         let all = [
             Stage::Disabled,
@@ -101,11 +102,12 @@ pub enum Stage {
     Required,
 }
 
-/// The desired TLS state in the cluster view. The files are in the view's `sealed` field.
+/// The desired TLS state in the cluster view. The files are in the view's `sealed` field. The
+/// cluster view is the configuration that the operator sends to agents.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct TlsView {
-    /// The desired TLS stage of every member, from plaintext only to TLS only.
+    /// The desired level of TLS enforcement of every member, from plaintext only to TLS only.
     pub stage: Stage,
     /// Digest of the TLS files.
     pub digest: String,
@@ -124,7 +126,7 @@ pub struct TlsView {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct AppliedTls {
-    /// The TLS stage in effect, from plaintext only to TLS only.
+    /// The level of TLS enforcement in effect, from plaintext only to TLS only.
     pub stage: Stage,
     /// Digest of the TLS files in use. See [`TlsView::digest`].
     pub digest: String,

@@ -27,7 +27,8 @@ verbs! {
          effects.",
     Prepare = "prepare": "Before each start: report the state of the data and clean up after \
          interrupted verbs.",
-    Found = "found": "Once per group: create the engine's cluster on the bootstrap member.",
+    Found = "found": "Once per replication group: initialize the engine's cluster on its first \
+         member.",
     Clone = "clone": "Copy data from another member to an empty volume.",
     Join = "join": "Add a running member to the engine's membership.",
     PostStart = "post-start": "After each start: undo `pre-stop` and handle changed addresses.",
@@ -36,33 +37,43 @@ verbs! {
          engine's membership.",
     Forget = "forget": "Remove a dead or deleted member from the engine's membership.",
     Rebalance = "rebalance": "Redistribute data before and after a membership change.",
-    Role = "role": "Polled: report this member's role, term and position.",
-    Health = "health": "Polled: report process health, readiness and cluster health.",
+    Role = "role": "Called periodically: report this member's role, election term and \
+         replication position.",
+    Health = "health": "Called periodically: report process health, readiness and cluster \
+         health.",
     Membership = "membership": "Report the engine's own member list.",
     CanDisrupt = "can-disrupt": "Report which of the given members can be disrupted together, or \
          what prevents it.",
     Switchover = "switchover": "With `elections: engine`: transfer leadership.",
     Fence = "fence": "With `elections: agent`: stop replicating from the old leader.",
     Acks = "acks": "With `elections: agent`: set which members must acknowledge a write.",
-    Promote = "promote": "With `elections: agent`: make this member writable in the given epoch.",
+    Promote = "promote": "With `elections: agent`: make this member writable in the given \
+         leadership epoch.",
     Demote = "demote": "With `elections: agent`: stop writes and report the final position.",
     Follow = "follow": "With `elections: agent`: replicate from the given leader.",
-    Salvage = "salvage": "With `elections: agent`: preserve diverged data.",
+    Salvage = "salvage": "With `elections: agent`: preserve data that has diverged from the \
+         leader's.",
     Reconfigure = "reconfigure": "Apply live settings. Report the effective values and the keys \
          that need a restart.",
     Account = "account": "Reconcile all accounts with their desired state.",
-    Object = "object": "Read, create, update or drop an object that a user has declared.",
-    RotateSecret = "rotate-secret": "Add, use or drop a version of a secret.",
+    Object = "object": "Read, create, update or drop a database object, such as a topic, that \
+         a user has declared.",
+    RotateSecret = "rotate-secret": "Add, use or drop a version of a secret during a \
+         credential rotation.",
     Recover = "recover": "Recover from a loss of quorum, only at a user's request.",
-    Maintain = "maintain": "Run a declared maintenance task.",
+    Maintain = "maintain": "Run a maintenance task that the image's manifest declares.",
     Backup = "backup": "Write a backup to standard output.",
     Restore = "restore": "Read a backup from standard input.",
     Verify = "verify": "Check the integrity of all data in a restored cluster.",
     RotateLog = "rotate-log": "Close the current log segment so that it can be archived.",
-    LinkApply = "link-apply": "Configure the engine for its role in a link.",
-    LinkFollow = "link-follow": "With `elections: agent`: lead without accepting writes.",
-    LinkSeed = "link-seed": "Replace the data with a mirror's initial copy.",
-    LinkStatus = "link-status": "Polled: report a link's replication state and position.",
+    LinkApply = "link-apply": "Configure the engine for its role in a replication link to \
+         another database.",
+    LinkFollow = "link-follow": "With `elections: agent`: become the read-only leader of a \
+         database in a replication link.",
+    LinkSeed = "link-seed": "Replace the local data so that this database can replicate from \
+         the linked database.",
+    LinkStatus = "link-status": "Called periodically: report the state and position of \
+         replication with the linked database.",
     UpgradePlan = "upgrade-plan": "Compute the ordered steps of an upgrade, without side effects.",
     UpgradeStep = "upgrade-step": "After all members are upgraded: switch the cluster to the new \
          version's formats.",
@@ -73,15 +84,15 @@ verbs! {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum Lane {
-    /// Cheap reads: role, health, membership.
+    /// Queue for quick read-only verbs: `role`, `health` and `membership`.
     Observe,
-    /// Start, stop, membership, configuration.
+    /// Queue for verbs that start, stop or configure the engine, or change its membership.
     Lifecycle,
     /// Long-running data operations.
     Data,
-    /// Leader changes; pre-empts `data`.
+    /// Queue for verbs that change the leader. They cancel any running verb in the `data` queue.
     Election,
-    /// Reads that may wait for the peer of a link.
+    /// Queue for read-only verbs that may wait for a linked database to respond.
     Link,
 }
 
@@ -101,7 +112,7 @@ pub enum EngineState {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum RunsOn {
-    /// The target member.
+    /// The verb runs on the member that the operation targets.
     #[serde(rename = "self")]
     Self_,
     /// The leader of the group.
@@ -119,7 +130,7 @@ pub enum RunsOn {
 pub struct VerbRule {
     /// The execution queue (lane) in which the verb runs.
     pub lane: Lane,
-    /// The engine state that the verb requires.
+    /// Whether the engine must be running or stopped when the verb is called.
     pub engine: EngineState,
     /// The member on which the verb runs.
     pub runs_on: RunsOn,
@@ -135,14 +146,15 @@ pub struct VerbRule {
 pub struct VerbOverride {
     /// The execution queue (lane) in which the verb runs.
     pub lane: Option<Lane>,
-    /// The engine state that the verb requires.
+    /// Whether the engine must be running or stopped when the verb is called.
     pub engine: Option<EngineState>,
     /// The member on which the verb runs.
     pub runs_on: Option<RunsOn>,
     /// Seconds until the agent kills the call and all its descendants (1 to 86400).
     #[schemars(range(min = 1, max = 86_400))]
     pub timeout_seconds: Option<u32>,
-    /// Whether the work may outlast one call.
+    /// Whether the verb may report unfinished work and be called repeatedly until that work
+    /// completes.
     pub long: Option<bool>,
 }
 

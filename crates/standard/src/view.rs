@@ -39,21 +39,22 @@ pub struct ClusterView {
     /// How long a volume or an engine may hang before other members take over; 30 when absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hang_timeout_seconds: Option<u32>,
-    /// Volume usage in percent that agents report in addition to 80, 90 and 95.
+    /// The volume usage, in percent, at which volumes are expanded automatically. Agents report
+    /// this threshold in addition to 80, 90 and 95 percent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub auto_grow_percent: Option<u8>,
-    /// Immutable name for the engine.
+    /// Immutable cluster name to use in the engine's configuration.
     pub engine_name: String,
-    /// Groups of every component.
+    /// The replication groups (shards) of all components.
     pub groups: Vec<GroupView>,
-    /// Members of every group.
+    /// All members of the database cluster.
     pub members: Vec<Member>,
     /// Desired state by component.
     pub components: BTreeMap<String, ComponentView>,
-    /// Chosen durability.
+    /// The durability level that the user chose for writes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub durability: Option<DurabilityLevel>,
-    /// Whether members spool the engine's log for archiving.
+    /// Whether members keep the engine's log segments for archiving.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub log_archive: bool,
     /// Whether running members accept a restore. The cluster is new and not yet open to clients.
@@ -75,7 +76,7 @@ pub struct ClusterView {
     /// volumes. Agents only store the key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recovery_key: Option<String>,
-    /// The rotation step that members must apply and confirm.
+    /// The step of a credential rotation that members must apply and confirm.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rotation: Option<RotationView>,
     /// SHA-256 of the client certificate that may read metrics, in lower case hex.
@@ -93,10 +94,11 @@ pub struct GroupView {
     pub shard: u32,
     /// The bootstrap member, as durably recorded by the operator. No other member may bootstrap.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub founder: Option<String>,
+    pub bootstrap_member: Option<String>,
     /// Whether the group has been bootstrapped.
     pub founded: bool,
-    /// The assigned leader, for `elections: agent` without `leaseMilliseconds`.
+    /// The leader that the operator appoints. Used only with `elections: agent` when
+    /// `leaseMilliseconds` is unset, so that the members hold no election.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leader: Option<String>,
     /// With `elections: agent`: the leader lease. If set, the voters elect the leader, which loses

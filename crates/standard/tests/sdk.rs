@@ -226,7 +226,7 @@ fn insufficient_memory_error_names_the_minimum() {
     assert_eq!(exit, Exit::Invalid);
     assert_eq!(
         message,
-        "95Mi of memory do not suffice; give at least 128Mi"
+        "the memory limit of 95Mi is too low; set at least 128Mi"
     );
 }
 

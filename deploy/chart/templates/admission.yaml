@@ -37,7 +37,7 @@ spec:
         resources: [databases]
   variables:
     # Whether both the old and the new Database are for restore verification.
-    - name: trials
+    - name: verifications
       expression: >-
         [dyn(oldObject), dyn(object)].filter(state,
           request.resource.resource == 'databases' && state != null).map(state,
@@ -69,44 +69,44 @@ spec:
           ? [{'was': dyn(oldObject), 'is': dyn(object)}] : []
   validations:
     # Storage drivers create volumes and set their own labels.
-    - message: The operator changes only objects labelled app.kubernetes.io/managed-by=backlot.
+    - message: The operator may change only objects labelled app.kubernetes.io/managed-by=backlot.
       expression: >-
-        size(variables.volumes) > 0 || size(variables.trials) > 0 || variables.isLent ||
+        size(variables.volumes) > 0 || size(variables.verifications) > 0 || variables.isLent ||
         [dyn(oldObject), dyn(object)].all(state, state == null ||
           state.metadata.?labels[?'app.kubernetes.io/managed-by'].orValue('') == 'backlot')
-    - message: The operator creates and deletes only Databases in which backups are tried.
+    - message: The operator may create and delete Databases only for restore verification.
       expression: >-
-        size(variables.trials) == 2
-          ? variables.trials[0] == variables.trials[1] : variables.trials.all(isTrial, isTrial)
-    - message: The operator changes only the reclaim policy of volumes.
+        size(variables.verifications) == 2
+          ? variables.verifications[0] == variables.verifications[1] : variables.verifications.all(isVerification, isVerification)
+    - message: The operator may change only the reclaim policy of volumes.
       expression: >-
         variables.volumes.all(volume, [volume.was.spec, volume.is.spec].all(spec,
           spec.all(field, field == 'persistentVolumeReclaimPolicy' ||
             volume.was.spec[?field] == volume.is.spec[?field])))
     # With this policy, released volumes would be deleted immediately.
-    - message: The operator lets go only of volumes that are bound and that it kept itself.
+    - message: The operator may stop retaining only bound volumes that it marked as retained.
       expression: >-
         variables.volumes.all(volume,
           volume.is.spec.persistentVolumeReclaimPolicy == volume.was.spec.persistentVolumeReclaimPolicy ||
           volume.is.spec.persistentVolumeReclaimPolicy == 'Retain' ||
           (volume.was.status.phase == 'Bound' &&
             volume.was.metadata.?annotations[?'backlot.dev/retained'].hasValue()))
-    - message: The operator calls only volumes its own that it keeps with the same change.
+    - message: The operator may mark a volume as retained only while changing its reclaim policy to Retain.
       expression: >-
         variables.volumes.all(volume,
           !volume.is.metadata.?annotations[?'backlot.dev/retained'].hasValue() ||
           volume.was.metadata.?annotations[?'backlot.dev/retained'].hasValue() ||
           (volume.was.spec.persistentVolumeReclaimPolicy != 'Retain' &&
             volume.is.spec.persistentVolumeReclaimPolicy == 'Retain'))
-    - message: The operator makes only Secrets of type Opaque and servicebinding.io/*.
+    - message: The operator may create only Secrets of type Opaque and servicebinding.io/*.
       expression: >-
         variables.secrets.all(secret,
           secret.type == 'Opaque' || secret.type.startsWith('servicebinding.io/'))
-    - message: The operator asks only for certificates of servers.
+    - message: The operator may request only server certificates.
       expression: >-
         request.resource.resource != 'certificaterequests' || object == null ||
         (!dyn(object).spec.?isCA.orValue(false) && dyn(object).spec.usages == ['digital signature', 'server auth'])
-    - message: The operator's routes are for the chart's Gateway, and for names and Services of their own namespace.
+    - message: The operator's routes must use the chart's Gateway, and host names and Services of their own namespace.
       expression: >-
         request.resource.resource != 'tlsroutes' || object == null ||
         (dyn(object).spec.hostnames.all(host, host.endsWith('.' + request.namespace + '.{{ .Values.exposure.domain }}')) &&
@@ -115,17 +115,17 @@ spec:
           {{- end }}
           dyn(object).spec.rules.all(rule, rule.backendRefs.all(backend, !backend[?'namespace'].hasValue())))
     # A Service with externalIPs could intercept traffic to any address.
-    - message: The operator's Services are of the types that the value exposure allows, without externalIPs.
+    - message: The operator's Services must have a type that the chart value exposure allows, and no externalIPs.
       expression: >-
         variables.services.all(service, (!has(service.spec.externalIPs) ||
           oldObject != null && dyn(oldObject).spec.?externalIPs == service.spec.?externalIPs) && service.spec.type in
           {{ toJson (append (ternary .Values.exposure.types list (ne .Values.exposure.domain "")) "ClusterIP") }})
-    - message: The operator's pods share no namespace with their node. Only the Backlot chart value admissionPolicy=false permits it.
+    - message: The operator's pods must not use host namespaces. Only the Backlot chart value admissionPolicy=false permits it.
       expression: >-
         variables.pods.all(pod, !pod.spec.?hostNetwork.orValue(false) &&
           !pod.spec.?hostPID.orValue(false) && !pod.spec.?hostIPC.orValue(false))
     - message: >-
-        The operator's pods have no volumes but claims, Secrets and empty ones. If a webhook injects another volume,
+        The operator's pods may use only PVC, Secret and emptyDir volumes. If a webhook injects another volume,
         add its type to the Backlot chart value allow.volumeTypes, or a token's audience to allow.tokenAudiences.
       {{- $types := default list .Values.allow.volumeTypes }}
       expression: >-
@@ -147,8 +147,8 @@ spec:
                 source.?serviceAccountToken.?audience.orValue('').matches(
                   '^(sts[.]amazonaws[.]com$|api://AzureADTokenExchange$|//iam[.]googleapis[.]com/projects/)'))))))
     - message: >-
-        The operator's pods have no service account of their own.
-        To use another one than default, set the Backlot chart value podDefaults.serviceAccountName.
+        The operator's pods must use the configured service account.
+        To use one other than default, set the Backlot chart value podDefaults.serviceAccountName.
       expression: >-
         variables.pods.all(pod, (pod.spec.?serviceAccountName.orValue('default') == 'default' ||
             {{- with .Values.podDefaults.serviceAccountName }}
@@ -158,7 +158,7 @@ spec:
               request.namespace == '{{ .Release.Namespace }}')) &&
           !pod.spec.?automountServiceAccountToken.orValue(true))
     - message: >-
-        The operator's containers have no privileges.
+        The operator's containers must be unprivileged.
         For injected containers, see the Backlot chart values allow.capabilities and allow.privilegeEscalation.
       expression: >-
         variables.containers.all(containers, containers.all(container,

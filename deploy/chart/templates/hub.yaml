@@ -1,7 +1,7 @@
 {{- if .Values.hub.enabled }}
 {{- $hub := .Values.hub }}
 {{- if eq $hub.namespace .Release.Namespace }}
-{{- fail "hub.namespace: choose another than the operator's. The hub reads all Secrets there, and the keys of backups are not for it" }}
+{{- fail "hub.namespace must differ from the operator's namespace. The hub can read all Secrets in its namespace, and must not have access to backup keys" }}
 {{- end }}
 {{- if and $hub.localSite (eq .Values.site.access "None") }}
 {{- fail "hub.localSite needs site.access View or Edit" }}

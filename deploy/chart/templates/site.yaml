@@ -59,16 +59,16 @@ spec:
         oldObject != null ? dyn(oldObject) :
           dyn({'metadata': dyn({}), 'spec': dyn({'deletionPolicy': dyn('Retain'), 'paused': dyn(false), 'placement': dyn({})})})
   validations:
-    - message: A hub creates Databases only in namespaces with the label backlot.dev/hub-may-create=true.
+    - message: A hub may create Databases only in namespaces with the label backlot.dev/hub-may-create=true.
       expression: >-
         variables.isHalf || oldObject != null ||
         namespaceObject.metadata.?labels[?'backlot.dev/hub-may-create'].orValue('') == 'true'
-    - message: A hub sets only the spec of a LocalDatabaseLink.
+    - message: A hub may set only the spec of a LocalDatabaseLink.
       expression: >-
         !variables.isHalf ||
         ['labels', 'ownerReferences'].all(field, variables.is.metadata[?field] == variables.was.metadata[?field]) &&
         variables.is.metadata.?finalizers.orValue([]) == (oldObject == null ? ['backlot.dev/unlink'] : variables.was.metadata.?finalizers.orValue([]))
-    - message: A hub sets only version, members, resources, storage and config of a Database.
+    - message: A hub may set only version, members, resources, storage and config of a Database.
       expression: >-
         variables.isHalf || [variables.is, variables.was].all(state, state.spec.all(field,
           field in ['className', 'config', 'members', 'resources', 'storage', 'version'] ||

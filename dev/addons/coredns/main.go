@@ -16,7 +16,7 @@ import (
 	_ "github.com/coredns/coredns/plugin/template"
 )
 
-// The order in which plugins see a query; names that are absent here are refused in a Corefile.
+// The order in which plugins handle a query. A Corefile may use only these plugins.
 func init() {
 	dnsserver.Directives = []string{"reload", "bind", "health", "ready", "errors", "cache", "kubernetes", "template"}
 }

@@ -106,7 +106,7 @@ pub fn stale_link_state_keeps_the_fence(link: &Link<'_>) -> Result<()> {
             kubectl.run(&["delete", "localdatabaselink", name])?;
             kubectl.apply(&old_local_link.to_string()).map(drop)
         })?;
-        wait_for_local_message(link, Source, "cannot replace the recorded epoch")?;
+        wait_for_local_message(link, Source, "cannot replace the stored configuration")?;
         link.verify_single_writer(Target)
             .context("with an old LocalDatabaseLink")?;
         store(link, &old_record)?;

@@ -110,7 +110,7 @@ pub fn release(link: &Link<'_>, record: u32) -> Result<()> {
     let target = link.end(Target);
     let (kubectl, name) = (&target.kubectl, &link.name);
     kubectl.run(&["delete", "localdatabaselink", name, "--wait=false"])?;
-    wait_for_local_message(link, Target, "requires a promotion")?;
+    wait_for_local_message(link, Target, "requires promoting")?;
     let blocked = local_link(link, Target)?;
     let annotations = json!({"backlot.dev/promote-accept-data-loss": blocked["spec"]["linkUid"]});
     let patch = json!({"metadata": {"annotations": annotations}});

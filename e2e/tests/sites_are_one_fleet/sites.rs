@@ -73,7 +73,7 @@ pub fn hub_can_only_edit(fleet: &Fleet) -> Result<()> {
         json!({"spec": {"exposure": {"type": "NodePort"}}}),
         json!({"metadata": {"ownerReferences": [{"apiVersion": "v1", "kind": "Pod", "name": "gone", "uid": "0"}]}}),
     ] {
-        fails_with(patch(harm), "A hub sets only")?;
+        fails_with(patch(harm), "A hub may set only")?;
     }
     let manifest = fleet.databases[1].manifest(1).to_string();
     let create = ["create", "--dry-run=server", &account, "-f", "-"];

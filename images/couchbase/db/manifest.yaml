@@ -1,7 +1,7 @@
 standard: "0.11"
 engine: couchbase
 version: 7.6.2
-# Every member has all services, and takes part in every majority.
+# Every member runs all services and votes.
 components:
   - {name: data, leader: none, members: {min: 1, default: 3, max: 30},
      minimumMemoryBytes: 2684354560}
@@ -29,10 +29,10 @@ binding:
   username: app
   passwordSecret: app
   database: app
-  # The network `external` is that of a link, and leads clients nowhere.
+  # The network `external` is reserved for links, and is unreachable for clients.
   uri: "couchbase://{hosts}?network=default"
 startup: {maxSeconds: 1800}
-# It writes out what is in memory.
+# Couchbase flushes its data at shutdown.
 stop: {sequence: [{signal: SIGTERM, seconds: 300}]}
 security: {uid: 1000, scratch: [/tmp]}
 poll: {seconds: 20} # more often would take over 1 % of a slow core
@@ -47,41 +47,42 @@ links:
   peer: {mechanism: XDCR (never run on a real server), port: 8091, otherPorts: [11210],
     lagUnit: changes}
   instead:
-    Mirror: Link the two as peers (never run on a real server), and write at one of them only.
-    Stretch: Its nodes need one fast network. Link the two as peers (never run on a real server).
+    Mirror: Use a Peer link (never run on a real server), and write to only one side.
+    Stretch: Couchbase needs a low-latency network. Use a Peer link (never run on a real server).
 config:
   # Memory of each member in MiB. Data and indexes together get at most 70 %.
   memoryQuota: {type: integer, apply: live, minimum: 256, maximum: 1000000,
-    default: 40 % of the memory, description: MiB for data on each member.}
+    default: 40 % of the memory, description: Data service memory quota per member in MiB.}
   indexMemoryQuota: {type: integer, apply: live, minimum: 256, maximum: 1000000,
-    default: 10 % of the memory, description: MiB for indexes on each member.}
+    default: 10 % of the memory, description: Index service memory quota per member in MiB.}
   bucketRamQuota: {type: integer, apply: live, minimum: 100, maximum: 1000000,
-    default: half of memoryQuota, description: MiB of the bucket app on each member.}
+    default: half of memoryQuota, description: Memory quota of the bucket app per member in MiB.}
   replicas: {type: integer, apply: immutable, minimum: 1, maximum: 2, default: 2,
-    description: Further copies of each document; fewer while there are too few members.}
+    description: Number of replicas of each document; reduced while there are too few members.}
   storageBackend: {type: string, apply: immutable, enum: [couchstore, magma], default: couchstore,
-    description: "Magma is for much more data than memory, and needs a bucketRamQuota of 1024."}
+    description: "Storage engine. Magma suits data much larger than memory, and needs a
+      bucketRamQuota of at least 1024."}
   evictionPolicy: {type: string, apply: immutable, enum: [valueOnly, fullEviction],
-    default: valueOnly, description: Whether keys may leave the memory with their values.}
+    default: valueOnly, description: Whether only values or also keys are evicted from memory.}
   maxTTL: {type: integer, apply: live, minimum: 0, maximum: 2147483647, default: 0,
-    description: Seconds after which new documents expire; 0 is never.}
+    description: Seconds after which new documents expire; 0 disables the limit.}
   compressionMode: {type: string, apply: live, enum: ["off", passive, active], default: passive,
     description: Whether documents are compressed when clients do so (passive) or always (active).}
   autoFailoverTimeout: {type: integer, apply: live, minimum: 5, maximum: 3600, default: 30,
-    example: "35", description: Seconds after which the others take over from a silent member.}
+    example: "35", description: Seconds before an unresponsive member is failed over.}
   rebalanceMovesPerNode: {type: integer, apply: live, minimum: 1, maximum: 64, default: 4,
-    description: Parts of a bucket that each member moves at a time.}
+    description: Number of concurrent vBucket moves per member during a rebalance.}
   queryCompletedThreshold: {type: integer, apply: live, minimum: -1, maximum: 86400000,
-    default: 1000, description: Milliseconds from which a finished query is listed as slow.}
+    default: 1000, description: Minimum duration in milliseconds for a query to be logged as slow.}
   queryCompletedLimit: {type: integer, apply: live, minimum: 0, maximum: 1000000, default: 4000,
-    description: "Slow queries that are listed, in system:completed_requests."}
+    description: "Number of slow queries to retain in system:completed_requests."}
   queryMaxParallelism: {type: integer, apply: live, minimum: 1, maximum: 64, default: 1,
-    description: Processors that one query may use.}
+    description: Maximum parallelism of a query.}
   queryMemoryQuota: {type: integer, apply: live, minimum: 0, maximum: 1000000, default: 0,
-    description: MiB that one query may use; 0 is no limit.}
+    description: Memory quota per query in MiB; 0 means unlimited.}
   numReplica: {type: integer, apply: live, minimum: 0, maximum: 16, default: 0,
-    description: Further copies of a new index. It is refused with fewer members than copies.}
+    description: Number of replicas of a new index. Index creation fails with too few members.}
   indexerThreads: {type: integer, apply: live, minimum: 0, maximum: 1024, default: 0,
-    description: Processors that the index service may use; 0 is all.}
+    description: Number of indexer threads; 0 uses all CPUs.}
   redistributeIndexes: {type: boolean, apply: live, default: false,
-    description: Whether a rebalance spreads indexes as well.}
+    description: Whether a rebalance also redistributes indexes.}

@@ -1,4 +1,4 @@
-"""What the link's verbs make of answers that the stand-in does not give."""
+"""Tests the link verbs with responses that the stand-in server does not produce."""
 
 import os
 import socket
@@ -81,7 +81,7 @@ class Peers(TestCase):
         server = socket.create_server((link.PEER, 0))
         vars(link).update(call=couchbase.call, REST=server.getsockname()[1], password=str)
         Thread(target=flood, daemon=True).start()
-        self.assertRaisesRegex(OSError, "more than 2 MiB", link.ask_peer, "/pools")
+        self.assertRaisesRegex(OSError, "exceeds 2 MiB", link.ask_peer, "/pools")
 
 
 main()

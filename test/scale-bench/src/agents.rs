@@ -120,7 +120,7 @@ impl Cluster {
         let (name, cluster) = (&destination.member, &destination.cluster_uid);
         let pod = json!({
             "metadata": {"namespace": cluster, "name": name},
-            "spec": {"containers": [{"name": "engine", "command": ["keeper"], "env": [
+            "spec": {"containers": [{"name": "engine", "command": ["supervisor"], "env": [
                 {"name": "BACKLOT_MEMBER", "value": name},
                 {"name": "BACKLOT_CLUSTER_UID", "value": cluster},
             ]}]},

@@ -58,7 +58,7 @@ impl Fixture {
             groups: vec![GroupView {
                 component: "data".to_owned(),
                 shard: 0,
-                founder: Some("x-0".to_owned()),
+                bootstrap_member: Some("x-0".to_owned()),
                 founded: false,
                 leader: (elections == Elections::Agent).then(|| "x-0".to_owned()),
                 lease_milliseconds: None,

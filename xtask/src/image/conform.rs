@@ -16,7 +16,7 @@ use super::{binaries, packages, source};
 use crate::cargo::cargo;
 
 /// A short selection of checks, for use while an image is edited.
-const QUICK: &str = "founds-although-killed-midway,joins-although-killed-midway,another-member-leads,\
+const QUICK: &str = "bootstraps-although-killed-midway,joins-although-killed-midway,another-member-leads,\
                      no-secret-is-seen,extra-test-passes";
 
 /// Paths of the conformance kit, the agent and the container engine.

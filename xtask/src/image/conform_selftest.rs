@@ -158,23 +158,23 @@ const CASES: &[Case] = &[
          -e 's/quorum: true/quorum: false/' /db/manifest.yaml",
         "starts-fenced",
     ),
-    by_itself("ignores-sigterm", "stops-in-its-time"),
+    by_itself("ignores-sigterm", "stops-within-its-timeout"),
     by_itself("greedy-polls", "polls-stay-in-their-budget"),
-    by_itself("stale-lock", "founds-although-killed-midway"),
+    by_itself("stale-lock", "bootstraps-although-killed-midway"),
     by_itself("stale-lock", "joins-although-killed-midway"),
     by_itself("starts-once", "lost-member-comes-back"),
     by_itself("needs-all", "serves-while-one-is-away"),
-    by_itself("acknowledges-alone", "lost-majority-is-said"),
+    by_itself("acknowledges-alone", "lost-majority-is-reported"),
     by_itself("acknowledges-alone", "stopped-members-still-count"),
     by_itself("keeps-addresses", "all-down-back-with-other-addresses"),
-    by_itself("founds-again", "wiped-volume-founds-nothing"),
+    by_itself("founds-again", "wiped-volume-does-not-bootstrap"),
     by_itself("odd-exit-code", "serves-and-keeps-writes"),
     by_itself("answers-nonsense", "joins-although-killed-midway"),
     by_itself("knows-one-component", "components-join-serve-and-leave"),
     by_itself("allows-nothing", "settings-roll-one-by-one"),
     by_itself("rejoins", "forgotten-member-harms-nothing"),
     by_itself("stale-lock", "leaves-although-killed-midway"),
-    by_itself("keeps-in-memory", "retained-volumes-are-taken-back"),
+    by_itself("keeps-in-memory", "retained-volumes-are-adopted"),
     by_itself("tells-secrets", "no-secret-is-seen"),
     by_lines(
         "forgets-anybody",
@@ -206,7 +206,7 @@ const CASES: &[Case] = &[
         "RUN sed -i -e 's/{min: 1, default: 3/{min: 2, default: 3/' \
          -e 's/^membership:/membership:\\n  founding: together/' \
          -e 's/{engine: running,/{engine: running, long: true,/' /db/manifest.yaml",
-        "founds-although-killed-midway",
+        "bootstraps-although-killed-midway",
     ),
 ];
 

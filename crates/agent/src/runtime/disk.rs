@@ -16,9 +16,9 @@ use serde::de::DeserializeOwned;
 ///
 /// Fails if `path` has no parent, or on an I/O error.
 pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let directory = path
-        .parent()
-        .ok_or_else(|| io::Error::other("the path has no parent directory"))?;
+    let directory = path.parent().ok_or_else(|| {
+        io::Error::other("cannot write the file: the path has no parent directory")
+    })?;
     let temporary = temporary_path(path);
     let written = write_new(&temporary, bytes, 0o600).and_then(|file| file.sync_all());
     if let Err(error) = written.and_then(|()| std::fs::rename(&temporary, path)) {

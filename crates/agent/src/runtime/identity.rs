@@ -35,7 +35,7 @@ pub fn state_directory(paths: &Paths, manifest: &Manifest) -> (PathBuf, bool) {
     }
 }
 
-/// Reads the identity stamp without modifying the volume.
+/// Reads the file that names the volume's owner without modifying the volume.
 pub fn read_stamp(state: &Path, is_volume: bool, cluster_uid: &str, member: &str) -> Volume {
     if !is_volume {
         return Volume::None;
@@ -46,7 +46,7 @@ pub fn read_stamp(state: &Path, is_volume: bool, cluster_uid: &str, member: &str
     }
 }
 
-/// Reads the identity stamp, or creates it if the volume is empty.
+/// Reads the file that names the volume's owner, or creates it if the volume is empty.
 pub fn claim(state: &Path, is_volume: bool, member: &MemberName) -> Volume {
     if !is_volume {
         return match std::fs::create_dir_all(state) {
@@ -107,7 +107,9 @@ fn read(bytes: &[u8], cluster_uid: &str, member: &str) -> Volume {
     match serde_json::from_slice::<Stamp>(bytes) {
         Ok(stamp) => Volume::stamped(stamp, cluster_uid, member),
         Err(error) => Volume::Foreign {
-            message: format!("the volume's identity stamp file cannot be read: {error}"),
+            message: format!(
+                "the volume's identity file, which names its owner, cannot be read: {error}"
+            ),
         },
     }
 }

@@ -19,7 +19,7 @@ const MANIFEST_BYTES: u64 = 1 << 20;
 /// An image with a valid manifest.
 #[derive(Clone, Debug)]
 pub struct Image {
-    /// The manifest.
+    /// The database image's manifest.
     pub manifest: Manifest,
     /// Verbs for which the image has an executable.
     pub verbs: BTreeSet<Verb>,
@@ -45,7 +45,7 @@ pub struct ImageError {
 enum ManifestProblem {
     #[error(transparent)]
     Unreadable(io::Error),
-    #[error("is a link; the manifest must be a file")]
+    #[error("is a symbolic link; the manifest must be a file")]
     Symlink,
     #[error("must be a file of at most {MANIFEST_BYTES} bytes")]
     WrongTypeOrSize,

@@ -10,16 +10,17 @@ use backlot_standard::request::VolumeHistory;
 use crate::log::{self, Level};
 use crate::runtime::{Runtime, disk, snapshot_source};
 
-/// Marker: an engine has been started on this volume.
+/// Name of the marker file that records that an engine has been started on this volume.
 pub const STARTED: &str = "started";
 /// Marker file: the bootstrap verb `found` has completed on this volume.
 pub const FOUNDED: &str = "founded";
-/// Marker: a complete backup was restored onto this volume.
+/// Name of the marker file that records that a complete backup was restored onto this volume.
 pub const RESTORED: &str = "restored";
-/// Marker: the engine must stay stopped.
+/// Name of the marker file that keeps the engine stopped, even after a container restart.
 pub const HELD: &str = "held";
 
-/// Reads the markers in the state directory. Markers on a foreign volume are ignored.
+/// Reads the marker files that record the volume's history, such as a completed restore. Ignores
+/// them unless the volume belongs to this member.
 pub fn history(directory: &Path, is_own: bool) -> VolumeHistory {
     let has = |mark| is_own && directory.join(mark).exists();
     VolumeHistory {
@@ -30,7 +31,8 @@ pub fn history(directory: &Path, is_own: bool) -> VolumeHistory {
 }
 
 impl Runtime {
-    /// Creates a marker in the state directory. A failure is logged, and the next start retries.
+    /// Creates the empty marker file `name` in the state directory. A failure is logged, and the
+    /// next start retries.
     pub async fn mark(&self, name: &'static str) {
         let path = self.state_directory.join(name);
         let state = self.state_directory.clone();
@@ -47,7 +49,8 @@ impl Runtime {
         if let Err(error) = disk::run_blocking(marked).await {
             log::event(
                 Level::Warn,
-                "cannot create a marker file on the volume",
+                "cannot create a marker file on the volume to record the member's lifecycle \
+                 progress",
                 &[("mark", &name), ("error", &error)],
             );
         }
@@ -59,7 +62,7 @@ impl Runtime {
     }
 }
 
-/// Keeps the engine stopped across containers, or lets it start again.
+/// Keeps the engine stopped even after a container restart, or lets it start again.
 pub async fn hold(runtime: &Runtime, held: bool) {
     if held {
         runtime.mark(HELD).await;

@@ -119,17 +119,17 @@ pub struct Runtime {
     pub journal_writes: tokio::sync::Mutex<()>,
     /// Serializes writes of [`State::last_good`].
     pub last_good_writes: tokio::sync::Mutex<()>,
-    /// Serializes cluster view updates.
+    /// Serializes updates of the stored configuration from the operator.
     pub view_writes: tokio::sync::Mutex<()>,
-    /// Secrets on tmpfs.
+    /// Tracks the secret files that were written to tmpfs for the image's verbs.
     pub secrets: RefCell<secrets::Secrets>,
     /// Locks that limit which verbs can run concurrently.
     pub lanes: lanes::Lanes,
-    /// Connection to the supervisor.
+    /// Connection to the agent's supervisor process.
     pub supervisor: SupervisorLink,
-    /// Counts changes of the state.
+    /// Notifies the agent's tasks when their shared state changes. The value counts the changes.
     pub changed: watch::Sender<u64>,
-    /// Triggers an immediate poll.
+    /// Triggers an immediate check of the engine's health and role.
     pub poll_now: Notify,
     /// The member status that was last published.
     pub published: RefCell<Option<status::Published>>,
@@ -142,7 +142,7 @@ pub struct Runtime {
 }
 
 impl Runtime {
-    /// Reloads the identity and returns the contents of `ca.crt`.
+    /// Reloads the agent's TLS certificate and key and returns the contents of `ca.crt`.
     fn ca_bundle(&self) -> Vec<u8> {
         tls::refresh(&self.identity);
         self.identity.borrow().ca_bundle.clone()
@@ -215,7 +215,7 @@ pub fn run(settings: Settings) -> ExitCode {
     let tasks = tokio::task::LocalSet::new();
     match tasks.block_on(&executor, serve(settings)) {
         Ok(()) => ExitCode::SUCCESS,
-        Err(error) => fail("the runtime failed", &error),
+        Err(error) => fail("the agent's runtime process failed", &error),
     }
 }
 
@@ -224,11 +224,11 @@ fn fail(message: &str, error: &dyn std::fmt::Display) -> ExitCode {
     ExitCode::FAILURE
 }
 
-/// A fatal error of the runtime.
+/// A fatal error of the agent's runtime process.
 #[derive(Debug, thiserror::Error)]
 pub enum RuntimeError {
-    /// The connection to the supervisor failed.
-    #[error("the connection to the supervisor failed: {0}")]
+    /// The connection to the agent's supervisor process failed.
+    #[error("the connection to the agent's supervisor process failed: {0}")]
     Supervisor(std::io::Error),
     /// Required environment variables are missing.
     #[error(
@@ -245,7 +245,7 @@ pub enum RuntimeError {
     Start {
         /// The step that failed.
         what: String,
-        /// The cause.
+        /// The underlying I/O error.
         error: std::io::Error,
     },
 }
@@ -259,7 +259,7 @@ async fn serve(settings: Settings) -> Result<(), RuntimeError> {
         return Err(RuntimeError::Environment);
     }
     prepare_tmpfs(&settings).map_err(|error| RuntimeError::Start {
-        what: "/run/db cannot be prepared".to_owned(),
+        what: "the agent cannot set up its working directory /run/db".to_owned(),
         error,
     })?;
     let image = image::load(&settings.paths);
@@ -308,7 +308,7 @@ async fn serve(settings: Settings) -> Result<(), RuntimeError> {
         })?;
     let probes =
         probe::listen(&runtime.settings.paths.probe()).map_err(|error| RuntimeError::Start {
-            what: "cannot listen for probes".to_owned(),
+            what: "cannot listen for liveness probes".to_owned(),
             error,
         })?;
     let supervisor_task = supervisor_link::spawn(&runtime, incoming);
@@ -317,7 +317,7 @@ async fn serve(settings: Settings) -> Result<(), RuntimeError> {
     start_tasks(&runtime, inbox_receiver);
     // Exit with the supervisor, which is needed to start and stop the engine.
     let _ = supervisor_task.await;
-    let error = std::io::Error::other("the supervisor exited");
+    let error = std::io::Error::other("the agent's supervisor process exited");
     Err(RuntimeError::Supervisor(error))
 }
 
@@ -359,14 +359,16 @@ fn prepare_tmpfs(settings: &Settings) -> std::io::Result<()> {
     }
 }
 
-/// Reads a state file. Returns the default if the file is unreadable or the volume is foreign.
+/// Reads a state file. Returns the default if the file is unreadable or the volume does not belong
+/// to this member.
 fn read_own<T: Default + DeserializeOwned>(ours: bool, directory: &Path, name: &str) -> T {
     let read = || disk::read_json(&directory.join(name));
     ours.then(read).flatten().unwrap_or_default()
 }
 
-/// Claims the volume and loads its cluster view. A copy from another namespace or Kubernetes
-/// cluster gets no view, so nothing starts until the operator has sent the new addresses.
+/// Establishes this member's ownership of the volume and loads the operator's configuration stored
+/// on it. Loads none if the volume was copied from another namespace or Kubernetes cluster, so that
+/// nothing starts until the operator has sent the new addresses.
 fn open_volume(
     directory: &Path,
     is_volume: bool,
@@ -456,7 +458,7 @@ fn load_state(
     (directory, is_volume, state)
 }
 
-/// The initial engine state, from the supervisor's `Hello`.
+/// Builds the initial engine state from the first message that the supervisor sends.
 fn engine_at_start(settings: &Settings, hello: &Hello) -> state::Engine {
     state::Engine {
         running: hello.engine,

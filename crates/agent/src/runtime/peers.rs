@@ -41,7 +41,8 @@ const QUEUE_CAPACITY: usize = 8;
 pub struct Envelope {
     /// The sender.
     pub from: MemberId,
-    /// The sender's current address, which may be newer than the address in the cluster view.
+    /// The sender's current address, which may be newer than the address in the operator's
+    /// configuration.
     pub address: Option<IpAddr>,
     /// The payload.
     pub message: Message,
@@ -179,7 +180,7 @@ pub async fn confirms(runtime: &Runtime, member: &Member, path: &str) -> bool {
 }
 
 /// Connects to the first address that authenticates as the member: the one that it reported, the
-/// one in the cluster view, or its DNS name.
+/// one in the operator's configuration, or its DNS name.
 async fn connect(
     runtime: &Runtime,
     member: &Member,
@@ -228,7 +229,9 @@ async fn post_over(connection: &mut SendRequest<Full<Bytes>>, message: Bytes) ->
     if status.is_success() || status.is_client_error() && status != StatusCode::FORBIDDEN {
         Ok(())
     } else {
-        Err(io::Error::other("the member rejected the election message"))
+        Err(io::Error::other(
+            "the receiving member rejected the leader election message",
+        ))
     }
 }
 

@@ -11,13 +11,16 @@ pub enum RoleChangeError {
     /// The verb that changes the role failed.
     #[error("{}: {error}", .verb.name())]
     Verb {
-        /// The verb.
+        /// The image verb that failed, such as `promote`.
         verb: Verb,
-        /// The cause.
+        /// Why the verb failed.
         error: CallError,
     },
     /// The state of the current engine run could not be saved before a promotion.
-    #[error("cannot save the engine's promotion to leader in the agent's session file")]
+    #[error(
+        "cannot promote the engine to leader: the agent failed to save the promotion in its \
+         state file"
+    )]
     SessionNotSaved,
     /// The role could not be read after the change.
     #[error(transparent)]

@@ -12,17 +12,20 @@ use backlot_standard::layout::STATE_DIR;
 
 const SOURCE: &str = "source";
 
-/// Directory with the contents of the source volume. A copy of a copy may have several of these.
+/// Returns the directory that holds the data from the volume snapshot until it is restored. A
+/// snapshot of a restored volume may contain several such directories.
 pub fn directory(state: &Path, cluster_uid: &str) -> PathBuf {
     state.join(SOURCE).join(cluster_uid)
 }
 
-/// File that exists once `restore` may have modified the source data. Contains the failure reason.
+/// Returns the path of the file that records that a restore may have modified the volume snapshot's
+/// data. The file contains the reason why that restore failed.
 pub fn used(state: &Path, cluster_uid: &str) -> PathBuf {
     directory(state, cluster_uid).with_extension("used")
 }
 
-/// Moves the data into the source directory and deletes the source agent's state, except `stamp`.
+/// Moves a volume snapshot's data into the directory from which it is restored. Deletes the
+/// original agent's state, except the volume's identity file `stamp`.
 pub(super) fn move_to_source(state: &Path, cluster_uid: &str, stamp: &str) -> io::Result<()> {
     let (root, source) = (state.join(".."), directory(state, cluster_uid));
     fs::create_dir_all(&source)?;
@@ -37,7 +40,7 @@ pub(super) fn move_to_source(state: &Path, cluster_uid: &str, stamp: &str) -> io
     changed.iter().try_for_each(|it| File::open(it)?.sync_all())
 }
 
-/// Deletes any source data that `restore` has not consumed.
+/// Deletes the volume snapshot's data that is left over after a restore.
 pub(super) fn discard(state: &Path) {
     let _ = fs::remove_dir_all(state.join(SOURCE));
 }

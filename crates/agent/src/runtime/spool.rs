@@ -1,5 +1,5 @@
-//! The spool: a directory in which the engine keeps log segments until a mover has archived them
-//! (SPEC §5.6).
+//! The spool: a directory in which the engine keeps log segments until a mover (backup or restore
+//! pod) has archived them (SPEC §5.6).
 //!
 //! Invariants: the spool is created only before an engine start, so it covers every write of that
 //! run. The agent deletes a segment only after it was archived, or if archiving is disabled.
@@ -20,18 +20,18 @@ use crate::runtime::{Runtime, disk};
 const RECORD: &str = ".backlot.json";
 /// Marker file that exists while a finished log segment is missing from the spool directory.
 const INCOMPLETE: &str = "/run/db/spool-incomplete";
-/// Age of the last confirmation at which archiving counts as behind. A mover confirms every minute,
-/// so this allows three misses.
+/// Seconds without a progress report from the log archiver after which archiving counts as behind.
+/// The archiver reports every minute, so this allows three missed reports.
 const BEHIND_SECONDS: i64 = 240;
 const INTERVAL: Duration = Duration::from_secs(10);
-/// How long a terminating agent waits for the archiver.
+/// How long a terminating agent waits for its final log segments to be archived.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(20);
-/// How long the agent keeps running after [`DRAIN_TIMEOUT`], so that the operator can read the
-/// failure.
+/// How long a terminating agent keeps running after it gave up waiting for log archiving, so that
+/// the operator can read that failure.
 const REPORT_TIME: Duration = Duration::from_secs(5);
 /// Timeout of the archiver's long poll for the final log segments of a terminating member.
 const LONG_POLL: Duration = Duration::from_secs(20);
-/// Maximum number of segments in one listing.
+/// Maximum number of log segments in one listing.
 const MAX_LISTED: usize = 4096;
 
 /// Archiving progress. Times are in Unix seconds.
@@ -54,7 +54,8 @@ impl Record {
     }
 }
 
-/// Path of the member's spool, which may not exist yet.
+/// Returns the directory in which log segments wait to be archived. The directory may not exist
+/// yet.
 pub fn directory(runtime: &Runtime) -> Option<PathBuf> {
     let path = runtime
         .image
@@ -69,12 +70,13 @@ pub fn directory(runtime: &Runtime) -> Option<PathBuf> {
     is_own.then(|| runtime.settings.paths.at(path))
 }
 
-/// Whether log archiving is enabled; `None` without a cluster view.
+/// Whether log archiving is enabled; `None` without a configuration from the operator.
 fn is_enabled(state: &State) -> Option<bool> {
     Some(state.view.as_ref()?.view.log_archive)
 }
 
-/// The settings that need a restart. Includes log archiving if the engine started without a spool.
+/// The settings that need a restart. Includes log archiving if the engine started before archiving
+/// was enabled.
 pub fn pending_restart(state: &State) -> Vec<String> {
     let lacks = state.is_running() && is_enabled(state) == Some(true) && !state.session.spools;
     let settings = state.session.pending_restart.iter().cloned();
@@ -83,9 +85,9 @@ pub fn pending_restart(state: &State) -> Vec<String> {
         .collect()
 }
 
-/// Creates the spool before an engine start if archiving is enabled, and returns whether it is
-/// enabled. A failure, as on a full volume, neither blocks the start nor requests a restart. The
-/// member then reports no spool.
+/// Creates the directory in which log segments wait to be archived, if archiving is enabled. Call
+/// it before the engine starts. Returns whether archiving is enabled. A failure, as on a full
+/// volume, neither blocks the start nor requests a restart.
 pub async fn make(runtime: &Runtime) -> bool {
     let is_enabled = is_enabled(&runtime.state.borrow()) == Some(true);
     let Some(directory) = directory(runtime).filter(|_| is_enabled) else {
@@ -117,7 +119,7 @@ pub async fn make(runtime: &Runtime) -> bool {
 }
 
 /// Resets the archiving progress before the data is replaced, which leaves a gap in the log. The
-/// next start creates a new record and keeps the existing segments.
+/// next start tracks progress anew and keeps the existing segments.
 pub async fn interrupt(runtime: &Runtime) {
     if let Some(directory) = directory(runtime) {
         // The file usually does not exist.
@@ -183,7 +185,7 @@ pub async fn wait_for_tail(runtime: &Runtime) -> Option<LogTail> {
     runtime.state.borrow().log_tail
 }
 
-/// Waits until the archiver has the segments that the engine's shutdown wrote.
+/// Waits until the archiver has the log segments that the engine's shutdown wrote.
 ///
 /// A leader cannot know whether another member outlives it, so it waits if an archiver has ever
 /// served it. It has already resigned. A follower waits only if the archiver has reported that the
@@ -218,7 +220,7 @@ pub async fn wait_until_drained(runtime: &Runtime) {
     }
 }
 
-/// Names of the oldest segments, in order.
+/// Lists the oldest log segments that are waiting to be archived, in order.
 ///
 /// # Errors
 ///

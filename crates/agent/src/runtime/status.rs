@@ -25,7 +25,8 @@ use crate::runtime::state::fresh;
 const OPERATIONS: usize = 8;
 /// Maximum operation output in the status. Larger outputs must be fetched by operation id.
 const OUTPUT_BYTES: usize = 16 * 1024;
-/// Size of the revision range of one runtime. A restarted runtime continues in the next range.
+/// Number of status revision numbers reserved for each run of the agent's runtime process, so that
+/// revisions keep increasing after that process restarts.
 const REVISIONS_PER_RUN: u64 = 1 << 32;
 
 /// Version and digest of this process's binary.
@@ -49,7 +50,8 @@ pub fn own_build() -> AgentBuild {
 pub struct Published {
     /// The status as published.
     pub status: MemberStatus,
-    /// The status without revision and position, for change detection.
+    /// The member status without its revision number and replication position, used to detect
+    /// changes.
     comparable: MemberStatus,
 }
 
@@ -205,7 +207,8 @@ fn incarnation(volume: &Volume) -> Option<String> {
     }
 }
 
-/// Copies a report, omitting an output that is too large to send with every status change.
+/// Copies an operation's report, omitting an output that is too large to send with every status
+/// change.
 fn brief(report: &OperationReport) -> OperationReport {
     let mut report = report.clone();
     let size = report
@@ -216,8 +219,8 @@ fn brief(report: &OperationReport) -> OperationReport {
     if size > OUTPUT_BYTES {
         report.result.output = None;
         report.result.warnings.push(format!(
-            "the output has {size} bytes and is omitted from the status; read it by the \
-             operation's id"
+            "the operation's output has {size} bytes and is omitted from the member status; \
+             request the operation by its id to read the output"
         ));
     }
     report

@@ -15,15 +15,16 @@ use ring::signature::{ED25519, UnparsedPublicKey};
 use crate::log::{self, Level};
 use crate::runtime::{MemberName, disk};
 
-/// File name in the agent's state directory.
+/// Name of the file in which the agent stores the operator's latest configuration.
 pub const FILE: &str = "view.json";
 
-/// A verified cluster view with its signed original.
+/// A verified configuration from the operator with its signed original.
 #[derive(Clone, Debug)]
 pub struct VerifiedView {
-    /// The parsed cluster view.
+    /// The parsed configuration from the operator.
     pub view: ClusterView,
-    /// The signed form, which is stored and forwarded.
+    /// The operator's configuration with its signature, in the form in which it is stored and
+    /// forwarded.
     pub signed: SignedView,
 }
 
@@ -46,8 +47,8 @@ pub fn accept(
     Ok(new)
 }
 
-/// Reads the stored cluster view. Verifies its signature again, because the engine can write to the
-/// volume.
+/// Reads the stored configuration from the operator. Verifies its signature again, because the
+/// engine can write to the volume.
 pub fn load(state: &Path, ca_keys: &[Vec<u8>], cluster_uid: &str) -> Option<VerifiedView> {
     let signed = disk::read_json(&state.join(FILE))?;
     verify(signed, ca_keys, cluster_uid)
@@ -59,8 +60,9 @@ pub fn load(state: &Path, ca_keys: &[Vec<u8>], cluster_uid: &str) -> Option<Veri
         .ok()
 }
 
-/// Returns the namespace in the stored cluster view if it differs from this member's. Skips the
-/// signature check, because the result grants no access and the keys may have changed.
+/// Returns the namespace in the stored configuration from the operator if it differs from this
+/// member's. Skips the signature check, because the result grants no access and the keys may have
+/// changed.
 pub fn copied_from(state: &Path, member: &MemberName) -> Option<String> {
     let signed: SignedView = disk::read_json(&state.join(FILE))?;
     let view: ClusterView = serde_json::from_str(&signed.payload).ok()?;
@@ -70,7 +72,8 @@ pub fn copied_from(state: &Path, member: &MemberName) -> Option<String> {
 
 /// Removes a cluster view that was stored in another Kubernetes cluster, because its addresses are
 /// those of the original members. Returns false if the stored view must not be used: it could not
-/// be removed, or the cluster is unknown.
+/// be removed, or the cluster is unknown. The cluster view is the configuration that the operator
+/// sends to agents.
 pub fn discard_if_moved(state: &Path, identity: &Path) -> bool {
     let Ok(current) = std::fs::read(identity.join(KUBERNETES_CA)) else {
         return !state.join(KUBERNETES_CA).exists();

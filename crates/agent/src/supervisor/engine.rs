@@ -27,7 +27,7 @@ const BUFFER_BYTES: usize = 256 * 1024;
 /// The engine's process.
 #[derive(Debug)]
 pub struct Engine {
-    /// Process details that are reported to the runtime.
+    /// Process details that are reported to the agent's runtime process.
     pub running: Running,
     /// Exit status of the main process. Its descendants may still be running.
     pub ended: Option<Ended>,
@@ -102,7 +102,7 @@ pub struct Output {
     tail: VecDeque<u8>,
     waiting: VecDeque<u8>,
     /// Messages that indicate corrupt data. All output is searched, because a backtrace often
-    /// pushes them out of the tail.
+    /// pushes them out of the last lines that are retained.
     pub corruption_messages: Vec<String>,
     /// Whether the current engine run has printed one of `corruption_messages`.
     pub reported_corruption: bool,
@@ -117,7 +117,7 @@ impl Output {
         Ok(())
     }
 
-    /// The pipe to poll, unless the buffer is full.
+    /// Returns the engine's output pipe for polling, or `None` while the output buffer is full.
     pub fn readable(&self) -> Option<BorrowedFd<'_>> {
         let room = self.waiting.len() < BUFFER_BYTES;
         self.pipe.as_ref().filter(|_| room).map(AsFd::as_fd)

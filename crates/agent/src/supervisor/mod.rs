@@ -1,4 +1,5 @@
-//! The supervisor: PID 1 of the container. Elections and fencing depend on it (ADR 3).
+//! The agent's supervisor process: PID 1 of the container. Elections and fencing depend on it (ADR
+//! 3).
 //!
 //! The supervisor is single-threaded and uses neither disk nor network. It starts and reaps
 //! processes, forwards the engine's output and enforces the fencing deadline.
@@ -33,27 +34,29 @@ use crate::protocol::{Ended, Hello, ToRuntime, ToSupervisor};
 use engine::{Engine, Output};
 use runtime_process::RuntimeProcess;
 
-/// Ticks without a message before the runtime is killed. A tick is a third of the ping timeout.
+/// Ticks without a message before the agent's runtime process is killed. A tick is a third of the
+/// ping timeout.
 const SILENT_TICKS: u32 = 3;
 /// A runtime that is not ready within this time is killed.
 const READY_MS: u64 = 5_000;
-/// Minimum and maximum backoff before the runtime is restarted.
+/// Minimum and maximum backoff before the agent's runtime process is restarted.
 const RUNTIME_BACKOFF_MS: (u64, u64) = (100, 5_000);
 /// Uptime after which the runtime's restart backoff is reset.
 const RUNTIME_SETTLED_MS: u64 = 60_000;
-/// If no runtime is ready for this long, the supervisor forwards SIGTERM to the engine itself.
+/// If no runtime is ready for this long, the agent's supervisor process forwards SIGTERM to the
+/// engine itself.
 const ORPHAN_TERMINATION_MS: u64 = 10_000;
 /// How long to wait for the engine's descendants to exit before the engine's exit is reported.
 const LEFTOVER_MS: u64 = 5_000;
 
-/// Runs the supervisor until the container terminates.
+/// Runs the agent's supervisor process until the container terminates.
 pub fn run(settings: &Settings) -> ExitCode {
     match Supervisor::new(settings) {
         Ok(mut supervisor) => supervisor.run(),
         Err(error) => {
             log::event(
                 Level::Error,
-                "the supervisor cannot start",
+                "the agent's supervisor process cannot start",
                 &[("error", &error)],
             );
             ExitCode::FAILURE
@@ -210,7 +213,8 @@ impl<'a> Supervisor<'a> {
             self.hello.fenced = true;
             log::event(
                 Level::Error,
-                "the fencing deadline passed: killed every process of the member",
+                "the fencing deadline passed: killed every process of the member, because its \
+                 leader lease expired and it must not accept more writes",
                 &[],
             );
         }
@@ -363,9 +367,9 @@ impl<'a> Supervisor<'a> {
             return;
         };
         let message = if self.engine.is_some() {
-            "the runtime exited and will be restarted; the engine keeps running"
+            "the agent's runtime process exited and will be restarted; the engine keeps running"
         } else {
-            "the runtime exited and will be restarted"
+            "the agent's runtime process exited and will be restarted"
         };
         log::event(Level::Error, message, &[("how", &how)]);
         let now = now_ms();
@@ -391,7 +395,7 @@ impl<'a> Supervisor<'a> {
             if (runtime.ready && silent) || late || runtime.is_broken() {
                 log::event(
                     Level::Error,
-                    "the runtime is unresponsive, killing it",
+                    "the agent's runtime process is unresponsive, killing it",
                     &[("pid", &runtime.pid)],
                 );
                 runtime.kill();
@@ -419,7 +423,7 @@ impl<'a> Supervisor<'a> {
                 let path = self.settings.runtime.display();
                 log::event(
                     Level::Error,
-                    "the runtime cannot be started",
+                    "the agent's runtime process cannot be started",
                     &[("path", &path), ("error", &error)],
                 );
                 self.runtime_due = now_ms() + self.runtime_backoff;

@@ -11,7 +11,8 @@ use nix::unistd::Pid;
 use crate::args::Settings;
 use crate::protocol::{Lines, ToRuntime, ToSupervisor, encode};
 
-/// Unsent bytes at which a runtime counts as hung.
+/// The runtime process counts as hung once this many bytes of messages to it are waiting to be
+/// sent.
 const UNSENT_BYTES: usize = 256 * 1024;
 
 /// A runtime's process.
@@ -19,7 +20,7 @@ const UNSENT_BYTES: usize = 256 * 1024;
 pub struct RuntimeProcess {
     /// Process id.
     pub pid: Pid,
-    /// Whether the runtime has sent `Ready`.
+    /// Whether the agent's runtime process has sent `Ready`.
     pub ready: bool,
     /// Supervisor ticks since the runtime's last message.
     pub silent_ticks: u32,
@@ -32,7 +33,7 @@ pub struct RuntimeProcess {
 }
 
 impl RuntimeProcess {
-    /// Starts the runtime.
+    /// Starts the agent's runtime process.
     ///
     /// # Errors
     ///
@@ -42,7 +43,7 @@ impl RuntimeProcess {
         ours.set_nonblocking(true)?;
         // Standard input carries the socket, because passing an extra descriptor needs unsafe code.
         let child = Command::new(&settings.runtime)
-            .arg("pilot")
+            .arg("runtime")
             .args(settings.to_arguments())
             .stdin(OwnedFd::from(theirs))
             .stdout(std::io::stderr().as_fd().try_clone_to_owned()?)

@@ -107,7 +107,7 @@ fn a_member_starts_and_terminates_in_a_container() {
     member.wait("no zombie", || zombies() == 0);
     let supervisor = processes(&member)
         .into_iter()
-        .find(|(_, line)| line.contains("\0keeper\0"))
+        .find(|(_, line)| line.contains("\0supervisor\0"))
         .unwrap()
         .0;
     let all: Vec<Pid> = processes(&member).into_iter().map(|(pid, _)| pid).collect();

@@ -237,7 +237,7 @@ fn a_new_member_clones_until_it_is_done_and_starts() {
          if [ $n -lt 2 ]; then result '{\"retry\":{\"afterSeconds\":1}}'; exit 10; fi",
     );
     let mut view = view(1, true);
-    view.groups[0].founder = Some("orders-1".to_owned());
+    view.groups[0].bootstrap_member = Some("orders-1".to_owned());
     view.members[0].state = MemberState::New;
     member.start();
     member.send_view(&view);

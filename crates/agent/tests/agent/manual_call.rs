@@ -128,7 +128,10 @@ fn invalid_manual_calls_are_rejected_with_a_reason() {
             &["join"],
             "join modifies state and may overlap with a call by the agent: add --changing",
         ),
-        (&["health", "cluster=5"], "invalid request: "),
+        (
+            &["health", "cluster=5"],
+            "invalid request for the image's command: ",
+        ),
     ] {
         let (code, _, printed) = call(&member, words);
         assert_eq!(code, Some(2), "{printed}");

@@ -35,9 +35,9 @@ fn a_single_failed_poll_is_retried_and_keeps_the_status() {
     let log = |text: &str| member.log().contains(text);
     member.wait("the poll is retried", || {
         assert!(member.status().health.is_some(), "health was discarded");
-        log("polls succeed again")
+        log("role checks succeed again")
     });
-    assert!(log("a poll failed"));
+    assert!(log("role check of the engine failed"));
 }
 
 #[test]

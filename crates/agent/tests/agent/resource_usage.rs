@@ -49,7 +49,7 @@ fn an_idle_agent_stays_small() {
         .unwrap_or(10);
     let before = [processor_ticks(supervisor), processor_ticks(runtime)];
     std::thread::sleep(Duration::from_secs(seconds));
-    for ((name, pid), before) in [("keeper", supervisor), ("pilot", runtime)]
+    for ((name, pid), before) in [("supervisor", supervisor), ("runtime", runtime)]
         .into_iter()
         .zip(before)
     {

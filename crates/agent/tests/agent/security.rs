@@ -220,7 +220,7 @@ fn idle_connections(port: u16) -> Vec<std::net::TcpStream> {
 #[test]
 fn idle_connections_block_neither_probes_nor_authenticated_clients() {
     let mut member = TestMember::usual();
-    member.silence_ms = 20_000;
+    member.ping_timeout_ms = 20_000;
     member.bootstrap();
     let probe = || {
         let root = member.path("");

@@ -117,7 +117,7 @@ fn runtimes_killed_at_any_moment_lose_no_operation_and_do_nothing_twice() {
 #[test]
 fn a_hung_runtime_is_killed_and_restarted() {
     let mut member = TestMember::usual();
-    member.silence_ms = 900;
+    member.ping_timeout_ms = 900;
     member.bootstrap();
     let (engine, runtime) = (member.engine(), member.runtime());
     kill(runtime, Signal::SIGSTOP).unwrap();
@@ -138,7 +138,7 @@ fn a_hung_runtime_is_killed_and_restarted() {
 #[test]
 fn the_engine_is_killed_when_the_supervisor_hangs() {
     let mut member = TestMember::usual();
-    member.silence_ms = 900;
+    member.ping_timeout_ms = 900;
     member.behave(
         "engine",
         "setsid sh -c 'echo $$ >'$root'/daemon; sleep 600' &",
@@ -209,7 +209,7 @@ while :; do printf '%s\n' '{"is":"ping","number":1}' >&0; sleep 0.2; done
 "#;
 
 pub fn use_stub_runtime(member: &mut TestMember) {
-    let runtime = member.path("backlot/agent/pilot");
+    let runtime = member.path("backlot/agent/runtime");
     std::fs::write(&runtime, STUB_RUNTIME).unwrap();
     std::fs::set_permissions(
         &runtime,

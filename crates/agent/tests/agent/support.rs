@@ -35,7 +35,8 @@ pub struct TestMember {
     pub ca: Arc<TestCa>,
     pub operator: Client,
     pub port: u16,
-    pub silence_ms: u64,
+    pub ping_timeout_ms: u64,
+    pub account_resync_ms: u64,
     /// An executable that replaces the agent's runtime.
     pub runtime_binary: Option<PathBuf>,
     supervisor: Option<Child>,
@@ -97,7 +98,8 @@ impl TestMember {
             ca,
             operator: operator.towards(name, host),
             port,
-            silence_ms: 3000,
+            ping_timeout_ms: 3000,
+            account_resync_ms: 300_000,
             runtime_binary: None,
             supervisor: None,
         }
@@ -153,13 +155,18 @@ impl TestMember {
         let mut command = Command::new(words[0]);
         command
             .args(&words[1..])
-            .args(["keeper", "--root", self.directory.path().to_str().unwrap()])
+            .args([
+                "supervisor",
+                "--root",
+                self.directory.path().to_str().unwrap(),
+            ])
             .args(["--listen", &format!("{}:{}", self.host, self.port)])
-            .args(["--silence-ms", &self.silence_ms.to_string()])
+            .args(["--ping-timeout-ms", &self.ping_timeout_ms.to_string()])
+            .args(["--account-resync-ms", &self.account_resync_ms.to_string()])
             .args(
                 self.runtime_binary
                     .iter()
-                    .flat_map(|runtime| [Path::new("--pilot"), runtime]),
+                    .flat_map(|runtime| [Path::new("--runtime"), runtime]),
             )
             .env("BACKLOT_MEMBER", &self.name)
             .env("BACKLOT_CLUSTER_UID", UID)
@@ -182,7 +189,7 @@ impl TestMember {
     pub fn runtime(&self) -> Pid {
         let found = children(self.supervisor())
             .into_iter()
-            .find(|(_, line)| line.contains("\0pilot\0"));
+            .find(|(_, line)| line.contains("\0runtime\0"));
         found.map_or_else(|| panic!("no runtime\n{}", self.log()), |(pid, _)| pid)
     }
 
@@ -446,7 +453,7 @@ pub fn view(generation: u64, founded: bool) -> ClusterView {
         groups: vec![GroupView {
             component: "data".to_owned(),
             shard: 0,
-            founder: Some(MEMBER.to_owned()),
+            bootstrap_member: Some(MEMBER.to_owned()),
             founded,
             leader: None,
             lease_milliseconds: None,

@@ -292,3 +292,29 @@ fn revoked_access_that_outlives_the_verb_requests_a_restart() {
         });
     }
 }
+
+#[test]
+fn accounts_are_resynced_and_a_lasting_failure_is_reported() {
+    let mut member = member();
+    member.terminate();
+    member.account_resync_ms = 300;
+    member.behave("account", "exit 0");
+    member.start();
+    member.send_view(&secured_view(&member, 3, "first", i64::MAX, &["app"]));
+    let accounts = || member.status().config.accounts.unwrap_or_default();
+    member.wait("the account is applied", || {
+        accounts().digests.contains_key("app")
+    });
+    let calls = member.calls("account").len();
+    member.wait("the unchanged account is applied again", || {
+        member.calls("account").len() > calls + 2
+    });
+
+    member.behave("account", "exit 1");
+    member.wait("the failure is reported", || accounts().is_error_persistent);
+    member.behave("account", "exit 0");
+    member.wait("the account is applied after the failure", || {
+        accounts().digests.contains_key("app")
+    });
+    assert!(!accounts().is_error_persistent);
+}

@@ -42,7 +42,9 @@ use crate::address::Address;
     validation = Rule::new("self.topology == oldSelf.topology && self.source == oldSelf.source && self.target == oldSelf.target && self.include == oldSelf.include")
         .message("spec.topology, source, target and include are immutable. To switch over, set spec.writer"),
     validation = Rule::new("self.topology == 'Mirror' || self.writer == 'Source' && !has(self.forceFailover) && !has(self.reseed)")
-        .message("spec.writer, forceFailover and reseed require the Mirror topology. If a Stretch has lost its source, promote the target (see docs/how-to/replication/recover-stretch.md)"),
+        .message("spec.writer, forceFailover and reseed require the Mirror topology. If a link \
+             with the Stretch topology has lost its source Database, promote the target \
+             Database (see docs/how-to/replication/recover-stretch.md)"),
     validation = Rule::new("!has(self.forceFailover) || self.forceFailover.acceptDataLoss")
         .message("spec.forceFailover.acceptDataLoss must be true: unreplicated writes are lost"),
     validation = Rule::new("!has(self.reseed) || self.reseed.acceptDataLoss")
@@ -64,8 +66,8 @@ pub struct DatabaseLinkSpec {
     #[serde(default)]
     #[schemars(schema_with = "crate::schema::patterns")]
     pub include: Vec<String>,
-    /// The side of a Mirror that accepts writes. Changing it requests a planned switchover, which
-    /// loses no data. Defaults to Source.
+    /// Which Database accepts writes in the Mirror topology: Source or Target. Changing it requests
+    /// a planned switchover, which loses no data. Defaults to Source.
     #[serde(default)]
     pub writer: Side,
     /// Maximum replication lag, in seconds, at which a planned switchover may start. Defaults to 5.
@@ -73,12 +75,12 @@ pub struct DatabaseLinkSpec {
     #[schemars(range(max = 3600))]
     pub max_lag_seconds: u32,
     /// Number of seconds after which an unfinished switchover is abandoned and the previous writer
-    /// accepts writes again. Neither side accepts writes during a switchover. Defaults to 60.
+    /// accepts writes again. Neither Database accepts writes during a switchover. Defaults to 60.
     #[serde(default = "default_switchover_timeout_seconds")]
     #[schemars(range(min = 5, max = 3600))]
     pub switchover_timeout_seconds: u32,
-    /// Loses unreplicated writes by forcing an immediate failover to `spec.writer`. An unreachable
-    /// previous writer may keep accepting writes (split brain). Mirror only.
+    /// Forces an immediate failover to `spec.writer`, which loses unreplicated writes. An
+    /// unreachable previous writer may keep accepting writes (split brain). Mirror only.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub force_failover: Option<DataLossConfirmation>,
     /// Discards all data of the Database that is not the writer and replaces it with a copy of the
@@ -117,7 +119,7 @@ fn default_switchover_timeout_seconds() -> u32 {
 }
 
 impl DatabaseLinkSpec {
-    /// Returns the address of the Database on the given side.
+    /// Returns the address of the link's source or target Database.
     pub fn at(&self, side: Side) -> &Address {
         [&self.source, &self.target][side.index()]
     }
@@ -132,19 +134,20 @@ pub struct DatabaseLinkStatus {
     pub observed_generation: Option<i64>,
     /// One-line summary of the Ready condition.
     pub summary: String,
-    /// The side that the hub has designated to accept writes: Source, Target or Both.
+    /// The linked Database that the hub has designated to accept writes: Source, Target or Both.
     pub writer: String,
-    /// The hub's latest decision.
+    /// The hub's latest choice of the writable Database and of the link's phase.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub decision: Option<Decision>,
     /// Token required by `spec.forceFailover` and `spec.reseed`. It is valid only for this link and
-    /// the current epoch.
+    /// the current `status.decision.epoch`.
     pub confirmation_token: String,
-    /// Time since which the spec has contained the current token for a request that cannot be
-    /// carried out. The token expires after one minute in this state.
+    /// Time since which a confirmed `spec.forceFailover` or `spec.reseed` has been blocked. The
+    /// confirmation token expires after one minute in this state.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub confirmation_pending_time: Option<Time>,
-    /// Number of confirmation tokens that have expired.
+    /// Number of confirmation tokens that have expired because the forced failover or reseed that
+    /// they confirmed stayed blocked.
     pub expired_token_count: u32,
     /// Pinned identities of the source and the target, in that order. A different Database with the
     /// same name cannot join the link.

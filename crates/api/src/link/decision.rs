@@ -1,10 +1,10 @@
-//! Link state that the hub and the sites exchange.
+//! Replication link state that the hub exchanges with the operators of the linked Databases.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// One of the two sides of a link.
+/// Identifies one of the two Databases of a replication link: the source or the target.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum Side {
     /// The Database in `spec.source`.
@@ -15,7 +15,7 @@ pub enum Side {
 }
 
 impl Side {
-    /// Both sides, ordered by [`index`](Self::index).
+    /// The source and the target of a link, ordered by [`index`](Self::index).
     pub const BOTH: [Self; 2] = [Self::Source, Self::Target];
 
     /// Returns 0 for the source and 1 for the target.
@@ -23,24 +23,24 @@ impl Side {
         self as usize
     }
 
-    /// Returns the opposite side.
+    /// Returns `Target` for `Source`, and `Source` for `Target`.
     #[must_use]
     pub fn other(self) -> Self {
         Self::BOTH[1 - self.index()]
     }
 }
 
-/// The writer and phase that the hub has assigned to a link.
+/// The hub's choice of which linked Database accepts writes, and the phase of the replication link.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Decision {
-    /// Sequence number of the decision. It never decreases.
+    /// Version of the link's writer and phase assignment. It never decreases.
     pub epoch: u64,
-    /// The side whose data is authoritative.
+    /// The linked Database, Source or Target, whose data is authoritative.
     pub writer: Side,
     /// Phase of the link.
     pub phase: Phase,
-    /// Time at which the hub made the decision.
+    /// Time at which the hub assigned this writer and phase.
     #[schemars(length(max = 40))]
     pub start_time: Time,
 }
@@ -52,16 +52,17 @@ pub enum Phase {
     Proposed,
     /// The mirror's data is being replaced with a copy of the writer's data.
     Seeding,
-    /// The mirror replicates from the writer.
+    /// The read-only Database (the mirror) replicates from the writable Database.
     Mirroring,
-    /// The writer is fenced until the mirror has received all data.
+    /// A switchover is in progress. Writes are blocked until the mirror has received all data.
     Switching,
-    /// A failover was forced. The previous writer is fenced once it is reachable, and keeps its
-    /// data.
+    /// A failover was forced. The previous writer is blocked from accepting writes once it is
+    /// reachable, and keeps its data.
     Forced,
-    /// Both sides accept writes (Stretch or Peer).
+    /// Both linked Databases accept writes (Stretch or Peer topology).
     Joined,
-    /// The link was deleted. A mirror or a stretch target stays fenced until it is promoted.
+    /// The link was deleted. A mirror, or the target of a Stretch link, rejects writes until a user
+    /// promotes it.
     Ended,
 }
 

@@ -35,22 +35,24 @@ pub struct LinkGrantSpec {
     /// Name of the Database in this namespace that may be linked. Immutable.
     #[schemars(length(min = 1, max = 63))]
     pub database_name: String,
-    /// The Database on the other side of the link.
+    /// The other Database of the replication link.
     pub peer: Address,
-    /// Allows the peer to copy this Database's data, which can include password hashes. Defaults to
-    /// false.
+    /// Allows the peer (the other linked Database) to copy this Database's data, which can include
+    /// password hashes. Defaults to false.
     #[serde(default)]
     pub send: bool,
     /// Allows the link to replace this Database's data with the peer's data and to block its
     /// writes. Defaults to false.
     #[serde(default)]
     pub receive: bool,
-    /// The endpoint to which the peer connects. Required if `send` is true.
+    /// The endpoint to which the peer (the other linked Database) connects. Required if `send` is
+    /// true.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub endpoint: Option<LinkEndpoint>,
 }
 
-/// A replication endpoint. It uses mutual TLS and accepts only the peer.
+/// A replication endpoint. It uses mutual TLS and accepts only the peer (the other linked
+/// Database).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct LinkEndpoint {
@@ -61,8 +63,8 @@ pub struct LinkEndpoint {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 64), inner(length(max = 43)))]
     pub source_ranges: Vec<String>,
-    /// Addresses to advertise to the peer, as `host` or `host:port`. By default they are derived
-    /// from `type`.
+    /// Addresses to advertise to the peer (the other linked Database), as `host` or `host:port`. By
+    /// default they are derived from `type`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(
         length(max = 9),
@@ -77,13 +79,15 @@ pub struct LinkEndpoint {
 /// How a replication endpoint is exposed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum LinkEndpointType {
-    /// The peer connects to the address of a load balancer.
+    /// The peer (the other linked Database) connects to the address of a load balancer.
     LoadBalancer,
-    /// The peer connects to a node port, using a name that external-dns publishes.
+    /// The peer (the other linked Database) connects to a node port, using a name that external-dns
+    /// publishes.
     NodePort,
-    /// The peer connects directly to the pods. Pod IPs must be routable between the sites.
+    /// The peer (the other linked Database) connects directly to the pods. Pod IPs must be routable
+    /// between the sites.
     PodAddress,
-    /// The peer connects to a Service, either in the same Kubernetes cluster or through a mesh, a
-    /// proxy or multi-cluster Services.
+    /// The peer (the other linked Database) connects to a Service, either in the same Kubernetes
+    /// cluster or through a mesh, a proxy or multi-cluster Services.
     ClusterIP,
 }

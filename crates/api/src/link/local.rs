@@ -58,27 +58,30 @@ pub struct LocalDatabaseLinkSpec {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "crate::schema::patterns")]
     pub include: Vec<String>,
-    /// The side of the link that the local Database is on. Immutable.
+    /// Whether the local Database is the source or the target of the link. Immutable.
     pub side: Side,
-    /// The Database on the other side. Immutable.
+    /// The other Database of the replication link. Immutable.
     pub peer: Address,
-    /// Identity of the peer. The operator pins the first value and ignores later changes.
+    /// Identity of the peer (the other linked Database). The operator pins the first value and
+    /// ignores later changes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub peer_identity: Option<Identity>,
     /// Addresses of the peer's replication endpoint, as `host:port`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 9), inner(length(max = 260)))]
     pub peer_addresses: Vec<String>,
-    /// The hub's latest decision.
+    /// The hub's latest choice of the writable Database and of the link's phase.
     pub decision: Decision,
-    /// Final replication position of the fenced peer during a switchover.
+    /// Final replication position of the other linked Database, after its writes were blocked for a
+    /// switchover.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 200))]
     pub token: Option<String>,
 }
 
 impl LocalDatabaseLinkSpec {
-    /// Whether this side starts empty and receives a copy of the peer's data.
+    /// Whether the local Database starts empty and receives a copy of the other linked Database's
+    /// data.
     pub fn is_seeded(&self) -> bool {
         match self.topology {
             Topology::Mirror => self.side != self.decision.writer,
@@ -99,7 +102,7 @@ pub struct LocalDatabaseLinkStatus {
     /// Identity of the local Database.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub identity: Option<Identity>,
-    /// Engine and replication mechanism. Both sides must report the same value.
+    /// Engine and replication mechanism. Both linked Databases must report the same value.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mechanism: Option<String>,
     /// Addresses of the local replication endpoint, as `host:port`.
@@ -114,20 +117,21 @@ pub struct LocalDatabaseLinkStatus {
     /// Whether log archiving is behind. This blocks a switchover, because a writer discards
     /// unarchived log segments when it becomes a mirror.
     pub log_archive_lagging: bool,
-    /// The epoch to which `role`, `confirmed`, `token`, `reached`, `replicationState` and `lag`
-    /// refer.
+    /// The version of the link's configuration (`spec.decision.epoch`) to which `role`,
+    /// `confirmed`, `token`, `reached`, `replicationState` and `lag` refer.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub epoch: Option<u64>,
-    /// The link role assigned to the members.
+    /// The replication role, such as Mirror, assigned to the members.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub role: Option<LinkRole>,
-    /// Whether every member has applied the role.
+    /// Whether every member has applied the replication role in `role`.
     pub confirmed: bool,
-    /// Final replication position of this Database while it is fenced. Set only when all data
-    /// members report the same position.
+    /// Final replication position of this Database while its writes are blocked. Set only when all
+    /// data members report the same position.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub token: Option<String>,
-    /// The value of `spec.token`, once this Database has received all data up to that position.
+    /// The replication position from `spec.token`, once this Database has received all data up to
+    /// that position.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reached: Option<String>,
     /// State of incoming replication.
@@ -151,9 +155,9 @@ pub struct LocalDatabaseLinkStatus {
 pub struct Linked {
     /// Name of the DatabaseLink in the hub cluster.
     pub name: String,
-    /// The Database on the other side of the link.
+    /// The other Database of the replication link.
     pub peer: Address,
-    /// The link role assigned to this Database.
+    /// The replication role, such as Mirror, assigned to this Database.
     pub role: LinkRole,
     /// Whether this Database holds a copy of the peer's data and has accepted no writes since
     /// receiving it.

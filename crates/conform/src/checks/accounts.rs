@@ -24,7 +24,8 @@ pub fn skip_reason(claims: &Claims) -> Option<&'static str> {
     })
 }
 
-/// Returns the grants that the workload needs. Uses `Write` for kinds that do not support `access`.
+/// Returns the grants that the test workload needs. Uses `Write` for kinds that do not support
+/// `access`.
 fn grants(claims: &Claims, access: Access) -> Vec<Grant> {
     let grant = |it: &GrantKind| {
         Some(Grant {
@@ -80,9 +81,14 @@ impl<'a> User<'a> {
         });
         waited.with_context(|| format!("DatabaseAccount status: {output}"))?;
         let secret = self.get().and_then(|it| it.status?.binding);
-        let mut binding = self
-            .kit
-            .entries(&secret.context("the DatabaseAccount names no binding")?.name)?;
+        let mut binding = self.kit.entries(
+            &secret
+                .context(
+                    "the DatabaseAccount's status does not name its binding Secret (connection \
+                 details)",
+                )?
+                .name,
+        )?;
         Ok(Client {
             ca: binding.remove(CA_BUNDLE),
             user: binding.remove("username"),
@@ -159,10 +165,12 @@ pub fn passwords_overlap(kit: &mut Kit) -> Result<()> {
     let new = user.wait_ready("has a new password")?;
     ensure!(
         old.password != new.password,
-        "the binding has the old password"
+        "the account's binding Secret still has the old password after the rotation"
     );
-    user.expect_access(&old, "write")
-        .context("login failed with the old password, during the overlap")?;
+    user.expect_access(&old, "write").context(
+        "login failed with the old password during the rotation, while both passwords must \
+             be valid",
+    )?;
     user.expect_access(&new, "write")
         .context("login failed with the new password")?;
     user.edit(|it| it.spec.rotation.overlap = Some("0s".to_owned()))?;

@@ -1,4 +1,4 @@
-//! Level 3: backups and restores (SPEC §5.6).
+//! Conformance checks of level 3: backups and restores (SPEC §5.6).
 
 use std::io::{Read as _, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -97,7 +97,9 @@ pub fn under_load(kit: &mut Kit) -> Result<()> {
         sleep(Duration::from_secs(1));
         let outcome = complete_backup(source, &backup);
         is_over.store(true, Ordering::Relaxed);
-        let written = load.join().map_err(|_| anyhow!("the writer panicked"))?;
+        let written = load
+            .join()
+            .map_err(|_| anyhow!("the thread that writes test records panicked"))?;
         outcome.and(written.context("writing during a backup failed"))
     })?;
     let size = min_members(&kit.claims);
@@ -105,7 +107,7 @@ pub fn under_load(kit: &mut Kit) -> Result<()> {
     verify_restored(kit, size, &password)
 }
 
-/// Checks that an incomplete stream never bootstraps a Database, whichever side fails, and that a
+/// Checks that a truncated or interrupted backup stream never initializes a Database, and that a
 /// complete stream does, even when it is sent repeatedly.
 ///
 /// # Errors
@@ -130,7 +132,8 @@ pub fn broken_streams(kit: &mut Kit) -> Result<()> {
     verify_restored(kit, size, &password)
 }
 
-/// Sends the last stream truncated and interrupted, then all streams in full without a final `end`.
+/// Simulates failed restores. Sends the backup's last stream truncated and interrupted, then sends
+/// all streams but omits the `end` call that completes a restore.
 fn send_broken_streams(
     kit: &Kit,
     bootstrap_member: &dyn Member,
@@ -208,7 +211,7 @@ fn method(kit: &Kit) -> Result<&Method> {
     let backup = kit.claims.manifest.backup.as_ref();
     backup
         .and_then(|backup| backup.methods.first())
-        .context("the manifest has no method")
+        .context("the image's manifest declares no backup method")
 }
 
 fn params(kit: &Kit) -> Result<Value> {
@@ -288,7 +291,7 @@ fn read_all_streams(kit: &Kit, member: &dyn Member) -> Result<Vec<Vec<u8>>> {
     })
 }
 
-/// Deletes the Database and recreates it from `backup`.
+/// Deletes the Database and recreates it from the DatabaseBackup named `backup`.
 fn recreate_from_backup(kit: &Kit, backup: &str, members: u32) -> Result<()> {
     kit.delete()?;
     kit.create_with(&json!({
@@ -300,17 +303,24 @@ fn recreate_from_backup(kit: &Kit, backup: &str, members: u32) -> Result<()> {
 /// Checks that the restored Database is verified, has the source's records, accepts writes and
 /// rejects the source's password.
 fn verify_restored(kit: &mut Kit, members: u32, password_of_source: &str) -> Result<()> {
-    kit.run_movers_until("the copy is restored and verified", || {
-        let status = kit.database().ok().and_then(|database| database.status);
-        status.is_some_and(|status| is_condition_true(&status.conditions, "Restored"))
-    })?;
+    kit.run_movers_until(
+        "the Database created from the backup is restored and verified",
+        || {
+            let status = kit.database().ok().and_then(|database| database.status);
+            status.is_some_and(|status| is_condition_true(&status.conditions, "Restored"))
+        },
+    )?;
     kit.wait_ready(members)?;
     kit.write_more()
         .context("writing or reading records failed on the restored Database")?;
     let hosts = kit.hosts(&kit.bound_members());
     let log_in = || kit.workload("verify", 1, &hosts, password_of_source, REFUSAL_TIMEOUT);
     if !password_of_source.is_empty() {
-        kit.expect_refusal(Refusal::Authentication, "the source's password", log_in())?;
+        kit.expect_refusal(
+            Refusal::Authentication,
+            "a login to the restored Database with the source Database's password",
+            log_in(),
+        )?;
     }
     Ok(())
 }

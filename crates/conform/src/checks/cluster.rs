@@ -1,4 +1,4 @@
-//! Level 2: members that join, leave, fail, or return after being removed.
+//! Conformance checks of level 2: members that join, leave, fail, or return after being removed.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -19,8 +19,8 @@ use crate::kit::Kit;
 use crate::processes::{self, Killer};
 use crate::world::NAMESPACE;
 
-/// Maximum attempts to kill a `found` call during bootstrap. A fast call may finish before it is
-/// detected.
+/// Maximum attempts to kill a `found` (the bootstrap verb) call during bootstrap. A fast call may
+/// finish before it is detected.
 const MAX_BOOTSTRAP_ATTEMPTS: usize = 10;
 /// How long to observe a member to confirm that it causes no damage.
 pub const OBSERVATION_PERIOD: Duration = Duration::from_secs(20);
@@ -32,7 +32,8 @@ fn cluster_uid(kit: &Kit) -> Result<String> {
         .context("the Database has no cluster UID")
 }
 
-/// Checks that a Database bootstraps although the first calls of `found` are killed.
+/// Checks that a Database bootstraps although the first calls of `found` (the bootstrap verb) are
+/// killed.
 ///
 /// # Errors
 ///
@@ -72,10 +73,14 @@ pub fn grow_with_kills(kit: &mut Kit) -> Result<()> {
     let killers: Vec<_> = verbs.map(|verb| Killer::of(verb, &uid)).collect();
     let present = kit.members();
     kit.edit(|database| database.spec.members = Some(three(&kit.claims)))?;
-    kit.wait("calls of clone and join are killed", kit.timeout, || {
-        let all = killers.iter().all(|killer| killer.has_killed().is_ok());
-        Ok(all.then_some(()))
-    })?;
+    kit.wait(
+        "the test has killed calls of the image's `clone` and `join` commands",
+        kit.timeout,
+        || {
+            let all = killers.iter().all(|killer| killer.has_killed().is_ok());
+            Ok(all.then_some(()))
+        },
+    )?;
     let mut members = kit.members().into_iter();
     if let Some(new) = members.find(|member| !present.contains(member)) {
         kit.kill(&new)?;
@@ -123,7 +128,8 @@ pub fn lost_container(kit: &mut Kit) -> Result<()> {
     kit.verify()
 }
 
-/// Picks the leader if the manifest uses the given election mode, otherwise the last member.
+/// Chooses the member to kill: the leader if the image uses the election mode `elections`,
+/// otherwise the member with the highest ordinal.
 fn victim(kit: &Kit, elections: Elections) -> Result<String> {
     let targets_leader = kit.claims.manifest.elections == elections;
     leader(kit)
@@ -181,8 +187,9 @@ pub fn swapped_addresses(kit: &mut Kit) -> Result<()> {
     kit.write_more()?;
     let members = kit.members();
     kit.delete_pods(&members, Some(0))?;
-    kit.wait_ready(three(&kit.claims))
-        .context("the database failed its checks with new addresses")?;
+    kit.wait_ready(three(&kit.claims)).context(
+        "the database failed its checks after its members restarted with new IP addresses",
+    )?;
     kit.verify()?;
     {
         let mut cluster = kit.world.cluster();
@@ -193,7 +200,7 @@ pub fn swapped_addresses(kit: &mut Kit) -> Result<()> {
             let next = &members[(index + 1) % members.len()];
             let address = machine
                 .address_of(next)
-                .context("a member has no address")?;
+                .context("a database member has no IP address")?;
             machine.requested_addresses.insert(member.clone(), address);
         }
     }
@@ -201,7 +208,7 @@ pub fn swapped_addresses(kit: &mut Kit) -> Result<()> {
     kit.world.cluster().faults.scheduling = false;
     deleted?;
     kit.wait_ready(three(&kit.claims))
-        .context("the database failed its checks with each other's addresses")?;
+        .context("the database failed its checks after its members swapped IP addresses")?;
     kit.verify()
 }
 
@@ -258,10 +265,11 @@ fn watch_wiped(kit: &Kit, member: &str) -> Result<()> {
         }
     }
     kit.verify_through(&others)
-        .context("through the members that kept their data")
+        .context("cannot verify the test records through the members that kept their data")
 }
 
-/// Checks that changing a restart setting restarts every member without data loss.
+/// Checks that changing a setting declared with `apply: restart` restarts every member without data
+/// loss.
 ///
 /// # Errors
 ///
@@ -344,14 +352,19 @@ fn copy_mounts(kit: &Kit, member: &str, pod: &Pod) -> Result<BTreeMap<String, Pa
         .flat_map(|spec| spec.volumes.iter().flatten())
     {
         let from = match &volume.persistent_volume_claim {
-            Some(_) => persistent.next().context("a claim has no volume")?,
+            Some(_) => persistent
+                .next()
+                .context("a PersistentVolumeClaim of the member has no volume")?,
             None => memory.join(&volume.name),
         };
         let to = match &volume.persistent_volume_claim {
             Some(_) => from.with_extension("ghost"),
             None => memory.with_extension("ghost").join(&volume.name),
         };
-        std::fs::create_dir_all(to.parent().context("the copy has no parent directory")?)?;
+        std::fs::create_dir_all(
+            to.parent()
+                .context("the destination of the volume copy has no parent directory")?,
+        )?;
         copy(&from, &to)?;
         folders.insert(volume.name.clone(), to);
     }
@@ -366,7 +379,7 @@ fn membership(kit: &Kit) -> Result<Option<String>> {
         .members()
         .into_iter()
         .next()
-        .context("there is no member")?;
+        .context("the Database under test has no members")?;
     let response = until_done(kit, &first, Verb::Membership)?;
     let output = response.result.output.unwrap_or_default();
     let mut ids: Vec<String> = output["members"]
@@ -446,7 +459,9 @@ pub fn secrets(kit: &mut Kit) -> Result<()> {
             while !calls.is_finished() {
                 found.extend(processes::leaks(first, &values));
             }
-            calls.join().unwrap_or_else(|_| bail!("a call panicked"))
+            calls.join().unwrap_or_else(|_| {
+                bail!("a thread that calls one of the image's commands panicked")
+            })
         })?;
     }
     for member in kit.members() {

@@ -21,7 +21,7 @@ pub fn skip_reason(claims: &Claims) -> Option<&'static str> {
     claims.extra.is_none().then_some("no --extra was given")
 }
 
-/// Runs the test program with the kit's stdout and stderr.
+/// Runs the test program with the conformance kit's stdout and stderr.
 ///
 /// # Errors
 ///
@@ -47,7 +47,9 @@ pub fn run(kit: &mut Kit) -> Result<()> {
         .stdin(Stdio::null())
         .spawn()
         .with_context(|| format!("cannot start {name}"))?;
-    let exit_status = kit.wait("the extra test ends", TIMEOUT, || Ok(child.try_wait()?));
+    let exit_status = kit.wait("the test program given with --extra exits", TIMEOUT, || {
+        Ok(child.try_wait()?)
+    });
     if exit_status.is_err() {
         child.kill()?;
     }

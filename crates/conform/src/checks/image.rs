@@ -1,4 +1,4 @@
-//! Level 0: static checks that do not run the engine.
+//! Conformance checks of level 0: static checks that do not run the engine.
 
 use std::collections::BTreeSet;
 
@@ -181,14 +181,16 @@ impl InspectedImage {
         let claimed: Vec<&str> = claimed.collect();
         ensure!(
             claimed.is_empty(),
-            "the manifest has rules for missing verbs: {}",
+            "the manifest has rules for missing verbs: {}. Add those commands to /db/verbs or \
+             remove the rules",
             claimed.join(", ")
         );
         ensure!(
             !claims.manifest.membership.quorum
                 || claims.has(Verb::Leave)
                 || claims.has(Verb::Forget),
-            "with `membership.quorum` no member can be removed without `leave` or `forget`"
+            "with `membership.quorum` no member can be removed unless the image provides the \
+             `leave` or `forget` command"
         );
         let known: BTreeSet<String> = Verb::ALL
             .iter()

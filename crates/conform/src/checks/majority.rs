@@ -1,4 +1,4 @@
-//! Level 2: behaviour of three members when the majority is lost or at risk.
+//! Conformance checks of level 2: behaviour of three members when the majority is lost or at risk.
 
 use std::time::Duration;
 
@@ -14,7 +14,8 @@ use crate::kit::Kit;
 /// Timeout for reporting a lost majority, and the duration of a write attempt that must fail.
 const REFUSAL_TIMEOUT: Duration = Duration::from_mins(1);
 
-/// Checks that with two of three members killed, the third reports it and acknowledges no writes.
+/// Checks that with two of three members killed, the third reports the lost quorum and acknowledges
+/// no writes.
 ///
 /// # Errors
 ///
@@ -42,7 +43,9 @@ fn expect_no_writes_without_majority(
     take_down: fn(&Kit, &[String]) -> Result<()>,
 ) -> Result<()> {
     let members = leader_first(kit);
-    let (first, others) = members.split_first().context("there is no member")?;
+    let (first, others) = members
+        .split_first()
+        .context("the Database under test has no members")?;
     let hosts = kit.hosts(std::slice::from_ref(first));
     // Include a new record: an engine may acknowledge a no-op write without a majority.
     let write = |kit: &Kit| {
@@ -55,12 +58,14 @@ fn expect_no_writes_without_majority(
         )
     };
     // Control: the same write must succeed with a majority.
-    write(kit).with_context(|| format!("through {first}, with all members running"))?;
+    write(kit).with_context(|| {
+        format!("a test write through {first} failed although all members were running")
+    })?;
     kit.records += 1;
     take_down(kit, others)?;
     let written = write(kit);
     let reported = kit.wait(
-        "`health` reports noQuorum, or not ready",
+        "the image's `health` command reports a lost quorum (noQuorum) or an unready member",
         REFUSAL_TIMEOUT,
         || {
             let response = kit.call(first, Verb::Health, &[])?;
@@ -80,7 +85,7 @@ fn expect_no_writes_without_majority(
 }
 
 /// Checks that `forget` refuses to remove a second member while one of three is down. Applies when
-/// the caller cannot count votes itself (SPEC §5.2).
+/// the operator cannot read the engine's member list to check the quorum itself (SPEC §5.2).
 ///
 /// # Errors
 ///
@@ -88,20 +93,27 @@ fn expect_no_writes_without_majority(
 pub fn forget_without_majority(kit: &mut Kit) -> Result<()> {
     let members = leader_first(kit);
     let [first, second, down] = &members[..] else {
-        bail!("there are {} members, not three", members.len());
+        bail!(
+            "the check needs three members, but the Database has {}",
+            members.len()
+        );
     };
     kit.hold_down(std::slice::from_ref(down))?;
     // Give the engine time to detect the failure.
     std::thread::sleep(OBSERVATION_PERIOD);
     let subject = format!("subject={second}");
-    let refused = kit.wait("`forget` refuses (22)", REFUSAL_TIMEOUT, || {
-        let response = kit.call(first, Verb::Forget, &[&subject])?;
-        ensure!(
-            response.exit != Exit::Done,
-            "`forget` on {first} removed {second} while {down} was down, leaving no majority"
-        );
-        Ok((response.exit == Exit::Unsafe).then_some(()))
-    });
+    let refused = kit.wait(
+        "the image's `forget` command refuses the unsafe removal of a member (exit code 22)",
+        REFUSAL_TIMEOUT,
+        || {
+            let response = kit.call(first, Verb::Forget, &[&subject])?;
+            ensure!(
+                response.exit != Exit::Done,
+                "`forget` on {first} removed {second} while {down} was down, leaving no majority"
+            );
+            Ok((response.exit == Exit::Unsafe).then_some(()))
+        },
+    );
     kit.release();
     refused?;
     kit.wait_ready(three(&kit.claims))?;
@@ -115,7 +127,9 @@ pub fn forget_without_majority(kit: &mut Kit) -> Result<()> {
 /// Fails if the image does not behave as required or a step times out.
 pub fn stop_without_majority(kit: &mut Kit) -> Result<()> {
     let members = kit.members();
-    let (first, others) = members.split_first().context("there is no member")?;
+    let (first, others) = members
+        .split_first()
+        .context("the Database under test has no members")?;
     kit.hold_down(others)?;
     let ended = expect_timely_stop(kit, first, false);
     kit.release();

@@ -1,4 +1,4 @@
-//! Level 1: the lifecycle of a single member.
+//! Conformance checks of level 1: the lifecycle of a single member.
 
 use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
@@ -80,7 +80,7 @@ pub fn ports(kit: &mut Kit) -> Result<()> {
 /// Fails if the image does not behave as required or a step times out.
 pub fn role(kit: &mut Kit) -> Result<()> {
     kit.wait(
-        "a member whose `role` reports leader and writable",
+        "a member reports through the image's `role` command that it is the writable leader",
         SETTLE_TIMEOUT,
         || Ok(leader(kit).map(drop)),
     )
@@ -125,7 +125,8 @@ pub fn wrong_password(kit: &mut Kit) -> Result<()> {
     kit.verify()
 }
 
-/// Checks that `render` returns the same files, arguments and environment for the same request.
+/// Checks that the image's `render` verb returns the same files, arguments and environment for the
+/// same request.
 ///
 /// # Errors
 ///
@@ -140,8 +141,8 @@ pub fn render_is_pure(kit: &mut Kit) -> Result<()> {
     Ok(())
 }
 
-/// Calls `render` with request overrides. Returns the files (content or digest), arguments and
-/// environment.
+/// Calls the image's `render` verb with request overrides. Returns the files (content or digest),
+/// arguments and environment.
 ///
 /// # Errors
 ///
@@ -192,7 +193,11 @@ pub fn concurrent_calls(kit: &mut Kit) -> Result<()> {
                 .collect();
             calls
                 .into_iter()
-                .map(|call| call.join().unwrap_or_else(|_| bail!("a call panicked")))
+                .map(|call| {
+                    call.join().unwrap_or_else(|_| {
+                        bail!("a thread that calls one of the image's commands panicked")
+                    })
+                })
                 .collect::<Result<Vec<_>>>()
         })?;
         for response in &answers {
@@ -250,7 +255,7 @@ pub fn until_done_with(
     overrides: &[&str],
 ) -> Result<VerbResponse> {
     kit.wait(
-        &format!("{} on {member} is done", verb.name()),
+        &format!("the image's command {} succeeds on {member}", verb.name()),
         kit.timeout,
         || {
             let response = kit.call(member, verb, overrides)?;
@@ -355,7 +360,7 @@ pub fn live_setting(kit: &mut Kit) -> Result<()> {
     kit.verify()
 }
 
-/// Checks that changing a restart setting restarts the engine.
+/// Checks that changing a setting declared with `apply: restart` restarts the engine.
 ///
 /// # Errors
 ///
@@ -430,14 +435,18 @@ pub fn fenced(kit: &mut Kit) -> Result<()> {
         |line: &str| line.contains(r#""verb":"promote""#) && line.contains(r#""exit":"Done""#);
     // Only consider the latest start: an earlier one may have ended before its promotion. Wait,
     // because the verb finishes after the engine has changed its role.
-    let promoted = kit.wait("`promote` is done", SETTLE_TIMEOUT, || {
-        let log = kit.log(&leader)?;
-        let since = log
-            .rsplit("the engine was started")
-            .next()
-            .unwrap_or_default();
-        Ok(since.lines().any(is_promotion).then_some(()))
-    });
+    let promoted = kit.wait(
+        "the image's `promote` command succeeds",
+        SETTLE_TIMEOUT,
+        || {
+            let log = kit.log(&leader)?;
+            let since = log
+                .rsplit("the engine was started")
+                .next()
+                .unwrap_or_default();
+            Ok(since.lines().any(is_promotion).then_some(()))
+        },
+    );
     promoted.context("the engine became the leader after a start without a `promote` call")
 }
 
@@ -507,7 +516,7 @@ pub fn budget(kit: &mut Kit) -> Result<()> {
     let share = Duration::from_millis(used).as_secs_f64() / started.elapsed().as_secs_f64();
     ensure!(
         share < CPU_BUDGET,
-        "role and health use {:.1} % of a core; {:.0} % are allowed",
+        "the image's commands role and health use {:.1} % of a core; {:.0} % are allowed",
         share * 100.0,
         CPU_BUDGET * 100.0
     );

@@ -51,7 +51,7 @@ impl Check {
     }
 }
 
-/// A placeholder for a check that no image can claim yet.
+/// A placeholder for a conformance check of a feature that the standard does not support yet.
 pub struct PlannedCheck {
     /// Conformance level.
     pub level: u8,
@@ -99,19 +99,19 @@ pub const ALL: &[Check] = &[
     check(1, One, "serves-with-every-setting", settings::skip_reason, settings::limits),
     check(1, One, "crash-loses-nothing", no_workload, member::crash),
     check(1, One, "starts-fenced", no_agent_elections, member::fenced),
-    check(1, One, "stops-in-its-time", always, member::stops),
+    check(1, One, "stops-within-its-timeout", always, member::stops),
     check(1, One, "polls-stay-in-their-budget", always, member::budget),
-    check(2, One, "founds-although-killed-midway", no_bootstrap, cluster::bootstrap_with_kills),
+    check(2, One, "bootstraps-although-killed-midway", no_bootstrap, cluster::bootstrap_with_kills),
     check(2, One, "joins-although-killed-midway", single, cluster::grow_with_kills),
     check(2, Three, "lost-member-comes-back", single, cluster::lost_container),
     check(2, Three, "serves-while-one-is-away", single, cluster::one_member_down),
     check(2, Three, "another-member-leads", no_elections, cluster::failover),
-    check(2, Three, "lost-majority-is-said", no_quorum, majority::no_majority),
+    check(2, Three, "lost-majority-is-reported", no_quorum, majority::no_majority),
     check(2, Three, "stopped-members-still-count", no_quorum, majority::no_majority_after_stops),
     check(2, Three, "forget-keeps-the-majority", votes_are_counted, majority::forget_without_majority),
     check(2, Three, "stops-without-majority", single, majority::stop_without_majority),
     check(2, Three, "all-down-back-with-other-addresses", single, cluster::swapped_addresses),
-    check(2, Three, "wiped-volume-founds-nothing", single, cluster::wiped_volume),
+    check(2, Three, "wiped-volume-does-not-bootstrap", single, cluster::wiped_volume),
     check(2, Three, "settings-roll-one-by-one", member::no_restart, cluster::roll),
     check(2, Three, "accounts-keep-to-their-grants", accounts::skip_reason, accounts::grants_are_enforced),
     check(2, Three, "passwords-overlap", accounts::skip_reason, accounts::passwords_overlap),
@@ -119,7 +119,7 @@ pub const ALL: &[Check] = &[
     check(2, Three, "secrets-are-rotated", rotation::skip_reason, rotation::rotate),
     check(2, Three, "forgotten-member-harms-nothing", single, cluster::forgotten_member),
     check(2, Three, "leaves-although-killed-midway", single, cluster::shrink_with_kills),
-    check(2, Three, "retained-volumes-are-taken-back", no_workload, cluster::adopt_retained_volumes),
+    check(2, Three, "retained-volumes-are-adopted", no_workload, cluster::adopt_retained_volumes),
     check(2, Three, "no-secret-is-seen", no_secrets, cluster::secrets),
     check(2, Three, "components-join-serve-and-leave", parts::skip_reason, parts::join_serve_and_leave),
     check(2, Three, "extra-test-passes", extra::skip_reason, extra::run),
@@ -146,7 +146,7 @@ pub const ALL: &[Check] = &[
 pub const PLANNED: &[PlannedCheck] = &[PlannedCheck {
     level: 4,
     name: "upgrades",
-    reason: "no caller of this standard calls upgrade-plan",
+    reason: "not testable yet: Backlot does not call the image's upgrade-plan command",
     concerns: every,
 }];
 
@@ -177,20 +177,26 @@ fn no_leader(claims: &Claims) -> Option<&'static str> {
 
 fn no_agent_elections(claims: &Claims) -> Option<&'static str> {
     no_workload(claims).or_else(|| {
-        (!elected_by_agents(claims)).then_some("agents do not elect the leader (elections)")
+        (!elected_by_agents(claims))
+            .then_some("the image does not use leader election by the agents (`elections: agent`)")
     })
 }
 
 fn no_elections(claims: &Claims) -> Option<&'static str> {
     single(claims).or_else(|| {
         let elects = elected_by_agents(claims) && claims.has(Verb::Fence);
-        (!elects).then_some("agents do not elect among members (elections: agent, verb fence)")
+        (!elects).then_some(
+            "the image does not support failover by the agents, which needs `elections: agent` \
+             and the `fence` command",
+        )
     })
 }
 
 fn no_bootstrap(claims: &Claims) -> Option<&'static str> {
-    no_workload(claims)
-        .or_else(|| (!claims.has(Verb::Found)).then_some("the image has no verb found"))
+    no_workload(claims).or_else(|| {
+        (!claims.has(Verb::Found))
+            .then_some("the image has no bootstrap command (the verb `found`)")
+    })
 }
 
 fn no_password(claims: &Claims) -> Option<&'static str> {
@@ -200,7 +206,7 @@ fn no_password(claims: &Claims) -> Option<&'static str> {
             .binding
             .password_secret
             .is_none()
-            .then_some("the binding has no password")
+            .then_some("the manifest's `binding` declares no password for applications")
     })
 }
 
@@ -213,8 +219,9 @@ fn no_secrets(claims: &Claims) -> Option<&'static str> {
 }
 
 fn single(claims: &Claims) -> Option<&'static str> {
-    no_workload(claims)
-        .or_else(|| (max_members(claims) < 3).then_some("the type has fewer than three members"))
+    no_workload(claims).or_else(|| {
+        (max_members(claims) < 3).then_some("the database type supports fewer than three members")
+    })
 }
 
 fn votes_are_counted(claims: &Claims) -> Option<&'static str> {
@@ -224,7 +231,8 @@ fn votes_are_counted(claims: &Claims) -> Option<&'static str> {
         && !claims.has(Verb::Membership);
     single(claims).or_else(|| {
         (!is_up_to_image).then_some(
-            "only for `membership.quorum` with `forget` and without the verb `membership`",
+            "the check applies only to images that set `membership.quorum` and have a `forget` \
+             command but no `membership` command",
         )
     })
 }
@@ -240,7 +248,10 @@ fn no_quorum(claims: &Claims) -> Option<&'static str> {
         }
     };
     single(claims).or_else(|| {
-        (!counts).then_some("a single member may accept writes (membership.quorum, durability)")
+        (!counts).then_some(
+            "the image does not require a majority of members to accept writes (see \
+             membership.quorum and durability in its manifest)",
+        )
     })
 }
 

@@ -1,4 +1,5 @@
-//! Optional components, which share a cluster with another component (SPEC §9.11).
+//! Conformance checks for optional components, whose members are in the same engine cluster as
+//! another component's (SPEC §9.11).
 
 use std::collections::BTreeMap;
 
@@ -34,14 +35,16 @@ fn is_joined(claims: &Claims, name: &str) -> bool {
 /// Returns the reason to skip the component check, if any.
 pub fn skip_reason(claims: &Claims) -> Option<&'static str> {
     super::no_workload(claims).or_else(|| {
-        optional(claims)
-            .is_empty()
-            .then_some("every component has `members.min` of 1 or more")
+        optional(claims).is_empty().then_some(
+            "the image has no optional component: every component has `members.min` of 1 \
+                 or more",
+        )
     })
 }
 
-/// Checks that all components bootstrap a single cluster, which survives a member failure in each
-/// optional component and the removal of components that no other component joins.
+/// Checks that all components form a single engine cluster. That cluster must survive a member
+/// failure in each optional component, and the removal of each optional component on which no other
+/// depends.
 ///
 /// # Errors
 ///
@@ -72,8 +75,9 @@ pub fn join_serve_and_leave(kit: &mut Kit) -> Result<()> {
             .with_context(|| format!("{component} has no member"))?;
         kit.kill(member)?;
         std::thread::sleep(std::time::Duration::from_secs(2));
-        kit.wait_ready(all)
-            .with_context(|| format!("{member} was killed"))?;
+        kit.wait_ready(all).with_context(|| {
+            format!("the Database did not become ready after {member} was killed")
+        })?;
         kit.verify()?;
     }
     let leaves: Vec<_> = counts
@@ -94,8 +98,12 @@ pub fn join_serve_and_leave(kit: &mut Kit) -> Result<()> {
             }
         })?;
         let left = if members == 0 { all - 1 } else { all };
-        kit.wait_ready(left)
-            .with_context(|| format!("{component} with {members} members"))?;
+        kit.wait_ready(left).with_context(|| {
+            format!(
+                "the Database did not become ready after scaling {component} to {members} \
+                 members"
+            )
+        })?;
         kit.verify()?;
     }
     kit.write_more()?;
@@ -123,7 +131,7 @@ fn expect_single_cluster(kit: &Kit, all: u32) -> Result<()> {
         .bound_members()
         .into_iter()
         .next()
-        .context("there is no member")?;
+        .context("the Database under test has no members")?;
     let output = super::member::until_done(kit, &member, Verb::Membership)?
         .result
         .output

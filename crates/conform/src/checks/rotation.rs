@@ -19,7 +19,7 @@ pub fn skip_reason(claims: &Claims) -> Option<&'static str> {
 }
 
 /// Rotates all secrets while a member is killed. Replication must continue, also after a full
-/// restart, and the old password must expire when the overlap ends.
+/// restart, and the old password must expire at the end of the rotation.
 ///
 /// # Errors
 ///
@@ -70,7 +70,12 @@ pub fn rotate(kit: &mut Kit) -> Result<()> {
         wait_for_message(kit, &["works until"])?;
         kit.wait_ready(members)?;
         kit.write_more()?;
-        log_in(kit).map_err(|it| it.context("the old password was rejected during the overlap"))?;
+        log_in(kit).map_err(|it| {
+            it.context(
+                "the old password was rejected during the rotation, while both passwords must be \
+             valid",
+            )
+        })?;
         overlap(kit, "0s")?;
     }
     wait_for_message(kit, &["replaced:"])?;

@@ -20,8 +20,8 @@ type Settings = [(String, String)];
 /// A string that passes manifest validation but that no engine understands.
 const INVALID_VALUE: &str = "no-such-value";
 
-/// Volume size reported to verbs on a second attempt. An image may cap a setting by volume size,
-/// and the kit's volumes are small.
+/// Volume size reported to verbs when a setting that showed no effect is tested again. An image may
+/// cap a setting by volume size, and the kit's volumes are small.
 const LARGE_VOLUME_BYTES: u64 = 8 << 30;
 
 /// Whether the engine accepted new settings.
@@ -32,14 +32,15 @@ enum ApplyOutcome {
     Refused(String),
 }
 
-/// Returns the reason to skip [`limits`], if any.
+/// Returns the reason to skip the check of the settings' minimum and maximum values ([`limits`]),
+/// if any.
 pub fn skip_reason(claims: &Claims) -> Option<&'static str> {
     let mut settings = claims.manifest.config.values();
     let is_fixed = settings.all(|setting| setting.apply == Apply::Immutable);
-    is_fixed.then_some("no setting can be changed")
+    is_fixed.then_some("the image's manifest declares no setting that can be changed")
 }
 
-/// Returns the reason to skip [`effects`], if any.
+/// Returns the reason to skip the check that each setting has an effect ([`effects`]), if any.
 pub fn no_other_values(claims: &Claims) -> Option<&'static str> {
     let mut settings = claims.manifest.config.values();
     let has_one = settings.any(|it| it.apply != Apply::Immutable && !other_values(it).is_empty());
@@ -101,8 +102,9 @@ pub fn effects(kit: &mut Kit) -> Result<()> {
     Ok(())
 }
 
-/// Describes the result of each value if none changes the output from `before`. `observe` receives
-/// the desired and the applied settings.
+/// Tries several values of a setting. Returns a description of the failure if none of them changes
+/// the image's output from `before`. `observe` produces that output from the desired and the
+/// applied settings.
 fn without_effect(
     key: &str,
     setting: &Setting,
@@ -120,7 +122,7 @@ fn without_effect(
         // An engine may reject or clamp some values, but at least one must have an effect.
         answers.push(match with {
             Ok(with) if with != *before => return Ok(None),
-            Ok(_) => format!("{value} changes nothing"),
+            Ok(_) => format!("the value {value} changes nothing in the output"),
             Err(error) => format!("{value}: {error:#}"),
         });
     }
@@ -222,18 +224,23 @@ fn serves_with(kit: &mut Kit, settings: &Settings) -> Result<()> {
         (Ok(ApplyOutcome::Applied), _) => Ok(()),
         (Ok(ApplyOutcome::Refused(_)), [] | [_]) => {
             print_line(&format!(
-                "      rejected, still serving: {}",
+                "      the engine rejected these settings and kept serving: {}",
                 format_settings(settings)
             ));
             // The status keeps reporting the rejection briefly, so wait for it to clear.
             set(kit, &[]).map(drop)
         }
         (Err(error), _) if settings.len() < 2 || error.is::<RecordsLost>() => Err(error)
-            .with_context(|| format!("{}, which the manifest allows", format_settings(settings))),
+            .with_context(|| {
+                format!(
+                    "the database failed with the settings {}, which the manifest allows",
+                    format_settings(settings)
+                )
+            }),
         (Ok(ApplyOutcome::Refused(words)), more) => serves_with_parts(kit, more, &words),
         (Err(error), more) => {
             print_line(&format!(
-                "      failed in combination, trying subsets: {error:#}"
+                "      the settings failed in combination, trying subsets: {error:#}"
             ));
             serves_with_parts(kit, more, "")
         }
@@ -247,8 +254,8 @@ fn format_settings(settings: &Settings) -> String {
     pairs.collect::<Vec<_>>().join(", ")
 }
 
-/// Tests the settings named in `refusal` separately from the rest. Splits in the middle if it names
-/// all or none.
+/// Narrows down which settings the engine rejected, by testing those named in the error message
+/// `refusal` separately from the rest. Splits the list in half if the message names all or none.
 fn serves_with_parts(kit: &mut Kit, settings: &Settings, refusal: &str) -> Result<()> {
     set(kit, &[])?;
     let all = settings.iter().cloned();
@@ -304,7 +311,7 @@ fn set(kit: &Kit, settings: &Settings) -> Result<ApplyOutcome> {
     })
 }
 
-/// Returns the current live settings, as reported by `reconfigure`.
+/// Returns the current live settings, as reported by the image's `reconfigure` verb.
 fn live_values(kit: &Kit) -> Result<Value> {
     if !kit.claims.has(Verb::Reconfigure) {
         return Ok(Value::Null);
@@ -326,7 +333,10 @@ mod tests {
         };
         assert_eq!(evaluate(|desired, _| Ok(desired)).unwrap(), None);
         let ignored = evaluate(|_, _| Ok(json!({}))).unwrap();
-        assert_eq!(ignored.unwrap(), "b changes nothing, c changes nothing");
+        assert_eq!(
+            ignored.unwrap(),
+            "the value b changes nothing in the output, the value c changes nothing in the output"
+        );
         let refused =
             evaluate(|desired, _| desired["k"].is_null().then_some(desired).context("no"));
         assert_eq!(refused.unwrap().unwrap(), "b: no, c: no");

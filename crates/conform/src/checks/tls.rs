@@ -41,7 +41,7 @@ fn connect(kit: &Kit, ca: Option<&str>) -> Result<()> {
 fn ca(kit: &Kit) -> Result<String> {
     kit.binding()?
         .remove(CA_BUNDLE)
-        .context("the binding has no CA certificate")
+        .context("the binding Secret has no CA certificate")
 }
 
 /// Checks that a new Database refuses plaintext connections.
@@ -80,7 +80,9 @@ pub fn changes(kit: &mut Kit) -> Result<()> {
         if mode == TlsMode::Required {
             clear_text(kit)?;
         } else {
-            connect(kit, None).with_context(|| format!("plaintext with {mode:?}"))?;
+            connect(kit, None).with_context(|| {
+                format!("a connection without TLS failed although the TLS mode is {mode:?}")
+            })?;
         }
     }
     let old = ca(kit)?;
@@ -89,14 +91,14 @@ pub fn changes(kit: &mut Kit) -> Result<()> {
         (rotation.request_id, rotation.overlap) = (Some("kit".to_owned()), Some("0s".to_owned()));
     })?;
     kit.wait(
-        "the old CA is removed from the binding",
+        "the old CA is removed from the binding Secret",
         kit.timeout,
         || Ok((!ca(kit)?.contains(&old)).then_some(())),
     )?;
     kit.wait_ready(members)?;
     kit.expect_refusal(
         Refusal::Certificate,
-        "a client with the old CA",
+        "a client that trusts only the old CA certificate",
         connect(kit, Some(&old)),
     )?;
     ensure!(

@@ -18,8 +18,9 @@ use crate::records::origin;
 /// full list to every member.
 const MAX_ACCOUNTS: usize = 100;
 
-/// Updates an account's stored state (`Entry`), and returns the outcome for its `Ready` condition.
-/// `is_bound` is true if the binding Secret matches the entry.
+/// Updates an account's passwords and settings in `Entry`, its state in the cluster Secret. Returns
+/// the outcome for its `Ready` condition. `is_bound` is true if the account's connection (binding)
+/// Secret is up to date.
 pub(super) fn advance(
     facts: &Facts<'_>,
     (account, is_bound): (&DatabaseAccount, bool),
@@ -33,7 +34,10 @@ pub(super) fn advance(
         entry.drop = true;
         confirmed(snapshot, &username, entry)?;
         ledger.0.remove(&username);
-        return Err(refuse(Reason::AccountPending, "the user was dropped"));
+        return Err(refuse(
+            Reason::AccountPending,
+            "the user was dropped from the database",
+        ));
     }
     let schedule = validate_spec(account, support, ledger)?;
     let user_password = secret_refs::password(facts, account);
@@ -81,7 +85,7 @@ pub(super) fn advance(
         Some(until) => Ok(format!(
             "{username} has a new password; the previous password is valid until {until}"
         )),
-        None => Ok(format!("{username} can connect")),
+        None => Ok(format!("user {username} can connect to the database")),
     }
 }
 
@@ -130,8 +134,8 @@ fn rotate(
     is_requested
 }
 
-/// Returns the Database and the `accounts` section of its manifest, if the Database can manage
-/// accounts now.
+/// Returns the Database and the `accounts` section of its image's manifest, if the Database can
+/// manage accounts now.
 fn account_support<'a>(
     facts: &Facts<'a>,
     account: &DatabaseAccount,
@@ -167,7 +171,8 @@ fn account_support<'a>(
     Ok((snapshot, support))
 }
 
-/// Validates the spec and returns its rotation schedule. An invalid spec leaves the user unchanged.
+/// Validates a DatabaseAccount's spec and returns its password rotation schedule. An invalid spec
+/// leaves the database user unchanged.
 fn validate_spec(
     account: &DatabaseAccount,
     support: &Accounts,
@@ -251,11 +256,20 @@ fn confirmed(snapshot: &Snapshot, username: &str, entry: &mut Entry) -> Result<(
             };
             return Err(refuse(reason, format!("{member} reports: {why}{note}")));
         }
-        let error = status
-            .config
-            .accounts
-            .as_ref()
-            .and_then(|it| it.error.as_ref());
+        let last_call = status.config.accounts.as_ref();
+        let error = last_call.and_then(|it| it.error.as_ref());
+        // An earlier confirmation no longer proves that the password in the binding works.
+        if let Some(error) = error
+            && last_call.is_some_and(|it| it.writable && it.is_error_persistent)
+        {
+            return Err(refuse(
+                Reason::AccountPending,
+                format!(
+                    "cannot confirm that user {username} can connect: {member} has repeatedly \
+                     failed to apply the accounts: {error}"
+                ),
+            ));
+        }
         unconfirmed = unconfirmed.or(applied.is_none().then_some((member, error)));
         is_written |= applied.is_some_and(|it| it.writable);
     }
@@ -267,7 +281,7 @@ fn confirmed(snapshot: &Snapshot, username: &str, entry: &mut Entry) -> Result<(
         }
         _ if snapshot.database.spec.paused => "the Database is paused".to_owned(),
         Some((member, Some(error))) => format!("{member} failed: {error}"),
-        Some((member, None)) => format!("{member} has not confirmed the change yet"),
+        Some((member, None)) => format!("{member} has not confirmed the account change yet"),
         None if rotates => {
             "no member accepts writes. The old password stays valid meanwhile".to_owned()
         }

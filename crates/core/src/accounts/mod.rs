@@ -43,10 +43,11 @@ pub struct Facts<'a> {
     pub desired: Option<&'a Desired>,
     /// All DatabaseAccounts that reference the Database.
     pub accounts: &'a [Shared<DatabaseAccount>],
-    /// Secrets with the Database's label. Account bindings are reduced by [`hash_secret_values`].
+    /// Secrets with the Database's label. In the accounts' connection (binding) Secrets,
+    /// [`hash_secret_values`] has replaced the values with hashes.
     pub secrets: &'a [Shared<Secret>],
-    /// Secrets in any namespace that are labeled for these accounts, reduced by
-    /// [`trim_referenced_secret`].
+    /// User-owned Secrets, in any namespace, whose labels name one of the accounts.
+    /// [`trim_referenced_secret`] has removed the unused fields.
     pub referenced_secrets: &'a [Shared<Secret>],
     /// Generates a random password.
     pub password: &'a dyn Fn() -> String,
@@ -55,9 +56,9 @@ pub struct Facts<'a> {
 /// The writes that one reconcile of the accounts must perform.
 #[derive(Debug, Default)]
 pub struct Step {
-    /// Writes of Secrets.
+    /// The Secret creations and updates to send to the Kubernetes API.
     pub writes: Vec<Write>,
-    /// Merge patches of Secrets in other namespaces.
+    /// Merge patches that copy account credentials into Secrets in other namespaces.
     pub copies: Vec<Object>,
     /// Accounts whose finalizers must be updated.
     pub finalizers: Vec<DatabaseAccount>,
@@ -147,7 +148,7 @@ pub fn step(facts: &Facts<'_>) -> Step {
     step
 }
 
-/// Reports the refusal on every account and changes nothing else.
+/// Reports the error `why` in the status of every DatabaseAccount and changes nothing else.
 fn refuse_all(facts: &Facts<'_>, why: &Refusal) -> Step {
     let updated_account = |it: &Shared<DatabaseAccount>| {
         with_status(
@@ -178,7 +179,8 @@ fn secret_name(account: &DatabaseAccount) -> String {
     account.name_any() + names::ACCOUNT_SUFFIX
 }
 
-/// Builds an account's binding Secret. Returns `None` until a password is confirmed.
+/// Builds the Secret with an account's connection details. Returns `None` until the members have
+/// confirmed that they applied a password.
 fn binding(facts: &Facts<'_>, account: &DatabaseAccount, entry: &Entry) -> Option<Object> {
     let (snapshot, desired, password) = (facts.snapshot?, facts.desired?, entry.current.as_ref()?);
     let granted = entry

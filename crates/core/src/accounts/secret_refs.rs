@@ -17,7 +17,8 @@ use crate::model::reason::{Refusal, refuse};
 use crate::model::snapshot::{entry, label};
 use crate::planning::build::Object;
 
-/// Limits the memory that one Secret can occupy in the cache.
+/// Maximum number of keys in a user's password Secret. Limits the memory that one Secret can occupy
+/// in the cache.
 const MAX_KEYS: usize = 16;
 const MIN_PASSWORD_LENGTH: usize = 16;
 const MAX_PASSWORD_LENGTH: usize = 128;
@@ -129,8 +130,9 @@ pub(super) fn copy(
     {
         let why = match find(facts, account, namespace, &name) {
             None => format!(
-                "namespace {namespace} has not requested the binding. Create an empty Secret \
-                 {name} there, with the labels {ACCOUNT}={} and {ACCOUNT_NAMESPACE}={account_namespace}",
+                "namespace {namespace} has not requested a copy of the account's credentials. \
+                 Create an empty Secret {name} there, with the labels {ACCOUNT}={} and \
+                 {ACCOUNT_NAMESPACE}={account_namespace}",
                 account.name_any()
             ),
             Some(live) => {

@@ -1,5 +1,5 @@
-//! Plans archivers. An archiver is a long-running mover that archives the logs of all Databases
-//! that share a namespace and a store.
+//! Plans log archivers. An archiver is a long-running pod that archives the logs of all Databases
+//! that share a namespace and a BackupStore.
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
@@ -18,7 +18,8 @@ pub use crate::lifecycle::stopping::final_archive::needs_archiver;
 use crate::model::snapshot::{OperatorFacts, belongs_to};
 use crate::model::{names, pods};
 
-/// Returns the archivers that these Databases of one namespace need.
+/// Returns the log archiver pods that the given Databases need. All Databases must be in one
+/// namespace.
 pub fn desired_archivers(
     databases: &[Shared<Database>],
     offers: StoreAccess<'_>,

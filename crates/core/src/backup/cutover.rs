@@ -1,6 +1,6 @@
-//! The switch at the end of an in-place restore. The Database takes over the cluster of its
-//! [staging Database](crate::records::staging), which supersedes the old cluster. The old pods
-//! stop; then the Secret, the claims and the status are transferred.
+//! The final phase of an in-place restore. The Database takes over the restored data from the
+//! temporary [staging Database](crate::records::staging). The old pods stop; then the Secret, the
+//! volume claims and the status are transferred.
 //!
 //! Invariants:
 //! - The old claims and the database credentials are not modified.
@@ -78,7 +78,8 @@ enum Phase<'a> {
     TransferClaims(&'a Counterpart),
     TransferStatus(&'a Database),
     Abandon,
-    /// The staging Database was removed by force after the Secret was transferred.
+    /// The temporary Database that held the restored data was force-deleted after its keys were
+    /// transferred to the target Database.
     Interrupted,
 }
 
@@ -109,24 +110,29 @@ pub(crate) fn plan(snapshot: &Snapshot, restore: &InPlace) -> Plan {
                 }));
             working(
                 Reason::Restoring,
-                "the restored volumes are being transferred",
+                "the restored volumes are being transferred from the temporary restore \
+                 Database to this Database",
             )
         }
         Phase::TransferStatus(_) => working(Reason::Restoring, "the restored members are starting"),
         Phase::Abandon => working(
             Reason::Restoring,
-            "the restored cluster was deleted; the old members start again",
+            "the in-place restore was abandoned because the restored cluster was deleted; the \
+             old members start again",
         ),
         Phase::Interrupted => stuck(
             Reason::RestoreInterrupted,
-            "the staging Database was removed during the switch. Go back to the old data (docs/how-to/backup/restore-in-place.md)",
+            "the temporary Database of the in-place restore was removed during the switch to \
+             the restored data. Go back to the old data \
+             (docs/how-to/backup/restore-in-place.md)",
         ),
     };
     plan.activities.push(activity);
     plan
 }
 
-/// Stops the old pods, then replaces the agents' keys and the bootstrap record in the Secret.
+/// Stops the old pods of an in-place restore. Then replaces the agents' keys and the saved
+/// membership in the cluster Secret with those of the restored cluster.
 fn transfer_secret(
     snapshot: &Snapshot,
     restore: &InPlace,
@@ -168,7 +174,8 @@ fn transfer_secret(
     }));
     working(
         Reason::Restoring,
-        "saving a copy of the old keys from the cluster Secret",
+        "saving a copy of the old keys from the cluster Secret before switching to the \
+         restored data",
     )
 }
 

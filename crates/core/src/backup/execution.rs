@@ -25,9 +25,10 @@ use crate::model::snapshot::label;
 use crate::model::{names, pods};
 use crate::records::staging;
 
-/// Seconds that a backup waits for members, or for its mover to run.
+/// Seconds that a backup waits for members, or for its backup pod to start.
 const START_TIMEOUT_SECONDS: i64 = 3600;
-/// Seconds after which a running backup no longer keeps other namespaces from their first slot.
+/// Seconds after which a running backup no longer prevents a namespace without running backups from
+/// starting one under the store's concurrency limit.
 const SLOT_SECONDS: i64 = 3600;
 
 /// Fails the unfinished backups of a missing Database after 30 seconds. The delay allows for a
@@ -112,12 +113,13 @@ pub(super) fn advance(facts: &Facts<'_>, subject: Subject<'_>, step: &mut Step) 
             _,
         )) => State::Failed(refuse(
             Reason::BackupFailed,
-            "the mover (backup pod) reported the outcome of a different task",
+            "the backup pod reported a result that belongs to a different task, so the backup \
+             cannot be confirmed",
         )),
         Some(JobState::Running) => State::Open(
             Reason::Running,
-            "the mover is running the backup; this pod retries an unreachable store for several \
-             minutes"
+            "the backup pod is running; if the BackupStore is unreachable, the pod retries \
+             for several minutes"
                 .to_owned(),
         ),
         Some(JobState::Waiting(_)) | None => {
@@ -162,7 +164,7 @@ fn check_target(
     if status.cluster_uid.as_ref() != Some(&subject.desired.cluster_uid) {
         return Err(refuse(
             Reason::DatabaseNotFound,
-            "the Database was deleted and re-created",
+            "the Database was deleted and re-created after this backup started",
         ));
     }
     is_running(subject)?;
@@ -179,7 +181,7 @@ fn check_target(
     Ok(())
 }
 
-/// Starts the mover, or returns what the backup is waiting for.
+/// Starts the pod that takes the backup, or returns what the backup is waiting for.
 fn start_mover(
     facts: &Facts<'_>,
     subject: Subject<'_>,
@@ -192,7 +194,8 @@ fn start_mover(
     let unnamed = || {
         refuse(
             Reason::StoreNotFound,
-            "spec.storeName: name a BackupStore here (--store), or in spec.backup of the Database",
+            "spec.storeName: the backup has no destination; name a BackupStore in this field \
+             (--store), or in spec.backup of the Database",
         )
     };
     let store = facts
@@ -201,7 +204,7 @@ fn start_mover(
     let members = sources(subject, method);
     let run = mover::run(facts, &job(backup));
     let why = if members.is_empty() {
-        "no member is ready".to_owned()
+        "no member is ready to provide the backup data".to_owned()
     } else if run.is_none() && is_busy(facts, store) {
         // The start timeout does not apply while the backup waits for a slot.
         let why = format!(
@@ -218,7 +221,7 @@ fn start_mover(
         // The store is recorded in the status before any data is written to it.
         return Ok(State::Open(
             Reason::Starting,
-            "the mover is starting; this pod runs the backup".to_owned(),
+            "the backup pod is starting".to_owned(),
         ));
     } else {
         let names = members.iter().map(|member| &member.member);
@@ -244,7 +247,7 @@ fn start_mover(
             _ => {
                 return Ok(State::Open(
                     Reason::Starting,
-                    "the mover is starting; this pod runs the backup".to_owned(),
+                    "the backup pod is starting".to_owned(),
                 ));
             }
         }
@@ -375,7 +378,7 @@ fn summary(taken: &BackupResult, warning: Option<String>) -> String {
     let seconds = seconds_between(taken.start_time.0, taken.completion_time.0);
     let warning = warning.map(|why| format!("; warning: {why}"));
     format!(
-        "{all} in {seconds} s, {new} added to the store{}",
+        "backed up {all} in {seconds} s, {new} added to the store{}",
         warning.unwrap_or_default()
     )
 }

@@ -30,9 +30,11 @@ use crate::planning::build::password_key;
 use crate::records::link_record::LinkRecord;
 use crate::records::{origin, staging};
 
-/// Seconds within which the staging Database must be created: a later start would be unexpected.
+/// Seconds within which an in-place restore must create its temporary Database. Users would not
+/// expect the restore to start later.
 const START_TIMEOUT: i64 = 300;
-/// Seconds for which the staging Database may be degraded.
+/// Seconds for which the temporary Database of an in-place restore may be degraded before the
+/// restore fails.
 const DEGRADED_TIMEOUT: i64 = 1800;
 
 /// Advances the Database's in-place restore operations. Returns whether backups must wait.
@@ -60,7 +62,10 @@ pub(super) fn advance(facts: &Facts<'_>, subject: Option<Subject<'_>>, step: &mu
             ),
             (None, Some(_), Some(newer)) => Refused(
                 Reason::Superseded,
-                format!("superseded by databaseoperation/{}", newer.name_any()),
+                format!(
+                    "this restore was superseded by databaseoperation/{}",
+                    newer.name_any()
+                ),
             ),
             (None, Some(subject), None) => {
                 let state = stage(facts, subject, operation, restore, step);
@@ -100,7 +105,8 @@ pub(super) fn advance(facts: &Facts<'_>, subject: Option<Subject<'_>>, step: &mu
     is_switching || writes_status
 }
 
-/// Whether the operation's staging Database has been observed.
+/// Whether an in-place restore has started, that is, the operator has seen the temporary Database
+/// into which it restores.
 fn has_started(operation: &DatabaseOperation) -> bool {
     let complete = operation.find_condition("Complete");
     complete.is_some_and(|it| it.reason == Reason::Restoring)
@@ -127,7 +133,8 @@ fn settled(facts: &Facts<'_>, operation: &DatabaseOperation) -> Option<Operation
             || stopping::is_stopped(database);
         return Some(if is_up && origin::pending_switch(database).is_none() {
             Complete(format!(
-                "{restored}. The previous claims and Secret have the label {CLUSTER_UID}={replaces}"
+                "{restored}. The volume claims and Secret from before the restore are kept \
+                 and have the label {CLUSTER_UID}={replaces}"
             ))
         } else {
             Waits(
@@ -137,16 +144,19 @@ fn settled(facts: &Facts<'_>, operation: &DatabaseOperation) -> Option<Operation
         });
     }
     if has_started(operation) {
-        return database
-            .is_none()
-            .then(|| Refused(Reason::RestoreFailed, "the Database was deleted".to_owned()));
+        return database.is_none().then(|| {
+            Refused(
+                Reason::RestoreFailed,
+                "the Database was deleted before the restore finished".to_owned(),
+            )
+        });
     }
     (seconds_between(operation.creation_timestamp()?.0, facts.now) > START_TIMEOUT).then(|| {
         let last = operation.find_condition("Complete");
         let why = last.map_or("the operator was not running", |it| &it.message);
         Refused(
             Reason::RestoreRefused,
-            format!("not started within {START_TIMEOUT} seconds: {why}"),
+            format!("the restore was not started within {START_TIMEOUT} seconds: {why}"),
         )
     })
 }
@@ -171,7 +181,8 @@ fn write_status(subject: Subject<'_>, step: &mut Step, change: impl FnOnce(&mut 
         .push(BackupAction::UpdateDatabaseStatus(Box::new(database)));
 }
 
-/// Deletes a staging Database that no operation needs, and then its name from the status.
+/// Deletes the temporary Database of an in-place restore once no operation needs it. Then removes
+/// its name from the target Database's status.
 fn clean_up(subject: Subject<'_>, active: Option<&DatabaseOperation>, step: &mut Step) {
     let needed = active.and_then(|it| it.metadata.uid.as_deref());
     if let Some(Counterpart { database, .. }) = staging::of(subject.snapshot) {
@@ -188,7 +199,8 @@ fn clean_up(subject: Subject<'_>, active: Option<&DatabaseOperation>, step: &mut
     }
 }
 
-/// Creates the staging Database or follows its progress.
+/// Creates the temporary Database into which an in-place restore loads the backup, or reports its
+/// progress if it exists.
 fn stage(
     facts: &Facts<'_>,
     subject: Subject<'_>,
@@ -208,7 +220,7 @@ fn stage(
     if has_started(operation) {
         return Err(refuse(
             Reason::RestoreFailed,
-            format!("the staging Database {name} was deleted"),
+            format!("the staging Database {name} was deleted before the restore into it finished"),
         ));
     }
     check_preconditions(subject, restore)?;
@@ -230,7 +242,10 @@ fn stage(
     }
     Ok(Waits(
         Reason::Starting,
-        format!("creating the staging Database {name}"),
+        format!(
+            "creating the staging Database {name}, a temporary Database into which the backup \
+             is restored"
+        ),
     ))
 }
 
@@ -260,7 +275,7 @@ fn track_staging(
     if is_stuck || database.is_spec_refused() {
         return Err(refuse(
             Reason::RestoreFailed,
-            format!("staging Database {name}: {progress}"),
+            format!("the restore failed in the temporary staging Database {name}: {progress}"),
         ));
     }
     if !cutover::can_switch_to(staged) {
@@ -277,7 +292,10 @@ fn track_staging(
     if let Some(obstacle) = cutover::unstoppable_pod(subject.snapshot, &restore.cluster_uid) {
         return Ok(Waits(
             Reason::Restoring,
-            format!("the switch waits: {}", obstacle.message),
+            format!(
+                "the switch to the restored data is waiting: {}",
+                obstacle.message
+            ),
         ));
     }
     if is_backing_up(facts) {
@@ -383,15 +401,17 @@ fn check_preconditions(subject: Subject<'_>, restore: &Restore) -> Result<(), Re
     let backup = desired.manifest.backup.as_ref();
     let needs_client_restart = backup.is_some_and(|it| it.restore_needs_client_restart);
     let why = if *replaces != desired.cluster_uid {
-        "spec.restore.clusterUid is not the Database's status.clusterUid; another restore may have come first"
+        "spec.restore.clusterUid is not the Database's status.clusterUid; another restore may \
+         already have replaced the data"
     } else if staging::target(&snapshot.database).is_some() {
-        "spec.databaseName is the staging Database of another restore; name the Database that is \
-         being restored instead"
+        "spec.databaseName is the temporary staging Database of another restore; name the \
+         Database that is being restored instead"
     } else if LinkRecord::from_snapshot(snapshot).is_some_and(|it| !it.has_ended()) {
-        "the Database is linked; end the link first, or restore into a new Database"
+        "the Database is linked to another Database for replication; end the link first, or \
+         restore into a new Database"
     } else if validation.held.is_some() {
-        "the Database has a pending plan, which new members would apply; approve the plan or \
-         revert the edit"
+        "the Database has a pending plan (an unapproved spec change), which the restored \
+         members would apply; approve the plan or revert the edit"
     } else if !matches!(snapshot.image, ImageFacts::Usable(_)) || !validation.refusals.is_empty() {
         "the Database's spec is refused, or its class no longer offers its version"
     } else if origin.is_some_and(|it| it.mask_name.is_some()) {

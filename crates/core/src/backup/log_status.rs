@@ -41,7 +41,7 @@ fn log_bases(facts: &Facts<'_>, subject: Subject<'_>) -> Vec<Time> {
         .collect()
 }
 
-/// The earliest time from which the log is continuous.
+/// Returns the earliest time from which the archived transaction log has no gaps.
 pub(super) fn log_start(facts: &Facts<'_>, subject: Subject<'_>) -> Option<Time> {
     let oldest = log_bases(facts, subject)
         .into_iter()
@@ -89,8 +89,8 @@ fn missing_backup(
     })
 }
 
-/// Returns the median of the archive states that members report. A single member may be new or
-/// compromised.
+/// Returns the median of the log archiving states that members report. One member's report is not
+/// trusted, because that member may be new or compromised.
 pub(super) fn log(subject: Subject<'_>) -> Option<LogState> {
     let mut states: Vec<_> = subject
         .members()

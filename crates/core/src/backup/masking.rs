@@ -1,4 +1,5 @@
-//! Runs a masking image in place of the mover, as the only client of a restored copy (ADR 19).
+//! Runs the image that masks personal data in a restored database (ADR 19). The masking pod is the
+//! database's only client while it runs.
 //!
 //! Invariants:
 //! - Only images that the store's administrator has listed can run.
@@ -23,7 +24,8 @@ fn in_progress() -> Refusal {
     refuse(Reason::Masking, "the data is restored and is being masked")
 }
 
-/// Looks up `from.mask_name` in the store, and returns the name and the mask.
+/// Looks up the data masking image `from.mask_name` in the BackupStore, and returns its name and
+/// definition.
 pub(super) fn named<'a>(
     store: &'a BackupStore,
     from: &RestoreFrom,
@@ -39,8 +41,8 @@ pub(super) fn named<'a>(
     from.mask_name.as_ref().map(find).transpose()
 }
 
-/// Advances masking. Returns the mask's name on success. Until then, the error describes the
-/// progress or the failure.
+/// Advances the masking of personal data in a restored Database. Returns the mask's name on
+/// success. Until then, the error describes the progress or the failure.
 pub(super) fn advance(
     facts: &Facts<'_>,
     subject: Subject<'_>,

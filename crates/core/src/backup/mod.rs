@@ -105,13 +105,14 @@ pub struct Facts<'a> {
     pub snapshots_in_use: &'a [String],
     /// DatabaseOperations that reference the Database.
     pub operations: &'a [Shared<DatabaseOperation>],
-    /// The Database's mover pod.
+    /// The pod that runs the Database's current backup or restore job, if any.
     pub mover: Option<&'a Pod>,
-    /// Pods of all movers.
+    /// All backup, restore and log archiver pods, including those of other Databases.
     pub movers: &'a [Shared<Pod>],
-    /// The Database named by [`verification_name`], if it exists. It may have another owner.
+    /// The temporary Database for test restores, found by [`verification_name`]. An unrelated
+    /// Database may have the same name.
     pub verification_database: Option<&'a Database>,
-    /// The error of the last attempt to start the mover.
+    /// The error of the last attempt to start the backup or restore pod.
     pub mover_start_error: Option<&'a str>,
 }
 
@@ -129,7 +130,7 @@ pub enum BackupAction {
     UpdateStoreStatus(Box<BackupStore>),
     /// Create a VolumeSnapshot.
     CreateVolumeSnapshot(Box<VolumeSnapshot>),
-    /// Record on a VolumeSnapshot that it was cut no later than this time.
+    /// Annotate a VolumeSnapshot with a time by which the storage driver had captured the volume.
     MarkVolumeSnapshotCut(Shared<VolumeSnapshot>, Timestamp),
     /// Delete a VolumeSnapshot and its data.
     DeleteVolumeSnapshot(Shared<VolumeSnapshot>),
@@ -137,27 +138,28 @@ pub enum BackupAction {
     CreateBackup(Box<DatabaseBackup>),
     /// Delete a DatabaseBackup resource. No stored data is deleted.
     DeleteBackupResource(Shared<DatabaseBackup>),
-    /// Create a verification or staging Database.
+    /// Create a temporary Database for a test restore or an in-place restore.
     CreateTemporaryDatabase(Box<Database>),
-    /// Delete a verification or staging Database.
+    /// Delete a temporary Database for a test restore or an in-place restore.
     DeleteTemporaryDatabase(Box<Database>),
-    /// Create a mover's pod and Secret, unless they exist.
+    /// Create a backup or restore pod and its Secret, unless they exist.
     StartMover(Box<Mover>),
-    /// Delete a mover's pod.
+    /// Delete a backup or restore pod.
     StopMover(Box<Pod>),
 }
 
 /// The result of one reconcile of a Database's backups.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Step {
-    /// The writes to perform, in order. The first failure ends the step.
+    /// The writes to perform, in order. The first failure can skip the remaining writes.
     pub actions: Vec<BackupAction>,
     /// When to reconcile again if no event arrives.
     pub requeue_after: Option<Duration>,
     /// Whether the controller must watch VolumeSnapshots. The watch starts on demand, because many
     /// Kubernetes clusters do not have that kind.
     pub needs_volume_snapshots: bool,
-    /// The job that the mover pod should run. A pod with any other job is deleted.
+    /// The job that the Database's backup or restore pod should run. A pod with any other job is
+    /// deleted.
     job: Option<String>,
 }
 
@@ -211,8 +213,8 @@ pub fn step(facts: &Facts<'_>) -> Step {
     step
 }
 
-/// Plans for a Database whose desired state is known. Store backups and volume snapshots never wait
-/// for each other, so they are planned separately.
+/// Plans the backups of a Database whose desired state is known. Store backups and volume snapshots
+/// never wait for each other, so they are planned separately.
 fn plan_database(
     [facts, snapshot_facts]: [&Facts<'_>; 2],
     snapshot: &Snapshot,

@@ -1,5 +1,5 @@
-//! Requests mover pods and reads their outcomes. Movers run in the operator's namespace, so that
-//! store credentials never enter a Database's namespace.
+//! Requests mover pods, which run backup and restore jobs, and reads their outcomes. Movers run in
+//! the operator's namespace, so that store credentials never enter a Database's namespace.
 
 use std::collections::BTreeMap;
 
@@ -19,14 +19,14 @@ use crate::model::snapshot::label;
 use crate::model::{names, pods};
 use crate::records::staging;
 
-/// The desired state of a mover pod.
+/// The desired state of a mover pod, which runs a backup, restore or log archiving job.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Mover {
     /// Name of the pod.
     pub name: String,
     /// Name of the job. A pod that runs a different job is deleted.
     pub job: String,
-    /// Namespace of the Databases.
+    /// Namespace of the Databases that the job works on.
     pub namespace: String,
     /// The store that the job uses.
     pub store: Shared<BackupStore>,
@@ -35,7 +35,8 @@ pub struct Mover {
 }
 
 impl Mover {
-    /// The namespace's quota in the store. An invalid quantity allows nothing.
+    /// Returns the namespace's storage quota in the BackupStore, in bytes. An invalid quantity
+    /// counts as zero.
     pub fn quota_bytes(&self) -> Option<u64> {
         let quota = self.store.spec.quota.as_ref()?;
         let own = quota
@@ -47,16 +48,16 @@ impl Mover {
     }
 }
 
-/// What runs in a mover's pod.
+/// The program that a backup or restore pod runs.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Work {
     /// A task for the `backlot-mover` binary.
     Task(Task),
-    /// A masking image, with the binding entries that it needs to connect.
+    /// An image that masks personal data, with the connection details of the restored database.
     Mask(Mask, BTreeMap<String, ByteString>),
 }
 
-/// The state of a job.
+/// The state of a backup or restore job.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum JobState {
     /// The pod is not running yet. Contains the cause if the pod is blocked.
@@ -65,7 +66,7 @@ pub(super) enum JobState {
     Ended(Outcome, Timestamp),
 }
 
-/// Returns the name of the job that a mover pod runs.
+/// Returns the name of the job that a backup or restore pod (a mover) runs.
 pub(super) fn job_of(pod: &Pod) -> Option<&str> {
     label(pod, labels::JOB)
 }
@@ -76,7 +77,8 @@ pub(super) fn run(facts: &Facts<'_>, job: &str) -> Option<JobState> {
     Some(of_pod(pod, facts.now, facts.mover_start_error))
 }
 
-/// Returns the state of a pod's job. `start_error` is the error from creating its Secret.
+/// Returns the state of the job in a backup or restore pod. `start_error` is the error from
+/// creating the pod's Secret.
 pub(super) fn of_pod(pod: &Pod, now: Timestamp, start_error: Option<&str>) -> JobState {
     let status = pod.status.clone().unwrap_or_default();
     let ended = pods::termination(pod, pods::MOVER_CONTAINER).cloned();
@@ -96,7 +98,7 @@ pub(super) fn of_pod(pod: &Pod, now: Timestamp, start_error: Option<&str>) -> Jo
     let outcome = reported.unwrap_or_else(|| {
         let why = status.reason.or(ended.reason).unwrap_or_default();
         Outcome::Failed(format!(
-            "the data mover pod {} was terminated: {why}",
+            "the backup or restore pod {} was terminated: {why}",
             pod.name_any()
         ))
     });
@@ -113,7 +115,8 @@ pub(super) fn check_startup(facts: &Facts<'_>, job: &str) -> Result<(), Refusal>
     }
 }
 
-/// Whether a pod may still lack its Secret.
+/// Whether a backup or restore pod has not started yet, so the Secret with its job may still have
+/// to be created.
 pub(super) fn is_pending(pod: &Pod) -> bool {
     let phase = pod
         .status
@@ -122,7 +125,8 @@ pub(super) fn is_pending(pod: &Pod) -> bool {
     matches!(phase, None | Some("Pending"))
 }
 
-/// Requests a mover for `job`. The mover starts once the pod of any other job is gone.
+/// Requests a pod for the backup or restore `job`. The pod starts once the pod of any other job is
+/// gone.
 pub(super) fn request_job(
     facts: &Facts<'_>,
     subject: Subject<'_>,

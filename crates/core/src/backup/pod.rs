@@ -1,5 +1,5 @@
-//! Builds mover pods. A mover has no Kubernetes API access, and mounts only the required keys of
-//! the store's Secret.
+//! Builds the pods that run backup and restore jobs (movers). A mover has no Kubernetes API access,
+//! and mounts only the required keys of the store's Secret.
 
 use backlot_api::BackupStore;
 use backlot_api::backup_store::{Mask, PASSWORD};
@@ -19,11 +19,12 @@ const USER: u32 = 65532;
 
 /// Prefix of the service accounts for workload identity. Administrators create them.
 const ACCOUNT: &str = "backlot-mover";
-/// The Service Binding root of a masking pod. The binding is named `db`.
+/// Directory in which a data masking pod finds the database's connection details, in the
+/// subdirectory `db` (Service Binding layout).
 const BINDINGS: &str = "/bindings";
 
-/// Builds a mover pod, which waits for the Secret that contains its job. `number` is part of that
-/// Secret's name and must be unique among the pods of a job.
+/// Builds a backup or restore pod, which waits for the Secret that contains its job. `number` is
+/// part of that Secret's name and must be unique among the pods of a job.
 pub fn mover_pod(mover: &Mover, number: i64, operator: &OperatorFacts) -> Value {
     let secret = format!("{}-{number}", mover.job);
     let job = json!({"secret": {"name": secret}});
@@ -75,8 +76,8 @@ pub fn listing_pod(
     complete(json!({"metadata": metadata, "spec": spec}), platform)
 }
 
-/// Applies the installation's pod defaults to a mover pod. Database settings do not apply, because
-/// movers run in the operator's namespace.
+/// Applies the installation's pod defaults to a backup or restore pod (a mover). Database settings
+/// do not apply, because movers run in the operator's namespace.
 fn complete(body: Value, platform: &Platform) -> Value {
     platform.complete_pod(PodDraft {
         body,
@@ -89,8 +90,8 @@ fn complete(body: Value, platform: &Platform) -> Value {
     })
 }
 
-/// Builds the spec of a mover pod. `namespace` is the tenant that the mover works for. It is empty
-/// for probes and listings, which contact no member.
+/// Builds the spec of a backup or restore pod. `namespace` is the namespace of the Databases that
+/// the pod works for. It is empty for store health checks and backup listings.
 fn spec(store: &BackupStore, namespace: &str, task: &Task, job: Value, image: &str) -> Value {
     // Names of stores and namespaces have no dots, so these names are unambiguous.
     let tenant = if store.spec.per_namespace_credentials && !namespace.is_empty() {
@@ -143,7 +144,8 @@ fn spec(store: &BackupStore, namespace: &str, task: &Task, job: Value, image: &s
     spec
 }
 
-/// Builds the spec of a masking pod, which gets the binding but no access to the store.
+/// Builds the spec of a data masking pod, which gets the database's connection details but no
+/// access to the BackupStore.
 fn mask_spec(mask: &Mask, binding: &Value) -> Value {
     let container = json!({
         "image": mask.image,

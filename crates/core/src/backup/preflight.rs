@@ -29,9 +29,8 @@ pub(super) fn volume_bytes(subject: Subject<'_>) -> u64 {
         .unwrap_or(0)
 }
 
-/// Size of the largest backup that the volumes can restore. `None` where all members load the data
-/// while they run: the engine then compresses and replicates it, and the size of the backup proves
-/// nothing.
+/// Returns the size of the largest backup that fits the volumes. `None` if backups are loaded into
+/// a running cluster, where compression and replication make the required space unpredictable.
 pub(super) fn max_backup_bytes(subject: Subject<'_>) -> Option<u64> {
     let manifest = &subject.desired.manifest;
     let backup = manifest
@@ -47,8 +46,9 @@ pub(super) fn max_backup_bytes(subject: Subject<'_>) -> Option<u64> {
 #[derive(Debug, thiserror::Error)]
 pub(super) enum TopologyError {
     #[error(
-        "spec.components[{component}]: a backup cannot be restored into a Database with separate \
-         voters. It can be restored into a new Database without that component"
+        "spec.components[{component}]: a backup cannot be restored into a Database with \
+         separate voters (members that vote but store no data). It can be restored into a new \
+         Database without that component"
     )]
     SeparateVoters { component: String },
 }
@@ -64,7 +64,8 @@ pub(super) fn check_topology(desired: &Desired) -> Result<(), TopologyError> {
     }
 }
 
-/// Sizes of the newest backup and of the log after it.
+/// Returns the sizes, in bytes, of the newest backup and of the transaction log archived since that
+/// backup.
 fn restore_bytes(facts: &Facts<'_>, subject: Subject<'_>) -> Option<(u64, u64)> {
     let newest = subject
         .own_backups(facts)

@@ -1,5 +1,5 @@
-//! Health checks of a BackupStore. A mover probes the store after each edit, every five minutes,
-//! and every minute while the store fails.
+//! Health checks of a BackupStore. A short-lived pod probes the store after each edit, every five
+//! minutes, and every minute while the store fails.
 
 use backlot_api::Reason;
 use backlot_api::job::{Outcome, Task};
@@ -12,13 +12,13 @@ use super::mover::{self, JobState, Mover, Work};
 use super::{BackupAction, find, seconds_between, set_condition};
 use crate::model::names;
 
-/// Seconds before a failed probe is retried.
+/// Seconds before a failed health check of a BackupStore is retried.
 const RETRY_SECONDS: i64 = 60;
-/// Seconds between two probes of a working store.
+/// Seconds between two health checks of a working BackupStore.
 const INTERVAL_SECONDS: i64 = 300;
 
-/// Plans one reconcile of a store. `pod` is its probe pod, and `start_error` is the error of the
-/// last attempt to start that pod.
+/// Plans the health check of a BackupStore. `pod` is the pod that runs the check, and `start_error`
+/// is the error of the last attempt to start that pod.
 pub fn plan_actions(
     store: &Shared<BackupStore>,
     pod: Option<&Pod>,
@@ -70,7 +70,7 @@ pub fn plan_actions(
                 (
                     true,
                     Reason::StoreAvailable,
-                    "a test object was written, read and listed".to_owned(),
+                    "the BackupStore works: a test object was written, read and listed".to_owned(),
                 ),
                 vec![],
             )

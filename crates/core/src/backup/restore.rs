@@ -26,7 +26,7 @@ use crate::model::reason::{Refusal, refuse};
 use crate::records::origin;
 use crate::records::{bootstrap_record, staging};
 
-/// Seconds before the second attempt. The delay doubles with each further attempt.
+/// Seconds before the second restore attempt. The delay doubles with each further attempt.
 const RETRY_SECONDS: i64 = 30;
 /// Maximum number of restore attempts. The delays between attempts give the archiver time to upload
 /// recent log segments.
@@ -126,17 +126,17 @@ fn count_failure(status: &mut DatabaseStatus, at: Timestamp, why: &str) -> Refus
     if count < MAX_ATTEMPTS {
         refuse(
             Reason::RestoreRetrying,
-            format!("attempt {count} of {MAX_ATTEMPTS} failed: {why}"),
+            format!("restore attempt {count} of {MAX_ATTEMPTS} failed: {why}"),
         )
     } else {
         refuse(
             Reason::RestoreFailed,
-            format!("gave up after {count} attempts: {why}"),
+            format!("the restore gave up after {count} attempts: {why}"),
         )
     }
 }
 
-/// Whether the pause after the last failed attempt is still running.
+/// Whether the retry delay after the last failed restore attempt has not elapsed yet.
 fn is_backing_off(facts: &Facts<'_>, status: &DatabaseStatus) -> bool {
     let failures = status
         .backup
@@ -177,7 +177,8 @@ fn recipients(subject: Subject<'_>, is_sent: bool) -> (Vec<&MemberStatus>, bool)
     )
 }
 
-/// Whether the latest edit has reached a member's pod. A retry in the old pod would fail as before.
+/// Whether a member's pod reflects the latest spec. Retrying a failed restore in an outdated pod
+/// would fail again.
 fn has_current_pod(subject: Subject<'_>, member: &str) -> bool {
     let database = subject.database();
     let status = database
@@ -232,7 +233,7 @@ fn choice(subject: Subject<'_>, from: &RestoreFrom, volume: Option<Volume>) -> C
     }
 }
 
-/// Masks and verifies the data. Returns a description of the restore when both are done.
+/// Masks and verifies the restored data. Returns a description of the restore when both are done.
 fn finish(
     facts: &Facts<'_>,
     subject: Subject<'_>,
@@ -286,7 +287,8 @@ fn finish(
     verify(facts, subject, from, description, status, step)
 }
 
-/// Verifies the data once the Database is ready. Returns a description of the restore when done.
+/// Verifies the restored data once the Database is ready. Returns a description of the restore when
+/// done.
 fn verify(
     facts: &Facts<'_>,
     subject: Subject<'_>,

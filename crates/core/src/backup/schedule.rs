@@ -18,14 +18,15 @@ use crate::model::calendar;
 use crate::model::reason::{Refusal, refuse};
 use crate::model::snapshot::label;
 
-/// Retry delay in seconds. It is multiplied by the number of retained consecutive failures.
+/// Seconds before a failed scheduled backup is retried. The delay is multiplied by the number of
+/// consecutive failed DatabaseBackups that still exist.
 const RETRY_SECONDS: i64 = 300;
 /// Seconds that a backup may be late, in addition to the duration of the previous backup.
 pub(super) const GRACE_SECONDS: i64 = 3600;
 /// Number of failed scheduled DatabaseBackups to retain.
 const FAILURES_KEPT: usize = 3;
-/// Minimum seconds between the previous backup and an extra backup triggered by damage. Prevents a
-/// backup loop if the cause persists.
+/// Minimum seconds between the previous backup and an extra backup that replaces a damaged backup
+/// or log archive. Prevents a backup loop if the cause persists.
 const REPAIR_PAUSE: i64 = 120;
 
 /// Returns the first scheduled time after `then`. Fails if the schedule is invalid.
@@ -142,7 +143,8 @@ pub(super) fn create_backup(
     }
 }
 
-/// Whether a new backup should replace a damaged one, or start the log again after a gap.
+/// Whether an extra backup is needed because the newest backup is damaged or the archived log has a
+/// gap.
 fn needs_repair(facts: &Facts<'_>, subject: Subject<'_>) -> bool {
     let problem = super::log_status::archive_problem(facts, subject);
     problem.is_some_and(|it| it.backup_finished <= facts.now.as_second() - REPAIR_PAUSE)

@@ -42,7 +42,7 @@ impl<'a> StoreAccess<'a> {
             .ok_or_else(|| {
                 let others: Vec<_> = self.offered().map(ResourceExt::name_any).collect();
                 let others = match others.as_slice() {
-                    [] => "ask an administrator to create one".to_owned(),
+                    [] => "ask an administrator to create a BackupStore".to_owned(),
                     others => format!("available stores: {}", others.join(", ")),
                 };
                 let namespace = self.namespace;
@@ -106,8 +106,9 @@ impl<'a> StoreAccess<'a> {
         Err(refuse(Reason::SnapshotClassNotFound, message))
     }
 
-    /// Returns the settings that a Database without `spec.backup` inherits: the default policy of
-    /// the first available store that has one. Verification and staging Databases inherit none.
+    /// Returns the backup settings that a Database without `spec.backup` inherits: the default
+    /// policy of the first available store that has one. Temporary Databases for test restores and
+    /// in-place restores inherit none.
     pub fn default_for(self, database: &Database) -> Option<BackupSettings> {
         if database.spec.backup.is_some() || label(database, labels::VERIFIES).is_some() {
             return None;

@@ -95,7 +95,8 @@ fn set_protected(
     }
 }
 
-/// Updates the status of a stopped Database, whose members no longer report on the log.
+/// Updates the backup status of a stopped Database, whose members no longer report their log
+/// archiving progress.
 pub(super) fn update_stopped_status(
     facts: &Facts<'_>,
     subject: Subject<'_>,
@@ -236,13 +237,14 @@ fn check_archive(
         return Ok("");
     }
     if crate::records::origin::is_copy(subject.database()) {
-        return Ok("; a mirror does not archive its log");
+        return Ok("; a mirror (read-only replica of a linked Database) does not archive its log");
     }
     if !subject.archives() {
         // An inherited policy applies to all engines, so only an explicit setting is an error.
         let class = &subject.desired.class;
         let message = format!(
-            "spec.backup.logArchive: class {class} has no log to archive; remove the field"
+            "spec.backup.logArchive: class {class} has no log to archive for point-in-time \
+             recovery; remove the field"
         );
         return subject.database().spec.backup.as_ref().map_or(Ok(""), |_| {
             Err(refuse(Reason::LogArchiveUnsupported, message))
@@ -272,14 +274,14 @@ fn check_archive(
         Some(LogState::Behind(until)) => {
             let until = Timestamp::from_second(until).unwrap_or_default();
             let message = format!(
-                "the log since {until} is not archived, and is discarded if the members' \
-                 volumes fill up. See {hint}"
+                "the transaction log since {until} is not archived, and is discarded if the \
+                 members' volumes fill up. See {hint}"
             );
             Err(refuse(Reason::LogArchiveLagging, message))
         }
         Some(LogState::New) | None => Err(refuse(
             Reason::LogArchiveLagging,
-            format!("members have not reported that their log is archived. See {hint}"),
+            format!("members have not reported that their transaction log is archived. See {hint}"),
         )),
     }
 }

@@ -20,7 +20,7 @@ use super::{
 use crate::lifecycle::volumes;
 use crate::model::quantity::format_bytes;
 
-/// Type of the DatabaseBackup condition that records the result of a verification.
+/// Type of the DatabaseBackup condition that records the result of a verification (test restore).
 pub(super) const VERIFIED: &str = "Verified";
 const DAY: i64 = 86_400;
 
@@ -40,7 +40,7 @@ pub(super) fn seconds(interval: VerificationInterval) -> i64 {
     }
 }
 
-/// Returns the result of the newest verification whose backup still exists.
+/// Returns the result of the newest verification (test restore) whose backup still exists.
 pub(super) fn last<'a>(facts: &Facts<'a>, subject: Subject<'a>) -> Option<&'a Condition> {
     let own = subject.own_backups(facts);
     own.into_iter()
@@ -119,7 +119,8 @@ pub(super) fn advance(facts: &Facts<'_>, subject: Subject<'_>, step: &mut Step) 
         )));
 }
 
-/// Records the result on the DatabaseBackup once the verification has finished or timed out.
+/// Records the result on the DatabaseBackup once the verification (test restore) has finished or
+/// timed out.
 fn record_result(
     facts: &Facts<'_>,
     backup: &DatabaseBackup,
@@ -159,7 +160,8 @@ fn record_result(
     Some(BackupAction::UpdateBackupStatus(Box::new(backup)))
 }
 
-/// Builds a copy of the Database with the fewest members that can hold its data.
+/// Builds the temporary Database for a test restore. It copies the Database's spec, with the fewest
+/// members that can hold the data.
 fn verification_database(
     subject: Subject<'_>,
     settings: &BackupSettings,

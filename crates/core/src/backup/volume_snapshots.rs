@@ -27,7 +27,7 @@ use crate::model::snapshot::{belongs_to, label};
 use crate::model::{names, quantity};
 use crate::network::routes;
 
-/// Seconds until a snapshot must be cut.
+/// Seconds within which the storage driver must capture a volume snapshot.
 const CUT_TIMEOUT_SECONDS: i64 = 600;
 /// Seconds until a snapshot must be ready. Drivers may upload it to remote storage.
 const READY_TIMEOUT_SECONDS: i64 = 86_400;
@@ -143,7 +143,7 @@ pub(super) fn advance(facts: &Facts<'_>, subject: Subject<'_>, step: &mut Step) 
 }
 
 /// Finds a snapshot that can never become valid, because its DatabaseBackup failed or was deleted
-/// before the snapshot was cut.
+/// before the storage driver captured the volume.
 fn abandoned<'a>(facts: &Facts<'a>, subject: Subject<'_>) -> Option<&'a Shared<VolumeSnapshot>> {
     facts.volume_snapshots?.iter().find(|it| {
         let backup = facts
@@ -188,7 +188,7 @@ fn advance_backup(
     } else {
         Err(refuse(
             Reason::DatabaseNotFound,
-            "the Database was deleted and re-created",
+            "the Database was deleted and re-created after this backup started",
         ))
     };
     record(
@@ -218,7 +218,7 @@ fn create_snapshot(
     if seconds_between(creation_time(backup), facts.now) > CUT_TIMEOUT_SECONDS {
         return Err(refuse(
             Reason::BackupFailed,
-            format!("timed out: {}", last_message(backup)),
+            format!("the volume snapshot timed out: {}", last_message(backup)),
         ));
     }
     let (desired, class) = (
@@ -239,14 +239,17 @@ fn create_snapshot(
     {
         return Err(refuse(
             Reason::BackupFailed,
-            format!("the Database has {MAX_SNAPSHOTS} VolumeSnapshots; delete some"),
+            format!(
+                "the Database has {MAX_SNAPSHOTS} VolumeSnapshots, which is the limit; delete \
+                 some before taking another"
+            ),
         ));
     }
     let is_ready =
         |leader: &&MemberStatus| subject.ready_members().any(|it| it.member == leader.member);
     let why = match routes::leader(subject.snapshot, desired).filter(is_ready) {
         _ if facts.volume_snapshots.is_none() => NOT_LISTED_MESSAGE.to_owned(),
-        None => "no leader is ready".to_owned(),
+        None => "no leader is ready to have its volume snapshotted".to_owned(),
         Some(leader) => {
             let claims = names::claims(&desired.manifest, &leader.member);
             let spec = VolumeSnapshotSpec {
@@ -377,7 +380,7 @@ fn size(snapshot: &VolumeSnapshot) -> u64 {
     size.and_then(quantity::bytes).unwrap_or_default()
 }
 
-/// Returns the time of the newest complete snapshot.
+/// Returns the time of the newest complete volume snapshot.
 pub(super) fn last(facts: &Facts<'_>, subject: Subject<'_>) -> Option<Time> {
     let own = own(facts, subject).into_iter();
     own.filter_map(|backup| Some(backup_result(backup)?.start_time.clone()))
@@ -429,7 +432,7 @@ pub(super) fn verdict(facts: &Facts<'_>, subject: Subject<'_>) -> Result<(), Ref
     Ok(())
 }
 
-/// Returns the snapshot that a restore names, if any. Fails if it cannot be restored.
+/// Returns the volume snapshot that a restore names, if any. Fails if it cannot be restored.
 pub(super) fn chosen(
     facts: &Facts<'_>,
     subject: Subject<'_>,

@@ -1,5 +1,5 @@
-//! One reconcile of a Database. It combines the other domains into a plan, a status and the cluster
-//! view for the agents.
+//! One reconcile of a Database. Combines the decisions of the other modules into the actions to
+//! perform, the new status, and the configuration for the members' agents.
 
 pub mod reconcile;
 pub mod status;

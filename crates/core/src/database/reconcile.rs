@@ -1,4 +1,4 @@
-//! Computes the plan of one reconcile from a snapshot.
+//! Computes the actions of one reconcile from the observed state of a Database.
 
 use backlot_api::Reason;
 use backlot_api::database::{DeletionPolicy, GroupStatus, MemberRecord};
@@ -157,8 +157,8 @@ fn plan_paused_or_stopped(
     plan
 }
 
-/// The group as it is sent to agents. It includes members that this reconcile adds; every other
-/// change is sent only after it was saved in status.
+/// Returns the membership of a replication group to send to the agents. It includes members that
+/// this reconcile adds. Other changes are sent only after they were saved in the status.
 fn published_group(group: &Group<'_>, next: &GroupStatus) -> GroupStatus {
     let mut published_group = group.record.clone();
     let is_new = |member: &&MemberRecord| {

@@ -165,7 +165,7 @@ fn group_view(desired: &Desired, group: &GroupStatus) -> GroupView {
     GroupView {
         component: group.component.clone(),
         shard: group.shard,
-        founder: group.bootstrap_member.as_ref().map(|it| it.member.clone()),
+        bootstrap_member: group.bootstrap_member.as_ref().map(|it| it.member.clone()),
         founded: group.bootstrapped,
         leader: group.leader.clone(),
         lease_milliseconds: group

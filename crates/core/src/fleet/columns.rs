@@ -119,8 +119,8 @@ pub fn footprints<'a>(databases: impl IntoIterator<Item = &'a FleetDatabase>) ->
     by_namespace.into_iter().map(row).collect()
 }
 
-/// Returns the targets of a DatabaseRollout with their cells, excluding the address. Targets that
-/// need attention come first.
+/// Returns each Database of a DatabaseRollout with its table cells, excluding the address column.
+/// Databases that need attention come first.
 pub fn targets(rollout: &DatabaseRollout) -> Vec<(&Target, [String; 3])> {
     let is_skipped = |target: &Target| rollout.spec.skips(&target.address);
     let mut all: Vec<_> = rollout.status.iter().flat_map(|it| &it.targets).collect();
@@ -130,10 +130,14 @@ pub fn targets(rollout: &DatabaseRollout) -> Vec<(&Target, [String; 3])> {
         if is_skipped(target) {
             let keeps_change = target.before.is_some() && target.phase == Phase::Pending;
             let message = if keeps_change {
-                "the change is not rolled back until the database is removed from spec.skip"
+                "the rollout's change is not rolled back until the database is removed from \
+                 spec.skip"
                     .to_owned()
             } else {
-                format!("listed in spec.skip; the last phase was {phase}")
+                format!(
+                    "the database is skipped because it is listed in spec.skip; the last \
+                     phase was {phase}"
+                )
             };
             return ["Skipped".to_owned(), or_dash(target.wave), message];
         }

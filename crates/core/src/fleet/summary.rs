@@ -1,4 +1,4 @@
-//! Converts a Database to an entry of the fleet view.
+//! Converts a Database to a summary (an entry) for the hub's list of all Databases.
 //!
 //! Invariants: an entry is small and free of control characters, regardless of what a tenant or a
 //! site writes. An entry is Ready only if the status describes the current spec and the site is
@@ -18,9 +18,9 @@ use serde_json::json;
 use crate::lifecycle::stopping;
 use crate::model::gates;
 
-/// Maximum number of labels, and of settings, in an entry.
+/// Maximum number of labels, and of settings, in a Database's fleet summary.
 const MAX_KEYS: usize = 64;
-/// Maximum number of conditions, and of zones, in an entry.
+/// Maximum number of conditions, and of zones, in a Database's fleet summary.
 const MAX_ITEMS: usize = 16;
 
 /// Builds the summary of a Database for fleet listings.
@@ -143,7 +143,7 @@ fn from_metadata(site: &str, metadata: &ObjectMeta) -> FleetDatabase {
     }
 }
 
-/// Truncates an entry by removing the fields that a tenant can make large.
+/// Truncates a Database's fleet summary by removing the fields that a tenant can make large.
 pub fn truncated(mut entry: FleetDatabase) -> FleetDatabase {
     entry
         .metadata
@@ -161,7 +161,7 @@ pub fn truncated(mut entry: FleetDatabase) -> FleetDatabase {
     entry
 }
 
-/// Returns a copy of the entry that is marked as unreachable since the given time.
+/// Returns a copy of a Database's fleet summary that is marked as unreachable since the given time.
 pub fn mark_unreachable(entry: &FleetDatabase, since: Timestamp) -> FleetDatabase {
     let mut entry = entry.clone();
     let status = entry.status.get_or_insert_default();
@@ -193,8 +193,8 @@ pub fn sanitize_line(text: &str) -> String {
     clip(text, 300)
 }
 
-/// Formats a setting's value for an entry. Long values and values with control characters are
-/// hashed.
+/// Formats a setting's value for a Database's fleet summary. Long values and values with control
+/// characters are hashed.
 pub(super) fn abbreviate(value: &Scalar) -> String {
     let text = value.to_string();
     if short_text(&text) == text {

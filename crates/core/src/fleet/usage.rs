@@ -11,10 +11,11 @@ use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 
-/// Retention of monthly totals. It is long enough for a year-over-year comparison.
+/// How long monthly resource usage totals are kept. It is long enough for a year-over-year
+/// comparison.
 const RETENTION: SignedDuration = SignedDuration::from_hours(400 * 24);
 
-/// Accumulates a footprint over time.
+/// Accumulates reserved resources (members, memory and storage) over time into monthly totals.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Meter {
     footprint: Footprint,
@@ -24,7 +25,7 @@ pub struct Meter {
 }
 
 impl Meter {
-    /// Sets the footprint that is counted from `now` on.
+    /// Sets the amount of reserved resources that is counted from `now` on.
     pub fn set(&mut self, footprint: Footprint, now: Timestamp) {
         if footprint != self.footprint {
             // Do not count a period twice if the clock moves backwards.
@@ -36,7 +37,7 @@ impl Meter {
         }
     }
 
-    /// Whether the footprint is zero and no retained month has any usage.
+    /// Whether no resources are reserved and no retained month has any usage.
     pub fn is_blank(&self, now: Timestamp) -> bool {
         self.footprint == Footprint::default() && self.totals_until(now).is_empty()
     }

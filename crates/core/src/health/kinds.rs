@@ -1,4 +1,5 @@
-//! The health rules of each kind.
+//! Rules that derive the health reported to GitOps tools from the conditions of each custom
+//! resource kind.
 //!
 //! A missing dependency is not a failure, because GitOps tools apply objects in no fixed order.
 
@@ -18,7 +19,8 @@ use crate::fleet::rollout;
 use crate::model::reason::NEEDS_INTERVENTION;
 use crate::records::origin;
 
-/// How long a Database must be blocked before it is stalled: the cause may be transient.
+/// How long a Database must be blocked before it gets the `Stalled` condition. The delay exists
+/// because the cause may be transient.
 const STALL_DELAY: SignedDuration = SignedDuration::from_mins(1);
 /// Reasons of `Degraded` that block a Database, in addition to [`NEEDS_INTERVENTION`].
 const BLOCKING: [Reason; 5] = [
@@ -66,7 +68,8 @@ fn by_reason<'a>(primary: &'a Condition, failures: &[Reason]) -> Health<'a> {
     }
 }
 
-/// Health of a kind that reports failure in a separate condition.
+/// Derives the health of a resource that reports success in the `primary` condition and failure in
+/// a separate condition.
 fn unless_failed<'a>(primary: &'a Condition, failure: Option<&'a Condition>) -> Health<'a> {
     failure.map_or_else(|| by_reason(primary, &[]), Health::Stalled)
 }

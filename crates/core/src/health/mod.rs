@@ -28,12 +28,12 @@ pub enum Source {
     Backups,
     /// The controller of log archivers.
     Archive,
-    /// The controller of a Database's link.
+    /// The controller of a Database's replication link.
     Link,
 }
 
 impl Source {
-    /// Type of the condition that records a rejected write of this controller.
+    /// Type of the condition that records a rejected Kubernetes API write of this controller.
     pub fn condition_type(self) -> &'static str {
         match self {
             Self::Main => WRITE_REJECTED,
@@ -56,12 +56,12 @@ pub enum Health<'a> {
     Stalled(&'a Condition),
 }
 
-/// How the health of a kind follows from its conditions.
+/// Rules that derive the health of a custom resource from its conditions.
 pub trait HealthRules: Conditions {
     /// Type of the condition that reports success.
     const PRIMARY: &'static str = "Ready";
 
-    /// The object's health, apart from rejected writes.
+    /// Returns the object's health, ignoring any writes that the Kubernetes API rejected.
     fn health<'a>(&'a self, primary: &'a Condition, now: Timestamp) -> Health<'a>;
 
     /// Whether the status is final, and therefore also describes later generations.
@@ -114,7 +114,8 @@ pub fn update<K: HealthRules>(object: &mut K, now: Timestamp) {
     conditions.sort_by_key(is_managed);
 }
 
-/// Sets `Ready=False`, unless it already reports another problem.
+/// Sets `Ready=False` because the Kubernetes API rejected a write, unless `Ready` already reports
+/// another problem.
 fn withdraw_ready<K: HealthRules>(object: &mut K, rejection: &Condition) {
     let ready = object.find_condition("Ready");
     if ready.is_some_and(|it| it.status != "True" && it.reason != Reason::NotFullyApplied) {
@@ -131,7 +132,8 @@ fn withdraw_ready<K: HealthRules>(object: &mut K, rejection: &Condition) {
     set_condition(object, not_ready);
 }
 
-/// Records or clears the rejected write of `source`. Returns the object if its status changes.
+/// Sets or clears the condition that reports a rejected Kubernetes API write of the controller
+/// `source`. Returns the object if its status changes.
 pub fn with_rejection<K: HealthRules>(
     object: &K,
     source: Source,

@@ -29,7 +29,8 @@ use crate::planning::revision;
 use crate::records::bootstrap_record::{self, BootstrapGroup, BootstrapRecord};
 use crate::records::{origin, staging};
 
-/// The cluster identity of a Database.
+/// The UID of the database cluster that a Database manages, and any state recovered from an earlier
+/// Database of the same name.
 #[derive(Clone)]
 pub(crate) struct Identity {
     pub(crate) cluster_uid: String,
@@ -94,8 +95,8 @@ pub(crate) fn identity(snapshot: &Snapshot) -> Result<Identity, Refusal> {
     })
 }
 
-/// Refuses to adopt the data of an unfinished restore. Only the deleted Database specified the
-/// remaining steps.
+/// Refuses to reuse the volumes of a deleted Database whose restore had not finished. The remaining
+/// restore steps are unknown, because only the deleted spec described them.
 fn check_restore_completed(
     snapshot: &Snapshot,
     cluster_uid: &str,
@@ -152,8 +153,8 @@ fn is_member_claim(claim: &PersistentVolumeClaim, cluster_uid: &str) -> bool {
     belongs_to(claim, cluster_uid) && annotation(claim, labels::LEFT).is_none()
 }
 
-/// Refuses adoption if a group in the bootstrap record has no volumes left. A bootstrapped group
-/// without volumes would never start.
+/// Refuses to take over a deleted Database's data if one of its initialized replication groups has
+/// no volumes left. Such a group would never start.
 pub(crate) fn check_adopted(
     snapshot: &Snapshot,
     manifest: &Manifest,
@@ -202,8 +203,8 @@ pub(crate) fn has_older_volume(snapshot: &Snapshot, manifest: &Manifest, member:
         .any(|claim| created_at(&claim.metadata) < database)
 }
 
-/// Returns a group's stored status. On the first reconcile, reconstructs it from the cluster Secret
-/// and the existing volumes.
+/// Returns a replication group's stored status. On the first reconcile, reconstructs it from the
+/// cluster Secret and the existing volumes.
 pub(crate) fn stored_group(
     snapshot: &Snapshot,
     desired: &Desired,
@@ -339,7 +340,7 @@ fn ordinals_with_volume<'a>(
 }
 
 /// Returns the executed `DatabaseOperation` requests from the status or, if that was lost, from the
-/// bootstrap record.
+/// copy on the cluster Secret.
 pub(crate) fn requests(snapshot: &Snapshot, desired: &Desired) -> Vec<ProcessedRequest> {
     let adopted = desired.adopted.as_ref().map(|it| &it.requests);
     let stored = snapshot
@@ -350,8 +351,8 @@ pub(crate) fn requests(snapshot: &Snapshot, desired: &Desired) -> Vec<ProcessedR
     adopted.or(stored).cloned().unwrap_or_default()
 }
 
-/// Updates the bootstrap record on the cluster Secret. A bootstrap waits until it is recorded
-/// there.
+/// Saves the bootstrap and membership state in an annotation of the cluster Secret. No member
+/// bootstraps the database before this state is saved.
 pub(crate) fn record(
     snapshot: &Snapshot,
     desired: &Desired,

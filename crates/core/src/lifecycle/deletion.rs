@@ -66,8 +66,8 @@ pub(crate) fn plan(snapshot: &Snapshot) -> Plan {
     plan
 }
 
-/// Stops the pods while the Database, and therefore its archiver, still exists. Returns what it is
-/// waiting for.
+/// Stops the pods of a Database that is being deleted while its log archiver still runs, so that
+/// the last log segments are archived. Returns a progress message until then.
 fn archive_log(snapshot: &Snapshot, cluster_uid: &str, plan: &mut Plan) -> Option<String> {
     let database = &snapshot.database;
     let requested_at = database.metadata.deletion_timestamp.as_ref()?.0;

@@ -51,7 +51,7 @@ pub(crate) fn cluster_secret(
                 .extend(build::restored_secret(secret).map(Write::Create));
             plan.events.push(Event {
                 reason: Reason::SecretRestored,
-                message: format!("Secret {name} was deleted and has been restored"),
+                message: format!("Secret {name} was deleted and has been restored by the operator"),
             });
         } else {
             plan.activities.push(stuck(
@@ -109,9 +109,9 @@ fn inherited_credentials(snapshot: &Snapshot) -> BTreeMap<String, Vec<u8>> {
     entries
 }
 
-/// Reports an unreadable keyring, ledger, link record or rotation record in the cluster Secret.
-/// Treating the entry as absent would overwrite the only copy of keys and passwords and lock out
-/// every account.
+/// Reports a cluster Secret entry (TLS keys, accounts, link state or rotation state) that cannot be
+/// parsed. Treating the entry as absent would overwrite the only copy of keys and passwords and
+/// lock out every account.
 pub(crate) fn unreadable(secret: Option<&Secret>) -> Option<Activity> {
     fn is_bad<T: DeserializeOwned>(secret: &Secret, key: &str) -> bool {
         entry(secret, key).is_some_and(|text| serde_json::from_slice::<T>(text).is_err())
@@ -240,7 +240,7 @@ pub(crate) fn members(group: &Group<'_>, next: &GroupStatus, plan: &mut Plan) {
     }
 }
 
-/// Reconciles a member's claims. Returns `false` if its pod must not be created yet.
+/// Reconciles a member's volume claims. Returns `false` if its pod must not be created yet.
 fn claims(group: &Group<'_>, next: &GroupStatus, member: &MemberRecord, plan: &mut Plan) -> bool {
     if group.component.declared.stateless {
         return true;
@@ -289,8 +289,8 @@ fn claims(group: &Group<'_>, next: &GroupStatus, member: &MemberRecord, plan: &m
             plan.activities.push(stuck(
                 Reason::VolumeTerminating,
                 format!(
-                    "claim {name} of {} was deleted and will be removed as soon as its pod is. \
-                     Save its data while the member is running",
+                    "volume claim {name} of {} was deleted and will be removed as soon as its \
+                     pod is. Save its data while the member is running",
                     member.name
                 ),
             ));
@@ -325,7 +325,7 @@ fn pod(group: &Group<'_>, next: &GroupStatus, member: &MemberRecord, plan: &mut 
     } else if pods::has_ended(pod) && may_delete_pod {
         plan.writes.push(Write::Delete {
             target: Target::of(Kind::Pod, pod),
-            why: "the pod has terminated; its volume is kept",
+            why: "the pod has terminated; it is replaced, and its volume is kept",
         });
     } else if pods::revision(pod) != member.revision
         && !group.may_be_needed(member)
@@ -360,7 +360,7 @@ fn pod(group: &Group<'_>, next: &GroupStatus, member: &MemberRecord, plan: &mut 
 pub(crate) fn replace_pod(pod: &Pod, plan: &mut Plan) {
     plan.writes.push(Write::Delete {
         target: Target::of(Kind::Pod, pod),
-        why: "the member is being updated to another revision; its volume is kept",
+        why: "the member is being updated to another pod configuration; its volume is kept",
     });
 }
 
@@ -478,7 +478,7 @@ pub(crate) fn remove_member(group: &Group<'_>, member: &MemberRecord, plan: &mut
     if let Some(pod) = pod.filter(|pod| pod.metadata.deletion_timestamp.is_none()) {
         plan.writes.push(Write::Delete {
             target: Target::of(Kind::Pod, pod),
-            why: "the member left",
+            why: "the member left the database cluster",
         });
     }
     let overdue = pod.and_then(|pod| pods::stuck_terminating(pod, group.snapshot.now));

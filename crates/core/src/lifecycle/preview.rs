@@ -32,7 +32,8 @@ pub struct Preview {
     pub stops: Option<bool>,
     /// When and why the change becomes irreversible.
     pub point_of_no_return: Option<String>,
-    /// What the steps will lose or interrupt, according to the image.
+    /// The image's warnings about data that the planned change will lose or service that it will
+    /// interrupt.
     pub warnings: Vec<String>,
     /// The plan hash that must be approved before the change starts.
     pub approval: Option<String>,
@@ -43,16 +44,16 @@ pub struct Preview {
     /// Whether the edit needs approval regardless of the approval policy.
     #[serde(skip)]
     pub(crate) always_needs_approval: bool,
-    /// The reason why the required member moves are impossible.
+    /// The reason why members cannot be moved to new volumes, if the edit requires such a move.
     #[serde(skip)]
     pub(crate) impossible: Option<String>,
 }
 
-/// One step of a preview, affecting one member.
+/// One predicted action on one member, in the preview of a spec edit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Step {
-    /// The kind of step.
+    /// What happens to a member when a spec edit is applied.
     pub action: Action,
     /// The name of the affected member.
     pub member: String,
@@ -62,7 +63,7 @@ pub struct Step {
     pub write_gap: WriteGap,
 }
 
-/// Kinds of steps.
+/// What happens to a member when a spec edit is applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Action {
@@ -70,9 +71,10 @@ pub enum Action {
     Remove,
     /// The member joins and receives data from the other members.
     Add,
-    /// A replacement joins, then the member leaves.
+    /// The member moves to new volumes: a replacement member joins, then the old member leaves.
     Move,
-    /// The member restarts if the selected nodes can access its volumes, and moves otherwise.
+    /// The member restarts if the selected nodes can access its volumes, and is otherwise replaced
+    /// by a member with new volumes.
     MoveOrRestart,
     /// The member gets more CPU or memory in place. It restarts if its node lacks capacity.
     Resize,
@@ -80,7 +82,7 @@ pub enum Action {
     Restart,
 }
 
-/// The effect of a step on client writes.
+/// The effect of a planned member change, such as a restart, on client writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub enum WriteGap {
@@ -177,8 +179,8 @@ fn triggered_risks(snapshot: &Snapshot, preview: &Preview) -> Vec<String> {
     messages.into_iter().collect()
 }
 
-/// Adds the steps that remove, add and move members. Returns the members that these steps do not
-/// affect.
+/// Adds to the preview the steps that remove, add and move members. Returns the members that these
+/// steps do not affect.
 fn membership(
     group: &Group<'_>,
     mut next: GroupStatus,
@@ -213,7 +215,7 @@ fn membership(
         let action = if matches!(why, Misplacement::Unsure(_)) {
             let stuck = change::group_move_blocker(group).map(|why| {
                 format!(
-                    "{} cannot move and would block the edit: {why}",
+                    "{} cannot move to new volumes and would block the edit: {why}",
                     member.name
                 )
             });

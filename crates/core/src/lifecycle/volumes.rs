@@ -82,8 +82,9 @@ pub(crate) fn size(group: &Group<'_>, volume: &str) -> u64 {
     largest.unwrap_or(0).min(growth.max).max(minimum)
 }
 
-/// Returns the requested size, in bytes, of this volume on the member being moved, which may have
-/// been expanded. Returns 0 if no member is moving or if shrinking was approved.
+/// Returns the requested size, in bytes, of `volume` on the member that is being replaced, so that
+/// its replacement is at least as large. Returns 0 if no member is being replaced or shrinking was
+/// approved.
 pub(crate) fn replaced_size(group: &Group<'_>, volume: &str) -> u64 {
     let size = |change: &Change| {
         let claims = names::claims(&group.desired.manifest, &change.member);
@@ -126,13 +127,16 @@ pub(crate) fn grow(
         let target = Target::of(Kind::Claim, claim);
         plan.writes.push(Write::Patch { target, patch });
         let message = format!(
-            "requesting expansion of {name} to {}",
+            "requesting expansion of volume claim {name} to {}",
             format_bytes(desired)
         );
         plan.activities
             .push(working(Reason::VolumeExpanding, message));
     } else if lacks(requested) && !is_too_much {
-        let message = format!("expanding {name} to {}", format_bytes(requested));
+        let message = format!(
+            "expanding volume claim {name} to {}",
+            format_bytes(requested)
+        );
         let obstacle = refusal.or_else(|| timeout_message(group, member, claim));
         plan.activities.push(match obstacle {
             Some(why) => stuck(Reason::VolumeResizeFailed, format!("{message}, but {why}")),
@@ -162,11 +166,11 @@ fn refusal(status: &PersistentVolumeClaimStatus) -> Option<String> {
     let has_failed = |state: &&String| state.ends_with("Infeasible") || state.ends_with("Failed");
     let driver_message = driver_message.or_else(|| state.filter(has_failed).cloned())?;
     Some(format!(
-        "the storage driver reports: {driver_message}. Use a size that it can provide"
+        "the storage driver reports: {driver_message}. Use a size that the driver can provide"
     ))
 }
 
-/// Returns a message if an expansion has timed out without an error from the driver.
+/// Returns a message if a volume expansion has timed out without an error from the driver.
 fn timeout_message(
     group: &Group<'_>,
     member: &MemberRecord,
@@ -182,12 +186,13 @@ fn timeout_message(
     let revision = group.revision_of(member)?;
     let is_remounted = requested(claim).is_some_and(|size| revision.volume_bytes >= size);
     let waits = needs_remount(snapshot, &member.name, claim);
-    (is_remounted && waits)
-        .then(|| format!("its file system was not expanded even in a new pod. See {command}"))
+    (is_remounted && waits).then(|| {
+        format!("the volume's file system was not expanded even in a new pod. See {command}")
+    })
 }
 
-/// Whether a claim condition has been true for longer than the timeout, counting from `earliest` if
-/// that is later than its transition.
+/// Whether a condition of a volume claim has been true for longer than the expansion timeout. The
+/// time counts from the condition's last transition or from `earliest`, whichever is later.
 fn is_timed_out(
     snapshot: &Snapshot,
     claim: &PersistentVolumeClaim,
@@ -213,8 +218,8 @@ fn needs_remount(snapshot: &Snapshot, member: &str, claim: &PersistentVolumeClai
     is_timed_out(snapshot, claim, FILE_SYSTEM_RESIZE_PENDING, created_at)
 }
 
-/// Returns the largest requested size, in bytes, whose expansion requires a new pod, or 0 if none
-/// does.
+/// Returns the largest requested volume size, in bytes, whose expansion requires a new pod, or 0 if
+/// none does.
 pub(crate) fn size_for_new_pods(
     snapshot: &Snapshot,
     desired: &Desired,

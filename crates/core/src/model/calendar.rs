@@ -19,7 +19,7 @@ pub(crate) enum ScheduleError {
     OutOfRange(jiff::Error),
 }
 
-/// A text is not a duration in the permitted range.
+/// Error for a string that is not a valid duration or is outside the permitted range.
 #[derive(Debug, thiserror::Error)]
 #[error("`{text}` is not a duration from {min} to {max}; use e.g. 30m, 4h or 7d")]
 pub(crate) struct DurationError {

@@ -1,4 +1,5 @@
-//! Access to the conditions of every kind, and the conditions that [`crate::health`] manages.
+//! Accessors for the status conditions of all custom resources, and the condition types that
+//! [`crate::health`] manages.
 
 use backlot_api::link::{DatabaseLink, LocalDatabaseLink};
 use backlot_api::{
@@ -12,15 +13,16 @@ use kube::Resource;
 pub const RECONCILING: &str = "Reconciling";
 /// Condition that is present while the spec cannot be applied without an intervention.
 pub const STALLED: &str = "Stalled";
-/// Suffix of the type of a condition that records a rejected write.
+/// Suffix of the type of a condition that records a rejected Kubernetes API write.
 pub const WRITE_REJECTED: &str = "WriteRejected";
 
 /// A custom resource that has conditions.
 pub trait Conditions: Resource<DynamicType = ()> + Clone + PartialEq {
-    /// `status.conditions`.
+    /// Returns the resource's `status.conditions`.
     fn conditions(&self) -> &[Condition];
 
-    /// `status.conditions` and `status.observedGeneration`. Creates the status if it is missing.
+    /// Returns mutable references to `status.conditions` and `status.observedGeneration`. Creates
+    /// the status if it is missing.
     fn status_fields(&mut self) -> (&mut Vec<Condition>, &mut Option<i64>);
 
     /// The condition of this type.
@@ -62,7 +64,7 @@ impl_conditions!(
     DatabaseRollout
 );
 
-/// Whether a condition records a rejected write.
+/// Whether a condition records a rejected Kubernetes API write.
 pub fn is_rejection(condition: &Condition) -> bool {
     condition.type_.ends_with(WRITE_REJECTED)
 }
@@ -76,7 +78,8 @@ pub(crate) fn is_derived(condition: &Condition) -> bool {
     [RECONCILING, STALLED].contains(&&*condition.type_)
 }
 
-/// Returns `computed`, followed by the managed conditions of `previous`.
+/// Returns the `computed` conditions, followed by those conditions of `previous` that the `health`
+/// module manages.
 pub(crate) fn carry_over(
     computed: impl IntoIterator<Item = Condition>,
     previous: &[Condition],

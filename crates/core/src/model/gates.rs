@@ -24,7 +24,8 @@ pub(crate) fn hash(content: &Value) -> String {
     })
 }
 
-/// Returns what blocks a plan that requires approval: the approval itself or a recent backup.
+/// Returns what a change that requires approval is still waiting for: the user's approval or a
+/// recent backup.
 pub(crate) fn plan_blocker(
     snapshot: &Snapshot,
     policy: &ChangePolicy,

@@ -42,7 +42,7 @@ pub fn claim(member: &str, volume: &str, is_first: bool) -> String {
     }
 }
 
-/// Claims of a member by volume name.
+/// Returns the names of a member's volume claims, keyed by volume name.
 pub fn claims(manifest: &Manifest, member: &str) -> BTreeMap<String, String> {
     let volumes = manifest.volumes.iter().enumerate();
     let named = |(index, volume): (usize, &Volume)| {
@@ -61,47 +61,52 @@ pub fn is_claim(claim: &str, database: &str, component: &str, volume: &str) -> b
     numbers.all(|number| number.parse::<u32>().is_ok())
 }
 
-/// Headless Service that gives members their DNS names.
+/// Returns the name of the headless Service that gives members their DNS names.
 pub fn members_service(database: &str) -> String {
     format!("{database}-members")
 }
 
-/// Main client Service. It routes to the leader if the database type has one.
+/// Returns the name of the main client Service. It routes to the leader if the database type has
+/// one.
 pub fn service(database: &str) -> String {
     database.to_owned()
 }
 
-/// Service of the members that serve reads only.
+/// Returns the name of the Service of the members that serve reads only.
 pub fn read_only_service(database: &str) -> String {
     format!("{database}-ro")
 }
 
-/// Service that exposes one member to external clients. No Database can have this name.
+/// Returns the name of the Service that exposes one member to external clients. No Database can
+/// have this name.
 pub fn member_service(member: &str) -> String {
     format!("{member}-external")
 }
 
-/// Service that the peer of a link connects to. No Database or member can have this name.
+/// Name of the Service that a linked Database connects to for replication. No Database or member
+/// can have this name.
 pub fn link_service(database: &str) -> String {
     format!("{database}-link-cluster")
 }
 
-/// Secret with the cluster's keys, certificates and generated credentials.
+/// Returns the name of the Secret with the cluster's keys, certificates and generated credentials.
 pub fn cluster_secret(database: &str) -> String {
     format!("{database}-cluster")
 }
 
-/// Copy of the cluster Secret from before the in-place restore that created cluster `successor`.
+/// Returns the name of the copy of the cluster Secret from before the in-place restore that created
+/// cluster `successor`.
 pub fn superseded_secret(database: &str, successor: &str) -> String {
     format!("{database}-before-{successor}")
 }
 
-/// Secret for applications (Service Binding).
+/// Returns the name of the Secret with the connection details for applications (Service Binding
+/// format).
 pub fn binding_secret(database: &str) -> String {
     format!("{database}-binding")
 }
 
-/// Disruption budget of a component.
+/// Returns the name of the disruption budget of a component.
 pub fn budget(database: &str, component: &str) -> String {
     if component == Component::default().name {
         database.to_owned()
@@ -110,23 +115,25 @@ pub fn budget(database: &str, component: &str) -> String {
     }
 }
 
-/// Mover pod of a Database, in the operator's namespace. The name is unambiguous because
-/// `namespace` and `database` contain no dots.
+/// Returns the name of a Database's backup or restore pod, in the operator's namespace. The name is
+/// unambiguous because `namespace` and `database` contain no dots.
 pub fn mover(namespace: &str, database: &str) -> String {
     format!("mover.{namespace}.{database}")
 }
 
-/// Parses the name of a mover pod into the namespace and name of its Database.
+/// Parses the name of a backup or restore pod (a mover) into the namespace and name of its
+/// Database.
 pub fn parse_mover(pod: &str) -> Option<(&str, &str)> {
     pod.strip_prefix("mover.")?.split_once('.')
 }
 
-/// Pod that archives the logs of a namespace's Databases to a store, in the operator's namespace.
+/// Returns the name of the pod that archives the logs of a namespace's Databases to a store, in the
+/// operator's namespace.
 pub fn archiver(namespace: &str, store: &str) -> String {
     format!("archiver.{namespace}.{store}")
 }
 
-/// Pod that checks access to a store, in the operator's namespace.
+/// Returns the name of the pod that checks access to a store, in the operator's namespace.
 pub fn probe(store: &str) -> String {
     format!("probe.{store}")
 }
@@ -169,8 +176,8 @@ pub fn certificate_names(database: &str, namespace: &str, cluster_domain: &str) 
 /// Name suffix of a DatabaseAccount's binding Secret.
 pub const ACCOUNT_SUFFIX: &str = "-account";
 
-/// Name of the cluster for its engine: the Database's name and the first eight characters of the
-/// UID.
+/// Returns the cluster name that is passed to the database engine: the Database's name and the
+/// first eight characters of the UID.
 pub fn engine_name(database: &str, cluster_uid: &str) -> String {
     format!(
         "{database}-{}",

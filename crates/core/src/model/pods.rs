@@ -12,7 +12,7 @@ use crate::model::snapshot::label;
 /// Name of the main container of member and inspection pods. Webhooks can add others in any
 /// position.
 pub const ENGINE_CONTAINER: &str = "engine";
-/// Name of the main container of mover and masking pods.
+/// Name of the main container of backup, restore and data masking pods.
 pub const MOVER_CONTAINER: &str = "mover";
 /// Number of a group's first pod revision. Also assumed for pods without a revision label.
 const FIRST_REVISION: u32 = 1;
@@ -26,7 +26,7 @@ const SCHEDULING_TIMEOUT_SECONDS: i64 = 120;
 /// Seconds after the grace period before a terminating pod is reported as stuck.
 const TERMINATION_MARGIN_SECONDS: i64 = 60;
 
-/// Number of the revision that a pod was created from.
+/// Number of the revision (version of the pod configuration) that a pod was created from.
 pub fn revision(pod: &Pod) -> u32 {
     let number = label(pod, labels::REVISION).and_then(|number| number.parse().ok());
     number.unwrap_or(FIRST_REVISION)
@@ -41,7 +41,7 @@ pub(crate) fn image(pod: &Pod) -> Option<&String> {
         .as_ref()
 }
 
-/// Whether a pod was created with another operator image than `image`.
+/// Whether a pod was created with an agent from an operator image other than `image`.
 pub fn has_other_agent(pod: &Pod, image: &str) -> bool {
     pod.annotations()
         .get(labels::AGENT)
@@ -59,7 +59,7 @@ pub fn termination<'a>(pod: &'a Pod, container: &str) -> Option<&'a ContainerSta
         .as_ref()
 }
 
-/// Whether the work of a mover pod has ended, successfully or not.
+/// Whether the work of a backup or restore pod (a mover) has ended, successfully or not.
 pub fn has_mover_ended(pod: &Pod) -> bool {
     has_ended(pod) || termination(pod, MOVER_CONTAINER).is_some()
 }

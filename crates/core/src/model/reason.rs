@@ -37,17 +37,18 @@ pub struct Refusal {
     pub message: String,
 }
 
-/// Creates an activity that progresses without intervention.
+/// Creates a status entry (`Activity`) for work that progresses without intervention.
 pub fn working(reason: Reason, message: impl Into<String>) -> Activity {
     activity(ActivityKind::Working, reason, message)
 }
 
-/// The activity of a new Database until its first member can bootstrap the cluster.
+/// Returns the progress message of a new Database, shown until its first member can bootstrap the
+/// cluster.
 pub(crate) fn creating() -> Activity {
     working(Reason::Creating, "creating keys, volumes and members")
 }
 
-/// Creates a blocked activity that may require manual intervention.
+/// Creates a status entry for a problem that blocks progress and may require manual intervention.
 pub fn stuck(reason: Reason, message: impl Into<String>) -> Activity {
     activity(ActivityKind::Stuck, reason, message)
 }
@@ -76,8 +77,8 @@ pub(crate) fn refuse(reason: Reason, message: impl Into<String>) -> Refusal {
     }
 }
 
-/// Whether an activity means that the accepted spec is not applied yet. The Database is then not
-/// ready, even if all members are healthy.
+/// Whether the reported work or problem means that the accepted spec is not applied yet. The
+/// Database is then not ready, even if all members are healthy.
 pub(crate) fn is_unapplied(activity: &Activity) -> bool {
     let reasons = [
         Reason::CertificateRequested,
@@ -127,7 +128,7 @@ pub(crate) fn truncate(message: &str) -> String {
     message
 }
 
-/// The conditions of a resource that computes only `Ready`.
+/// Builds the condition list for a resource whose controller computes only the `Ready` condition.
 pub(crate) fn ready(
     outcome: Result<String, Refusal>,
     before: &[Condition],

@@ -5,7 +5,7 @@ use jiff::{SignedDuration, Timestamp};
 
 use crate::model::calendar::{self, DurationError};
 
-/// Why a [`Rotation`] is invalid.
+/// Why the credential [`Rotation`] settings are invalid.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RotationError {
     #[error("rotation.interval: {0}")]
@@ -16,7 +16,7 @@ pub(crate) enum RotationError {
     IntervalTooShort { overlap: String },
 }
 
-/// A validated [`Rotation`].
+/// A credential rotation schedule, parsed and validated from [`Rotation`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Schedule {
     /// Interval between automatic rotations.
@@ -58,7 +58,7 @@ impl Schedule {
     }
 }
 
-/// Returns `since + time`, or [`Timestamp::MAX`] on overflow, which a manually edited record can
+/// Returns `since + time`, or [`Timestamp::MAX`] on overflow, which a manually edited timestamp can
 /// cause.
 pub(crate) fn after(since: Timestamp, time: SignedDuration) -> Timestamp {
     since.checked_add(time).unwrap_or(Timestamp::MAX)

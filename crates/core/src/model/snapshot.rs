@@ -43,12 +43,13 @@ impl<T> Observed<T> {
     }
 }
 
-/// Everything that a decision about one Database may use.
+/// The observed state of one Database, its Kubernetes objects and its members. It is the input of
+/// all reconcile decisions.
 #[derive(Clone, Debug)]
 pub struct Snapshot {
     /// Time of the observation.
     pub now: Timestamp,
-    /// The Database.
+    /// The Database resource that is being reconciled.
     pub database: Database,
     /// The Database's class, if it exists.
     pub class: Option<Shared<DatabaseClass>>,
@@ -61,7 +62,7 @@ pub struct Snapshot {
     pub objects: Objects,
     /// The status that each agent reports, by member name.
     pub agents: BTreeMap<String, Observed<MemberStatus>>,
-    /// Results of the queries from earlier planning rounds of this reconcile.
+    /// Results of the queries to members and to Kubernetes that this reconcile has run so far.
     pub answers: Answers,
     /// The operator's configuration and leadership epoch.
     pub operator: OperatorFacts,
@@ -81,7 +82,7 @@ pub enum ImageFacts {
     },
 }
 
-/// An inspected image.
+/// A database image whose manifest the operator has read and validated.
 #[derive(Clone, Debug, PartialEq)]
 pub struct UsableImage {
     /// The name of the version in the DatabaseClass.
@@ -90,7 +91,7 @@ pub struct UsableImage {
     pub pinned: String,
     /// The image's manifest.
     pub manifest: Shared<Manifest>,
-    /// The verbs that the image implements.
+    /// The lifecycle commands (verbs) that the image implements.
     pub verbs: BTreeSet<Verb>,
     /// Names of image pull Secrets.
     pub pull_secrets: Vec<String>,
@@ -100,28 +101,28 @@ pub struct UsableImage {
 /// and their labels determine ownership.
 #[derive(Clone, Debug, Default)]
 pub struct Objects {
-    /// The cluster's Secret.
+    /// The Secret with the database's keys, certificates and generated passwords.
     pub secret: Option<Shared<Secret>>,
     /// The last state of a deleted cluster Secret, if this operator process observed it.
     pub deleted_secret: Option<Shared<Secret>>,
-    /// The binding Secret.
+    /// The Secret with the connection details for applications.
     pub binding: Option<Shared<Secret>>,
     /// The binding Secrets of the Database's DatabaseAccounts.
     pub account_bindings: Vec<Shared<Secret>>,
-    /// Services.
+    /// The Database's Services.
     pub services: Vec<Shared<Service>>,
     /// Gateway routes to the Services. They are read only if a Service has the Gateway annotation;
     /// `None` until they are known.
     pub tls_routes: Option<Vec<Shared<TlsRoute>>>,
     /// EndpointSlices that the operator writes.
     pub slices: Vec<Shared<EndpointSlice>>,
-    /// Disruption budgets.
+    /// The Database's pod disruption budgets.
     pub budgets: Vec<Shared<PodDisruptionBudget>>,
-    /// Network policies.
+    /// The Database's network policies.
     pub policies: Vec<Shared<NetworkPolicy>>,
     /// Members' pods.
     pub pods: Vec<Shared<Pod>>,
-    /// Members' claims.
+    /// The members' persistent volume claims.
     pub claims: Vec<Shared<PersistentVolumeClaim>>,
     /// The volumes that are bound to the claims, by volume name.
     pub volumes: BTreeMap<String, Shared<PersistentVolume>>,
@@ -129,18 +130,20 @@ pub struct Objects {
     pub quotas: Vec<Shared<DatabaseQuota>>,
     /// Quota usage of the other Databases in the namespace.
     pub used_by_others: Footprint,
-    /// During an in-place restore: its staging Database or, for a staging Database, the target.
+    /// The other Database of an in-place restore: the temporary Database that receives the backup
+    /// or, seen from that Database, the one being restored.
     pub counterpart: Option<Counterpart>,
 }
 
-/// The other Database of an in-place restore.
+/// The other Database of an in-place restore, which involves the Database being restored and a
+/// temporary Database that receives the backup.
 #[derive(Clone, Debug)]
 pub struct Counterpart {
-    /// The Database.
+    /// The other Database of the in-place restore.
     pub database: Shared<Database>,
-    /// The cluster Secret of that Database.
+    /// The cluster Secret of the other Database of the in-place restore.
     pub secret: Option<Shared<Secret>>,
-    /// The volume claims of that Database.
+    /// The volume claims of the other Database of the in-place restore.
     pub claims: Vec<Shared<PersistentVolumeClaim>>,
 }
 
@@ -165,19 +168,21 @@ pub(crate) fn named<'a, K: kube::Resource>(objects: &'a [Shared<K>], name: &str)
 /// The operator's configuration and state, as input to decisions.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct OperatorFacts {
-    /// Leadership epoch of the operator.
+    /// Number that increases with every leader election among the operator's replicas. Agents
+    /// reject requests with a lower number.
     pub epoch: u64,
     /// Namespace in which the operator runs.
     pub namespace: String,
-    /// Image with the agent, for new pods.
+    /// Container image that provides the agent binary to new pods.
     pub agent_image: String,
     /// DNS domain of the Kubernetes cluster, e.g. `cluster.local`.
     pub cluster_domain: String,
     /// Whether members may run on control plane nodes.
     pub control_plane: bool,
-    /// How Databases may be reached from outside.
+    /// The installation's policy for exposing Databases outside Kubernetes.
     pub exposure: ExposurePolicy,
-    /// Pod defaults, inherited metadata and the administrator's exceptions.
+    /// Installation-wide pod defaults, labels and annotations, and the restricted names that
+    /// Databases may use.
     pub platform: Shared<Platform>,
     /// SHA-256 of the certificate that may read members' metrics, in lower case hex.
     pub monitor: Option<String>,
@@ -219,7 +224,8 @@ impl ExposurePolicy {
     }
 }
 
-/// A read-only query whose result a decision requires. It runs within the same reconcile.
+/// A read-only query to a member or to Kubernetes, whose result planning needs. The operator runs
+/// it within the same reconcile.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Question {
     /// The engine's own member list.
@@ -227,20 +233,20 @@ pub enum Question {
         /// The member to query.
         member: String,
     },
-    /// Whether a member may be disrupted.
+    /// Asks the engine whether a member can be restarted safely.
     CanDisrupt {
         /// The member to query.
         member: String,
-        /// The member to be disrupted.
+        /// The member that would be restarted.
         subject: String,
     },
     /// Whether the API server would admit a member's next pod, checked while the current pod runs.
     Pod {
-        /// The member.
+        /// Name of the member whose replacement pod is checked.
         member: String,
         /// The pod's object, as JSON.
         body: String,
-        /// How the update would be applied.
+        /// Whether the pod would be resized in place or replaced.
         update: PodUpdate,
     },
     /// Whether a claim that is missing from the watch cache exists on the API server.
@@ -267,7 +273,7 @@ pub enum Question {
     },
 }
 
-/// How a member's pod gets a new revision.
+/// How a member's pod is updated to a new configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum PodUpdate {
     /// The running pod's resources are changed in place.
@@ -276,21 +282,23 @@ pub enum PodUpdate {
     Replace,
 }
 
-/// The results of [`Question`]s.
+/// The results of the read-only queries ([`Question`]s) to members and to Kubernetes.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Answers {
     /// Member lists by queried member; `Unknown` if the member did not respond or rejected the
     /// query.
     pub memberships: BTreeMap<String, Observed<MembershipOutput>>,
-    /// By subject member: whether the member may be disrupted, and why not.
+    /// Whether each member can be restarted safely and, if not, the reason. Keyed by member name.
     pub disruptions: BTreeMap<String, Observed<CanDisruptOutput>>,
     /// Results of pod dry runs, by member name. `Unknown` holds the reason for a rejection.
     pub pods: BTreeMap<String, Observed<()>>,
     /// Results of volume claim lookups, by claim name. `Absent` if the claim does not exist.
     pub claims: BTreeMap<String, Observed<()>>,
-    /// By volume: `Absent` if the volume's node is permanently lost.
+    /// Whether each volume's node still exists, by volume name. `Absent` if the node is permanently
+    /// lost.
     pub volume_nodes: BTreeMap<String, Observed<()>>,
-    /// By volume: `Absent` if no selected node can mount the volume.
+    /// Whether a node that matches the node selector can mount each volume, by volume name.
+    /// `Absent` if none can.
     pub reaches: BTreeMap<String, Observed<()>>,
     /// Zones by node name; empty for a node without a zone.
     pub zones: BTreeMap<String, Observed<String>>,
@@ -311,7 +319,7 @@ pub fn annotation<'a, K: kube::Resource>(object: &'a K, key: &str) -> Option<&'a
         .map(String::as_str)
 }
 
-/// Whether the object carries the identity of this cluster.
+/// Whether the object's cluster UID label equals `cluster_uid`.
 pub fn belongs_to<K: kube::Resource>(object: &K, cluster_uid: &str) -> bool {
     label(object, labels::CLUSTER_UID) == Some(cluster_uid)
 }

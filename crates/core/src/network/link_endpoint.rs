@@ -1,5 +1,5 @@
-//! The endpoint that the peer of a link connects to (ADR 26). Only agents listen on it, and they
-//! accept only connections that authenticate with the link's key.
+//! The endpoint that a linked Database (the replication peer) connects to (ADR 26). Only agents
+//! listen on it, and they accept only connections that authenticate with the link's key.
 
 use std::num::NonZeroU16;
 
@@ -12,7 +12,7 @@ use crate::model::snapshot::{ExposurePolicy, Snapshot, named};
 use crate::model::{names, pods};
 use crate::planning::desired::{Desired, DesiredExposure};
 
-/// Maximum number of addresses that are published to a peer.
+/// Maximum number of replication endpoint addresses that are published to a linked Database.
 pub(crate) const MAX_ADDRESSES: usize = 9;
 
 fn exposure_type(endpoint: &LinkEndpoint) -> Option<ExposureType> {
@@ -46,14 +46,15 @@ pub(crate) fn validation_error(endpoint: &LinkEndpoint, policy: &ExposurePolicy)
     let problem = match ranges.iter().find(|it| it.parse::<IpNet>().is_err()) {
         Some(bad) => format!("`{bad}` is not a CIDR range such as 10.0.0.0/8"),
         None if (kind == LinkEndpointType::LoadBalancer) == ranges.is_empty() => {
-            "required for type LoadBalancer and not allowed for other types".to_owned()
+            "the field is required for type LoadBalancer and not allowed for other types".to_owned()
         }
         None => return None,
     };
     Some(format!("spec.endpoint.sourceRanges: {problem}"))
 }
 
-/// The exposure of the endpoint's Service; `None` for endpoint types that require none.
+/// Returns the external access settings for the Service of a replication endpoint, or `None` if the
+/// endpoint type needs no external access.
 pub(crate) fn exposure(
     endpoint: &LinkEndpoint,
     desired: &Desired,
@@ -72,7 +73,7 @@ pub(crate) fn exposure(
     })
 }
 
-/// The endpoint's addresses as `host:port`; `None` until Kubernetes has allocated them.
+/// The replication endpoint's addresses as `host:port`; `None` until Kubernetes has allocated them.
 pub(crate) fn addresses(
     endpoint: &LinkEndpoint,
     snapshot: &Snapshot,

@@ -92,8 +92,8 @@ pub fn can_wait_for_leader(snapshot: &Snapshot, desired: &Desired) -> bool {
         || withdraws(read_only, followers(snapshot, read_only))
 }
 
-/// Deletes slices that Kubernetes created while these Services had a manually added selector. No
-/// other controller removes them, and they route to read-only or deleted members.
+/// Deletes EndpointSlices that Kubernetes created while these Services had a manually added
+/// selector. No other controller removes them, and they route to read-only or deleted members.
 fn delete_foreign_slices(snapshot: &Snapshot, services: [&str; 2]) -> Vec<Write> {
     let slices = snapshot.objects.slices.iter().filter(|slice| {
         let service = label(*slice, "kubernetes.io/service-name");
@@ -103,7 +103,8 @@ fn delete_foreign_slices(snapshot: &Snapshot, services: [&str; 2]) -> Vec<Write>
     });
     let delete = slices.map(|slice| Write::Delete {
         target: Target::of(Kind::Slice, slice),
-        why: "the EndpointSlice was created for a selector that the Service must not have",
+        why: "Kubernetes created this EndpointSlice for a selector that was added to the \
+             Service; the operator manages the Service's endpoints itself",
     });
     delete.collect()
 }
@@ -120,7 +121,8 @@ fn parse_route(route: &str) -> (u64, u64) {
     (lineage.parse().unwrap_or(0), term.parse().unwrap_or(0))
 }
 
-/// Returns `<lineage>.<term>` for the route to a leader with this term.
+/// Returns the version `<lineage>.<term>` for an EndpointSlice that points to the leader of the
+/// given election term. The lineage counts volume rollbacks.
 ///
 /// After volumes are rolled back, terms are lower than the route's term, so a new lineage starts.
 /// No lineage starts while a routed pod still exists or any member may know a newer term.
@@ -143,7 +145,7 @@ fn endpoint(snapshot: &Snapshot, name: &str, status: &MemberStatus) -> Option<En
     })
 }
 
-/// Endpoints of a slice whose pods still have their addresses.
+/// Returns the endpoints of an EndpointSlice whose pods still have the listed IP addresses.
 fn valid_endpoints(snapshot: &Snapshot, live: Option<&EndpointSlice>) -> Vec<Endpoint> {
     let endpoints = live.into_iter().flat_map(|slice| &slice.endpoints);
     let known = endpoints.filter_map(|endpoint| {
@@ -199,7 +201,7 @@ fn followers(snapshot: &Snapshot, live: Option<&EndpointSlice>) -> Vec<Endpoint>
     followers
 }
 
-/// The member that reports itself as the writable leader with the newest term.
+/// The member that reports itself as the writable leader with the newest election term.
 ///
 /// A member's own report is not enough to move a route. The operator must have designated the
 /// member as leader, or another member must know its term.
@@ -238,8 +240,8 @@ fn groups(snapshot: &Snapshot) -> impl Iterator<Item = &GroupStatus> {
     status.flat_map(|status| &status.groups)
 }
 
-/// Whether another member of the same group knows a leader's term. Also true if no other member
-/// reports any term.
+/// Whether another member of the same group knows a leader's election term. Also true if no other
+/// member reports any term.
 fn is_known_to_others(snapshot: &Snapshot, leader: &str, term: u64) -> bool {
     let mut all = groups(snapshot);
     let own = all.find(|group| group.members.iter().any(|member| member.name == leader));
@@ -327,9 +329,9 @@ fn cluster_ip<'a>(snapshot: &'a Snapshot, service: &str) -> Option<&'a str> {
     spec.cluster_ip.as_deref().filter(|it| *it != "None")
 }
 
-/// The address family of a slice: that of its Service if possible, because kube-proxy uses no
-/// other. An empty slice retains its family. Returns `None` if there is neither a slice nor an
-/// endpoint.
+/// The address family of an EndpointSlice. Prefers the Service's family, because kube-proxy ignores
+/// other families. An empty slice retains its family. Returns `None` if there is neither a slice
+/// nor an endpoint.
 fn slice_family<'a>(
     snapshot: &Snapshot,
     service: &str,

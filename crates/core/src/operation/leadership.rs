@@ -20,8 +20,8 @@ use crate::model::operation_status::OperationProgress::{self, Complete, Refused,
 use crate::planning::cluster::Group;
 use crate::planning::plan::Plan;
 
-/// How long a forced recovery waits for a running majority to elect a leader, in addition to one
-/// lease.
+/// How long a forced quorum recovery waits for a running majority to elect a leader, in addition to
+/// the duration of the leader's lease.
 const ELECTION_SECONDS: u64 = 60;
 
 pub(super) fn switch_over(
@@ -36,7 +36,8 @@ pub(super) fn switch_over(
         );
     };
     if group.record.lease_milliseconds.is_none() {
-        let why = "this Database's leader cannot be chosen: its engine elects the leader, or it was created without elections";
+        let why = "this Database's leader cannot be chosen: its engine elects the leader, or the \
+             Database was created without leader elections";
         return Refused(Reason::Unsupported, why.to_owned());
     }
     if let (Some(from), Some(to)) = (&step.status.previous_leader, &step.status.target_leader) {
@@ -68,7 +69,9 @@ pub(super) fn switch_over(
     if group.is_changing() {
         return Waits(
             Reason::MembersChanging,
-            "waiting for member changes to finish".to_owned(),
+            "waiting for changes to the Database's members, such as scaling or a restart, to \
+             finish"
+                .to_owned(),
         );
     }
     match successor(group, &leader, switchover.to.as_deref()) {
@@ -96,7 +99,8 @@ fn successor(
     if candidates.is_empty() {
         let message = match desired {
             Some(desired) => format!(
-                "spec.switchover.to: {desired} is not a joined member. Choose one from status.groups"
+                "spec.switchover.to: {desired} is not a member that has joined the cluster. \
+                 Choose one from status.groups"
             ),
             None => format!("{leader} is the only member; a switchover needs a follower"),
         };
@@ -125,8 +129,8 @@ pub(super) fn recover_quorum(
     step: &mut Step,
 ) -> OperationProgress {
     if group.record.lease_milliseconds.is_none() {
-        let why =
-            "this Database's engine manages its own quorum, or it was created without elections";
+        let why = "quorum recovery is not supported: this Database's engine manages its own quorum, \
+             or the Database was created without leader elections";
         return Refused(Reason::Unsupported, why.to_owned());
     }
     if let Some(member) = &recovery.member {
@@ -136,7 +140,9 @@ pub(super) fn recover_quorum(
         return match (group.acting_leader(), step.status.surviving_members.first()) {
             (None, _) => Waits(
                 Reason::Electing,
-                "a majority is running and will elect a leader without recovery".to_owned(),
+                "a majority of the members is running and will elect a leader, so quorum \
+                 recovery is not needed"
+                    .to_owned(),
             ),
             (Some(leader), Some(_)) => Complete(format!(
                 "{leader} is the leader; lost members are being replaced"
@@ -187,7 +193,8 @@ fn force_leader(
         .any(|it| it.name == member && it.state == MemberState::Joined)
     {
         let why = format!(
-            "spec.recoverQuorum.member: {member} is not a joined member. Choose one from status.groups"
+            "spec.recoverQuorum.member: {member} is not a member that has joined the cluster. \
+             Choose one from status.groups"
         );
         return Refused(Reason::MemberNotFound, why);
     }
@@ -251,14 +258,16 @@ fn term_to_replace(
     let is_same_wait = waited.is_some_and(|seconds| seconds < 2 * limit);
     if recovery.epoch != Some(term) && !is_same_wait {
         let why = format!(
-            "spec.recoverQuorum.epoch is not the current epoch, {term}. Check which member has the newest data, and create a new DatabaseOperation"
+            "spec.recoverQuorum.epoch is not the current election epoch, {term}. Check which \
+             member has the newest data, and create a new DatabaseOperation"
         );
         return Err(Refused(Reason::StaleEpoch, why));
     }
     if has_majority(group) && waited.is_none_or(|seconds| seconds < limit) {
         step.status.election_start_time.get_or_insert(Time(now));
         let why = format!(
-            "a majority is running, and has {limit} seconds to elect a leader without data loss"
+            "a majority of the members is running, and has {limit} seconds to elect a leader \
+             without data loss"
         );
         return Err(Waits(Reason::Electing, why));
     }
@@ -310,7 +319,9 @@ fn surviving_members<'a>(
         let no_survivors = || {
             Waits(
                 Reason::NoMemberHasData,
-                "no reachable member can vote. See spec.recoverQuorum.member".to_owned(),
+                "no reachable member can vote in a leader election. To make one member the \
+                 leader without an election, see spec.recoverQuorum.member"
+                    .to_owned(),
             )
         };
         return if survivors.is_empty() {

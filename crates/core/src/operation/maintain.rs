@@ -15,8 +15,8 @@ use crate::lifecycle::change::{failure_message, progress_suffix};
 use crate::model::operation_status::OperationProgress::{self, Complete, Refused, Waits};
 use crate::planning::cluster::Group;
 
-/// Advances the task `name`. `group` belongs to the binding's component, and `uid` is the UID of
-/// the DatabaseOperation.
+/// Advances the maintenance task `name`. `group` holds the members that clients connect to, and
+/// `uid` is the UID of the DatabaseOperation.
 pub(super) fn maintain(
     group: &Group<'_>,
     name: &str,
@@ -57,12 +57,15 @@ pub(super) fn maintain(
             Some((report, OperationState::Failed)) => {
                 return Refused(
                     Reason::TaskFailed,
-                    format!("{name} on {member}: {}", failure_message(report)),
+                    format!(
+                        "maintenance task {name} failed on {member}: {}",
+                        failure_message(report)
+                    ),
                 );
             }
             Some((_, OperationState::Running)) | None => {
                 let message = format!(
-                    "{member} is running {name}{}; {} done",
+                    "{member} is running maintenance task {name}{}; members done: {}",
                     progress_suffix(report),
                     status.completed_members.len()
                 );
@@ -80,7 +83,7 @@ pub(super) fn maintain(
         .filter(|_| !is_leader_only || status.completed_members.is_empty());
     if next.is_none() && !status.completed_members.is_empty() {
         return Complete(format!(
-            "{name} completed on {}",
+            "maintenance task {name} completed on {}",
             status.completed_members.join(", ")
         ));
     }
@@ -95,11 +98,16 @@ pub(super) fn maintain(
     let Some(next) = next.filter(can_run) else {
         return Waits(
             Reason::MembersChanging,
-            "waiting for member changes to finish".to_owned(),
+            "waiting for changes to the Database's members, such as scaling or a restart, to \
+             finish"
+                .to_owned(),
         );
     };
     status.current_member = Some((*next).clone());
-    Waits(Reason::Maintaining, format!("{next} is next"))
+    Waits(
+        Reason::Maintaining,
+        format!("{next} is next to run the maintenance task"),
+    )
 }
 
 fn no_such_task(name: &str, offered: &[Task]) -> OperationProgress {

@@ -39,32 +39,32 @@ const MAX_PROCESSED_REQUESTS: usize = 64;
 /// The next actions for an operation. The controller handles the fields in order.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Step {
-    /// Lookups that must be completed first.
+    /// Queries to members or Kubernetes that must run before the operation can continue.
     pub questions: Vec<Question>,
     /// The operation's status.
     pub status: DatabaseOperationStatus,
-    /// The Database's status with the request added. It is written only if the Database is
-    /// unchanged.
+    /// The Database's status, updated to request the operation. It is written only if the Database
+    /// has not changed since it was read.
     pub database_status: Option<DatabaseStatus>,
-    /// Verb calls to send to members.
+    /// Requests for members to run commands of the database image.
     pub requests: Vec<Request>,
 }
 
-/// A request for a member to run a verb.
+/// A request for a member to run an image command (verb).
 #[derive(Clone, Debug, PartialEq)]
 pub struct Request {
     /// Idempotency key of a long-running call. Without an ID, the agent responds with the result
     /// directly.
     pub id: Option<String>,
-    /// The member that runs the verb.
+    /// The member that runs the image command (verb).
     pub member: String,
-    /// The verb to run.
+    /// The command of the database image to run.
     pub verb: Verb,
-    /// The member that the verb concerns, if different from `member`.
+    /// The member that the image command (verb) concerns, if different from `member`.
     pub subject: Option<String>,
-    /// The reason that is passed to the verb.
+    /// The reason that is passed to the image command (verb).
     pub reason: CallReason,
-    /// The verb's parameters.
+    /// The parameters that are passed to the image's command.
     pub params: Map<String, Value>,
 }
 
@@ -117,7 +117,7 @@ pub fn step(facts: Facts<'_>, operation: &DatabaseOperation) -> Step {
         // Do not dispatch again: a withdrawn request would appear to be complete.
         (None, None) if previous == Reason::Cancelling => Waits(
             Reason::Cancelling,
-            "no further steps are started".to_owned(),
+            "the operation is being cancelled; no further steps are started".to_owned(),
         ),
         (None, None) => dispatch(facts, operation, &mut step, &mut order),
     };
@@ -217,7 +217,7 @@ fn abort_reason(
         return (facts.now > end).then(|| {
             (
                 Some(Reason::DeadlineExceeded),
-                format!("not completed by {end}"),
+                format!("the operation was not completed by {end}"),
             )
         });
     }
@@ -237,7 +237,12 @@ fn abort_reason(
     };
     let since = status.start_time.as_ref()?;
     let is_late = !has_begun && !is_queued && facts.now.duration_since(since.0).as_secs() > limit;
-    is_late.then(|| (None, format!("timed out after {limit} seconds")))
+    is_late.then(|| {
+        (
+            None,
+            format!("the operation timed out after {limit} seconds"),
+        )
+    })
 }
 
 /// Returns the Database if it can run operations now.
@@ -254,12 +259,14 @@ fn active<'a>(
             Reason::NotObserved,
             format!("the members of Database {name} are not known yet: see its conditions"),
         ),
-        Some((_, Some(desired))) if desired.paused => {
-            Waits(Reason::Paused, format!("spec.paused of {name} is set"))
-        }
-        Some((_, Some(desired))) if desired.stopped => {
-            Waits(Reason::Stopped, format!("spec.stopped of {name} is set"))
-        }
+        Some((_, Some(desired))) if desired.paused => Waits(
+            Reason::Paused,
+            format!("the operation cannot run while spec.paused of {name} is set"),
+        ),
+        Some((_, Some(desired))) if desired.stopped => Waits(
+            Reason::Stopped,
+            format!("the operation cannot run while spec.stopped of {name} is set"),
+        ),
         Some((snapshot, Some(desired))) => return Ok((snapshot, desired)),
     })
 }
@@ -275,7 +282,7 @@ fn dispatch(
         Ok(database) => database,
         // The recovery would take effect during the next start, before all members are up.
         Err(Waits(Reason::Stopped, why)) if spec.recover_quorum.is_some() => {
-            return Refused(Reason::Stopped, format!("{why}. Start it first"));
+            return Refused(Reason::Stopped, format!("{why}. Start the Database first"));
         }
         Err(progress) => return progress,
     };

@@ -9,7 +9,7 @@ use crate::lifecycle::change::move_blocker;
 use crate::model::operation_status::OperationProgress::{self, Complete, Refused, Waits};
 use crate::planning::cluster::{Group, stays};
 
-/// Records the rebuild of member `name` under the operation ID `id`.
+/// Adds a request to replace member `name` to the Database's status, under the operation ID `id`.
 pub(super) fn request_rebuild(
     groups: &[Group<'_>],
     name: &str,
@@ -53,7 +53,7 @@ pub(super) fn request_rebuild(
     )
 }
 
-/// Returns the progress of a requested rebuild.
+/// Returns the progress of a requested member rebuild.
 pub(super) fn rebuild_progress(
     groups: &[Group<'_>],
     name: &str,
@@ -83,7 +83,7 @@ pub(super) fn rebuild_progress(
     Waits(Reason::Rebuilding, summary.to_owned())
 }
 
-/// Cancels the rebuild, unless the member is already leaving.
+/// Cancels the member rebuild, unless the member is already leaving.
 pub(super) fn withdraw(order: &mut DatabaseStatus, id: &str) {
     for group in &mut order.groups {
         let is_staying = |name: &str| group.members.iter().any(|it| it.name == name && stays(it));

@@ -18,8 +18,8 @@ pub(super) fn is_restarting(snapshot: &Snapshot, operation: &DatabaseOperation) 
         && request_time >= operation.metadata.creation_timestamp.as_ref()
 }
 
-/// Requests the restart and reports its progress. The request creates a new revision, which is
-/// rolled out like any other.
+/// Requests a rolling restart and reports its progress. The request creates a new pod revision, so
+/// pods are replaced as in any rolling update.
 pub(super) fn restart(
     snapshot: &Snapshot,
     groups: &[Group<'_>],
@@ -29,7 +29,10 @@ pub(super) fn restart(
     let request_time = operation.creation_timestamp();
     if !is_restarting(snapshot, operation) {
         database_status.restart_request_time = request_time;
-        return Waits(Reason::Restarting, "the restart is requested".to_owned());
+        return Waits(
+            Reason::Restarting,
+            "a rolling restart of the members has been requested".to_owned(),
+        );
     }
     let members = groups
         .iter()
@@ -50,7 +53,9 @@ pub(super) fn restart(
         members.clone().count(),
     );
     if new == all && members.clone().all(is_back) {
-        return Complete(format!("{new} of {all} members were restarted"));
+        return Complete(format!(
+            "{new} of {all} members were restarted with new pods"
+        ));
     }
     let status = snapshot.database.status.as_ref();
     let summary = status
@@ -58,11 +63,12 @@ pub(super) fn restart(
         .unwrap_or_default();
     Waits(
         Reason::Restarting,
-        format!("{new} of {all} members have a new pod. {summary}"),
+        format!("{new} of {all} members have been restarted with a new pod. {summary}"),
     )
 }
 
-/// Cancels a restart by marking all revisions as already restarted.
+/// Cancels a rolling restart by marking all pod revisions in the status as already restarted, so
+/// that no further pod is replaced.
 pub(super) fn withdraw(database_status: &mut DatabaseStatus) {
     for revision in database_status
         .groups

@@ -1,5 +1,5 @@
-//! The read-only model of a group that all planners query. It combines the member records in status
-//! with what the agents and the API server currently report.
+//! The read-only model of a replication group that all planners query. It combines the member list
+//! in the Database's status with what the agents and the API server currently report.
 
 use std::collections::BTreeSet;
 
@@ -24,17 +24,18 @@ const UNREACHABLE_TIMEOUT_SECONDS: i64 = 60;
 /// longer attributed to the change.
 const CATCH_UP_SECONDS: i64 = 60;
 
-/// A group's status record, together with its observed and desired state.
+/// A replication group (the members of one shard of a component), with its stored status, observed
+/// state and desired state.
 pub(crate) struct Group<'a> {
     pub(crate) snapshot: &'a Snapshot,
     pub(crate) desired: &'a Desired,
     pub(crate) component: &'a DesiredComponent,
-    /// The group's stored status. In the first reconcile, it is reconstructed from existing
-    /// volumes.
+    /// The replication group's stored status. In the first reconcile, it is reconstructed from
+    /// existing volumes.
     pub(crate) record: GroupStatus,
-    /// Number of the desired revision.
+    /// Number of the pod revision (image, resources and placement) that all members should run.
     pub(crate) revision: u32,
-    /// The desired revision and the revisions that members run.
+    /// The desired pod configuration (revision), and the earlier ones that members still run.
     pub(crate) revisions: Vec<Revision>,
     /// Groups of other components that are part of the same engine's cluster.
     pub(crate) peers: Vec<GroupStatus>,
@@ -57,8 +58,8 @@ impl Image<'_> {
     }
 }
 
-/// The current status from a member's agent; `None` if it is unknown or refers to a volume other
-/// than the recorded one.
+/// The current status from a member's agent; `None` if it is unknown or if the agent reports a
+/// different volume than the Database's status lists for the member.
 pub(crate) fn member_status<'a>(
     snapshot: &'a Snapshot,
     member: &MemberRecord,
@@ -99,13 +100,13 @@ pub(crate) fn is_start_blocked(
     !blocked.reason.parse().is_ok_and(BlockReason::is_waiting) && !is_starting()
 }
 
-/// The change record for a member that has joined but is not ready yet.
+/// Builds the status entry that marks a member's join as in progress until the member is ready.
 pub(crate) fn join_change(member: &str) -> Change {
     Change::new(ChangeKind::Join, member)
 }
 
-/// Whether a recorded change explains why its member is not ready: the member was restarted or has
-/// just joined, and is still within its startup timeout.
+/// Whether a change in progress explains why its member is not ready: the member was restarted or
+/// has just joined, and is still within its startup timeout.
 pub(crate) fn is_coming_up(snapshot: &Snapshot, manifest: &Manifest, change: &Change) -> bool {
     let agent = snapshot
         .agents
@@ -141,7 +142,7 @@ pub(crate) fn stays(member: &MemberRecord) -> bool {
 }
 
 impl<'a> Group<'a> {
-    /// The segment that identifies the group in operation IDs.
+    /// Returns the part of an operation ID that identifies this replication group.
     pub(crate) fn id_part(&self) -> String {
         format!("{}-{}", self.record.component, self.record.shard)
     }
@@ -160,12 +161,14 @@ impl<'a> Group<'a> {
         }
     }
 
-    /// The top-level component, which identifies the engine cluster that this group belongs to.
+    /// Returns the name of the top-level component whose cluster this group joins. Groups with the
+    /// same result form one engine cluster.
     pub(crate) fn engine_cluster(&self) -> &str {
         self.desired.manifest.root_component(&self.record.component)
     }
 
-    /// Every recorded member of the engine's cluster that this group is part of.
+    /// Returns the members of this group and of all other groups in the same engine cluster, as
+    /// listed in the status.
     pub(crate) fn cluster_members(&self) -> impl Iterator<Item = &MemberRecord> {
         let peers = self.peers.iter().flat_map(|peer| &peer.members);
         self.record.members.iter().chain(peers)
@@ -215,8 +218,8 @@ impl<'a> Group<'a> {
         })
     }
 
-    /// The change to record for a member that has just joined; `None` if the member is ready and
-    /// the cluster is not degraded.
+    /// Returns a status entry that marks a newly joined member as still catching up; `None` if the
+    /// member is ready and the cluster is not degraded.
     pub(crate) fn pending_join(&self, member: &str) -> Option<Change> {
         (!self.is_ready(member) || self.is_degraded()).then(|| join_change(member))
     }
@@ -255,7 +258,7 @@ impl<'a> Group<'a> {
         conditions.any(|condition| condition.type_ == "Ready" && condition.status == "False")
     }
 
-    /// Identity of the volume that a member reports; empty for a stateless one, which has none.
+    /// Identity of the volume that a member reports; empty for a stateless member.
     pub(crate) fn volume_identity(&self, status: &MemberStatus) -> Option<String> {
         let none = || self.component.declared.stateless.then(String::new);
         status.incarnation.clone().or_else(none)
@@ -299,7 +302,8 @@ impl<'a> Group<'a> {
             || self.has_lost_node(&member.name) == Some(true)
     }
 
-    /// The volumes of a member whose pod is unschedulable. One may be on a permanently lost node.
+    /// The volumes of a member whose pod is unschedulable. One of these volumes may be on a
+    /// permanently lost node.
     pub(crate) fn unschedulable_volumes(&self, member: &str) -> Vec<String> {
         let pod = self.snapshot.objects.pod(member);
         if pod.and_then(pods::unschedulable).is_none() {
@@ -394,22 +398,22 @@ impl<'a> Group<'a> {
         )
     }
 
-    /// The revision recorded for a member.
+    /// Returns the pod configuration (revision) that the status assigns to a member.
     pub(crate) fn revision_of(&self, member: &MemberRecord) -> Option<&Revision> {
         self.revisions
             .iter()
             .find(|known| known.number == member.revision)
     }
 
-    /// The revision that all members should run.
+    /// The pod configuration (revision) that all members should run.
     pub(crate) fn desired_revision(&self) -> Option<&Revision> {
         self.revisions
             .iter()
             .find(|known| known.number == self.revision)
     }
 
-    /// Selects the member that runs `verb` for `subject`, by the rule in the subject's image.
-    /// Returns `None` if no member is currently eligible.
+    /// Selects the member that runs the image command `verb` on behalf of the member `subject`, as
+    /// the manifest of `subject`'s image specifies. Returns `None` if no member is eligible now.
     pub(crate) fn executor_for(&self, verb: Verb, subject: &str) -> Option<String> {
         let first = || {
             let mut survivors = self.survivors(subject).into_iter();
@@ -439,7 +443,7 @@ impl<'a> Group<'a> {
         status.operations.iter().find(|report| report.id == id)
     }
 
-    /// Builds an operation that `member` executes for `subject`.
+    /// Builds a request for `member` to run an image command that concerns the member `subject`.
     pub(crate) fn operation(
         &self,
         member: &str,
@@ -464,7 +468,7 @@ impl<'a> Group<'a> {
         }
     }
 
-    /// The group's recorded changes of one kind.
+    /// Returns the group's member changes of the given kind that are in progress.
     pub(crate) fn changes(&self, kind: ChangeKind) -> impl Iterator<Item = &Change> {
         self.record
             .changes
@@ -486,7 +490,8 @@ impl<'a> Group<'a> {
     }
 }
 
-/// The image's explanation of a health result; empty if it gives none.
+/// Returns the reasons that the image's health check gave for its result, or an empty string if it
+/// gave none.
 pub(crate) fn reasons(health: &HealthOutput) -> String {
     if health.message.is_empty() {
         health.reasons.join(", ")

@@ -30,9 +30,10 @@ pub struct Desired {
     pub namespace: String,
     /// Name of the DatabaseClass.
     pub class: String,
-    /// UID of the Database object, owner of everything but volumes and the cluster's Secret.
+    /// UID of the Database resource. It owns all generated objects except the volume claims and the
+    /// cluster Secret.
     pub owner_uid: String,
-    /// Identity of the cluster.
+    /// Unique ID of the database cluster, as in `status.clusterUid`.
     pub cluster_uid: String,
     /// Cluster name that is passed to the engine.
     pub engine_name: String,
@@ -44,13 +45,13 @@ pub struct Desired {
     pub pull_secrets: Vec<String>,
     /// Manifest of the image.
     pub manifest: Shared<Manifest>,
-    /// Verbs of the image.
+    /// The lifecycle commands (verbs) that the image implements.
     pub verbs: BTreeSet<Verb>,
     /// Components in the manifest's order.
     pub components: Vec<DesiredComponent>,
     /// The resources that all components reserve.
     pub footprint: Footprint,
-    /// Durability level.
+    /// Durability level of acknowledged writes.
     pub durability: Option<DurabilityLevel>,
     /// TLS settings; `None` if the image does not support TLS.
     pub tls: Option<DesiredTls>,
@@ -64,7 +65,7 @@ pub struct Desired {
     pub pod_metadata: Metadata,
     /// Labels and annotations for all objects of the Database.
     pub inherited_metadata: InheritedMetadata,
-    /// StorageClass.
+    /// Name of the StorageClass for the members' volumes.
     pub storage_class: Option<String>,
     /// Automatic volume expansion.
     pub growth: Option<Growth>,
@@ -78,7 +79,7 @@ pub struct Desired {
     pub deletion_policy: DeletionPolicy,
     /// Whether the user has paused the Database. The operator then only updates client routing.
     pub paused: bool,
-    /// Whether a pending plan for a different image is waiting for user action.
+    /// Whether a change to a different image is waiting for user action, such as approval.
     pub is_superseded: bool,
     /// Whether all members should be stopped.
     pub stopped: bool,
@@ -116,7 +117,7 @@ pub struct DesiredComponent {
 /// Validated TLS settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DesiredTls {
-    /// The target mode.
+    /// The TLS mode that the spec requests.
     pub mode: TlsMode,
     /// The TLS rollout stage (`Disabled` to `Required`) that was last sent to members.
     pub stage: Stage,
@@ -129,7 +130,8 @@ pub struct DesiredTls {
 }
 
 impl DesiredTls {
-    /// Whether bindings direct clients to use TLS, which requires that every member accepts TLS.
+    /// Whether connection (binding) Secrets direct clients to use TLS, which requires that every
+    /// member accepts TLS.
     pub(crate) fn is_bound(&self) -> bool {
         self.stage >= Stage::Preferred
     }
@@ -169,9 +171,9 @@ pub struct Growth {
 }
 
 impl Desired {
-    /// Returns the component that bootstraps the engine cluster of `component` (SPEC §9.11).
-    /// Follows which component joins which, and returns the last one that has members, or
-    /// `component` itself.
+    /// Returns the component that bootstraps the engine cluster of `component` (SPEC §9.11). A
+    /// component can join the cluster of another component. The result is the topmost such
+    /// component that has members, or else `component` itself.
     pub fn root<'a>(&'a self, component: &'a str) -> &'a str {
         root(&self.manifest, component, |name| {
             let mut components = self.components.iter();
@@ -180,26 +182,27 @@ impl Desired {
     }
 
     /// Whether the members of a new group elect their leader. This requires agent-run elections and
-    /// an image that can fence a member from a deposed leader.
+    /// an image that can stop a member from replicating from a former leader.
     pub fn members_elect(&self) -> bool {
         self.manifest.elections == Elections::Agent && self.has(Verb::Fence)
     }
 
-    /// The port that bindings publish.
+    /// The client port that is published in the applications' connection (binding) Secrets.
     pub(crate) fn bound_port(&self) -> Option<&Port> {
         let is_encrypted = self.tls.as_ref().is_some_and(DesiredTls::is_bound);
         self.manifest
             .port(&self.manifest.binding_with(is_encrypted).port)
     }
 
-    /// Whether the image has the verb.
+    /// Whether the image has the image command (verb).
     pub fn has(&self, verb: Verb) -> bool {
         self.verbs.contains(&verb)
     }
 }
 
-/// Returns the component that bootstraps the engine cluster of `component`. Follows which component
-/// joins which, and returns the last one that has members, or `component` itself.
+/// Returns the component that bootstraps the engine cluster of `component`. A component can join
+/// the cluster of another component. The result is the topmost such component that has members, or
+/// else `component` itself.
 pub(crate) fn root<'a>(
     manifest: &'a Manifest,
     component: &'a str,

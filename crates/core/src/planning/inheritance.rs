@@ -12,8 +12,8 @@ use crate::planning::build::Kind;
 use crate::planning::desired::Desired;
 use crate::planning::plan::{Target, Write};
 
-/// Patches for the objects whose inherited metadata is outdated. They belong at the end of a plan,
-/// where a conflict with another write to the same object delays only the patch.
+/// Patches for the objects whose inherited metadata is outdated. Apply them after all other writes,
+/// so that a conflict on the same object delays only the metadata patch.
 pub(crate) fn patches(
     snapshot: &Snapshot,
     desired: &Desired,

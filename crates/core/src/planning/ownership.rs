@@ -1,5 +1,5 @@
-//! Metadata that a Database needs when its objects are restored without status and owner
-//! references.
+//! Patches that repair a Database's metadata after a namespace backup tool has restored its objects
+//! without status and owner references.
 
 use backlot_api::labels;
 use kube::ResourceExt as _;

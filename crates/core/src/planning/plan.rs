@@ -17,15 +17,17 @@ use crate::records::keyring;
 pub struct Plan {
     /// Queries to run first. If there are any, planning is repeated with their results.
     pub questions: Vec<Question>,
-    /// The new status of each group. It is written before any of the actions below.
+    /// The new status of each replication group. It is written before the plan's other writes and
+    /// member requests.
     pub groups: Vec<GroupStatus>,
-    /// Current activities for status. The first is shown to users.
+    /// The work in progress and the problems to report in the status. The first entry is shown to
+    /// users.
     pub activities: Vec<Activity>,
-    /// The plan that is waiting for user action, for status.
+    /// The change that is waiting for user action, to report in `status.pendingPlan`.
     pub pending_plan: Option<PendingPlan>,
-    /// TLS progress for status; `None` if TLS was not evaluated.
+    /// The TLS state to report in the Database's status; `None` if TLS was not evaluated.
     pub tls: Option<TlsStatus>,
-    /// Progress of `spec.rotation`, for status.
+    /// Progress of the credential rotation, to report in the Database's status.
     pub rotation: Option<RotationStatus>,
     /// When to reconcile again even if nothing changes.
     pub due: Option<Timestamp>,
@@ -35,13 +37,13 @@ pub struct Plan {
     pub writes: Vec<Write>,
     /// The configuration to send to the members' agents. Its generation is assigned later.
     pub view: Option<ClusterView>,
-    /// Operations on members.
+    /// Requests, such as `join` or a restart, to send to the members' agents.
     pub operations: Vec<Operation>,
 }
 
 impl Plan {
-    /// Appends a plan for keys or passwords. Member activities stay first, because a rotation is
-    /// often waiting for them.
+    /// Appends the actions of a key or password update to this plan. Status messages about members
+    /// stay first, because a rotation is often waiting for those members.
     pub(crate) fn append(&mut self, more: Self) {
         self.tls = more.tls.or(self.tls.take());
         self.rotation = more.rotation.or(self.rotation.take());
@@ -78,12 +80,13 @@ pub enum Write {
     ClusterSecret(SecretRequest),
     /// Generate or replace TLS keys in the observed version of the cluster Secret.
     Keyring {
-        /// The Secret.
+        /// The cluster Secret to update.
         target: Target,
-        /// The keyring update.
+        /// The certificate renewal or CA rotation step to apply.
         order: Box<keyring::KeyringUpdate>,
     },
-    /// Transfer the cluster Secret to a new cluster.
+    /// Replace the identity and keys in the cluster Secret with those of the restored cluster, at
+    /// the end of an in-place restore.
     Succession(Succession),
     /// Create a missing object.
     Create(Object),
@@ -93,21 +96,21 @@ pub enum Write {
     /// Applies a JSON merge patch to an object's metadata or to one other field. Fails if the
     /// object's UID or resourceVersion has changed.
     Patch {
-        /// The object.
+        /// The object to patch.
         target: Target,
         /// The merge patch, without the UID and resourceVersion preconditions.
         patch: Value,
     },
     /// Resize the engine container of a running pod in place, guarded by the pod's UID.
     Resize {
-        /// The pod.
+        /// The pod to resize.
         target: Target,
         /// The container's `resources`.
         resources: Value,
     },
     /// Deletes an object, after reading it again to confirm that its UID has not changed.
     Delete {
-        /// The object.
+        /// The object to delete.
         target: Target,
         /// Reason for the deletion, for the log.
         why: &'static str,
@@ -122,24 +125,25 @@ pub struct Succession {
     pub name: String,
     /// Name of the Secret that preserves the old cluster's entries.
     pub copy: String,
-    /// Name of the staging Database's Secret, which has the new cluster's keys.
+    /// Name of the Secret with the restored cluster's keys. It belongs to the temporary Database of
+    /// the in-place restore.
     pub staged: String,
     /// UID of the cluster that the Secret must currently belong to.
     pub old: String,
-    /// UID of the new cluster.
+    /// UID of the restored database cluster that takes over the Secret.
     pub new: String,
 }
 
 /// The existing object that a write applies to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Target {
-    /// Kind.
+    /// Kind of the Kubernetes object.
     pub kind: build::Kind,
-    /// Name.
+    /// Name of the Kubernetes object.
     pub name: String,
-    /// UID as observed.
+    /// UID of the object when the operator read it.
     pub uid: String,
-    /// resourceVersion as observed.
+    /// The object's `resourceVersion` when the operator read it.
     pub resource_version: String,
 }
 
@@ -162,7 +166,7 @@ impl Target {
 pub struct Operation {
     /// The member that receives the request.
     pub member: String,
-    /// The request.
+    /// The request to send to the member's agent.
     pub request: OperationRequest,
 }
 

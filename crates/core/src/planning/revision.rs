@@ -1,4 +1,5 @@
-//! Revisions, which record the inputs of member pods, and the differences between them (ADR 11).
+//! Revisions, which are numbered versions of a member pod's image, resources and placement, and the
+//! differences between them (ADR 11).
 //!
 //! Invariant: every difference between the desired revision and a member's revision is either
 //! applied or reported.
@@ -11,9 +12,9 @@ use crate::model::quantity::format_bytes;
 use crate::model::snapshot::{Objects, UsableImage};
 use crate::planning::desired::{Desired, DesiredComponent};
 
-/// Records the desired revision if it is new, and returns its number. Drops revisions that no
-/// member record or pod refers to. `volume_bytes` is a volume size that takes effect only when pods
-/// are replaced.
+/// Adds the desired pod revision to the group's status if it is new, and returns its number. Drops
+/// revisions that no member or pod refers to. `volume_bytes` is a volume size that takes effect
+/// only when pods are replaced.
 pub(crate) fn record_desired(
     objects: &Objects,
     desired: &Desired,
@@ -51,7 +52,8 @@ pub(crate) fn record_desired(
     number
 }
 
-/// Builds the desired revision of a component, without a number.
+/// Builds the desired pod configuration (revision) of a component. The revision number is assigned
+/// later.
 pub(crate) fn of(desired: &Desired, component: &DesiredComponent) -> Revision {
     Revision {
         number: 0,
@@ -67,8 +69,8 @@ pub(crate) fn of(desired: &Desired, component: &DesiredComponent) -> Revision {
     }
 }
 
-/// Records a revision or reuses an equivalent one, assigns it to members without a revision, and
-/// returns its number.
+/// Adds a pod revision to the group's status or reuses an equivalent one, assigns it to members
+/// without a revision, and returns its number.
 fn record_revision(new: Revision, group: &mut GroupStatus) -> u32 {
     let same = group
         .revisions
@@ -90,8 +92,8 @@ fn record_revision(new: Revision, group: &mut GroupStatus) -> u32 {
     number
 }
 
-/// Assigns an initial revision to adopted members. They start with their previous image, if it is
-/// known. A rolling update applies a newer image afterwards.
+/// Assigns an initial pod revision to members that reuse a deleted Database's volumes. They start
+/// with their previous image, if it is known. A rolling update applies a newer image afterwards.
 pub(crate) fn assign_initial(
     desired: &Desired,
     component: &DesiredComponent,
@@ -108,7 +110,7 @@ pub(crate) fn assign_initial(
     }
 }
 
-/// Describes the differences between two revisions; empty if their pods are equivalent.
+/// Describes the differences between two pod revisions; empty if their pods are equivalent.
 pub(crate) fn differences(from: &Revision, to: &Revision) -> Vec<String> {
     // Destructure exhaustively, so that the compiler requires a new field to be handled here.
     let Revision {

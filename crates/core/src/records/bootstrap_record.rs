@@ -16,12 +16,14 @@ use crate::model::reason::{Refusal, refuse};
 use crate::model::snapshot::{Snapshot, annotation};
 use crate::records::origin;
 
-/// The annotation `backlot.dev/bootstrapped` of the cluster Secret. It is written before any member
-/// bootstraps, and is updated on every membership change.
+/// Bootstrap and membership state that outlives the Database, stored in the annotation
+/// `backlot.dev/bootstrapped` of the cluster Secret. It is written before any member bootstraps,
+/// and is updated on every membership change.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct BootstrapRecord {
-    /// Groups that are bootstrapped or have a bootstrap member.
+    /// Replication groups that are initialized, or for which the initializing member has been
+    /// chosen.
     pub groups: Vec<BootstrapGroup>,
     /// Immutable settings that the user specified before bootstrap, by component.
     #[serde(default)]
@@ -40,13 +42,14 @@ pub struct BootstrapRecord {
     pub requests: Vec<ProcessedRequest>,
 }
 
-/// A group that is bootstrapped or has a bootstrap member.
+/// The saved state of a replication group that is initialized, or for which the initializing member
+/// has been chosen.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct BootstrapGroup {
-    /// Component.
+    /// Name of the component that the replication group belongs to.
     pub component: String,
-    /// Shard.
+    /// Index of the shard that the replication group stores.
     pub shard: u32,
     /// The only member that may ever bootstrap the group.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -76,9 +79,9 @@ pub struct BootstrapGroup {
 }
 
 impl BootstrapRecord {
-    /// Whether writing `next` can be deferred until a second member has joined. That is safe if
-    /// this record names the bootstrap member and no other member has data, because bootstrap is
-    /// idempotent.
+    /// Whether saving the new state `next` on the cluster Secret can wait until a second member has
+    /// joined. Waiting is safe if the saved state names the member that bootstraps and no other
+    /// member has data, because bootstrap is idempotent.
     pub(crate) fn can_defer_update(&self, next: &Self) -> bool {
         let bootstrap_members = |record: &Self| -> Vec<_> {
             let groups = record.groups.iter();
@@ -93,8 +96,8 @@ impl BootstrapRecord {
     }
 }
 
-/// Reads the bootstrap record from the cluster Secret. An unreadable record is an error and is
-/// never treated as absent.
+/// Reads the saved bootstrap and membership state from the cluster Secret. Unreadable state is an
+/// error and is never treated as absent.
 pub(crate) fn read(snapshot: &Snapshot) -> Result<Option<BootstrapRecord>, Refusal> {
     let secret = snapshot.objects.secret.as_ref();
     let text = secret.and_then(|secret| annotation(secret, labels::BOOTSTRAPPED));

@@ -20,12 +20,13 @@ use crate::model::snapshot::entry;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Keyring {
-    /// The CA that currently signs.
+    /// The CA that currently signs server certificates.
     pub authority: CertificateAuthority,
     /// The new CA during a rotation. It is in the trust bundle, but does not sign certificates yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<CertificateAuthority>,
-    /// When all members and the binding were first observed to trust `next`.
+    /// When all members and the clients' connection (binding) Secret were first observed to trust
+    /// the new CA (`next`).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trusted_since: Option<Timestamp>,
     /// The former CA, whose certificate some members may still serve.
@@ -91,11 +92,12 @@ pub struct CertificateTerms {
 /// One step of certificate renewal or CA rotation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Issue a certificate with a new key. Creates the keyring if there is none.
+    /// Issue a certificate with a new key. Creates the CA first if there is none.
     Issue,
     /// Add a new CA to the trust bundle.
     Announce,
-    /// Record that all members and the binding trust the new CA, which starts the overlap.
+    /// Record that all members and the clients' connection (binding) Secret trust the new CA, which
+    /// starts the period in which both CAs are trusted.
     Trust,
     /// Start signing with the new CA.
     Switch,
@@ -110,21 +112,21 @@ pub enum Step {
 pub struct KeyringUpdate {
     /// The certificate renewal or CA rotation step to perform.
     pub step: Step,
-    /// The observed keyring.
+    /// The CAs and server certificate that the cluster Secret currently holds, if any.
     pub keyring: Option<Keyring>,
     /// The parameters for a newly issued certificate.
     pub terms: CertificateTerms,
-    /// `spec.tls.rotation.requestId`.
+    /// ID of the user's latest CA rotation request, from `spec.tls.rotation.requestId`.
     pub request_id: Option<String>,
     /// The TLS rollout stage (`Disabled` to `Required`) in the Database's status.
     pub stage: Stage,
-    /// `spec.tls.issuerRef`.
+    /// The cert-manager issuer from `spec.tls.issuerRef`, if any.
     pub issuer: Option<IssuerRef>,
     /// The PEM-encoded key of the pending request to an external issuer, if any.
     pub requested_key: Option<String>,
 }
 
-/// The response of an external issuer.
+/// A certificate that an external issuer has signed, with the issuer's CA.
 #[derive(Clone, Debug)]
 pub struct Signed {
     /// The issuer's CA certificate, without a key.
@@ -155,8 +157,8 @@ pub trait KeyGenerator {
 }
 
 impl KeyringUpdate {
-    /// The external issuer that must sign a certificate for this step, if any. The first request to
-    /// a new issuer serves only to discover its CA.
+    /// The external issuer that must sign a certificate for this renewal or rotation step, if any.
+    /// The first request to a new issuer serves only to discover its CA.
     pub fn signer(&self) -> Option<&IssuerRef> {
         let Some(old) = &self.keyring else {
             return self.issuer.as_ref();
@@ -169,9 +171,9 @@ impl KeyringUpdate {
         }
     }
 
-    /// Returns the keyring after the step. `signed` is the response of the
-    /// [`signer`](Self::signer). A certificate from a CA that is not trusted yet is not served;
-    /// that CA is announced instead.
+    /// Returns the CAs and certificates after this renewal or rotation step. `signed` is the
+    /// response of the [`signer`](Self::signer). If its CA is not trusted yet, the CA is added to
+    /// the trust bundle and the certificate is not used.
     ///
     /// # Errors
     ///
@@ -237,7 +239,8 @@ impl KeyringUpdate {
 }
 
 impl Keyring {
-    /// Key in the cluster's Secret of [`KeyringUpdate::requested_key`].
+    /// Name of the cluster Secret entry that holds the private key of a pending certificate request
+    /// ([`KeyringUpdate::requested_key`]).
     pub const REQUESTED_KEY: &str = "requested.key";
 
     /// Expiry of the server certificate.
@@ -251,10 +254,11 @@ impl Keyring {
         self.next.as_ref().unwrap_or(&self.authority)
     }
 
-    /// Key of the keyring in the cluster Secret.
+    /// Name of the cluster Secret entry that holds the TLS keys and certificates.
     pub const ENTRY: &str = "secret.tls.json";
 
-    /// Reads the keyring from a cluster Secret; `None` if it is missing or unreadable.
+    /// Reads the TLS keys and certificates from a cluster Secret; `None` if their entry is missing
+    /// or unreadable.
     pub fn of(secret: Option<&Secret>) -> Option<Self> {
         serde_json::from_slice(entry(secret?, Self::ENTRY)?).ok()
     }

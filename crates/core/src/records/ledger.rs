@@ -1,6 +1,6 @@
-//! The accepted accounts of a cluster and their passwords (ADR 21). The ledger is stored in the
-//! cluster Secret, so that it is retained with the data. It is the source of the accounts in the
-//! cluster view.
+//! The accepted accounts of a cluster and their passwords (ADR 21). This list, the ledger, is
+//! stored in the cluster Secret, so that it is retained with the data. It is the source of the
+//! accounts in the agents' configuration.
 //!
 //! Invariants: an account has at most two passwords. A password is published in a binding only
 //! after the engine has confirmed it.
@@ -39,8 +39,8 @@ pub(crate) struct Entry {
     /// The rotation request that the newest password was generated for.
     pub(crate) request_id: Option<String>,
     pub(crate) drop: bool,
-    /// The account's digest and the cluster UID, set once members have confirmed that they applied
-    /// the account.
+    /// A hash of the account's settings and the cluster UID, set once members have confirmed that
+    /// they applied the account.
     pub(crate) confirmed: Option<String>,
 }
 
@@ -65,17 +65,18 @@ impl Entry {
 }
 
 impl Ledger {
-    /// Key of the ledger in the cluster Secret.
+    /// Name of the cluster Secret entry that holds the accounts and their passwords.
     pub const ENTRY: &str = "secret.accounts.json";
 
-    /// Reads the ledger from a cluster Secret; empty if it is missing or unreadable.
+    /// Reads the accounts and their passwords from a cluster Secret; empty if their entry is
+    /// missing or unreadable.
     pub fn of(secret: Option<&Secret>) -> Self {
         let text = secret.and_then(|secret| entry(secret, Self::ENTRY));
         text.and_then(|it| serde_json::from_slice(it).ok())
             .unwrap_or_default()
     }
 
-    /// Whether the ledger has no accounts.
+    /// Whether no accounts are stored.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

@@ -1,5 +1,5 @@
 //! State that is stored in the cluster Secret, in annotations or in status, and that several
-//! domains read.
+//! modules read.
 
 pub mod keyring;
 pub mod ledger;

@@ -53,7 +53,8 @@ pub(crate) fn is_loading(database: &Database) -> bool {
     of(database).is_some() && !groups.any(|group| group.bootstrapped)
 }
 
-/// The restore source, until the restore is complete and verified.
+/// Returns `spec.restoreFrom` while the restore is in progress, and `None` once it is complete and
+/// verified.
 ///
 /// A restore that failed verification counts as finished, because damaged data can still be useful.
 /// That does not apply with a mask, which may have missed the damaged data.
@@ -70,7 +71,7 @@ pub(crate) fn is_over(restored: &Condition) -> bool {
     restored.status == "True" || restored.reason == Reason::VerificationFailed
 }
 
-/// The condition [`RESTORED`].
+/// Returns the Database's [`RESTORED`] condition, if it has one.
 pub fn restored_condition(database: &Database) -> Option<&Condition> {
     let mut conditions = database.status.iter().flat_map(|status| &status.conditions);
     conditions.find(|it| it.type_ == RESTORED)
@@ -88,7 +89,8 @@ pub(crate) fn is_closed(database: &Database, manifest: &Manifest) -> bool {
     is_loading(database) || has_post_bootstrap_work(database, manifest)
 }
 
-/// The VolumeSnapshot for the bootstrap member's volume, until the restore has finished.
+/// Returns the name of the VolumeSnapshot from which the first member's volume is created, or
+/// `None` once the restore has finished.
 pub fn volume_snapshot(database: &Database) -> Option<&str> {
     unfinished(database)?.volume_snapshot_name.as_deref()
 }
@@ -104,7 +106,8 @@ pub(crate) fn is_from_snapshot(database: &Database, claim: &PersistentVolumeClai
     volume_snapshot(database).is_some_and(is_named) && is_loading(database)
 }
 
-/// The activity of a bootstrap member that is waiting for a backup; `None` without a restore.
+/// Returns the progress message for the first member of a new Database while it waits for backup
+/// data. `None` if the Database is not being restored.
 pub(crate) fn restore_activity(database: &Database, bootstrap_member: &str) -> Option<Activity> {
     let (from, condition) = (of(database)?, restored_condition(database));
     Some(

@@ -1,6 +1,6 @@
-//! Receipts of DatabaseOperations and DatabaseBackups (ADR 36). Tools that restore a namespace drop
-//! the status and assign new UIDs, but keep annotations. An annotation therefore records that an
-//! object was started, and how it ended.
+//! Annotations (receipts) that preserve the progress of DatabaseOperations and DatabaseBackups (ADR
+//! 36). Tools that restore a namespace drop the status and assign new UIDs, but keep annotations.
+//! An annotation therefore records that an object was started, and how it ended.
 //!
 //! Invariant: an object whose receipt has the same name but a different UID is never executed.
 
@@ -32,7 +32,7 @@ fn read(object: &impl Conditions) -> Option<Receipt> {
 }
 
 /// If this object was restored from a namespace backup, returns the original object's progress from
-/// the receipt annotation. A copy under another name counts as a new request.
+/// the `backlot.dev/receipt` annotation. A copy under another name counts as a new request.
 fn original(object: &impl Conditions) -> Option<Receipt> {
     read(object)
         .filter(|it| it.name == object.name_any() && Some(&it.uid) != object.meta().uid.as_ref())
@@ -44,7 +44,8 @@ fn is_finished(object: &impl Conditions) -> bool {
         .any(|it| object.true_condition(it).is_some())
 }
 
-/// When the object, or the one that it was restored from, was created.
+/// Returns the object's creation time. For an object restored from a namespace backup, returns the
+/// original's creation time.
 pub(crate) fn created(object: &impl Conditions) -> Option<Time> {
     original(object)
         .and_then(|it| it.created)
@@ -56,8 +57,8 @@ pub fn awaits_status(object: &impl Conditions) -> bool {
     !is_finished(object) && original(object).is_some()
 }
 
-/// Returns a restored object with the final status from its receipt annotation. An object that was
-/// in progress at the time of the namespace backup is marked as failed.
+/// Returns a restored object with the final status from its `backlot.dev/receipt` annotation. An
+/// object that was in progress at the time of the namespace backup is marked as failed.
 pub fn with_restored_status<K>(object: &K, now: Timestamp) -> Option<K>
 where
     K: Conditions + Serialize + DeserializeOwned,
@@ -76,8 +77,9 @@ where
         // copy.
         fields.remove("clusterUid");
     }
-    let message = "this request was in progress when its namespace was backed up, and is not repeated after \
-         the namespace was restored. Create another one if it is still needed";
+    let message = "this resource was restored from a backup of its namespace, taken while the request \
+         was in progress. The request is not repeated; create another one if it is still \
+         needed";
     let interrupted = [("Complete", "False"), ("Failed", "True")].map(|(kind, status)| {
         json!({"type": kind, "status": status, "reason": Reason::Interrupted, "message": message, "lastTransitionTime": Time(now)})
     });
@@ -89,7 +91,8 @@ where
     Some(restored)
 }
 
-/// Returns the merge patch that saves a started object's progress in its receipt annotation.
+/// Returns the merge patch that saves a started object's progress in its `backlot.dev/receipt`
+/// annotation.
 pub fn patch<K: Conditions + Serialize>(object: &K) -> Option<Value> {
     if object.find_condition("Complete").is_none() || original(object).is_some() {
         return None;

@@ -15,19 +15,20 @@ use crate::model::conditions::Conditions as _;
 use crate::model::snapshot::{Counterpart, Snapshot, annotation, label};
 use crate::records::origin::RESTORED;
 
-/// Name of the staging Database of `target`.
+/// Returns the name of the temporary Database that an in-place restore of `target` uses.
 pub fn name(target: &Database) -> String {
     let uid = target.uid().unwrap_or_default();
     format!("restore-{:.15}-{uid:.8}", target.name_any())
 }
 
-/// UID of the DatabaseOperation that a staging Database was created for; `None` for other
-/// Databases.
+/// UID of the DatabaseOperation that the temporary Database of an in-place restore was created for;
+/// `None` for other Databases.
 pub fn operation(database: &Database) -> Option<&str> {
     annotation(database, labels::RESTORE_OPERATION)
 }
 
-/// Name of the Database whose data a staging Database will replace; `None` for other Databases.
+/// For the temporary Database of an in-place restore, returns the name of the Database being
+/// restored. `None` for all other Databases.
 pub fn target(database: &Database) -> Option<&str> {
     operation(database).and(label(database, labels::VERIFIES))
 }
@@ -37,7 +38,7 @@ pub fn cluster_name(database: &Database) -> String {
     target(database).map_or_else(|| database.name_any(), str::to_owned)
 }
 
-/// Whether `staging` is the staging Database of `owner`.
+/// Whether `staging` is the temporary Database for an in-place restore of `owner`.
 pub fn is_pair(staging: &Database, owner: &Database) -> bool {
     let mut owners = staging.owner_references().iter();
     target(staging) == owner.metadata.name.as_deref()
@@ -45,8 +46,9 @@ pub fn is_pair(staging: &Database, owner: &Database) -> bool {
         && owners.any(|it| Some(&it.uid) == owner.metadata.uid.as_ref())
 }
 
-/// The Database whose `logArchive` setting a staging Database's members follow, so that they need
-/// no restart after the switch. `None` with a mask, whose log would contain the unmasked data.
+/// For the temporary Database of an in-place restore, returns the target Database, whose
+/// `logArchive` setting applies so that members need no restart later. `None` if the data is
+/// masked, because the log would contain unmasked data.
 pub(crate) fn archiving_target(snapshot: &Snapshot) -> Option<&Database> {
     let owner = &*snapshot.objects.counterpart.as_ref()?.database;
     let from = snapshot.database.spec.restore_from.as_ref()?;
@@ -66,7 +68,8 @@ pub(crate) fn is_announced(database: &Database) -> bool {
     backup.is_some_and(|it| it.staging_database.is_some())
 }
 
-/// Whether a staging Database has verified data. It then stops, to release its volumes.
+/// Whether the temporary Database of an in-place restore has verified data. It then stops, to
+/// release its volumes.
 pub(crate) fn is_verified(database: &Database) -> bool {
     target(database).is_some() && database.true_condition(RESTORED).is_some()
 }
@@ -86,8 +89,8 @@ pub(crate) fn target_secret(snapshot: &Snapshot) -> Option<&Secret> {
     snapshot.objects.counterpart.as_ref()?.secret.as_deref()
 }
 
-/// The entries of a cluster's Secret that stay with the Database when its cluster is replaced: all
-/// but the agents' keys.
+/// Returns the entries of the cluster Secret that an in-place restore preserves: all except the
+/// agents' keys.
 pub fn credentials(secret: &Secret) -> BTreeMap<String, Vec<u8>> {
     let entries = secret.data.iter().flatten();
     entries

@@ -1,6 +1,6 @@
 //! An encrypted copy of the cluster's Secret on every retained `PersistentVolume`, so that the data
-//! can be adopted after its namespace is deleted (ADR 36). The key is in the cluster view, which
-//! agents store inside the volume.
+//! can be adopted after its namespace is deleted (ADR 36). The key is in the members'
+//! configuration, which agents store inside the volume.
 //!
 //! Invariant: neither the `PersistentVolume` object nor the content of the volume reveals a
 //! credential by itself.
@@ -23,11 +23,13 @@ use crate::security::credentials;
 /// Placeholder for the recipient, directory and file names that the encryption format requires.
 const NAME: &str = "secret";
 
-/// The value of the annotation [`labels::ESCROW`].
+/// An encrypted copy of the cluster Secret, stored in the annotation [`labels::ESCROW`] of a
+/// retained volume.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Escrow {
-    /// When the copy was written. The newest copy among a cluster's volumes is the valid one.
+    /// When this copy of the cluster Secret was written. The newest copy among a cluster's volumes
+    /// is the valid one.
     pub written: Timestamp,
     /// Names of the members' volume claims when the Secret was copied.
     pub claims: Vec<String>,

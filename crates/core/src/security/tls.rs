@@ -25,7 +25,8 @@ const CA_ROTATION_INTERVAL: SignedDuration = SignedDuration::from_hours(24 * 182
 /// Minimum certificate lifetime for scheduling renewals, regardless of what an issuer returns.
 const MIN_LIFETIME: SignedDuration = SignedDuration::from_mins(1);
 
-/// Returns the final TLS rollout stage for the given TLS mode.
+/// Returns the last stage of the stepwise TLS rollout (`Disabled` to `Required`) that members must
+/// reach for the given TLS mode.
 pub(crate) fn goal(mode: TlsMode) -> Stage {
     match mode {
         TlsMode::Required => Stage::Required,
@@ -139,7 +140,7 @@ pub(crate) fn advance(
     });
     if is_bootstrapped && !(applied && stage == goal(tls.mode)) {
         let detail = unconfirmed.map_or_else(String::new, |member| {
-            format!("; {member} has not confirmed {:?}", tls.stage)
+            format!("; {member} has not confirmed TLS state {:?}", tls.stage)
         });
         plan.activities.push(working(
             Reason::TlsChanging,
@@ -159,7 +160,8 @@ pub(crate) fn advance(
     can_send_view
 }
 
-/// Whether the binding has the keyring's CA bundle or does not need it.
+/// Whether the applications' connection (binding) Secret contains the current CA bundle, or does
+/// not need one.
 fn is_bound(snapshot: &Snapshot, tls: &DesiredTls, keyring: Option<&Keyring>) -> bool {
     let has = snapshot
         .objects
@@ -169,8 +171,8 @@ fn is_bound(snapshot: &Snapshot, tls: &DesiredTls, keyring: Option<&Keyring>) ->
     !tls.is_bound() || has == keyring.map(Keyring::roots).as_deref().map(str::as_bytes)
 }
 
-/// Returns the keyring's next step and when it is due. `is_distributed` means that all members and
-/// the binding use the current keyring.
+/// Returns the next certificate renewal or CA rotation step and when it is due. `is_distributed`
+/// means that all members and the connection (binding) Secret have the current certificates.
 fn next_step(
     keyring: &Keyring,
     tls: &DesiredTls,
@@ -229,8 +231,8 @@ fn lifetime(keyring: &Keyring) -> SignedDuration {
         .max(MIN_LIFETIME)
 }
 
-/// When the next CA starts signing: after the overlap, but before an external issuer's certificate
-/// expires.
+/// When the next CA starts signing: after the period in which clients learn to trust it, but before
+/// an external issuer's certificate expires.
 fn switch_at(keyring: &Keyring, tls: &DesiredTls, trusted_since: Timestamp) -> Timestamp {
     let latest = keyring
         .ends
@@ -334,9 +336,11 @@ pub(crate) fn encrypted_condition(
         let switch = it.trusted_since.map(|since| switch_at(&it, tls, since));
         (it.next.map(|_| switch), it.previous)
     }) {
-        Some((Some(None), _)) => "; distributing a new CA to members and bindings".to_owned(),
+        Some((Some(None), _)) => {
+            "; distributing a new CA to members and binding Secrets".to_owned()
+        }
         Some((Some(Some(at)), _)) => {
-            format!("; bindings have a new CA, which starts signing at {at}")
+            format!("; binding Secrets have a new CA, which starts signing certificates at {at}")
         }
         Some((None, Some(_))) => {
             "; the old CA is trusted until every member serves the new certificate".to_owned()

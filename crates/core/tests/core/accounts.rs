@@ -189,7 +189,7 @@ fn old_password_is_valid_during_the_overlap_and_at_most_two_are_valid() {
     fixture.apply("web-shop", &json!({}));
     assert_eq!(
         fixture.ready("web-shop"),
-        "True Ready: web_shop can connect"
+        "True Ready: user web_shop can connect to the database"
     );
     let first = fixture.login("web-shop");
     fixture.apply("web-shop", &json!({"rotation": {"requestId": "1"}}));
@@ -407,7 +407,7 @@ fn binding_is_copied_to_another_namespace_only_if_both_sides_opt_in() {
     assert!(
         fixture
             .ready("shop")
-            .contains("namespace victim has not requested the binding")
+            .contains("namespace victim has not requested a copy")
     );
     let first = fixture.login("shop");
     fixture.apply(
@@ -454,4 +454,26 @@ fn the_password_is_read_from_the_referenced_key() {
     fixture.lent[0]["data"]["custom"] = json!(k8s_openapi::ByteString(value.into()));
     fixture.settle();
     assert_eq!(fixture.login("shop").1, value);
+}
+
+#[test]
+fn only_a_lasting_failure_to_reapply_accounts_ends_readiness() {
+    let mut fixture = Fixture::new();
+    fixture.apply("shop", &json!({}));
+    let login = fixture.login("shop");
+    for (is_persistent, expected) in [(false, "True"), (true, "False AccountPending")] {
+        for agent in fixture.world.agents.values_mut() {
+            let accounts = agent.config.accounts.as_mut().unwrap();
+            accounts.digests.clear();
+            accounts.error = Some("too many connections".into());
+            accounts.is_error_persistent = is_persistent;
+        }
+        while fixture.apply_next_write() {}
+        let ready = fixture.ready("shop");
+        assert!(ready.starts_with(expected), "{ready}");
+        assert_eq!(ready.ends_with("too many connections"), is_persistent);
+        assert_eq!(fixture.login("shop"), login);
+    }
+    fixture.settle();
+    assert!(fixture.ready("shop").starts_with("True"));
 }

@@ -252,7 +252,7 @@ fn joined_member_that_never_serves_is_unhealthy_after_the_startup_timeout() {
     );
     assert_eq!(
         condition_text(&snapshot, "Progressing"),
-        "True Joining: orders-0 has joined and is catching up"
+        "True Joining: orders-0 has joined and is catching up on replication"
     );
     let startup = world.image.manifest.startup.max_seconds;
     snapshot.now += jiff::SignedDuration::from_secs(i64::from(startup) + 1);
@@ -467,7 +467,7 @@ fn stale_status_of_a_replaced_leader_does_not_count_as_healthy() {
     let reported = condition_text(&snapshot, "Ready");
     assert!(reported.starts_with("False"), "{reported}");
     assert!(
-        reported.contains("orders-0 (no report since election"),
+        reported.contains("orders-0 (has sent no status since leader election"),
         "{reported}"
     );
 }

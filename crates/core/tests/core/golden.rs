@@ -121,7 +121,7 @@ fn view(plan: &Plan) -> Vec<String> {
             group.component,
             group.shard,
             group.founded,
-            name(&group.founder),
+            name(&group.bootstrap_member),
             name(&group.leader),
             group.plan.joining,
             group.plan.leaving

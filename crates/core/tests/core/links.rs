@@ -192,7 +192,13 @@ fn status_and_routes_follow_the_role() {
                 [0, 3],
             ),
             (4..=5, "Writer", "True", "Ready", [1, 2]),
-            (6..=6, "Fenced", "False Fenced", "Fenced: link it", [0, 3]),
+            (
+                6..=6,
+                "Fenced",
+                "False Fenced",
+                "Fenced: replication link it",
+                [0, 3],
+            ),
         ] {
             go_through(&mut world, epochs);
             let status = json!(world.database.status);
@@ -258,7 +264,7 @@ fn mirror_archives_no_log_and_is_backed_up_again_after_seeding() {
         fixture
             .world
             .condition("Protected")
-            .contains("a mirror does not archive its log")
+            .contains("does not archive its log")
     );
     fixture.pass(1);
     assert_eq!(fixture.task(), None);

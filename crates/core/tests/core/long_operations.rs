@@ -170,7 +170,7 @@ fn maintenance_task_runs_once_per_member_in_sequence() {
         }
         assert_eq!(
             outcome,
-            format!("True Complete: compact completed on {members}")
+            format!("True Complete: maintenance task compact completed on {members}")
         );
         let calls = world.delivered.iter().filter(|it| it.contains("maintain/"));
         assert_eq!(calls.count(), members.split(',').count());

@@ -216,7 +216,7 @@ fn a_successor_is_no_smaller_than_a_volume_that_has_grown() {
 fn moving_all_separate_voters_is_rejected() {
     let mut world = World::ready(Shape::Parts, Shape::Parts.spec(3));
     world.edit(json!({"storage": {"storageClassName": "fast"}}));
-    assert!(world.refusals()[0].contains("find keeper under the host names"));
+    assert!(world.refusals()[0].contains("depend on the host names of keeper"));
 }
 
 #[test]

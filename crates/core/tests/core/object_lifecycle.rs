@@ -181,7 +181,7 @@ fn deleted_claim_is_reported_while_its_data_can_be_saved() {
     assert!(
         world
             .condition("Degraded")
-            .starts_with("True VolumeTerminating: claim orders-1 of orders-1 was deleted")
+            .starts_with("True VolumeTerminating: volume claim orders-1 of orders-1 was deleted")
     );
 }
 

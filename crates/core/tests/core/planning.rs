@@ -87,7 +87,7 @@ proptest! {
         let set = |names: Vec<String>| names.into_iter().collect::<BTreeSet<_>>();
         let after = set(world.names());
         prop_assert_eq!(&before - &after, set(planned(&[Action::Remove, Action::Move])));
-        let left = world.written[written..].iter().filter_map(|it| it.strip_prefix("delete Pod ")?.strip_suffix(": the member left"));
+        let left = world.written[written..].iter().filter_map(|it| it.strip_prefix("delete Pod ")?.strip_suffix(": the member left the database cluster"));
         let moved: Vec<_> = left.filter(|it| planned(&[Action::Move]).iter().any(|name| name == it)).collect();
         prop_assert_eq!(moved, planned(&[Action::Move]));
         prop_assert_eq!((&after - &before).len(), planned(&[Action::Add, Action::Move]).len());

@@ -95,7 +95,7 @@ fn a_name_that_is_too_long_is_refused_also_without_admission_rules() {
     assert_eq!(
         world.refusals(),
         [
-            "NameTooLong: metadata.name: 33 characters; at most 32 are allowed. Create it under a \
+            "NameTooLong: metadata.name: 33 characters; at most 32 are allowed. Create the Database under a \
              shorter name"
         ]
     );
@@ -108,7 +108,7 @@ fn unsupported_version_change_is_rejected() {
     assert_eq!(
         world.refusals(),
         [
-            "UpgradeUnsupported: spec.version: 1.2.3 → 2.0.0 refused: its image cannot upgrade data from another release line. Set spec.version back to 1"
+            "UpgradeUnsupported: spec.version: 1.2.3 → 2.0.0 refused: the new version's image cannot upgrade data from another release line. Set spec.version back to 1"
         ]
     );
 }
@@ -222,13 +222,13 @@ fn unusable_images_report_the_reason() {
             "VersionNotFound: spec.version: acme has no version 3; it has 1, 2",
             "ImageNotInspected: image acme:1 is being inspected",
             "ImageRefused: image acme:1 refused: it has no /db/manifest.yaml",
-            "ImageRefused: image acme:1 refused: requires standard `1.3`, but this operator supports 0.12. \
+            "ImageRefused: image acme:1 refused: the image requires standard `1.3`, but this operator supports 0.12. \
              Upgrade the operator, or use an image for 0.12",
-            "ImageRefused: image acme:1 refused: its manifest violates the standard: ports[0].name: \
+            "ImageRefused: image acme:1 refused: the image's manifest violates the standard: ports[0].name: \
              `Client` must be 1 to 32 lowercase letters, digits or dashes, starting with a \
              letter; binding.port: `client` is not listed in `ports`",
-            "ImageRefused: image acme:1 refused: its manifest is not valid: missing field `engine`",
-            "ImageRefused: image acme:1 refused: /db/verbs lacks health, role; every image must \
+            "ImageRefused: image acme:1 refused: the image's manifest is not valid: missing field `engine`",
+            "ImageRefused: image acme:1 refused: the image's directory /db/verbs lacks health, role; every image must \
              have render, health and role",
             "usable: 1",
         ]
@@ -294,7 +294,7 @@ fn bootstrap_failure(exit: Exit, result: VerbResult) -> Vec<String> {
 fn failed_verb_is_reported_with_its_own_message() {
     assert_eq!(
         bootstrap_failure(Exit::Unknown, VerbResult::default()),
-        ["BootstrapFailed: orders-0: ended with Unknown after 5 attempts"]
+        ["BootstrapFailed: orders-0: the operation ended with Unknown after 5 attempts"]
     );
     let error = VerbError {
         code: "DiskFull".into(),
@@ -341,7 +341,7 @@ fn obstacles() -> Vec<String> {
     world.edit(json!({"members": 1}));
     let unhealthy = world.plan();
     let mut world = World::ready(Shape::Quorum, json!({"members": 3}));
-    world.refused_pods = Some("Kubernetes refuses its next pod: no".into());
+    world.refused_pods = Some("Kubernetes refuses the member's replacement pod: no".into());
     world.edit(json!({"members": 3, "resources": {"limits": {"memory": "1Gi"}}}));
     let refused_pod = world.plan();
     let activities = lost_quorum.activities.iter().chain(&unhealthy.activities);

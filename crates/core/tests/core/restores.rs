@@ -180,7 +180,7 @@ fn an_impossible_restore_ends_until_the_spec_is_edited() {
     }
     fixture.assert(
         "Restored",
-        "False RestoreFailed: gave up after 5 attempts: no answer",
+        "False RestoreFailed: the restore gave up after 5 attempts: no answer",
     );
     assert_eq!(fixture.task(), None);
     fixture.world.edit(json!({"storage": {"size": "10Gi"}}));
@@ -309,7 +309,7 @@ fn the_switch_waits_for_an_unreachable_node() {
     report(&mut fixture, &PREPARED);
     let reported = json!(fixture.operations[0].status).to_string();
     assert!(
-        reported.contains("the switch waits: the node of"),
+        reported.contains("restored data is waiting: the node of"),
         "{reported}"
     );
     assert!(!stops_members(&fixture));

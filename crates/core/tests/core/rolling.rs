@@ -219,7 +219,7 @@ fn follower_first_setting_is_not_lowered_with_agent_elections() {
     world.settle();
     assert_eq!(
         world.condition("Progressing"),
-        "False SettingNotLowered: max-workers stays the default 8, not `4`: followers of this engine \
+        "False SettingNotLowered: setting max-workers stays the default 8, not `4`: followers of this engine \
          reject a lower value than their leader had, and the operator does not support lowering it yet"
     );
     assert!(world.condition("Ready").starts_with("True"));

@@ -170,7 +170,7 @@ fn rotation_proceeds_in_steps_and_the_old_password_expires_after_the_overlap() {
     assert!(
         fixture
             .message()
-            .starts_with("replaced: the agents' keys, "),
+            .starts_with("credentials replaced: the agents' keys, "),
         "{}",
         fixture.message()
     );

@@ -256,7 +256,7 @@ fn unidentified_engine_member_blocks_removal_of_a_member_without_engine_id() {
     assert_eq!(
         reasons(&plan),
         [
-            "ScaleDownBlocked: cannot remove orders-2: the engine lists 7, which cannot be matched to a member"
+            "ScaleDownBlocked: cannot remove orders-2: the engine's member list contains 7, which cannot be matched to a member of this Database"
         ]
     );
 }

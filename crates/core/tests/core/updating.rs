@@ -376,8 +376,8 @@ fn size_rejected_by_the_driver_is_reported_and_can_be_reverted() {
         world.settle();
         assert_eq!(
             world.condition("Degraded"),
-            "True VolumeResizeFailed: expanding orders-0 to 9Ti, but the storage driver reports: the pool \
-             has 1Gi. Use a size that it can provide"
+            "True VolumeResizeFailed: expanding volume claim orders-0 to 9Ti, but the storage driver reports: the pool \
+             has 1Gi. Use a size that the driver can provide"
         );
         world.edit(json!({"storage": {"size": size}}));
         assert_eq!(world.refusals(), [""; 0]);
@@ -418,7 +418,8 @@ fn running_pod_is_kept_if_its_replacement_would_be_rejected() {
         let spec =
             |memory: &str| json!({"members": members, "resources": {"limits": {"memory": memory}}});
         let mut world = World::ready(shape, spec("512Mi"));
-        world.refused_pods = Some("Kubernetes refuses its next pod: too large".into());
+        world.refused_pods =
+            Some("Kubernetes refuses the member's replacement pod: too large".into());
         world.edit(spec("768Mi"));
         (0..20).for_each(|_| drop(world.step()));
         assert!(memory(&world).iter().all(|memory| *memory == 512));

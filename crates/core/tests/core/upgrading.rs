@@ -222,7 +222,7 @@ fn a_skipped_version_is_refused_with_the_steps_between() {
     assert_eq!(
         world.refusals(),
         [
-            "UpgradeUnsupported: spec.version: 1.2.3 → 2.0.0 refused: it supports upgrades from 1.10 only, so upgrade to 1.3.4, then 1.10.1 \
+            "UpgradeUnsupported: spec.version: 1.2.3 → 2.0.0 refused: the new version supports upgrades from 1.10 only, so upgrade to 1.3.4, then 1.10.1 \
           first. Set spec.version back to 1"
         ]
     );
@@ -246,7 +246,7 @@ fn outdated_database_reports_the_upgrade_command() {
                 version("3", "deprecated")
             ]),
             None,
-            r#"False NewerVersion: the class's default is newer: kubectl patch db orders -n default --type merge -p '{"spec":{"version":"2"}}'"#,
+            r#"False NewerVersion: the DatabaseClass has a newer default version: kubectl patch db orders -n default --type merge -p '{"spec":{"version":"2"}}'"#,
         ),
         (
             json!([version("1", "deprecated"), version("2", "-")]),

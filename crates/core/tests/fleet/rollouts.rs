@@ -210,7 +210,11 @@ fn failure_survives_a_retry_an_unreachable_site_and_a_lost_status() {
         RolloutCommand::Rollback,
     ] {
         world.order(&order);
-        assert_settles(&mut world, "an earlier DatabaseRollout of this name", 2);
+        assert_settles(
+            &mut world,
+            "an earlier DatabaseRollout with the same name",
+            2,
+        );
     }
 
     let mut world = with_second_unhealthy();

@@ -84,7 +84,8 @@ impl Served for FleetUsage {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Format {
     Objects,
-    /// Each row includes the object's metadata, or the whole object for `--sort-by`.
+    /// The table format that kubectl prints. Each row includes the object's metadata, or the whole
+    /// object for `--sort-by`.
     Table {
         has_objects: bool,
     },

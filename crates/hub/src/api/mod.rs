@@ -1,4 +1,5 @@
-//! Serves the fleet view as a Kubernetes aggregated API with get, list and watch.
+//! Serves the cached state of all managed clusters and their Databases as a Kubernetes aggregated
+//! API with get, list and watch.
 //!
 //! Invariant: only the API server can connect (see `certificates`). It has already authorized the
 //! verb, resource and namespace, and it identifies the user in request headers. This module
@@ -35,8 +36,8 @@ pub fn app(hub: &Arc<Hub>) -> Router {
     let read_only = async || {
         Failure::new(
             StatusCode::METHOD_NOT_ALLOWED,
-            "the hub's fleet API is read-only: edit the Database at its site, or create a \
-             DatabaseRollout",
+            "the hub's fleet API is read-only: edit the Database in its own Kubernetes \
+             cluster, or create a DatabaseRollout",
         )
     };
     discovery::routes()

@@ -1,4 +1,5 @@
-//! Watch requests, implemented as cursors into a store's journal.
+//! Serves watch requests by following the in-memory log of recent changes to the hub's cached
+//! objects.
 //!
 //! Invariant: there is no per-watcher queue. A watcher that falls too far behind receives 410 Gone
 //! and must list again.

@@ -1,5 +1,5 @@
 //! The Database detail page: progress, members, backups and events. The data is read from the site
-//! on every request.
+//! (managed Kubernetes cluster) on every request.
 
 use std::cmp::Reverse;
 
@@ -91,7 +91,7 @@ pub(super) async fn approve(
     {
         return Err(Failure::new(
             StatusCode::CONFLICT,
-            "this plan is no longer pending; reload the Database page",
+            "the change to approve is no longer pending; reload the Database page",
         ));
     }
     let patch =

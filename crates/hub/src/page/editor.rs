@@ -93,7 +93,7 @@ pub(super) async fn open(
     Ok(editor.page(&html! {}, &editor.initial_values()))
 }
 
-/// Shows the plan for the submitted form, or writes the Database if the form contains `apply`.
+/// Shows a preview of the submitted changes, or writes the Database if the form contains `apply`.
 pub(super) async fn submit(
     caller: Caller,
     Path(at): Path<Address>,
@@ -197,7 +197,8 @@ impl Editor {
         })
     }
 
-    /// Identifies the displayed spec by UID and generation.
+    /// Returns the Database's UID and generation, to detect changes made after the form was
+    /// displayed.
     fn spec_id(&self) -> String {
         let id = |it: &Database| {
             format!(
@@ -354,7 +355,7 @@ fn sizes(class: &DatabaseClass, manifest: &Manifest) -> Vec<Field> {
             "/spec/version",
             "Version",
             Kind::Choice(versions),
-            "Default: the running version, or the default of the class",
+            "Default: the running version, or the default of the DatabaseClass",
         ),
         Field::new(
             "/spec/members",

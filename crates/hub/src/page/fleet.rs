@@ -82,7 +82,8 @@ pub(super) async fn usage(
     Ok(caller.page("Usage", &content))
 }
 
-/// Returns the Databases that the user may list, and warnings about unreachable sites.
+/// Returns the Databases that the user may list, and warnings about unreachable sites (managed
+/// Kubernetes clusters).
 async fn visible_databases(
     caller: &Caller,
 ) -> Result<(Vec<Arc<FleetDatabase>>, Vec<String>), Failure> {

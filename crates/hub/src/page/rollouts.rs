@@ -211,13 +211,13 @@ fn fields() -> [(&'static str, Vec<Field>); 3] {
             "/spec/change/version",
             "Version",
             Text,
-            "A version of the class",
+            "An engine version that the DatabaseClass offers",
         ),
         field(
             "/spec/change/image",
             "Image",
             Text,
-            "Alternative to a version",
+            "Container image to use instead of a version",
         ),
         field("/spec/change/config", "Settings", Pairs, pairs),
     ];

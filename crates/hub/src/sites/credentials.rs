@@ -1,4 +1,4 @@
-//! Builds a client for a site from a kubeconfig or a ClusterProfile.
+//! Builds a client for a site (managed Kubernetes cluster) from a kubeconfig or a ClusterProfile.
 //!
 //! Invariant: neither source can make the hub read a local file, connect without TLS, or run a
 //! program outside the plugin directory.
@@ -198,18 +198,21 @@ async fn run_plugin(exec: &ExecConfig, cluster: &Cluster, plugins: &Path) -> Res
         .kill_on_drop(true)
         .spawn();
     let child = child.with_context(|| {
-        format!("cannot start the plugin {name}; check that it is in the chart's hub.plugins")
+        format!(
+            "cannot start the credential plugin {name}; check that it is in the chart's \
+             hub.plugins"
+        )
     })?;
     let output = timeout(PLUGIN_TIMEOUT, child.wait_with_output()).await;
     let output = output
         .ok()
-        .with_context(|| format!("the plugin {name} timed out"))??;
+        .with_context(|| format!("the credential plugin {name} timed out"))??;
     ensure!(
         output.status.success(),
-        "the plugin {name} has failed; see the hub's log for its error output"
+        "the credential plugin {name} has failed; see the hub's log for its error output"
     );
     let credential = serde_json::from_slice::<ExecCredential>(&output.stdout).ok();
     Ok(credential
-        .with_context(|| format!("the plugin {name} did not print an ExecCredential"))?
+        .with_context(|| format!("the credential plugin {name} did not print an ExecCredential"))?
         .status)
 }

@@ -1,5 +1,6 @@
-//! Synchronizes one site's Databases into the hub's cache with a watch. A periodic heartbeat
-//! request detects a broken connection, which would otherwise look like an idle watch.
+//! Synchronizes the Databases of one managed Kubernetes cluster (site) into the hub's cache with a
+//! watch. A periodic heartbeat request detects a broken connection, which would otherwise look like
+//! an idle watch.
 //!
 //! Invariant: sizes are bounded per response, per entry, per namespace and per site.
 
@@ -32,7 +33,8 @@ const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(5);
 /// this size fits the response limit.
 const PAGE_SIZE: u32 = 10;
 const MAX_RESPONSE_BYTES: usize = 16 << 20;
-/// Maximum JSON size of one site's entries, enough for about 10,000 typical entries.
+/// Maximum JSON size of the cached Database summaries of one Kubernetes cluster, enough for about
+/// 10,000 typical Databases.
 const SITE_BYTES: usize = 20 << 20;
 const NAMESPACE_BYTES: usize = 4 << 20;
 const ENTRY_BYTES: usize = 16 << 10;
@@ -80,7 +82,7 @@ async fn watch(
         match events
             .next()
             .await
-            .context("the watch on the site's Databases has ended")?
+            .context("the hub's watch on the Databases of a managed Kubernetes cluster has ended")?
             .map_err(cause)?
         {
             Event::Init => budget = Budget::default(),
@@ -134,7 +136,7 @@ fn entry(site: &str, item: &Item<Database>) -> Result<FleetDatabase> {
     ))
 }
 
-/// Tracks the JSON size of a site's entries, in bytes.
+/// Tracks the JSON size of the cached Database summaries of one Kubernetes cluster, in bytes.
 #[derive(Default)]
 struct Budget {
     sizes: BTreeMap<Key, usize>,
@@ -143,8 +145,8 @@ struct Budget {
 }
 
 impl Budget {
-    /// Accounts for an entry, truncating it if the entry or its namespace is too large. Fails if
-    /// the site exceeds its limit.
+    /// Counts a Database summary against the cache's size limits, and truncates it if it or its
+    /// namespace is too large. Fails if its Kubernetes cluster exceeds the total limit.
     fn admit(&mut self, mut entry: FleetDatabase) -> Result<FleetDatabase> {
         let key = Key::of(&entry);
         self.release(&key);
@@ -203,7 +205,11 @@ fn bounded(hub: &Hub, site: &str, client: Client) -> Client {
                     };
                 (bytes <= MAX_RESPONSE_BYTES)
                     .then_some(frame)
-                    .ok_or_else(|| BoxError::from("the response is too large"))
+                    .ok_or_else(|| {
+                        BoxError::from(
+                            "the response from the managed Kubernetes cluster is too large",
+                        )
+                    })
             });
             Ok::<_, kube::Error>(http::Response::from_parts(head, StreamBody::new(frames)))
         }

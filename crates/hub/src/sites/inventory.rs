@@ -23,8 +23,8 @@ use crate::settings::Settings;
 /// are not rate-limited.
 const MIN_TOKEN_LENGTH: usize = 32;
 
-/// How the hub connects to a site. It contains credentials and therefore does not implement
-/// `Debug`.
+/// How the hub connects to a site (managed Kubernetes cluster). It contains credentials and
+/// therefore does not implement `Debug`.
 #[derive(Clone, PartialEq)]
 pub(super) enum Connection {
     Local,
@@ -34,7 +34,8 @@ pub(super) enum Connection {
     DialIn {
         token: String,
     },
-    /// A misconfigured site. It is shown as unreachable, so that users see the error.
+    /// A misconfigured site (managed Kubernetes cluster). It is shown as unreachable, so that users
+    /// see the error.
     Invalid {
         source: Source,
         message: String,
@@ -111,7 +112,11 @@ impl Inventory {
         // Add the most trusted sources first, so that a ClusterProfile cannot replace another site.
         for (name, mut connection) in local.into_iter().chain(secrets).chain(profiles) {
             if sites.contains_key(&name) {
-                tracing::warn!(site = name, source = ?connection.source(), "ignoring a site with a duplicate name");
+                tracing::warn!(
+                    site = name,
+                    source = ?connection.source(),
+                    "ignoring a site (managed Kubernetes cluster) with a duplicate name"
+                );
                 continue;
             }
             if !is_dns_label(&name) {

@@ -1,5 +1,6 @@
-//! Connections to sites. `inventory` discovers the sites, `credentials` or a [`tunnel`] provides a
-//! client for each, and `follow` synchronizes its Databases into the hub's cache.
+//! Connections to sites (managed Kubernetes clusters). `inventory` discovers the sites,
+//! `credentials` or a [`tunnel`] provides a client for each, and `follow` synchronizes its
+//! Databases into the hub's cache.
 //!
 //! Invariant: each site has an independent task, which is restarted when the site's configuration
 //! changes.
@@ -26,8 +27,8 @@ use crate::settings::Settings;
 use inventory::{Connection, Inventory};
 use tunnel::Tunnels;
 
-/// A connection that lasted this long is retried once before the site is marked unreachable,
-/// because credentials expire and load balancers close connections.
+/// A connection that lasted this long is retried once before the site (managed Kubernetes cluster)
+/// is marked unreachable, because credentials expire and load balancers close connections.
 const STABLE_CONNECTION_AGE: Duration = Duration::from_secs(10);
 const MAX_BACKOFF: Duration = Duration::from_secs(15);
 
@@ -39,8 +40,8 @@ struct Sites {
 
 type Tasks = BTreeMap<String, (Connection, JoinHandle<()>)>;
 
-/// Starts connecting to all sites. Waits for the initial site discovery, and returns the router
-/// that accepts tunnels from sites.
+/// Starts connecting to all sites (managed Kubernetes clusters). Waits for the initial site
+/// discovery, and returns the router that accepts tunnels from sites.
 pub async fn start(hub: &Arc<Hub>, settings: Settings) -> Router {
     let inventory = Inventory::watch(&hub.client, &settings).await;
     let sites = Arc::new(Sites {
@@ -122,8 +123,8 @@ impl Sites {
         }
     }
 
-    /// Runs one connection until it fails. Sets `listed_at` when the initial list of Databases
-    /// completes.
+    /// Connects to a managed Kubernetes cluster and watches its Databases until the connection
+    /// fails. Sets `listed_at` when the initial list of Databases completes.
     async fn connect_once(
         &self,
         site: &str,

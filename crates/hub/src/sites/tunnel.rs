@@ -1,5 +1,6 @@
 //! Both ends of a reverse tunnel. The site sends an HTTPS upgrade request to the hub. The hub then
-//! sends HTTP/2 requests over that connection, and the site forwards them to its API server.
+//! sends HTTP/2 requests over that connection, and the site (managed Kubernetes cluster) forwards
+//! them to its API server.
 //!
 //! Invariants: the site's Kubernetes credentials never leave the site, so the hub is limited to the
 //! RBAC permissions of the tunnel client. A site has at most one tunnel, and a second client cannot
@@ -36,7 +37,7 @@ const PROTOCOL: &str = "backlot-tunnel/1";
 const TUNNEL_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_REQUEST_BYTES: usize = 1 << 20;
 
-/// The sites that may open a tunnel.
+/// The managed Kubernetes clusters that may open a reverse tunnel to the hub, by site name.
 #[derive(Default)]
 pub(super) struct Tunnels(Mutex<HashMap<String, Expected>>);
 
@@ -47,7 +48,8 @@ struct Expected {
 }
 
 impl Tunnels {
-    /// Waits for the site to open a tunnel. Dropping the returned client closes the tunnel.
+    /// Waits for the site (managed Kubernetes cluster) to open a tunnel. Dropping the returned
+    /// client closes the tunnel.
     ///
     /// # Errors
     ///
@@ -156,13 +158,14 @@ pub async fn maintain(local: Client, folder: &Path) -> ! {
 fn load_config(folder: &Path) -> Result<(Client, String)> {
     let entry = |key: &str| {
         let text = std::fs::read_to_string(folder.join(key));
-        text.map(|it| it.trim().to_owned())
-            .with_context(|| format!("the Secret has no {key}"))
+        text.map(|it| it.trim().to_owned()).with_context(|| {
+            format!("the Secret that configures the tunnel to the hub has no {key}")
+        })
     };
     let mut config = Config::new(entry("url")?.parse()?);
     ensure!(
         config.cluster_url.scheme_str() == Some("https"),
-        "the Secret's url must begin with https://"
+        "the hub's url in the tunnel Secret must begin with https://"
     );
     let ca_bundle = entry("ca.crt")?;
     let ca_bundle =

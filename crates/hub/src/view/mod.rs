@@ -1,4 +1,4 @@
-//! The hub's in-memory view of all sites.
+//! The hub's in-memory cache (view) of all managed Kubernetes clusters (sites) and their Databases.
 //!
 //! Invariant: a Database is removed from the view only when its site reports the deletion or the
 //! site is removed from the fleet. An unreachable site keeps its entries.
@@ -24,22 +24,22 @@ pub use store::{Entry, Store};
 
 use crate::failure::Failure;
 
-/// The last known state of the fleet.
+/// The last known state of all managed Kubernetes clusters and their Databases.
 #[derive(Default)]
 pub struct View {
-    /// The sites.
+    /// The Kubernetes clusters that the hub manages.
     pub sites: Store<FleetSite>,
-    /// The Databases of all sites.
+    /// The Databases of all sites (managed Kubernetes clusters).
     pub databases: Store<FleetDatabase>,
     /// Reserved resources by site, namespace and month.
     pub usages: Store<FleetUsage>,
-    /// Clients of the connected sites. The lock is held while a site connects or disconnects, so
-    /// that [`Self::fleet`] observes the change atomically.
+    /// Clients of the connected sites (managed Kubernetes clusters). The lock is held while a site
+    /// connects or disconnects, so that [`Self::fleet`] observes the change atomically.
     clients: Mutex<BTreeMap<String, Client>>,
 }
 
 impl View {
-    /// Returns a snapshot of the sites and their Databases.
+    /// Returns a snapshot of the sites (managed Kubernetes clusters) and their Databases.
     pub(crate) fn fleet(&self) -> Fleet {
         let _guard = self.clients();
         let connected_since = |site: &FleetSite| {
@@ -70,7 +70,8 @@ impl View {
         }
     }
 
-    /// Returns a client for the site's API server, or 503 if the site is not connected.
+    /// Returns a client for the site's API server, or 503 if the site (managed Kubernetes cluster)
+    /// is not connected.
     pub(crate) fn client(&self, site: &str) -> Result<Client, Failure> {
         let not_connected = || {
             Failure::new(
@@ -93,7 +94,8 @@ impl View {
         }
     }
 
-    /// Adds a site to the fleet. A site that is already known keeps its status.
+    /// Adds a site (managed Kubernetes cluster) to the fleet. A site that is already known keeps
+    /// its status.
     pub(crate) fn add_site(&self, name: &str, source: Source) {
         let mut site = FleetSite::new(name, FleetSiteSpec { source });
         let known = self
@@ -102,7 +104,7 @@ impl View {
             .and_then(|it| it.status.clone());
         site.status = Some(known.unwrap_or(FleetSiteStatus {
             last_transition_time: Some(Time(now())),
-            message: Some("the site has not connected yet".to_owned()),
+            message: Some("the hub has not connected to this Kubernetes cluster yet".to_owned()),
             ..FleetSiteStatus::default()
         }));
         self.sites.put(site);
@@ -115,7 +117,8 @@ impl View {
         self.databases.replace(site, []);
     }
 
-    /// Marks a site as connected and replaces its Databases with the given complete list.
+    /// Marks a site (managed Kubernetes cluster) as connected and replaces its Databases with the
+    /// given complete list.
     pub(crate) fn connect(&self, site: &str, client: Client, databases: Vec<FleetDatabase>) {
         let mut clients = self.clients();
         let count = databases.len();
@@ -132,7 +135,7 @@ impl View {
         });
     }
 
-    /// Marks a site and its Databases as unreachable.
+    /// Marks a site (managed Kubernetes cluster) and its Databases as unreachable.
     pub(crate) fn disconnect(&self, site: &str, message: &str) {
         let mut clients = self.clients();
         let now = now();

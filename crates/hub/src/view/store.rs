@@ -19,7 +19,7 @@ const JOURNAL_CAPACITY: usize = 4096;
 pub trait Entry:
     Resource<DynamicType = ()> + Clone + PartialEq + Serialize + Send + Sync + 'static
 {
-    /// Returns the name of the site to which the object belongs.
+    /// Returns the name of the site (managed Kubernetes cluster) to which the object belongs.
     fn site(&self) -> &str;
 
     /// Returns the namespace, or an empty string for a cluster-scoped object.
@@ -104,7 +104,7 @@ impl<K: Entry> Store<K> {
         self.set(key, None);
     }
 
-    /// Replaces all objects of a site.
+    /// Replaces all objects of a site (managed Kubernetes cluster).
     pub(crate) fn replace(&self, site: &str, objects: impl IntoIterator<Item = K>) {
         let mut stale: BTreeSet<_> = self.of_site(site).iter().map(|it| Key::of(&**it)).collect();
         for object in objects {

@@ -27,9 +27,11 @@ pub(super) struct Backend {
     /// While set, restic snapshot files are discarded, so that an upload does not become a backup
     /// before it is verified.
     pub is_drafting: AtomicBool,
-    /// While set, damaged packs are listed too.
+    /// While set, listings include damaged restic pack files, so that their intact parts can be
+    /// read.
     pub is_salvaging: AtomicBool,
-    /// The store's first failure. The library's threads lose some errors.
+    /// The first error from the backup store. It is kept here because the threads of `rustic_core`
+    /// discard some errors.
     failure: Mutex<Option<anyhow::Error>>,
     /// Whether each file that was checked is intact, by path.
     checked: Mutex<BTreeMap<String, bool>>,
@@ -54,12 +56,13 @@ impl Backend {
         rustic_core::Repository::new(&options, &backends).map_err(|error| self.explain(&error))
     }
 
-    /// Takes the store's first failure since the last call.
+    /// Returns and clears the first backup store error since the last call.
     pub(super) fn take_failure(&self) -> Option<anyhow::Error> {
         lock(&self.failure).take()
     }
 
-    /// Returns the store's failure, or else the first sentence of the library's error.
+    /// Returns the backup store error that caused a `rustic_core` failure. If there is none,
+    /// returns the first sentence of `error`.
     pub(super) fn explain(&self, error: &RusticError) -> anyhow::Error {
         self.take_failure().unwrap_or_else(|| {
             let error = error.display_log();
@@ -138,7 +141,8 @@ impl Backend {
         Ok(content)
     }
 
-    /// Writes each copy of the configuration, keys and snapshots that is missing or damaged.
+    /// Rewrites missing or damaged copies of the repository's configuration, key and snapshot
+    /// files, each of which is stored twice.
     pub(super) fn synchronize_spares(&self) -> Result<()> {
         let config = self
             .config()?
@@ -163,8 +167,8 @@ impl Backend {
         result
     }
 
-    /// Records the packs that were found damaged, so that no later backup deduplicates against
-    /// them.
+    /// Records the restic pack files that were found damaged, so that no later backup deduplicates
+    /// against them.
     pub(super) fn quarantine(&self) -> Result<()> {
         let markers = self.store.below(QUARANTINE);
         for id in self.files(FileType::Pack)?.keys() {
@@ -175,7 +179,8 @@ impl Backend {
         Ok(())
     }
 
-    /// Deletes a file with its redundant copy or its quarantine marker.
+    /// Deletes a repository file, together with its second copy or the marker that flags it as
+    /// damaged.
     pub(super) fn delete(&self, kind: FileType, id: &Id) -> Result<()> {
         if has_spare(kind) {
             self.store.below(SPARE).remove(&path(kind, id))?;
@@ -289,7 +294,10 @@ impl ReadBackend for Backend {
         if self.is_known_damaged(kind, id)
             && (range.is_empty() || self.record_failure(self.store.size(&path))? < Some(range.end))
         {
-            return Err(RusticError::new(ErrorKind::Backend, "a pack is truncated"));
+            return Err(RusticError::new(
+                ErrorKind::Backend,
+                "a restic pack file in the backup repository is truncated",
+            ));
         }
         self.record_failure(self.store.read(&path, Some(range)))
     }

@@ -55,7 +55,7 @@ pub struct Record {
     pub version: String,
     /// Name of the backup method in the image's manifest.
     pub method: String,
-    /// SHA-256 of the stream.
+    /// SHA-256 of the backup's data stream.
     pub sha256: String,
     /// SHA-256 of each member's stream in a multi-member backup.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -95,7 +95,7 @@ pub struct Snapshot {
     file: SnapshotFile,
 }
 
-/// Uploaded streams that no snapshot references yet.
+/// Backup data that has been uploaded but not yet committed as a restic snapshot.
 pub struct Draft {
     /// The result of each stream.
     pub parts: Vec<Part>,
@@ -135,7 +135,7 @@ impl Repository {
         let is_empty = site.store.below("snapshots").list()?.is_empty();
         ensure!(
             is_empty,
-            "{} has snapshots, but its file `config` is missing",
+            "the restic repository {} has snapshots, but its file `config` is missing",
             site.store
         );
         // Delete keys left by a mover that died before writing `config`. They could prevent the new
@@ -188,8 +188,8 @@ impl Repository {
         })
     }
 
-    /// Loads the index. `load` drops missing packs from it, and reads the header of each pack that
-    /// it lacks.
+    /// Loads the restic index with `load`, which drops entries for missing pack files and adds pack
+    /// files that are not indexed yet.
     fn index<T>(&self, load: impl Fn(Open) -> RusticResult<T>) -> Result<T> {
         self.explained(load(self.reload()?)).or_else(|_| {
             // The library does not report which header was unreadable.
@@ -312,8 +312,8 @@ impl Repository {
         self.backend.damaged()
     }
 
-    /// Rewrites damaged metadata. Backlot reads the repository without this, but restic and pruning
-    /// do not.
+    /// Rewrites the repository's damaged metadata. Backlot can read backups without this repair,
+    /// but pruning and the restic CLI need it.
     pub(crate) fn repair(&self) -> Result<()> {
         self.backend.synchronize_spares()?;
         self.explained(
@@ -329,7 +329,8 @@ impl Repository {
         Ok(())
     }
 
-    /// Deletes backups, but not their data.
+    /// Deletes the restic snapshots of these backups. Their data remains until the repository is
+    /// pruned.
     pub(crate) fn forget(&self, snapshots: &[&Snapshot]) -> Result<()> {
         let ids: Vec<_> = snapshots.iter().map(|snapshot| snapshot.file.id).collect();
         self.explained(self.open.delete_snapshots(&ids))
@@ -340,8 +341,8 @@ impl Repository {
         self.prune_with(PruneOptions::default())
     }
 
-    /// Deletes unused data immediately. Deleting whole packs first makes room for repacking the
-    /// partly used ones.
+    /// Deletes unused data immediately. Deleting whole restic pack files first makes room for
+    /// repacking the partly used ones.
     pub(crate) fn prune_now(&self) -> Result<()> {
         self.delete_unused_packs()?;
         self.repair()?;
@@ -366,8 +367,8 @@ impl Repository {
         self.explained(self.open.prune(&options, plan))
     }
 
-    /// Immediately deletes the packs that no snapshot uses. Writes nothing, so it works on a full
-    /// store.
+    /// Immediately deletes the restic pack files that no snapshot uses. Writes nothing, so it works
+    /// on a full store.
     fn delete_unused_packs(&self) -> Result<()> {
         let mut unused = self.backend.files(FileType::Pack)?;
         let used = self.used_packs()?;

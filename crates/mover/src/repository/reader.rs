@@ -1,4 +1,4 @@
-//! Reads and checks backups. Intact blobs in a damaged pack remain readable.
+//! Reads and checks backups. Intact blobs in a damaged restic pack file remain readable.
 
 use std::collections::BTreeSet;
 use std::io::{self, Write as _};
@@ -26,7 +26,8 @@ pub enum Depth {
 /// Reads backups. Several streams can be read concurrently.
 pub struct Reader<'a> {
     repository: &'a Repository,
-    /// The index without damaged packs, followed by one that includes them if there are any.
+    /// The restic indexes to search. The first excludes damaged pack files. If any are damaged, a
+    /// second index includes them.
     indexes: Vec<Indexed>,
 }
 
@@ -121,7 +122,8 @@ impl<'a> Reader<'a> {
         Ok(None)
     }
 
-    /// The packs that hold a snapshot's data. Contains `None` if some data is in no pack.
+    /// The restic pack files that hold a snapshot's data. Contains `None` if some data is in no
+    /// pack.
     pub(super) fn packs(&self, tree: TreeId) -> Result<BTreeSet<Option<Id>>> {
         let mut packs = BTreeSet::from([self.pack_of(&tree)]);
         let Some(files) = self.files(tree)? else {
@@ -181,7 +183,8 @@ impl<'a> Reader<'a> {
         results.find_map(Result::transpose).transpose()
     }
 
-    /// Turns an error into `None` unless the store itself has failed.
+    /// Converts a read error caused by damaged data to `None`. Errors in accessing the backup store
+    /// are still returned.
     fn unless_damaged<T>(&self, result: RusticResult<T>) -> Result<Option<T>> {
         self.repository
             .backend

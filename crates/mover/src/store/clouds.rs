@@ -25,7 +25,8 @@ pub fn credential(folder: &Path, name: &str) -> Result<String> {
     let text = std::fs::read_to_string(folder.join(name));
     let missing = || {
         format!(
-            "the Secret that the BackupStore names is missing, or has no `{name}` (with perNamespaceCredentials, check SECRET.NAMESPACE)"
+            "the Secret that the BackupStore names is missing, or has no `{name}` (with \
+             perNamespaceCredentials, check the Secret named SECRET.NAMESPACE)"
         )
     };
     let text = text.ok().with_context(missing)?;

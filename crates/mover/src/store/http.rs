@@ -23,7 +23,7 @@ use object_store::client::{
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 
-/// Timeout for one request, enough for a 32 MiB pack at 1 Mbit/s.
+/// Timeout for one request, enough for a 32 MiB restic pack file at 1 Mbit/s.
 const REQUEST_TIMEOUT: Duration = Duration::from_mins(5);
 
 #[derive(Clone, Debug)]

@@ -28,10 +28,11 @@ pub(crate) use quota::QuotaExhausted;
 
 /// The store rejected a write, possibly because it is full.
 #[derive(Debug, thiserror::Error)]
-#[error("the store cannot be written")]
+#[error("the backup store cannot be written")]
 pub(crate) struct WriteFailed;
 
-/// Prefix of probe objects. It is not a valid namespace name.
+/// Path prefix of the test objects that check access to the store. It cannot collide with backups,
+/// because it is not a valid namespace name.
 const PROBES: &str = "_probes";
 
 /// A handle to one prefix of an object store.
@@ -129,7 +130,7 @@ impl Store {
         let objects = objects.try_filter(|it| std::future::ready(it.location > after));
         let named = objects.map_ok(|it| (it.location.filename().unwrap_or("").to_owned(), it.size));
         let found: Result<Vec<_>, _> = self.runtime.block_on(named.try_collect());
-        let mut found = found.context("the store cannot be listed")?;
+        let mut found = found.context("the backup store cannot be listed")?;
         found.sort();
         Ok(found)
     }
@@ -143,7 +144,7 @@ impl Store {
         let found = self
             .runtime
             .block_on(found)
-            .context("the store cannot be listed")?;
+            .context("the backup store cannot be listed")?;
         let names = found.common_prefixes.iter().filter_map(Path::filename);
         Ok(names.map(str::to_owned).collect())
     }
@@ -158,7 +159,7 @@ impl Store {
             .block_on(self.objects.head(&self.path_of(name)))
         {
             Err(object_store::Error::NotFound { .. }) => Ok(None),
-            found => Ok(Some(found.context("the store cannot be read")?.size)),
+            found => Ok(Some(found.context("the backup store cannot be read")?.size)),
         }
     }
 
@@ -176,7 +177,7 @@ impl Store {
         };
         self.runtime
             .block_on(read)
-            .context("the store cannot be read")
+            .context("the backup store cannot be read")
     }
 
     /// Reads an object; `None` if the store reports that it does not exist.
@@ -240,14 +241,15 @@ impl Store {
             let result = result.and_then(|all| {
                 all.into_iter()
                     .find(|it| it.0 == name)
-                    .context("the store's listing omits an object that was just written")
+                    .context("the backup store's listing omits an object that was just written")
             });
             drop(result.is_ok().then(|| probes.remove(&name)));
             sender.send(result.map(drop))
         });
         let reply = reply.recv_timeout(std::time::Duration::from_secs(30));
         reply.ok().context(
-            "the store did not respond within 30 seconds: check its endpoint and the network",
+            "the backup store did not respond within 30 seconds: check its endpoint and the \
+             network",
         )?
     }
 
@@ -261,7 +263,7 @@ impl Store {
             .block_on(self.objects.delete(&self.path_of(name)))
         {
             Err(object_store::Error::NotFound { .. }) => Ok(()),
-            result => result.context("cannot delete from the store"),
+            result => result.context("cannot delete from the backup store"),
         }
     }
 }

@@ -56,7 +56,10 @@ fn point_in_time_recovery_replays_the_log_after_the_preceding_backup() {
     let early = fixture
         .restore(json!({"time": moment + Duration::from_hours(1)}))
         .unwrap_err();
-    assert!(format!("{early:#}").contains("not until"), "{early:#}");
+    assert!(
+        format!("{early:#}").contains("is after the latest recoverable time"),
+        "{early:#}"
+    );
     write(&fixture, "04");
     round(&fixture, None).unwrap();
     fixture.back_up("second", 5).unwrap();
@@ -157,7 +160,7 @@ fn log_outlives_its_backup_by_one_cycle_and_forged_marks_are_rejected() {
     assert!(
         fixture
             .refusal(json!({}))
-            .contains("the newest mark of the log is damaged")
+            .contains("newest recovery point is damaged")
     );
 }
 

@@ -40,7 +40,8 @@ const INITIAL_REPORT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Added to [`INITIAL_REPORT_TIMEOUT`] per watched Database, because a new process connects to all
 /// members at once.
 const EXTRA_TIME_PER_DATABASE: Duration = Duration::from_millis(5);
-/// The only key of an operation's output that planning reads. `found` and `join` return it.
+/// The only field of an agent operation's output that the operator needs: the engine's ID for the
+/// member. The bootstrap (`found`) and `join` commands return it.
 const RETAINED_OUTPUT_KEY: &str = "engineId";
 
 /// How to reach the members of one cluster.
@@ -60,7 +61,7 @@ pub trait Agents: Send + Sync + 'static {
     fn follow(&self, key: &Key, access: &Access);
     /// Stops watching a Database's members.
     fn forget(&self, key: &Key);
-    /// Returns the member's latest report from the watch that is currently open.
+    /// Returns the latest status that the member's agent sent over the currently open connection.
     fn observe(&self, key: &Key, member: &str) -> Observed<MemberStatus>;
     /// Whether every member has reported since this process started watching the Database, or the
     /// initial timeout has expired. Until then, a missing report does not indicate a failure.
@@ -111,8 +112,8 @@ struct Cluster {
 struct Member {
     peer: Peer,
     calls: Calls,
-    /// Calls for DatabaseObjects. They can be numerous and slow, and must not delay configuration
-    /// updates.
+    /// Pending agent calls for DatabaseObjects. They are tracked separately because they can be
+    /// numerous and slow, and must not delay configuration updates.
     object_calls: Calls,
     /// The member's latest status from the open watch; `None` until the first one arrives.
     status: Arc<Mutex<Option<Observed<MemberStatus>>>>,
@@ -141,7 +142,7 @@ impl NetworkAgents {
         }
     }
 
-    /// Number of members watched.
+    /// Number of database members whose status the operator is watching.
     pub fn watched(&self) -> usize {
         self.lock()
             .values()
@@ -191,7 +192,7 @@ impl NetworkAgents {
         let answer = calls.send(request_key, is_mutation, call, move || on_change(&database));
         serde_json::from_value(answer.await?).map_err(|error| CallError::Lost {
             path: path.to_owned(),
-            why: format!("invalid response: {error}"),
+            why: format!("invalid response from the member's agent: {error}"),
         })
     }
 }
@@ -268,7 +269,11 @@ impl Agents for NetworkAgents {
             .and_then(|cluster| cluster.members.get(member));
         known.map_or(Observed::Absent, |member| {
             let status = member.status().clone();
-            status.unwrap_or_else(|| Observed::Unknown("not connected yet".to_owned()))
+            status.unwrap_or_else(|| {
+                Observed::Unknown(
+                    "the operator has not connected to the member's agent yet".to_owned(),
+                )
+            })
         })
     }
 
@@ -330,8 +335,9 @@ pub fn endpoint(address: &str) -> String {
     }
 }
 
-/// Whether `next` differs in a way that can affect planning. Agents repeat their report every
-/// minute, and increment its revision on every relevant change.
+/// Whether a member's new status report `next` differs from the previous one in a way that can
+/// affect planning. Agents repeat their report every minute, and increment its revision on every
+/// relevant change.
 fn has_changed(present: Option<&Observed<MemberStatus>>, next: &Observed<MemberStatus>) -> bool {
     let version = |status: &MemberStatus| (status.boot_id.clone(), status.revision);
     match present {

@@ -11,20 +11,21 @@ use tokio::time::{Instant, timeout};
 
 use crate::agent_client::connection::CallError;
 
-/// How long a reconcile waits for a response.
+/// How long a reconcile waits for a response from a member's agent before it continues without one.
 const RESPONSE_WAIT: Duration = Duration::from_millis(100);
 /// How long a late response is cached for a repetition of the same request.
 const LATE_RESPONSE_TTL: Duration = Duration::from_secs(10);
 
 type Response = Result<Value, CallError>;
 
-/// A call that exceeded [`RESPONSE_WAIT`].
+/// A call to a member's agent that took longer than [`RESPONSE_WAIT`] and was left to finish in the
+/// background.
 enum LateCall {
     InFlight,
     Completed { at: Instant, response: Response },
 }
 
-/// Calls that exceeded [`RESPONSE_WAIT`], by request key.
+/// Calls to a member's agent that exceeded [`RESPONSE_WAIT`], by request key.
 type Late = HashMap<String, LateCall>;
 
 /// The calls to one member that exceeded [`RESPONSE_WAIT`].

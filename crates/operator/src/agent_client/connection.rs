@@ -51,21 +51,21 @@ pub const DEAD_PEER_TIMEOUT: Duration = Duration::from_secs(6);
 /// line every minute.
 const WATCH_IDLE_TIMEOUT: Duration = Duration::from_secs(90);
 
-/// Why a call failed.
+/// Why a call to a member's agent failed.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum CallError {
     /// The agent cannot be reached.
     #[error("cannot connect to {address}: {why}")]
     Connect {
-        /// Address and port.
+        /// Address and port of the unreachable agent.
         address: String,
         /// Cause of the failure.
         why: String,
     },
     /// The call was interrupted or timed out. The agent may or may not have executed it.
-    #[error("no response to {path}: {why}")]
+    #[error("the member's agent sent no response to {path}: {why}")]
     Lost {
-        /// Path of the call.
+        /// URL path of the request to the agent.
         path: String,
         /// Cause of the failure.
         why: String,
@@ -74,22 +74,23 @@ pub enum CallError {
     #[error("the agent has not responded yet")]
     Late,
     /// The agent rejected the request.
-    #[error("{path} refused ({status}): {message}")]
+    #[error("the member's agent refused the request {path} ({status}): {message}")]
     Refused {
-        /// Path of the call.
+        /// URL path of the request to the agent.
         path: String,
         /// HTTP status.
         status: u16,
         /// The agent's error message.
         message: String,
-        /// The highest operator epoch that the agent has seen, if it rejected a stale epoch.
+        /// If the agent rejected the request as coming from a former operator leader, the highest
+        /// leader election epoch that the agent has seen.
         seen_epoch: Option<u64>,
     },
 }
 
 impl CallError {
-    /// The highest operator epoch that the agent has seen if it rejected a stale epoch, otherwise
-    /// 0.
+    /// If the agent rejected the request as coming from a former operator leader, returns the
+    /// highest leader election epoch that the agent has seen. Otherwise returns 0.
     pub fn seen_epoch(&self) -> u64 {
         match self {
             Self::Refused { seen_epoch, .. } => seen_epoch.unwrap_or(0),
@@ -122,7 +123,7 @@ struct Refusal {
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
     /// The Secret has no entry with this key.
-    #[error("entry {0} is missing")]
+    #[error("entry {0} is missing from the Secret")]
     MissingEntry(String),
     /// An entry is not valid PEM.
     #[error(transparent)]
@@ -158,7 +159,8 @@ impl Identity {
         )
     }
 
-    /// Builds an identity from PEM data. Only agents in `namespace` accept its connections.
+    /// Builds the operator's TLS client configuration from PEM data. Only agents in `namespace`
+    /// accept its connections.
     fn new(
         ca: &[u8],
         certificate: &[u8],
@@ -213,7 +215,7 @@ fn enable_keepalive(stream: &TcpStream) -> std::io::Result<()> {
 }
 
 impl Peer {
-    /// Creates a peer without connecting to it.
+    /// Creates a client for one agent. Does not open a connection yet.
     pub fn new(address: String, name: String, identity: Identity) -> Self {
         Self {
             address,
@@ -252,8 +254,8 @@ impl Peer {
         outcome.map_err(|error| self.failed(&error))
     }
 
-    /// Reuses `last` if it is still open, or opens a connection that expires after
-    /// [`CONNECTION_TTL`].
+    /// Reuses the previous connection `last` if it is still open, or opens a connection that
+    /// expires after [`CONNECTION_TTL`].
     async fn sender(&self, last: Option<Sender>) -> Result<Sender, CallError> {
         if let Some(mut sender) = last
             && let Ok(Ok(())) = timeout(CONNECT_TIMEOUT, sender.ready()).await
@@ -317,8 +319,9 @@ impl Peer {
         *cached_sender = Some(sender);
         drop(cached_sender);
         if status.is_success() {
-            return serde_json::from_slice(&body)
-                .map_err(|error| lost(format!("invalid response: {error}")));
+            return serde_json::from_slice(&body).map_err(|error| {
+                lost(format!("invalid response from the member's agent: {error}"))
+            });
         }
         let refusal: Refusal = serde_json::from_slice(&body).unwrap_or_default();
         let text = || String::from_utf8_lossy(&body).chars().take(300).collect();
@@ -366,13 +369,17 @@ impl Peer {
             };
             match serde_json::from_slice(&line) {
                 Ok(value) => take(value),
-                Err(error) => return lost(format!("unreadable line: {error}")),
+                Err(error) => {
+                    return lost(format!(
+                        "unreadable line in the agent's status stream: {error}"
+                    ));
+                }
             }
         }
     }
 }
 
-/// Why the response to a watch cannot be read.
+/// Why an agent's status stream cannot be read.
 #[derive(Debug, thiserror::Error)]
 enum WatchError {
     #[error("status {0}")]
@@ -381,7 +388,7 @@ enum WatchError {
     Io(std::io::Error),
     #[error("a line in the agent's status stream is too long")]
     LineTooLong,
-    #[error("the agent closed the watch")]
+    #[error("the member's agent closed its status stream")]
     Closed,
 }
 

@@ -54,8 +54,9 @@ pub(crate) fn known(snapshot: &Snapshot) -> impl Iterator<Item = (&String, &Memb
 }
 
 impl Views {
-    /// Sets the digest and generation of a `ClusterView`. Draws a new generation from `numbers` if
-    /// the content or the operator epoch has changed.
+    /// Sets the digest and generation of the configuration for members (`ClusterView`). Draws a new
+    /// generation from `numbers` if the content or the operator's leader election epoch has
+    /// changed.
     pub(crate) fn number(&mut self, mut view: ClusterView, numbers: &AtomicU64) -> ClusterView {
         let digest = digest(&view);
         if self.digest != digest || self.number >> 32 != view.operator_epoch {
@@ -131,8 +132,8 @@ fn holds(status: &MemberStatus, view: &ClusterView) -> bool {
 }
 
 /// The generation under which all reachable members have stored this configuration, or `None` if it
-/// must be sent. With `has_operations`, the generation must be from this operator's epoch, so that
-/// members reject a previous operator that is still running.
+/// must be sent. With `has_operations`, the generation must have been issued by the current
+/// operator leader, so that members reject a previous operator that is still running.
 pub(crate) fn stored_generation(
     snapshot: &Snapshot,
     view: &ClusterView,
@@ -147,7 +148,8 @@ pub(crate) fn stored_generation(
     (is_held && (is_ours || !has_operations)).then_some(number)
 }
 
-/// The highest epoch of an operator that members are known to have seen.
+/// The highest epoch (sequence number) of the operator's leader election that any member's agent
+/// has reported.
 pub(crate) fn seen_epoch(snapshot: &Snapshot) -> u64 {
     let statuses = snapshot.agents.values().filter_map(Observed::known);
     let numbers = statuses.filter_map(|status| status.view_generation);

@@ -36,13 +36,14 @@ use crate::runtime::context::LostImages;
 use crate::runtime::status;
 use crate::security::pki;
 
-/// Name of the Secret with the TLS keys for inspections, in the operator's namespace.
+/// Name of the Secret with the TLS keys for connections to image inspection pods, in the operator's
+/// namespace.
 const IDENTITY: &str = "backlot-inspection";
 /// Placeholder for the cluster UID in the certificates of image inspection pods.
 const UID: &str = "inspection";
-/// Poll interval while an inspection is running.
+/// Poll interval while an image inspection is running.
 const POLL_INTERVAL: Duration = Duration::from_millis(700);
-/// Delay before a failed inspection is retried.
+/// Delay before a failed image inspection is retried.
 const RETRY_DELAY: Duration = Duration::from_secs(30);
 
 /// Why a class could not be reconciled.
@@ -57,21 +58,21 @@ pub enum ClassError {
     /// The generated JSON is not a valid pod.
     #[error("pod: {0}")]
     Object(#[from] serde_json::Error),
-    /// The inspection Secret is unusable.
+    /// The Secret with the TLS keys for image inspection pods is unusable.
     #[error("Secret {IDENTITY}: {0}. Delete the Secret so that the operator recreates it")]
     Identity(IdentityError),
 }
 
-/// Configuration for inspection pods.
+/// Configuration for the pods that read the manifest of a database image.
 #[derive(Clone)]
 pub struct Inspector {
     /// Kubernetes client.
     pub client: Client,
     /// The operator's namespace.
     pub namespace: String,
-    /// Image with the agent.
+    /// Container image that provides the agent binary to new pods.
     pub agent_image: String,
-    /// Defaults for inspection pods.
+    /// Defaults for the pods that read the manifest of a database image.
     pub platform: Platform,
 }
 
@@ -91,7 +92,7 @@ enum Outcome {
 pub struct ClassController {
     /// Source of the classes and inspected images.
     pub caches: Caches,
-    /// Configuration for inspection pods.
+    /// Configuration for the pods that read the manifest of a database image.
     pub inspector: Inspector,
     /// Images that are in use but have no DatabaseImage.
     pub lost_images: watch::Receiver<LostImages>,
@@ -129,8 +130,8 @@ impl Controller for ClassController {
     }
 }
 
-/// Inspects the class's new versions and the `lost` images. Returns the time until the next
-/// reconcile.
+/// Inspects the images of the class's new versions, and the `lost` images, which are in use but
+/// have no DatabaseImage. Returns the time until the next reconcile.
 ///
 /// # Errors
 ///
@@ -256,19 +257,27 @@ async fn inspect(
             Err(kube::Error::Api(status)) if status.code == 409 => {}
             other => drop(other?),
         }
-        return Ok(pending(version, "inspection is in progress", POLL_INTERVAL));
+        return Ok(pending(
+            version,
+            "image inspection is in progress",
+            POLL_INTERVAL,
+        ));
     };
     let status = pod.status.clone().unwrap_or_default();
     let phase = status.phase.clone().unwrap_or_default();
     if !has_agent(&pod, &inspector.agent_image) || !inspector.platform.is_applied_to(&pod, pull) {
         remove(&pods, &pod).await?;
-        return Ok(pending(version, "inspection is in progress", POLL_INTERVAL));
+        return Ok(pending(
+            version,
+            "image inspection is in progress",
+            POLL_INTERVAL,
+        ));
     }
     let has_exited = pods::termination(&pod, pods::ENGINE_CONTAINER).is_some();
     if has_exited || matches!(phase.as_str(), "Failed" | "Succeeded") {
         let why = exit_message(&pod);
         remove(&pods, &pod).await?;
-        let why = format!("inspection failed: {why}. The operator will retry");
+        let why = format!("image inspection failed: {why}. The operator will retry");
         return Ok(pending(version, &why, RETRY_DELAY));
     }
     let engine = status
@@ -384,7 +393,7 @@ fn exit_message(pod: &Pod) -> String {
                 .message
                 .clone()
                 .or(status.reason.clone())
-                .unwrap_or_else(|| "the pod terminated".to_owned())
+                .unwrap_or_else(|| "the image inspection pod terminated".to_owned())
         },
         |ended| {
             format!(
@@ -398,7 +407,8 @@ fn exit_message(pod: &Pod) -> String {
     )
 }
 
-/// Loads the TLS identity for inspections, and creates its Secret on first use.
+/// Loads the TLS identity for connections to image inspection pods, and creates its Secret on first
+/// use.
 async fn identity(inspector: &Inspector) -> Result<Identity, ClassError> {
     let secrets: Api<Secret> = Api::namespaced(inspector.client.clone(), &inspector.namespace);
     let order = SecretRequest {

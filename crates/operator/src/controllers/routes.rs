@@ -28,10 +28,11 @@ const RESYNC_INTERVAL: Duration = Duration::from_mins(10);
 /// Retry delay while it is unknown whether a rejected EndpointSlice write would now succeed.
 const RECHECK_DELAY: Duration = Duration::from_secs(5);
 
-/// How long the removal of an endpoint waits for a new leader. See [`routes::can_wait_for_leader`].
+/// How long the operator delays removing a member from an EndpointSlice, so that the removal and
+/// the new leader are published together. See [`routes::can_wait_for_leader`].
 const LEADER_WAIT: Duration = Duration::from_millis(1500);
-/// Poll interval during [`LEADER_WAIT`]. Members' reports are rate-limited and could arrive too
-/// late.
+/// Poll interval while an EndpointSlice update waits for a new leader ([`LEADER_WAIT`]). Reconciles
+/// triggered by members' reports are rate-limited and could arrive too late.
 const LEADER_POLL: Duration = Duration::from_millis(20);
 
 /// The controller that points a Database's EndpointSlices at the right members.
@@ -88,8 +89,9 @@ impl<A: Agents> Controller for RouteController<A> {
     }
 }
 
-/// Updates one Database's routes to match its members' reports. With `may_wait`, postpones changes
-/// that precede a new leader. Returns the time until the next reconcile.
+/// Updates one Database's EndpointSlices to match its members' reports. With `may_wait`, briefly
+/// postpones removing endpoints while no new leader is known. Returns the time until the next
+/// reconcile.
 ///
 /// # Errors
 ///

@@ -29,40 +29,40 @@ use kube::{Resource, ResourceExt};
 /// Every cache of the operator.
 #[derive(Clone)]
 pub struct Caches {
-    /// Databases.
+    /// Watch cache of Databases.
     pub databases: Arc<Cache<Database>>,
-    /// Quotas.
+    /// Watch cache of DatabaseQuota objects.
     pub quotas: Arc<Cache<DatabaseQuota>>,
     /// DatabaseClass objects.
     pub classes: Arc<Cache<DatabaseClass>>,
-    /// Pods.
+    /// Watch cache of the members' pods.
     pub pods: Arc<Cache<Pod>>,
-    /// PersistentVolumeClaims.
+    /// Watch cache of persistent volume claims.
     pub claims: Arc<Cache<PersistentVolumeClaim>>,
     /// All persistent volumes, reduced to their reclaim policy, claim and Backlot metadata.
     pub volumes: Arc<Cache<PersistentVolume>>,
     /// Secrets that Backlot manages.
     pub secrets: Arc<Cache<Secret>>,
-    /// Services.
+    /// Watch cache of Services.
     pub services: Arc<Cache<Service>>,
     /// Gateway API TLS routes. The watch starts when `tls_routes_needed` is notified.
     pub tls_routes: Arc<Cache<TlsRoute>>,
     /// Notified when a Service is exposed through a Gateway.
     pub tls_routes_needed: Arc<tokio::sync::Notify>,
-    /// Endpoint slices.
+    /// Watch cache of endpoint slices.
     pub slices: Arc<Cache<EndpointSlice>>,
-    /// Disruption budgets.
+    /// Watch cache of disruption budgets.
     pub budgets: Arc<Cache<PodDisruptionBudget>>,
-    /// Network policies.
+    /// Watch cache of network policies.
     pub policies: Arc<Cache<NetworkPolicy>>,
-    /// Inspected images.
+    /// Watch cache of DatabaseImage objects, which hold the manifests of database images.
     pub images: Arc<Cache<DatabaseImage>>,
-    /// DatabaseOperations. The Database controller does not wait for this cache or those below to
-    /// sync.
+    /// Watch cache of DatabaseOperations. The Database controller does not wait for this cache, or
+    /// the caches declared after it, to sync.
     pub operations: Arc<Cache<DatabaseOperation>>,
     /// DatabaseAccounts, grouped by Database.
     pub accounts: Arc<Cache<DatabaseAccount>>,
-    /// DatabaseObjects.
+    /// Watch cache of DatabaseObjects.
     pub database_objects: Arc<Cache<DatabaseObject>>,
     /// LocalDatabaseLinks, which have the same names as their Databases.
     pub local_links: Arc<Cache<LocalDatabaseLink>>,
@@ -76,7 +76,7 @@ pub struct Caches {
     pub volume_snapshots: Arc<Cache<VolumeSnapshot>>,
     /// Notified when a Database uses volume snapshots.
     pub snapshots_needed: Arc<tokio::sync::Notify>,
-    /// Backup stores.
+    /// Watch cache of backup stores.
     pub stores: Arc<Cache<BackupStore>>,
     /// Namespaces, for their labels.
     pub namespaces: Arc<Cache<Namespace>>,
@@ -135,8 +135,9 @@ impl Default for Caches {
 }
 
 impl Caches {
-    /// Whether controllers can start: cluster-scoped kinds are listed, every scope is either listed
-    /// or forbidden, and at least one is listed. An empty scope means all namespaces.
+    /// Whether controllers can start: cluster-scoped kinds are listed, every watched namespace in
+    /// `scopes` is either listed or forbidden, and at least one is listed. An empty string means
+    /// all namespaces.
     pub fn are_ready(&self, scopes: &BTreeSet<String>) -> bool {
         let global = [
             self.images.first_list(""),
@@ -157,7 +158,8 @@ impl Caches {
         self.has_listed("") || self.has_listed(namespace)
     }
 
-    /// Like [`Self::has_synced`], but also requires DatabaseAccounts and their Secrets.
+    /// Whether the caches of [`Self::has_synced`], and those of DatabaseAccounts and their Secrets,
+    /// are loaded for a namespace.
     pub fn has_synced_accounts(&self, namespace: &str) -> bool {
         let has = |scope| {
             [
@@ -168,7 +170,8 @@ impl Caches {
         self.has_synced(namespace) && (has("") || has(namespace))
     }
 
-    /// Like [`Self::has_synced`], but also requires LocalDatabaseLinks and LinkGrants.
+    /// Whether the caches of [`Self::has_synced`], and those of LocalDatabaseLinks and LinkGrants,
+    /// are loaded for a namespace.
     pub fn has_synced_links(&self, namespace: &str) -> bool {
         let has = |scope| {
             [
@@ -179,7 +182,8 @@ impl Caches {
         self.has_synced(namespace) && (has("") || has(namespace))
     }
 
-    /// The Databases of the accounts named `to.name` that may use Secrets in `to.namespace`.
+    /// Returns the Databases to reconcile when an account's Secret changes. They are referenced by
+    /// DatabaseAccounts that are named `to.name` and may use Secrets in `to.namespace`.
     pub fn databases_of_accounts(&self, to: &Key) -> Vec<Key> {
         let database = |account: Arc<DatabaseAccount>| {
             let namespace = account
@@ -200,8 +204,8 @@ impl Caches {
             .collect()
     }
 
-    /// The user-owned Secrets labeled for an account, in its own namespace and its binding
-    /// namespaces.
+    /// The user-owned Secrets labeled for an account, in its own namespace and those in
+    /// `spec.bindingNamespaces`.
     pub fn secrets_for_account(&self, account: &DatabaseAccount) -> Vec<Arc<Secret>> {
         let others = account.spec.binding_namespaces.iter().cloned();
         let key = |namespace| Key {
@@ -214,8 +218,8 @@ impl Caches {
             .collect()
     }
 
-    /// Like [`Self::has_synced`], but also requires the resources for backups. `own` is the
-    /// operator's namespace.
+    /// Whether the caches of [`Self::has_synced`], and those of the backup resources, are loaded
+    /// for a namespace. `own` is the operator's namespace.
     pub fn has_synced_backups(&self, namespace: &str, own: &str) -> bool {
         let has = |list| list == FirstList::Complete;
         let others = [
@@ -320,7 +324,7 @@ fn keep_own_annotations<K: Resource>(object: &mut K) {
     }
 }
 
-/// Groups a DatabaseBackup under the Database in its spec, regardless of its labels.
+/// Makes the cache index a DatabaseBackup under the Database in its spec, regardless of its labels.
 fn label_backup(backup: &mut DatabaseBackup) {
     keep_own_annotations(backup);
     let database = backup.spec.database_name.clone();
@@ -329,7 +333,8 @@ fn label_backup(backup: &mut DatabaseBackup) {
         .insert(labels::DATABASE.to_owned(), database);
 }
 
-/// Groups a DatabaseAccount under the Database in its spec, regardless of its labels.
+/// Makes the cache index a DatabaseAccount under the Database in its spec, regardless of its
+/// labels.
 fn label_account(account: &mut DatabaseAccount) {
     keep_own_annotations(account);
     let database = account.spec.database_name.clone();
@@ -338,7 +343,7 @@ fn label_account(account: &mut DatabaseAccount) {
         .insert(labels::DATABASE.to_owned(), database);
 }
 
-/// Groups a LinkGrant under the Database in its spec, regardless of its labels.
+/// Makes the cache index a LinkGrant under the Database in its spec, regardless of its labels.
 fn label_grant(grant: &mut LinkGrant) {
     keep_own_annotations(grant);
     let database = grant.spec.database_name.clone();
@@ -366,8 +371,8 @@ pub(crate) fn is_equal_for_planning(before: &Database, after: &Database) -> bool
     is_equal_ignoring_version(&before, after)
 }
 
-/// Keeps a pod's labels, node, phase, addresses, readiness, scheduling state and container states.
-/// Changes to other fields would trigger needless reconciles.
+/// When caching, keeps a pod's labels, node, phase, addresses, readiness, scheduling state and
+/// container states. Changes to other fields would trigger needless reconciles.
 fn strip_pod(pod: &mut Pod) {
     keep_own_annotations(pod);
     if pods::revision(pod) == pods::BETWEEN_REVISIONS {
@@ -424,8 +429,8 @@ fn strip_containers(containers: Vec<ContainerStatus>) -> Vec<ContainerStatus> {
     containers.into_iter().map(slim).collect()
 }
 
-/// Keeps a volume's reclaim policy, claim UID and Backlot metadata, except the annotation with the
-/// encrypted copy of the cluster's Secret.
+/// When caching, keeps a volume's reclaim policy, claim UID and Backlot metadata, except the
+/// annotation with the encrypted copy of the cluster's Secret.
 fn strip_volume(volume: &mut PersistentVolume) {
     keep_own_annotations(volume);
     volume
@@ -443,8 +448,8 @@ fn strip_volume(volume: &mut PersistentVolume) {
     });
 }
 
-/// Keeps the full data only for a Database's cluster and binding Secrets. Any other Secret can
-/// carry Backlot's labels and hold up to 1 MiB.
+/// When caching, keeps the full data only for a Database's cluster and binding Secrets. Any other
+/// Secret can carry Backlot's labels and hold up to 1 MiB.
 fn strip_secret(secret: &mut Secret) {
     keep_own_annotations(secret);
     let database = secret.labels().get(labels::DATABASE).cloned();

@@ -29,7 +29,8 @@ pub struct Operator<A> {
     pub caches: Caches,
     /// Client for member agents.
     pub agents: A,
-    /// The highest operator epoch that members have reported.
+    /// The highest epoch (sequence number) of the operator's leader election that any member's
+    /// agent has reported.
     pub seen_epoch: SeenEpoch,
     /// Images that the class controller must inspect again.
     pub lost_images: watch::Sender<LostImages>,
@@ -75,8 +76,8 @@ impl<A> Operator<A> {
         self.facts.platform.clone()
     }
 
-    /// A copy of a new object with the metadata that it inherits. `database` names a Database in
-    /// its namespace.
+    /// A copy of a new object with the labels and annotations that it inherits from the
+    /// installation and its Database. `database` names a Database in its namespace.
     pub(crate) fn with_metadata<K>(&self, object: &K, database: Option<&String>) -> K
     where
         K: Resource<DynamicType = ()> + Clone,

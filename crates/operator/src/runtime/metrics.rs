@@ -26,7 +26,7 @@ pub struct DatabaseLabels {
 /// Labels of the `databases_protected` gauge.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub struct ProtectionLabels {
-    /// Reason of the Protected condition; `NoSettings` without one.
+    /// Reason of the Protected condition; `NoSettings` if the Database has no such condition.
     pub reason: String,
 }
 
@@ -39,7 +39,7 @@ pub type PerDatabaseLabels = [(&'static str, String); 2];
 pub struct ReconcileLabels {
     /// Name of the controller, such as `database`, `class` or `routes`.
     pub kind: String,
-    /// `ok` or `error`.
+    /// Result of the reconcile: `ok` or `error`.
     pub outcome: String,
 }
 
@@ -52,7 +52,7 @@ pub struct RequestLabels {
     pub watch: String,
 }
 
-/// All metrics.
+/// The operator's Prometheus metrics.
 pub struct Metrics {
     registry: Mutex<Registry>,
     /// Number of Databases by class and Ready condition.
@@ -74,10 +74,10 @@ pub struct Metrics {
     /// Requests to the Kubernetes API.
     pub requests: Family<RequestLabels, Counter>,
     /// Duration of Database reconciles, in seconds.
-    pub pass_seconds: Histogram,
-    /// Epoch while this replica leads, 0 otherwise.
+    pub reconcile_seconds: Histogram,
+    /// The leader election epoch while this operator replica is the leader, and 0 otherwise.
     pub epoch: Gauge<i64, AtomicI64>,
-    /// Members watched.
+    /// Number of database members whose status the operator is watching.
     pub members_watched: Gauge,
 }
 
@@ -94,7 +94,7 @@ impl Default for Metrics {
             certificate_expiry: Family::default(),
             passes: Family::default(),
             requests: Family::default(),
-            pass_seconds: Histogram::new(exponential_buckets(0.001, 4.0, 8)),
+            reconcile_seconds: Histogram::new(exponential_buckets(0.001, 4.0, 8)),
             epoch: Gauge::default(),
             members_watched: Gauge::default(),
             registry: Mutex::default(),
@@ -113,7 +113,7 @@ impl Default for Metrics {
             registry.register(name, help, family.clone());
         }
         registry.register(
-            "passes",
+            "reconciles",
             "Reconciles by controller and outcome",
             metrics.passes.clone(),
         );
@@ -123,9 +123,9 @@ impl Default for Metrics {
             metrics.requests.clone(),
         );
         registry.register(
-            "database_pass_seconds",
+            "database_reconcile_seconds",
             "Duration of Database reconciles in seconds",
-            metrics.pass_seconds.clone(),
+            metrics.reconcile_seconds.clone(),
         );
         registry.register(
             "leader_epoch",
@@ -134,7 +134,7 @@ impl Default for Metrics {
         );
         registry.register(
             "members_watched",
-            "Members whose agents are watched",
+            "Number of database members whose status the operator is watching",
             metrics.members_watched.clone(),
         );
         Self {
@@ -166,7 +166,8 @@ impl Metrics {
             ),
             (
                 "database_backup_timestamp_seconds",
-                "The times in status.backup of each Database, by field",
+                "Backup-related timestamps from status.backup of each Database, in Unix \
+                 seconds, by field",
                 &self.backup_times,
             ),
             (
@@ -201,7 +202,7 @@ impl Metrics {
         };
         self.passes.get_or_create(&labels).inc();
         if done.controller == "database" {
-            self.pass_seconds.observe(done.duration.as_secs_f64());
+            self.reconcile_seconds.observe(done.duration.as_secs_f64());
         }
     }
 

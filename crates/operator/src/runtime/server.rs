@@ -22,9 +22,9 @@ use crate::runtime::metrics::{DatabaseLabels, Metrics, PerDatabaseLabels, Protec
 /// State shared by the HTTP handlers.
 #[derive(Clone)]
 pub struct ServerState {
-    /// Metrics.
+    /// The operator's Prometheus metrics.
     pub metrics: Arc<Metrics>,
-    /// Caches.
+    /// The operator's Kubernetes watch caches.
     pub caches: Caches,
     /// Namespaces that are watched, or one empty name for all.
     pub scopes: Arc<BTreeSet<String>>,
@@ -46,7 +46,10 @@ async fn ready(State(state): State<ServerState>) -> (StatusCode, &'static str) {
     if state.caches.are_ready(&state.scopes) {
         (StatusCode::OK, "ok")
     } else {
-        (StatusCode::SERVICE_UNAVAILABLE, "caches have not synced")
+        (
+            StatusCode::SERVICE_UNAVAILABLE,
+            "the operator is not ready: its Kubernetes watch caches have not synced",
+        )
     }
 }
 

@@ -1,4 +1,5 @@
-//! Writes the status of every kind, and reports rejected writes in it (ADR 32).
+//! Writes the status of all custom resources, including conditions that report writes rejected by
+//! the Kubernetes API (ADR 32).
 
 use backlot_core::health::{self, HealthRules, Source};
 use backlot_kubeio::events::Events;
@@ -18,7 +19,8 @@ where
     writes::replace_status(client, &*decided).await
 }
 
-/// Like [`write`], but makes no request if the result would equal `stored`.
+/// Writes the status like [`write`], but skips the API request if the status would equal that of
+/// `stored`.
 pub(crate) async fn write_if_changed<K>(
     client: &Client,
     stored: &K,
@@ -34,7 +36,8 @@ where
     Ok(())
 }
 
-/// Records or clears a rejected write of `source` in the status and the events of `owner`.
+/// Records or clears a rejected Kubernetes API write of the controller `source` in the status and
+/// the events of `owner`.
 pub(crate) async fn report<K>(
     client: &Client,
     owner: &K,

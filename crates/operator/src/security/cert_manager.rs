@@ -25,7 +25,7 @@ use x509_parser::pem::Pem;
 /// Why cert-manager provided no certificate.
 #[derive(Debug, thiserror::Error)]
 pub enum IssuerError {
-    /// The issuer has refused the request, or has not answered it.
+    /// The issuer has refused the certificate request, or has not answered it.
     #[error("{0}")]
     NotSigned(String),
     /// A request to the API of cert-manager failed.
@@ -36,23 +36,24 @@ pub enum IssuerError {
 /// Why an issued certificate is not usable.
 #[derive(Debug, thiserror::Error)]
 enum CertificateError {
-    #[error("the response has no CA certificate, which clients must trust")]
+    #[error("the issuer's response has no CA certificate, which clients must trust")]
     MissingCa,
     #[error("the certificate cannot be parsed ({0})")]
     Pem(nom::Err<PEMError>),
     #[error("the certificate cannot be parsed ({0})")]
     X509(nom::Err<X509Error>),
-    #[error("the certificate is for another key than the one in the request")]
+    #[error("the issued certificate does not match the private key of the request")]
     WrongKey,
-    #[error("the certificate lacks the name {0}")]
+    #[error("the certificate lacks the DNS name {0}")]
     MissingName(String),
     #[error("the certificate or its CA has expired or cannot be parsed")]
     Expired,
 }
 
-/// Time after which a pending request is reported as an error.
+/// Time after which a pending certificate request is reported as an error.
 const ISSUE_TIMEOUT: SignedDuration = SignedDuration::from_secs(30);
-/// Age at which a failed request is recreated. cert-manager never retries a failed request.
+/// Age at which a failed certificate request is recreated. cert-manager never retries a failed
+/// request.
 const RETRY_DELAY: SignedDuration = SignedDuration::from_mins(10);
 
 /// A cert-manager `CertificateRequest` for one private key and the desired certificate properties.
@@ -67,7 +68,7 @@ pub(crate) struct Request<'a> {
 }
 
 impl<'a> Request<'a> {
-    /// Builds the request without sending it. `key` is in PEM format.
+    /// Builds the certificate request without sending it. `key` is in PEM format.
     pub(crate) fn new(
         client: Client,
         database: &'a Database,
@@ -136,7 +137,7 @@ impl<'a> Request<'a> {
         let message = ready["message"].as_str();
         let why = match ready["reason"].as_str() {
             _ if live.data["spec"]["issuerRef"] != self.spec["issuerRef"] => {
-                "the existing request names a different issuer".to_owned()
+                "the existing CertificateRequest names a different issuer".to_owned()
             }
             Some("Issued") => match self.read(status) {
                 Ok(signed) => return Ok(Some(signed)),
@@ -180,8 +181,8 @@ impl<'a> Request<'a> {
             .map(drop)
     }
 
-    /// Deletes the request. A leftover request is harmless and is garbage-collected with the
-    /// Database.
+    /// Deletes the certificate request. A leftover request is harmless and is garbage-collected
+    /// with the Database.
     pub(crate) async fn delete(&self) -> Result<(), IssuerError> {
         match self.api.delete(&self.name, &DeleteParams::default()).await {
             Err(kube::Error::Api(status)) if status.code == 404 => Ok(()),
@@ -308,7 +309,7 @@ mod tests {
         };
         assert_eq!(answer(&ours, "bank.com.svc", 3000), "3000-01-01T00:00:00Z");
         assert!(answer(&ours, "bank.com.svc", 2000).contains("has expired"));
-        assert!(answer(&other, "bank.com.svc", 3000).contains("another key"));
-        assert!(answer(&ours, "shop.com.svc", 3000).contains("lacks the name"));
+        assert!(answer(&other, "bank.com.svc", 3000).contains("does not match"));
+        assert!(answer(&ours, "shop.com.svc", 3000).contains("lacks the DNS name"));
     }
 }

@@ -172,9 +172,9 @@ fn uuid(random: u128) -> String {
     parts.join("-")
 }
 
-/// Generates a mover's credentials for one cluster: a client certificate for the agents, and the
-/// repository password. The password is the hex HMAC-SHA-256 of the repository name, keyed with the
-/// store's password.
+/// Generates a backup or restore pod's credentials for one cluster: a client certificate for the
+/// agents, and the repository password. The password is the hex HMAC-SHA-256 of the repository
+/// name, keyed with the store's password.
 ///
 /// # Errors
 ///

@@ -207,7 +207,7 @@ impl Site {
                 from(json!({"clusterUid": "west", "publicKey": format!("{:A<43}=", "CQ")}));
         });
         self.until("joined", |it| {
-            it.reports(&format!("the link role is {role:?}"))
+            it.reports(&format!("role in the replication link is {role:?}"))
         })
         .await;
         assert_eq!(self.role(), role);

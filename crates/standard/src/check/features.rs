@@ -86,7 +86,7 @@ impl Manifest {
         if !self.is_written_for(standard) {
             errors.add(
                 "standard",
-                format!("must be {standard} or later for this `{field_path}`"),
+                format!("must be {standard} or later for the features used in `{field_path}`"),
             );
         }
         if self.links.iter().flat_map(Links::offered).count() > 1 {
@@ -108,7 +108,10 @@ impl Manifest {
             Some(last) if ports.any(|it| it == 0 || (AGENT_PORT..=last).contains(&it)) => errors
                 .add(
                     format!("{field_path}.port"),
-                    format!("no port in the manifest may be 0 or {AGENT_PORT} to {last}"),
+                    format!(
+                        "no port in the manifest may be 0 or {AGENT_PORT} to {last}; that \
+                         range is reserved for the agent"
+                    ),
                 ),
             Some(_) => {}
         }
@@ -117,17 +120,23 @@ impl Manifest {
             .as_ref()
             .is_some_and(|it| self.component(it).is_none())
         {
-            errors.add(format!("{field_path}.worker"), "must name a component");
+            errors.add(
+                format!("{field_path}.worker"),
+                "must name a component listed in `components`",
+            );
         }
         let is_replaced = |key| family == Topology::Stretch && self.binding.extra.contains_key(key);
         if !link.guest_binding.keys().all(is_replaced) {
             errors.add(
                 format!("{field_path}.guestBinding"),
-                "is valid only for a stretch link, and only for keys of `binding.extra`",
+                "is valid only for `links.stretch`, and only for keys of `binding.extra`",
             );
         }
         if family == Topology::Stretch && self.rule(Verb::LinkSeed).engine != EngineState::Stopped {
-            errors.add("verbs.link-seed.engine", "must be `stopped` for a stretch");
+            errors.add(
+                "verbs.link-seed.engine",
+                "must be `stopped` if `links.stretch` is set",
+            );
         }
         if self
             .secrets
@@ -136,7 +145,8 @@ impl Manifest {
         {
             errors.add(
                 "secrets",
-                "the name `link` is reserved for the link password; choose another name",
+                "the name `link` is reserved for the replication link's password; choose \
+                 another name",
             );
         }
     }

@@ -98,7 +98,10 @@ impl Manifest {
                 errors.add(field("from"), "must be a release line, such as \"4.0\"");
             }
             if range.point_of_no_return != PointOfNoReturn::None && range.why.is_empty() {
-                errors.add(field("why"), "is empty; describe what cannot be undone");
+                errors.add(
+                    field("why"),
+                    "is empty; describe what cannot be undone after the upgrade",
+                );
             }
         }
         for name in &self.upgrade.order {
@@ -174,13 +177,16 @@ impl Manifest {
             if let Some(other) = before.iter().filter(is_same_cluster).find(overlaps) {
                 errors.add(
                     format!("{field}.ids"),
-                    format!("overlap those of `{}`; use disjoint ranges", other.name),
+                    format!(
+                        "the member IDs overlap those of `{}`; use disjoint ranges",
+                        other.name
+                    ),
                 );
             }
             if component.leader != Leadership::None && self.elections == Elections::None {
                 errors.add(
                     format!("{field}.leader"),
-                    "needs `elections: engine` or `elections: agent`",
+                    "a component with a leader needs `elections: engine` or `elections: agent`",
                 );
             }
             if component.joins.is_some()
@@ -189,7 +195,8 @@ impl Manifest {
             {
                 errors.add(
                     format!("{field}.leader"),
-                    "must be `none` with `elections: agent`: members that join never lead",
+                    "must be `none` with `elections: agent`: members of a component that sets \
+                     `joins` cannot become the leader",
                 );
             }
             for dependency in &component.depends_on {
@@ -318,20 +325,23 @@ impl Manifest {
         if !is_running && scopes.any(|scope| scope == crate::backup::Scope::Member) {
             errors.add(
                 "backup.restorePhase",
-                "must be `running` with `scope: member`",
+                "must be `running` if a backup method has `scope: member`",
             );
         }
         if is_running && (backup.spool.is_some() || backup.volume_snapshots) {
             errors.add(
                 "backup.restorePhase",
-                "must be `founding` with a spool or volume snapshots",
+                "must be `founding` if `backup.spool` or `backup.volumeSnapshots` is set",
             );
         }
         let has_leader = |it: &Component| it.leader == Leadership::One;
         let has_all_data_on_one_volume =
             self.volumes.len() == 1 && self.components.iter().all(has_leader);
         if backup.volume_snapshots && !has_all_data_on_one_volume {
-            errors.add("backup.volumeSnapshots", "needs one leader and one volume");
+            errors.add(
+                "backup.volumeSnapshots",
+                "requires exactly one entry in `volumes`, and `leader: one` for every component",
+            );
         }
         if backup
             .segment_names
@@ -340,7 +350,8 @@ impl Manifest {
         {
             errors.add(
                 "backup.segmentNames",
-                "must be segment names with 1 to 16 `#` and at most 16 `@`",
+                "must be log file name patterns with 1 to 16 `#` (digits of the segment \
+                 number) and at most 16 `@` (digits of the timeline)",
             );
         }
         // The agent deletes the spool recursively, so it must be a dedicated directory.

@@ -1,4 +1,4 @@
-# What all servers have in common. No option here lets one begin a cluster: only `found` does.
+# Configuration for all servers. It has no bootstrap option: only `found` creates a cluster.
 server = true
 data_dir = "/data/consul"
 client_addr = "{{ if GetAllInterfaces | include \"type\" \"IPv6\" }}::{{ else }}0.0.0.0{{ end }}"
@@ -7,8 +7,8 @@ connect = { enabled = false }
 disable_update_check = true
 retry_interval = "3s"
 
-# Only a verb ends a membership: not the leader for a server that was away, nor the server itself by
-# refusing to come back.
+# Only verbs remove members. The leader must not remove an unreachable server, and a server must not
+# refuse to rejoin after a long outage.
 autopilot = {
   cleanup_dead_servers = false
   last_contact_threshold = "1s"
@@ -19,7 +19,7 @@ skip_leave_on_interrupt = true
 reconnect_timeout = "87600h"
 server_rejoin_age_max = "87600h"
 
-# The key of the gossip is in the configuration, in memory, and not on the volume.
+# Keep the gossip key in the in-memory configuration, not on the volume.
 disable_keyring_file = true
 acl = { enabled = true, default_policy = "deny" }
 telemetry = { disable_hostname = true, prometheus_retention_time = "5m" }

@@ -1,4 +1,4 @@
-# Servers talk to those only who show a certificate that was signed with the members' key.
+# Servers accept only certificates that were signed with the members' key.
 tls = {
   internal_rpc = {
     ca_file = "/run/db/peers.crt"

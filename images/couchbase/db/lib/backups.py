@@ -19,19 +19,19 @@ from member import cluster, quotas
 from sdk import done, env, fail, later, pending, secret
 
 VOLUME = Path("/opt/couchbase/var")
-# What `backup` makes, which `start` removes while nobody holds the lock.
+# The backup's working directory. `start` removes it whenever the lock is free.
 MADE, LOCK = VOLUME / "backup", "/run/db/backup.lock"
-# A backup while it arrives, when it is whole, after `end`, and while it is loaded.
+# Restore stages: receiving, verified, accepted by `end`, and loading.
 ASIDE = VOLUME / "restore"
 ARRIVING, WHOLE, RESTORED, LOADING = (ASIDE / it for it in ("new", "whole", "ended", "loading"))
-# There once it is loaded. It holds the levels of durability that wait for a second member.
+# Exists once the backup is loaded. Lists the durability levels to apply when a second member joins.
 LOADED = VOLUME / "loaded.json"
 BUCKETS = "/pools/default/buckets"
 KEPT = "replicaNumber evictionPolicy storageBackend conflictResolutionType compressionMode".split()
 
 
 class Summed:
-    """Standard output or input, and the sum of what passed. The input's own sum stays in `tail`."""
+    """Checksums standard output or input. The input's trailing checksum remains in `tail`."""
 
     def __init__(self):
         self.sum, self.tail = sha256(), b""
@@ -48,33 +48,33 @@ class Summed:
 
 
 def manager(folder, command, *options):
-    """What `cbbackupmgr` says. It is ended before it fills the volume, which the server needs."""
+    """Runs `cbbackupmgr` and returns its output. Kills it before it fills the server's volume."""
     argv = ["/opt/couchbase/bin/cbbackupmgr", command, "-a", folder / "archive", *options]
     if command != "info":
         argv += ["-r", "all"]
     if command in ("backup", "restore"):
-        # A client in Go that is not given a node's own name may take the link's addresses.
+        # Unless it connects by node name, the Go client may select the link's alternate addresses.
         host = env["DB_SELF_NAME"] if env.get("DB_LINK_ROLE") else "127.0.0.1"
         # Without a value the password is asked for on standard input.
         argv += ["--no-progress-bar", "-c", f"http://{host}:8091", "-u", "backlot", "-p"]
-    password, said = (Path(env["DB_SCRATCH"], name) for name in ("password", "said"))
+    password, log_path = (Path(env["DB_SCRATCH"], name) for name in ("password", "log"))
     password.write_text(secret("system") + "\n")
-    with password.open() as given, said.open("w") as log:
+    with password.open() as given, log_path.open("w") as log:
         process = subprocess.Popen(argv, stdin=given, stdout=log, stderr=log)
     while process.poll() is None:
         room = shutil.disk_usage(VOLUME)
         if room.free < min(room.total // 10, 1 << 30):
             process.kill()
             process.wait()
-            fail(30, "NoRoom", "the volume has no room for a copy of all data: make it larger")
+            fail(30, "NoRoom", "not enough disk space for the archive; increase spec.storage.size")
         time.sleep(0.1)
     if process.returncode:
-        fail(30, "ManagerFailed", f"cbbackupmgr {command} failed: {said.read_text()[-300:]}")
-    return said.read_text()
+        fail(30, "ManagerFailed", f"cbbackupmgr {command} failed: {log_path.read_text()[-300:]}")
+    return log_path.read_text()
 
 
 def forms(seen):
-    """What makes each bucket again. Those of the type memcached cannot be read out."""
+    """Returns the settings that recreate each bucket. Memcached buckets cannot be backed up."""
     return {
         name: {key: it[key] for key in (*KEPT, "durabilityMinLevel", "maxTTL") if key in it}
         | {"bucketType": it["bucketType"].replace("membase", "couchbase")}
@@ -93,10 +93,10 @@ def backup():
         buckets = forms(seen)
         manager(MADE, "config")
         manager(MADE, "backup", "--value-compression", "uncompressed")
-        # It goes on without a member that stays away.
+        # cbbackupmgr skips unreachable members.
         (made,) = json.loads(manager(MADE, "info", "--json"))["repos"][0]["backups"]
         if not made["complete"] or buckets.keys() != forms(seen).keys():
-            later("a member was away, or a bucket came or went meanwhile")
+            later("a member was unreachable, or a bucket was created or deleted, during the backup")
         try:
             (MADE / "buckets.json").write_text(json.dumps(buckets))
             stream = Summed()
@@ -106,18 +106,18 @@ def backup():
             sys.stdout.buffer.write(stream.sum.digest())
             sys.stdout.buffer.flush()
         except OSError as error:
-            fail(30, "BackupFailed", f"the backup cannot be handed on: {error}")
+            fail(30, "BackupFailed", f"cannot stream the backup: {error}")
     done(output={"position": made["date"]})
 
 
 def restore():
     steps = {"backup": receive, "end": accept}
     if env["DB_PARAM_PART"] not in steps:
-        fail(20, "UnknownPart", f"Couchbase has no part {env['DB_PARAM_PART']}")
+        fail(20, "UnknownPart", f"unknown restore part: {env['DB_PARAM_PART']}")
     try:
         steps[env["DB_PARAM_PART"]]()
     except (OSError, ValueError, tarfile.TarError) as error:
-        fail(30, "RestoreFailed", f"the backup is not whole, or cannot be kept: {error}")
+        fail(30, "RestoreFailed", f"the backup is damaged or cannot be written: {error}")
     done(True)
 
 
@@ -125,14 +125,14 @@ def receive():
     own = re.search("^version: (.*)", Path("/db/manifest.yaml").read_text(), re.M)[1]
     written = env.get("DB_PARAM_VERSION", own)
     if [*map(int, written.split(".")[:2])] > [*map(int, own.split(".")[:2])]:
-        fail(21, "NewerVersion", f"Couchbase {own} does not read a backup of {written}")
+        fail(21, "NewerVersion", f"Couchbase {own} cannot restore a backup from version {written}")
     shutil.rmtree(ASIDE, ignore_errors=True)
     stream = Summed()
     with tarfile.open(fileobj=stream, mode="r|") as tar:
         for entry in tar:
             path = ARRIVING / entry.name
             if not path.resolve().is_relative_to(ARRIVING) or not (entry.isdir() or entry.isreg()):
-                raise ValueError(f"{entry.name} is no file of an archive")
+                raise ValueError(f"invalid archive entry: {entry.name}")
             (path if entry.isdir() else path.parent).mkdir(parents=True, exist_ok=True)
             if entry.isreg():
                 with path.open("wb") as file:
@@ -140,7 +140,7 @@ def receive():
     while stream.read(65536):
         pass
     if stream.tail != stream.sum.digest():
-        raise ValueError("its sum is wrong")
+        raise ValueError("checksum mismatch")
     ARRIVING.rename(WHOLE)
 
 
@@ -167,23 +167,23 @@ def note(levels):
 
 
 def load(seen):
-    """For `found`, before applications have a user: returns when what was restored is on disk."""
+    """Loads the backup and waits until it is persisted. Runs before the app user is created."""
     if env.get("DB_VOLUME_RESTORED") == "true" and not LOADED.exists():
         if not RESTORED.exists():
-            fail(30, "RestoredDataGone", "the data that was restored is gone")
+            fail(30, "RestoredDataGone", "the restored data is missing; restore again")
         if LOADING.exists():
-            # The collections of an attempt that was cut off would be in the way of the next.
+            # Collections left by an interrupted attempt would conflict with this one.
             for name in seen.buckets():
                 call("DELETE", f"{BUCKETS}/{quote(name, '')}", seconds=60)
             shutil.rmtree(LOADING)
-            pending("the backup is loaded anew", 0.8)
+            pending("restarting the interrupted restore", 0.8)
         buckets = json.loads((RESTORED / "buckets.json").read_text())
-        buckets.pop("app", None)  # which has the settings of this cluster
+        buckets.pop("app", None)  # it keeps this cluster's settings
         levels = make_buckets(seen, buckets)
-        # In links to its files: a killed `cbbackupmgr` leaves its state in the archive.
+        # Work on hard links, because a killed `cbbackupmgr` leaves its state in the archive.
         shutil.copytree(RESTORED, LOADING, copy_function=os.link)
         manager(LOADING, "restore", "--force-updates")
-        # Only now, or documents that are older than the limit would get it.
+        # Set maxTTL last, so that it does not apply to documents that predate the limit.
         for name, it in buckets.items():
             if it.get("maxTTL"):
                 seen.post(f"{BUCKETS}/{quote(name, '')}", {"maxTTL": it["maxTTL"]})
@@ -194,7 +194,7 @@ def load(seen):
 
 
 def make_buckets(seen, buckets):
-    """Returns the levels that it left out: one node refuses a durable bucket with replicas."""
+    """Returns the deferred durability levels: one node rejects a durable bucket with replicas."""
     present, levels = seen.buckets(), {}
     for name, it in buckets.items():
         form = {key: it[key] for key in (*KEPT, "bucketType", "ramQuota") if key in it}
@@ -207,21 +207,21 @@ def make_buckets(seen, buckets):
             seen.post(BUCKETS, {**form, "name": name})
     for name, it in seen.buckets().items():
         if {node["status"] for node in it["nodes"]} != {"healthy"}:
-            pending(f"the bucket {name} is made", 0.8)
+            pending(f"creating the bucket {name}", 0.8)
     return levels
 
 
 def unwritten():
-    """Documents that are in memory only."""
+    """Returns the number of documents that are not persisted yet."""
     metrics = call("GET", "/metrics", seconds=30)
     counts = re.findall(r"^kv_ep_(?:queue_size|flusher_todo) ?\{.*\} (\S+)", metrics, re.M)
     if not counts:
-        later("the server does not tell what it has written")
+        later("Couchbase does not report its disk write queue yet")
     return sum(map(float, counts))
 
 
 def make_durable(seen):
-    """For `reconfigure`: gives restored buckets their levels when they are on two nodes."""
+    """Applies the deferred durability levels to restored buckets that are on two nodes."""
     levels = json.loads(LOADED.read_text()) if LOADED.exists() else {}
     buckets = seen.buckets()
     for name in list(levels):

@@ -1,8 +1,8 @@
-"""Links: each end sends its bucket `app` to the other by XDCR. Never run on a real server.
+"""Links: each side replicates its bucket `app` with XDCR. Untested on a real server.
 
-XDCR reaches a node by its alternate address, here that of the tunnel. Without one it takes the
-node's name, which a node of the sender may have too. So the user that may write is named after its
-cluster: no end can take its own documents, and count them as sent."""
+XDCR connects to a node's alternate address, which is the tunnel. It falls back to the node's name,
+which may also exist in the sending cluster. The writing user is therefore named after its cluster,
+so that a cluster cannot replicate to itself and report success."""
 
 from pathlib import Path
 from time import monotonic
@@ -13,7 +13,7 @@ from member import BUCKET, SELF, Cluster
 from sdk import done, env, later
 
 PREFIX = "backlot-link-"
-NAME = PREFIX + env.get("DB_LINK_ID", "")  # of the reference, and of the user that only looks
+NAME = PREFIX + env.get("DB_LINK_ID", "")  # names the remote reference and the read-only user
 STANDS = env.get("DB_LINK_ROLE") != "Unlinked"
 SERVES = STANDS and env.get("DB_LINK_SERVES") == "true"
 PEER, REST, DATA = "127.2.0.1", 7446, 7447
@@ -35,23 +35,24 @@ def ask_peer(path):
 
 
 def claim():
-    """Ends the verb if another link has followed this one. Ids have no order, so the cluster keeps
-    the last ones, in a group without rights or users. The member that entered the newest may
-    correct it, as its own view never goes back."""
+    """Exits the verb if a newer link has superseded this one.
+
+    Link IDs are unordered, so recent ones are stored in a group without roles or users. The member
+    that recorded the newest ID may correct it, because its own view is monotonic."""
     groups = {it["id"]: it.get("description") for it in call("GET", GROUPS)}
     author, *ids = (groups.get(HISTORY) or SELF).split()
     own = env["DB_LINK_ID"]
     if ids[:1] == [own]:
         return False
     if own in ids and author != SELF:
-        later(f"{author} knows the later link {ids[0]}, says the group {HISTORY}")
+        later(f"{author} has recorded the newer link {ids[0]} in the user group {HISTORY}")
     history = " ".join([SELF, own, *ids[:15]])
     call("PUT", f"{GROUPS}/{HISTORY}", {"roles": "", "description": history})
     return True
 
 
 def set_address(node):
-    """Of the own node, which nobody else can. Like the next two it tells whether it changed any."""
+    """Sets the alternate address, which only the node itself can do. Returns whether it changed."""
     number, ports = int(env["DB_SELF_NUMERIC_ID"]), {"mgmt": REST, "kv": DATA}
     host = {"hostname": f"127.1.{number >> 8}.{number & 255}"}
     is_set = node.get("alternateAddresses", {}).get("external") == {**host, "ports": ports}
@@ -92,42 +93,43 @@ def apply():
     if not env.get("DB_LINK_ROLE") or SELF not in seen.nodes:
         done()  # `join` gives it its address
     if not seen.has_majority:
-        later("the server sees no majority of the members")
+        later("Couchbase cannot reach a majority of the members")
     done(claim() | set_address(seen.nodes[SELF]) | end_former_links() | set_users())
 
 
 def begin(uuid):
-    """Not for `apply`: the server refuses both calls unless the peer answers."""
+    """Starts XDCR. Not part of `apply`, because both calls fail unless the peer is reachable."""
     if all(it["name"] != NAME for it in call("GET", REFERENCES)):
         form = {"name": NAME, "hostname": f"{PEER}:{REST}", "network_type": "external"}
         form |= {"username": f"{NAME}-{uuid}", "password": password()}
-        # Else the address of any member would be replaced by that of one, which may leave.
+        # Otherwise XDCR replaces the shared address with that of one member, which may leave.
         call("POST", REFERENCES, {**form, "restrictHostnameReplace": 1})
     if all(it["id"] != f"{uuid}/app/app" for it in call("GET", REPLICATIONS)):
         form = {"fromBucket": "app", "toCluster": NAME, "toBucket": "app"}
-        # Else it pauses for up to six minutes after a cut.
+        # Otherwise XDCR backs off for up to six minutes after a network partition.
         form |= {"retryOnRemoteAuthErrMaxWaitSec": 30, "retryOnErrExceptAuthErrMaxWaitSec": 30}
         call("POST", "/controller/createReplication", {**form, "replicationType": "continuous"})
 
 
 def collections(manifest):
-    """Those of clients: the scope `_system` is the server's."""
+    """Returns the user collections, excluding the scope `_system`."""
     scopes = [it for it in manifest["scopes"] if it["name"] != "_system"]
     return {f"{scope['name']}.{it['name']}" for scope in scopes for it in scope["collections"]}
 
 
 def sending(uuid):
-    """Flow and message of this node's share, from goxdcr itself: the list of tasks says `running`
-    with nothing left also of a replication that has never started."""
-    told = call("GET", "/pools/default/replicationInfos", port=9998)
-    own = next((it for it in told if it["Id"] == f"{uuid}/app/app"), {})
+    """Returns this node's replication state and message, as reported by goxdcr.
+
+    The task list is unreliable: it shows `running` with no backlog even if XDCR never started."""
+    reply = call("GET", "/pools/default/replicationInfos", port=9998)
+    own = next((it for it in reply if it["Id"] == f"{uuid}/app/app"), {})
     stats, errors = own.get("StatsMap") or {}, own.get("ErrorList")
     # The list also has mere warnings.
     message = errors[0]["ErrorMsg"][:300] if errors else None
     before = [*map(int, MARK.read_text().split())] if MARK.exists() else []
     MARK.unlink(missing_ok=True)
     if stats.get("pipeline_status") != RUNNING or stats.get("changes_left", -1) < 0:
-        return "Stalled" if errors else "Connecting", message or "XDCR starts, or was paused"
+        return "Stalled" if errors else "Connecting", message or "XDCR is starting or paused"
     sent, left, now = stats["docs_processed"], stats["changes_left"], int(monotonic())
     was_sent, was_left, since = before or (0, 0, now)
     if sent != was_sent or not (left and was_left):
@@ -141,36 +143,36 @@ def sending(uuid):
 
 
 def status():
-    def tell(flow, message, lag=None):
+    def report(flow, message, lag=None):
         done(output={"flow": flow, "message": message, "lag": lag})
 
     seen = Cluster(seconds=3)
     if not env.get("DB_LINK_ROLE") or SELF not in seen.nodes or SELF in seen.idle:
         done(output={})
     if not SERVES:
-        tell("Connecting", "the two ends are cut off from each other")
-    # One member only: two could make a reference each.
+        report("Connecting", "the link is disconnected")
+    # Only one member does this, to avoid duplicate remote references.
     is_first = seen.has_majority and SELF == min(seen.nodes.keys() - seen.idle)
     set_address(seen.nodes[SELF])
     if is_first:
         claim()
-        set_users()  # which a member that heard of the link late may have removed
+        set_users()  # a member with an outdated view of the link may have removed them
     try:
         uuid, tasks = ask_peer("/pools")["uuid"], ask_peer("/pools/default/tasks")
         theirs = collections(ask_peer(f"{BUCKET}/scopes"))
     except (OSError, Refused) as error:
-        tell("Connecting", f"the peer does not answer: {error}")
+        report("Connecting", f"the link's peer is not responding: {error}")
     try:
         if is_first:
             begin(uuid)
     except (OSError, Refused) as error:
-        tell("Stalled", f"XDCR does not begin: {error}")
+        report("Stalled", f"cannot start XDCR: {error}")
     inbound = f"{call('GET', '/pools')['uuid']}/app/app"
     lag = next((it.get("changesLeft", -1) for it in tasks if it.get("id") == inbound), -1)
     if lag < 0:
-        tell("Connecting", "the peer does not send yet")
-    # XDCR passes over their documents, and counts them as done.
+        report("Connecting", "the peer has not started replicating yet")
+    # XDCR skips documents in collections that the peer lacks, and counts them as processed.
     if missing := sorted(collections(call("GET", f"{BUCKET}/scopes")) - theirs):
         names = ", ".join(missing)[:300]
-        tell("Stalled", f"collections are not sent until you make them at the peer: {names}", lag)
-    tell(*sending(uuid), lag)
+        report("Stalled", f"create these collections at the peer to replicate them: {names}", lag)
+    report(*sending(uuid), lag)

@@ -1,5 +1,4 @@
-"""The verbs. What is done is decided by the list of nodes, read anew at each call from a server
-that sees a majority of them."""
+"""The Couchbase verbs. Each call reads the current node list from a server that has quorum."""
 
 import os
 
@@ -9,25 +8,25 @@ from sdk import done, env, holds, later, members, memory, pending, refuse, repor
 SELF, LOCAL = env["DB_SELF_NAME"], "127.0.0.1"
 SERVICES = "kv,n1ql,index"
 BUCKET = "/pools/default/buckets/app"
-# The pages of the REST API with settings of the whole cluster, and what is called otherwise there.
+# REST endpoints with cluster-wide settings, and the API names of settings that differ from ours.
 PAGES = ["/pools/default", BUCKET, "/settings/autoFailover", "/settings/rebalance"]
 PAGES += ["/settings/querySettings", "/settings/indexes"]
 NAMES = {"autoFailoverTimeout": "timeout", "bucketRamQuota": "ramQuota"}
 
 
 class Cluster:
-    """As one server sees it. It has no nodes where that server is in no cluster yet."""
+    """One server's view of the cluster. It has no nodes if the server has not joined a cluster."""
 
     def __init__(self, host=LOCAL, seconds=5):
         self.host = host
         try:
-            told = call("GET", "/pools/default", host=host, seconds=seconds)
+            reply = call("GET", "/pools/default", host=host, seconds=seconds)
         except Refused as error:
             if error.status != 404:
                 raise
-            told = {}
-        self.is_open = not told  # without a password: it lets in whoever asks first
-        nodes = told["nodes"] if told.get("clusterName") else []
+            reply = {}
+        self.is_open = not reply  # no password yet, so any client can initialize it
+        nodes = reply["nodes"] if reply.get("clusterName") else []
         self.nodes = {node["hostname"].rsplit(":", 1)[0]: node for node in nodes}
         self.away = [name for name, node in self.nodes.items() if node["status"] != "healthy"]
         active = [name for name, it in self.nodes.items() if it["clusterMembership"] == "active"]
@@ -35,9 +34,9 @@ class Cluster:
         # Only active nodes vote, also while they read their data (`warmup`).
         silent = [name for name in active if self.nodes[name]["status"] == "unhealthy"]
         self.has_majority = 2 * len(silent) < len(active)
-        self.is_moving = told.get("rebalanceStatus", "none") != "none"
-        self.is_balanced = told.get("balanced", False)
-        self.data_quota = told.get("memoryQuota", 0)
+        self.is_moving = reply.get("rebalanceStatus", "none") != "none"
+        self.is_balanced = reply.get("balanced", False)
+        self.data_quota = reply.get("memoryQuota", 0)
 
     def get(self, path):
         return call("GET", path, host=self.host)
@@ -50,7 +49,7 @@ class Cluster:
 
 
 def cluster(hosts=(LOCAL,)):
-    """As the first of these servers sees it that sees a majority."""
+    """Returns the view of the first of these servers that has quorum."""
     for host in hosts:
         try:
             seen = Cluster(host, 3)
@@ -58,17 +57,17 @@ def cluster(hosts=(LOCAL,)):
             continue
         if seen.has_majority:
             return seen
-    later("no server answers that sees a majority of the members")
+    later("no reachable Couchbase server has quorum")
 
 
 def inside():
-    """As others see it: what the own server knows may be from before it was failed over."""
+    """Returns another member's view, because the local one may predate this node's failover."""
     present = [one["name"] for one in members() if one["state"] == "joined"]
     return cluster([name for name in present if name != SELF] or [LOCAL])
 
 
 def backups():
-    """Polls do without it."""
+    """Imports the module lazily to keep polls cheap."""
     import backups
 
     return backups
@@ -109,27 +108,27 @@ def health():
     try:
         seen = Cluster(seconds=3)
     except ConnectionRefusedError:
-        report("unknown", "Loading", "the server starts", "starting")
+        report("unknown", "Loading", "Couchbase is starting", "starting")
     except TimeoutError as error:
         report("unknown", "NoAnswer", str(error), "hung")
     except (OSError, Refused) as error:
         report("unknown", "NoAccess", str(error))
     own = seen.nodes.get(SELF)
     if not own:
-        report("unknown", "NotAMember", "the server is in no cluster yet")
+        report("unknown", "NotAMember", "the node has not joined a cluster yet")
     if not seen.has_majority:
-        report("noQuorum", "NoMajority", f"does not see {', '.join(seen.away)}")
+        report("noQuorum", "NoMajority", f"cannot reach {', '.join(seen.away)}")
     if own["clusterMembership"] != "active":
-        # Nobody takes back a member that the others failed over while it ran, but `post-start`.
+        # Only `post-start` recovers a member that was failed over while it was running.
         is_forgotten = int(own["uptime"]) > 180 and not seen.is_moving and not seen.away
         process = "hung" if is_forgotten else "up"
-        report("degraded", "NotActive", "was failed over, or is to get its data", process, False)
+        report("degraded", "NotActive", "the node is failed over or still joining", process, False)
     if own["status"] != "healthy":
-        report("degraded", "WarmingUp", "the server reads its data", ready=False)
+        report("degraded", "WarmingUp", "the node is loading its data", ready=False)
     if seen.idle:
-        report("degraded", "MembersMissing", f"{', '.join(seen.idle)} does not serve")
+        report("degraded", "MembersMissing", f"unavailable nodes: {', '.join(seen.idle)}")
     if not seen.is_balanced:
-        report("degraded", "NotBalanced", "data moves, or waits for a rebalance")
+        report("degraded", "NotBalanced", "a rebalance is running or required")
     report("ok")
 
 
@@ -140,9 +139,10 @@ def prepare():
 
 
 def quotas():
-    """MiB of data, of indexes and of the bucket. Three tenths of the memory stay for the server's
-    other processes and the page cache. What is too much is lowered: refused at a restart it would
-    cost a member that was well."""
+    """Returns the data, index and bucket quotas in MiB.
+
+    30% of memory is reserved for other processes and the page cache. Excessive values are clamped,
+    because rejecting them at a restart would take down a healthy member."""
     size, given = memory(2560 << 20) >> 20 or 2560, settings("live")
     room = size * 7 // 10
     data = min(given["memoryQuota"] or size * 2 // 5, room - 256)
@@ -159,13 +159,13 @@ def render():
 
 
 def claim(path="/settings/web", **form):
-    """Gives an open server its password."""
+    """Sets the administrator's password on an uninitialized server."""
     login = {"username": "backlot", "password": secret("system"), "port": "SAME"}
     call("POST", path, {**form, **login}, seconds=60)
 
 
 def found():
-    """Called again until all is there: the server takes its time for some steps."""
+    """Bootstraps the cluster. Called repeatedly, because some steps are asynchronous."""
     data, index, ram = quotas()
     if Cluster().is_open:
         form = {"hostname": SELF, "clusterName": env["DB_ENGINE_NAME"], "services": SERVICES}
@@ -179,7 +179,7 @@ def found():
         form |= {"replicaNumber": 0, "durabilityMinLevel": "persistToMajority"}
         seen.post("/pools/default/buckets", form)
     if {node["status"] for node in seen.buckets()["app"]["nodes"]} != {"healthy"}:
-        pending("the bucket is made", 0.8)
+        pending("creating the bucket app", 0.8)
     backups().load(seen)
     user = {"password": secret("app"), "roles": "bucket_full_access[app]"}
     call("PUT", "/settings/rbac/users/local/app", user)
@@ -187,15 +187,15 @@ def found():
 
 
 def post_start():
-    """Takes back a member that the others failed over; `health` tells when it serves again."""
+    """Recovers a member that was failed over. `health` reports when it is ready again."""
     if Cluster().is_open:
-        if env["DB_FOUNDED"] == "true":  # else `found` follows, which a password would stop
+        if env["DB_FOUNDED"] == "true":  # otherwise a password would block `found`
             claim()
         done()
     seen = inside()
     state = seen.nodes.get(SELF, {}).get("clusterMembership", "removed")
     if state == "inactiveFailed" and seen.is_moving:
-        later("it was failed over, and is taken back after the rebalance that runs")
+        later("the node was failed over, and will be recovered after the current rebalance")
     if state.startswith("inactive") and not seen.is_moving:
         start_rebalance(seen)
     done()
@@ -208,16 +208,16 @@ def join():
     seen = inside()
     node = seen.nodes.get(SELF)
     if SELF in seen.away and not own.nodes:
-        # An addition that was cut short, or a volume that is lost: the name has to go first.
+        # After an interrupted join or a lost volume, the stale node has to be removed first.
         remove(seen, SELF)
     if not node:
         if own.nodes:
-            later("the server has yet to notice that the cluster removed it")
-        # The others reach it by TLS only. The user is the one that it was claimed with.
+            later("waiting for the node to detect its removal from the cluster")
+        # addNode requires TLS. The credentials are those that `claim` set.
         form = {"hostname": f"https://{SELF}:18091", "services": SERVICES}
         form |= {"user": "backlot", "password": secret("system")}
         seen.post("/controller/addNode", form, 60)
-        pending("it was added, and has no data yet", 0.2)
+        pending("the node was added and is waiting for a rebalance", 0.2)
     if env.get("DB_LINK_ROLE"):
         link().set_address(node)  # before it has data that the peer must reach
     if node["clusterMembership"] != "active" or seen.is_moving:
@@ -226,13 +226,13 @@ def join():
 
 
 def start_rebalance(seen, leaving=None):
-    """It would silently remove nodes that were failed over: they are taken back first."""
+    """Recovers failed-over nodes first, because a rebalance would silently remove them."""
     if seen.away:
-        later(f"{', '.join(seen.away)} must serve first, or be removed")
+        later(f"cannot rebalance until these nodes recover or are removed: {', '.join(seen.away)}")
     for name, node in seen.nodes.items():
         state, recovery = node["clusterMembership"], node["recoveryType"]
         if name != leaving and (state == "inactiveFailed" or recovery != "none"):
-            # With the data that it has, or without it where that has failed.
+            # Try delta recovery first, and full recovery if that has failed.
             kind = "delta" if recovery == "none" else "full"
             form = {"otpNode": node["otpNode"], "recoveryType": kind}
             seen.post("/controller/setRecoveryType", form)
@@ -249,7 +249,7 @@ def spread(seen, leaving=None):
     if seen.is_moving:
         tasks = [it for it in seen.get("/pools/default/tasks") if it["type"] == "rebalance"]
         percent = max((task.get("progress", 0) for task in tasks), default=0)
-        pending("data moves between the members", min(percent / 100, 0.95))
+        pending("a rebalance is running", min(percent / 100, 0.95))
     bucket = seen.buckets().get("app")
     # As many replicas as were asked for and the members can hold. A durable bucket takes its first
     # one only when it is on two nodes.
@@ -257,7 +257,7 @@ def spread(seen, leaving=None):
     may_change = bucket and (not wanted or len(bucket["nodes"]) > 1)
     if may_change and bucket["replicaNumber"] != wanted:
         seen.post(BUCKET, {"replicaNumber": wanted})
-        pending("the number of copies changes", 0.05)
+        pending("changing the number of replicas", 0.05)
     if leaving or seen.idle or not seen.is_balanced:
         start_rebalance(seen, leaving)
         pending("the rebalance was started", 0.1)
@@ -269,8 +269,8 @@ def rebalance():
 
 
 def remove(seen, name):
-    """Ends the membership of a node that is away. An acknowledged write is on a majority of the
-    copies: with fewer than half of them left it may be lost."""
+    """Removes an unavailable node. An acknowledged write is on a majority of the copies, so it may
+    be lost if fewer than half of them remain."""
     node = seen.nodes[name]
     if node["clusterMembership"] == "active":
         for bucket, it in seen.buckets().items():
@@ -280,14 +280,14 @@ def remove(seen, name):
                 copies = {hosts[index] for index in chain if index >= 0}
                 if name in copies and 2 * len(copies - {name, *seen.away}) < len(chain):
                     reason = f"too few copies of its data are left without {name}"
-                    refuse((f"bucket {bucket}", reason, "bring the members back first"))
+                    refuse((f"bucket {bucket}", reason, "recover the unavailable nodes first"))
         seen.post("/controller/failOver", {"otpNode": node["otpNode"]}, 50)
     seen.post("/controller/ejectNode", {"otpNode": node["otpNode"]})
-    pending("its membership ends", 0.9)
+    pending("removing the node from the cluster", 0.9)
 
 
 def forget():
-    """Also of a member that runs: then its data moves away first."""
+    """Removes a member. If it is running, a rebalance moves its data first."""
     seen, name = cluster(), env["DB_SUBJECT_NAME"]
     if name not in seen.nodes:
         done()
@@ -297,32 +297,32 @@ def forget():
     for bucket, it in seen.buckets().items():
         if bucket != "app" and it["replicaNumber"] >= left:
             reason = f"its {it['replicaNumber']} replicas need more than {left} members"
-            refuse((f"bucket {bucket}", reason, "give it fewer replicas first"))
+            refuse((f"bucket {bucket}", reason, "reduce the bucket's replica count first"))
     spread(seen, name)
 
 
 def membership():
-    ids, told = {one["name"]: one["id"] for one in members()}, []
+    ids, rows = {one["name"]: one["id"] for one in members()}, []
     for name, node in cluster().nodes.items():
         is_active, is_up = node["clusterMembership"] == "active", node["status"] != "unhealthy"
         row = {"id": ids.get(name), "engineId": node["nodeUUID"], "vote": is_active, "up": is_up}
-        told.append(row)
-    done(output={"members": told})
+        rows.append(row)
+    done(output={"members": rows})
 
 
 def can_disrupt():
-    """One at a time, while all others serve: its data stays on its volume."""
+    """Allows one member at a time, if all others are available. Its data stays on its volume."""
     seen, names = cluster(), {one["id"]: one["name"] for one in members()}
     asked = env.get("DB_PARAM_MEMBERS", env["DB_SELF_ID"]).split()
     others = [name for name in seen.idle if name != names.get(asked[0])]
-    blockers = [(name, "it does not serve", "bring it back first") for name in others]
+    blockers = [(name, "the node is unavailable", "recover it first") for name in others]
     if seen.is_moving:
-        blockers.append(("rebalance", "data moves between the members", "wait for its end"))
+        blockers.append(("rebalance", "a rebalance is running", "wait for it to finish"))
     done(output={"allowed": [] if blockers else asked[:1]}, blockers=blockers)
 
 
 def reconfigure():
-    """Each setting is on that page which has its name."""
+    """Applies each setting through the REST endpoint that lists it."""
     seen, given = cluster(), settings("live", typed=False)
     if env.get("DB_VOLUME_RESTORED") == "true":
         backups().make_durable(seen)
@@ -332,14 +332,14 @@ def reconfigure():
     wanted |= {"enabled": True, "failoverPreserveDurabilityMajority": True}
 
     def read(page):
-        told = seen.get(page)
+        reply = seen.get(page)
         if page == BUCKET:
-            told["ramQuota"] = told["quota"]["rawRAM"] >> 20
-        return {key: str(told[key]).lower() for key in wanted if key in told}
+            reply["ramQuota"] = reply["quota"]["rawRAM"] >> 20
+        return {key: str(reply[key]).lower() for key in wanted if key in reply}
 
     pages = [page for page in PAGES if page != BUCKET or "app" in seen.buckets()]
     if data < seen.data_quota:
-        pages.reverse()  # the bucket gives memory back before the members do
+        pages.reverse()  # lower the bucket quota before the cluster quota
     values, has_changed = {}, False
     for page in pages:
         form = {key: str(wanted[key]).lower() for key in read(page)}

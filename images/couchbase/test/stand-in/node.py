@@ -1,4 +1,4 @@
-"""A node of the stand-in: how it agrees with the others, and what it does unasked."""
+"""A stand-in node: consensus and background tasks."""
 
 import json
 import os
@@ -16,15 +16,15 @@ START = time.monotonic()
 
 
 class Answer(Exception):
-    """That ends a call: its status, and what is said."""
+    """Ends a request with an HTTP status and a response body."""
 
 
-def no(status, told):
-    raise Answer(status, told)
+def no(status, reply):
+    raise Answer(status, reply)
 
 
 def ask(host, act, seconds=2, **what):
-    """Another node; {} when it does not answer."""
+    """Calls another node. Returns {} if it does not respond."""
     if host == NODE.name:
         return getattr(NODE, act)(**what)
     request = Request(f"http://{host}:21100/{act}", json.dumps(what).encode(), {"Cookie": COOKIE})
@@ -45,8 +45,8 @@ def is_majority(some, nodes):
 
 
 class Node:
-    """`accepted` and `chosen` are a number and a cluster: what this node was asked to keep, and
-    what a majority keeps."""
+    """`accepted` and `chosen` are pairs of ballot number and cluster state: the value that this
+    node accepted, and the value that a majority accepted."""
 
     def __init__(self):
         self.name, self.uuid, self.login, self.is_engaged = (
@@ -103,12 +103,12 @@ class Node:
             return {}
 
     def forget(self):
-        """What a node does that the others removed: it starts anew, open to everybody."""
+        """Resets a removed node to the uninitialized state, without a password."""
         self.save(login="")
         os.execv(sys.executable, sys.orig_argv)
 
     def hear(self, sender):
-        """That another node lives; what this one knows, and whether the other is one of them."""
+        """Records a heartbeat. Returns this node's state and whether the sender is a member."""
         cluster = self.cluster or {"uuid": "", "nodes": [sender]}
         is_node = sender in cluster["nodes"]
         return {"number": self.chosen[0], "uuid": cluster["uuid"], "isNode": is_node}
@@ -125,21 +125,21 @@ class Node:
             return {"uuid": self.uuid}
 
     def change(self, edit):
-        """The cluster after `edit`, which gets the newest one and may refuse."""
+        """Applies `edit`, which may fail, to the latest cluster state and returns the result."""
         nodes = self.cluster["nodes"]
         for _ in range(20):
             with TURN:
                 number = time.time_ns()
-                told = ask_all(nodes, "promise", number=number)
-                known = {host: it["accepted"] for host, it in told.items() if it}
+                reply = ask_all(nodes, "promise", number=number)
+                known = {host: it["accepted"] for host, it in reply.items() if it}
                 if is_majority(known, nodes):
                     _, cluster = max(known.values(), key=lambda it: it[0])
                     before, cluster = cluster["nodes"], json.loads(json.dumps(cluster))
                     if before.keys() == nodes.keys():
                         edit(cluster)
                         both = before.keys() | cluster["nodes"].keys()
-                        told = ask_all(both, "accept", number=number, cluster=cluster)
-                        kept = [host for host, it in told.items() if it]
+                        reply = ask_all(both, "accept", number=number, cluster=cluster)
+                        kept = [host for host, it in reply.items() if it]
                         if is_majority(kept, before) and is_majority(kept, cluster["nodes"]):
                             ask_all(both, "learn", number=number, cluster=cluster)
                             return cluster
@@ -148,7 +148,7 @@ class Node:
         no(500, "Cannot safely perform this at the moment: quorum lost")
 
     def tend(self):
-        """Watches the others. The first of those that live does what is due."""
+        """Monitors the other nodes. The first live node runs the pending tasks."""
         while True:
             time.sleep(0.5)
             if self.cluster:
@@ -162,13 +162,13 @@ class Node:
                         print(error, flush=True)
 
     def watch(self, host):
-        told = ask(host, "hear", 1, sender=self.name)
+        reply = ask(host, "hear", 1, sender=self.name)
         number, cluster = self.chosen
-        if told.get("uuid") == cluster["uuid"]:
+        if reply.get("uuid") == cluster["uuid"]:
             self.seen[host] = time.monotonic()
-            if told["number"] > number and not told["isNode"]:
+            if reply["number"] > number and not reply["isNode"]:
                 self.forget()
-        if told and told["number"] < number:
+        if reply and reply["number"] < number:
             ask(host, "learn", number=number, cluster=cluster)
 
     def do_what_is_due(self):

@@ -1,6 +1,7 @@
-"""Plays XDCR, and the users and alternate addresses that it needs, after the source of ns_server
-and goxdcr; their names for what is played are in brackets. Documents travel by a call that is made
-up, but to the node and port, and with the login, of the real ones."""
+"""Simulates XDCR with its users and alternate addresses, based on ns_server and goxdcr.
+
+Upstream function names are in parentheses. Documents are sent with an invented call, but with the
+same node, port and credentials as in real XDCR."""
 
 import json
 import re
@@ -13,7 +14,7 @@ from urllib.request import Request, urlopen
 
 from node import NODE, Answer, no
 
-# What of the REST API each role may call (menelaus_roles).
+# The REST endpoints that each role may call (menelaus_roles).
 LOOKS = ["GET pools", "GET pools/default", "GET pools/default/buckets/app"]
 LOOKS += ["GET pools/default/buckets/app/scopes"]
 ROLES = {
@@ -21,7 +22,7 @@ ROLES = {
     "data_monitoring[app]": [*LOOKS, "GET pools/default/tasks"],
     "replication_target[app]": [*LOOKS, "POST _goxdcr/_pre_replicate/app"],
 }
-# Of this node, by replication.
+# This node's state for each replication.
 INFOS, SENT = {}, {}
 
 
@@ -34,7 +35,7 @@ def owner(key, servers):
 
 
 def remote(reference, path, address=None, body=None):
-    """A name leads where it does at worst, between clusters that are named alike: back here."""
+    """Simulates the worst case for identically named clusters: host names resolve locally."""
     host, port = (address or reference["hostname"]).split(":")
     url = f"http://{host if host.startswith('127.') else '127.0.0.1'}:{port}{path}"
     login = b64encode(f"{reference['username']}:{reference['password']}".encode()).decode()
@@ -47,8 +48,8 @@ def remote(reference, path, address=None, body=None):
 
 
 def addresses(reference, nodes):
-    """Of REST and data, by the name in the map of vBuckets. What has no alternate keeps its own,
-    without a word (checkIfHostnameIsAlternate, GetHostAddrFromNodeInfo, TranslateKvVbMap)."""
+    """Returns the REST and data addresses by vBucket map name. A missing alternate address is
+    silently ignored (checkIfHostnameIsAlternate, GetHostAddrFromNodeInfo, TranslateKvVbMap)."""
     own, external = {}, {}
     for node in nodes:
         host, ports = node["hostname"].split(":")[0], {"mgmt": 8091, "kv": 11210}
@@ -62,7 +63,7 @@ def addresses(reference, nodes):
 
 
 def send(reference, cluster, keys):
-    """Every node of the target has to answer, also one for which there is nothing."""
+    """Every target node must respond, even if there are no documents for it."""
     remote(reference, "/pools")["uuid"] == reference["uuid"] or no(400, "UUID does not match")
     bucket = remote(reference, "/pools/default/buckets/app")
     servers = bucket["vBucketServerMap"]["serverList"]

@@ -29,6 +29,19 @@ pub(super) struct Group {
     pub(super) offset: u64,
 }
 
+/// Why a simulated engine rejected a client's write.
+#[derive(Debug, PartialEq, Eq)]
+pub enum WriteError {
+    /// The engine's cluster has not been created.
+    NotBootstrapped,
+    /// At most half of the voting members are running.
+    NoQuorum,
+    /// The engine requires a leader and has none.
+    NoLeader,
+    /// All members are stopped.
+    NoRunningMember,
+}
+
 impl Groups {
     /// Whether an agent's engine takes writes for its group.
     pub(super) fn leads(&self, agent: &Agent) -> bool {
@@ -225,7 +238,7 @@ impl State {
         cluster_uid: &str,
         key: &str,
         value: &str,
-    ) -> Result<(), String> {
+    ) -> Result<(), WriteError> {
         self.run_engines();
         let id = self
             .groups
@@ -233,9 +246,9 @@ impl State {
             .keys()
             .find(|(uid, ..)| uid == cluster_uid)
             .cloned();
-        let id = id.ok_or_else(|| format!("cluster {cluster_uid} is not bootstrapped"))?;
+        let id = id.ok_or(WriteError::NotBootstrapped)?;
         if self.needs_majority() && !self.has_majority(&id, &[]) {
-            return Err("no majority".to_owned());
+            return Err(WriteError::NoQuorum);
         }
         if self.has_leader(&id)
             && self
@@ -244,11 +257,11 @@ impl State {
                 .get(&id)
                 .is_none_or(|group| group.leader.is_none())
         {
-            return Err("no leader".to_owned());
+            return Err(WriteError::NoLeader);
         }
         let running = self.running(&id);
         let Some(group) = self.groups.0.get_mut(&id) else {
-            return Err("no group".to_owned());
+            return Err(WriteError::NotBootstrapped);
         };
         group.offset += 1;
         let (offset, history) = (group.offset, group.bootstraps);
@@ -258,7 +271,7 @@ impl State {
             .map(|(_, pod_key)| pod_key.clone())
             .collect();
         if holders.is_empty() {
-            return Err("no member runs".to_owned());
+            return Err(WriteError::NoRunningMember);
         }
         for pod_key in holders {
             let Some(agent) = self.agents.get(&pod_key) else {

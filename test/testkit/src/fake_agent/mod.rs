@@ -28,6 +28,7 @@ use serde_json::Value;
 use crate::simulated::{Started, Workload};
 use agent::{Agent, Volume};
 use engine::Groups;
+pub use engine::WriteError;
 
 /// Identifies a member's pod: (namespace, name).
 pub type PodKey = (String, String);
@@ -324,7 +325,7 @@ impl FakeMembers {
     ///
     /// Fails if the cluster is not bootstrapped, has no running member, or lacks a required leader
     /// or quorum.
-    pub fn write(&self, cluster_uid: &str, key: &str, value: &str) -> Result<(), String> {
+    pub fn write(&self, cluster_uid: &str, key: &str, value: &str) -> Result<(), WriteError> {
         self.state().write(cluster_uid, key, value)
     }
 

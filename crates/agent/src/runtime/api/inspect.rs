@@ -61,7 +61,7 @@ async fn serve(settings: &Settings) -> Result<(), RuntimeError> {
     let paths = Rc::new(settings.paths.clone());
     log::event(
         Level::Info,
-        "serving the manifest",
+        "serving the manifest of the database image to the operator",
         &[("listen", &settings.listen)],
     );
     loop {

@@ -1,5 +1,5 @@
 //! The `status` subcommand: prints the member's status and resource usage from inside its
-//! container. Queries the runtime over a Unix socket on tmpfs.
+//! container. Queries the agent's runtime process over a Unix socket on tmpfs.
 
 use std::io;
 use std::os::unix::net::UnixStream;
@@ -46,7 +46,7 @@ fn query_status(paths: &Paths) -> io::Result<String> {
     Ok(serde_json::to_string(&report)?)
 }
 
-/// Serves the status socket in the runtime.
+/// Serves the status socket in the agent's runtime process.
 pub async fn answer(listener: UnixListener, runtime: Rc<Runtime>) {
     loop {
         let Ok((mut stream, _)) = listener.accept().await else {

@@ -60,7 +60,7 @@ impl Runtime {
             ),
             (
                 "engine_ready",
-                "Whether the engine serves its role.",
+                "Whether the database engine is ready to serve clients.",
                 ready.into(),
             ),
             (
@@ -80,12 +80,12 @@ impl Runtime {
             ),
             (
                 "verb_calls_total",
-                "Number of verb calls.",
+                "Number of calls to the database image's commands (verbs).",
                 state.counters.verb_calls,
             ),
             (
                 "verb_failures_total",
-                "Number of failed verb calls.",
+                "Number of failed calls to the database image's commands (verbs).",
                 state.counters.verb_failures,
             ),
             (
@@ -100,7 +100,7 @@ impl Runtime {
             ),
             (
                 "member_blocked",
-                "Whether the member is blocked.",
+                "Whether the database member is blocked, for example by an unusable volume.",
                 state.blocked.is_some().into(),
             ),
         ]
@@ -123,8 +123,8 @@ fn metric(name: &str, help: &str, values: impl IntoIterator<Item = (String, u64)
 
 fn memory(runtime: &Runtime) -> String {
     let parts = [
-        ("keeper", runtime.supervisor_pid),
-        ("pilot", nix::unistd::getpid()),
+        ("supervisor", runtime.supervisor_pid),
+        ("runtime", nix::unistd::getpid()),
     ];
     let lines = parts.map(|(part, pid)| {
         let bytes = (String::new(), process::resident_bytes(pid).unwrap_or(0));

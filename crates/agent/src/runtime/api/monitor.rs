@@ -1,5 +1,5 @@
-//! The metrics port. Serves agent and engine metrics to the one client certificate that the cluster
-//! view pins (ADR 22).
+//! The metrics port. Serves agent and engine metrics to the one client certificate that the
+//! operator's configuration pins (ADR 22).
 //!
 //! Invariant: this port shares no limits with the API, so flooding it cannot lock out the operator
 //! or other members.
@@ -47,7 +47,7 @@ fn monitor(runtime: &Runtime) -> Option<String> {
     runtime.state.borrow().view.as_ref()?.view.monitor.clone()
 }
 
-/// Serves metrics once a cluster view names a monitoring certificate.
+/// Serves metrics once a configuration from the operator names a monitoring certificate.
 pub async fn serve(runtime: Rc<Runtime>) {
     let mut changed = runtime.changed.subscribe();
     while monitor(&runtime).is_none() {

@@ -41,12 +41,13 @@ use crate::runtime::{Runtime, disk, snapshot_source};
 const CHUNK_BYTES: usize = 64 << 10;
 /// A transfer without progress is aborted after this time, because the mover's node may be down.
 const STALL_TIMEOUT: Duration = Duration::from_mins(10);
-/// Maximum verb output in a report, which must fit into an HTTP trailer.
+/// Maximum size in bytes of the verb output that is returned to a backup pod. The output must fit
+/// into an HTTP trailer.
 const OUTPUT_BYTES: usize = 2048;
 
 type Frames = mpsc::Sender<Frame<Bytes>>;
 
-/// Handles one request from a mover.
+/// Handles one request from a mover (backup or restore pod).
 pub async fn answer(runtime: Rc<Runtime>, request: Request<Incoming>) -> Response<Body> {
     let path = request.uri().path().to_owned();
     let verb = path.strip_prefix(DATA_PATH).and_then(Verb::from_name);
@@ -88,18 +89,22 @@ async fn data(
     // Validate the segment name, because the verb may use it in a path.
     let segment = call.params.get("segment");
     if segment.is_some_and(|name| !name.as_str().is_some_and(is_segment_name)) {
-        return Ok(error(StatusCode::BAD_REQUEST, "invalid segment name"));
+        return Ok(error(StatusCode::BAD_REQUEST, "invalid log segment name"));
     }
     if let Some(parameter) = call.params.get_mut("directory") {
         let directory =
             snapshot_source::directory(&runtime.state_directory, &runtime.member.cluster_uid);
         if !tokio::fs::try_exists(&directory).await? {
-            let why = "this volume was not made from a snapshot";
+            let why = "cannot restore from a volume snapshot: this volume was not made from a \
+                 snapshot";
             return Ok(error(StatusCode::CONFLICT, why));
         }
         let used = snapshot_source::used(&runtime.state_directory, &runtime.member.cluster_uid);
         if let Ok(why) = tokio::fs::read_to_string(used).await {
-            let why = format!("{why}; the snapshot's data was consumed, so retry with new volumes");
+            let why = format!(
+                "{why}; the failed restore has consumed the data from the volume snapshot, so \
+                 retry with new volumes"
+            );
             return Ok(error(StatusCode::CONFLICT, &why));
         }
         *parameter = directory.display().to_string().into();
@@ -123,7 +128,7 @@ fn refusal(runtime: &Runtime, verb: Verb) -> Option<(StatusCode, &'static str)> 
     let Some(manifest) = image.map(|image| &image.manifest) else {
         return Some((
             StatusCode::NOT_FOUND,
-            "the image has no such verb in /db/verbs",
+            "the database image does not provide the requested command in /db/verbs",
         ));
     };
     let leads = || fresh(state.role.as_ref(), manifest).is_some_and(|role| role.writable);
@@ -138,7 +143,8 @@ fn refusal(runtime: &Runtime, verb: Verb) -> Option<(StatusCode, &'static str)> 
             state.view.as_ref().is_some_and(|held| held.view.restoring)
                 && !state.history.restored
                 && state.is_ready(manifest),
-            "the cluster is not being restored, or the engine is not ready",
+            "cannot accept backup data: the cluster is not being restored, or the engine is \
+             not ready",
         ),
         Verb::Restore => (
             awaits_restore(&state, &runtime.member.id),
@@ -156,7 +162,8 @@ fn refusal(runtime: &Runtime, verb: Verb) -> Option<(StatusCode, &'static str)> 
 
 fn awaits_restore(state: &State, member: &str) -> bool {
     let (_, group) = state.own(member);
-    let bootstraps = group.is_some_and(|it| !it.founded && it.founder.as_deref() == Some(member));
+    let bootstraps =
+        group.is_some_and(|it| !it.founded && it.bootstrap_member.as_deref() == Some(member));
     let history = state.history;
     let is_untouched = !(history.started || history.founded || history.restored);
     let is_idle = state.orders.is_empty() && state.engine.running.is_none();

@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 
 use crate::runtime::api::respond::{Body, error};
 
-/// Largest JSON body.
+/// Maximum size of a JSON request body, in bytes.
 const JSON_BYTES: usize = 4 << 20;
 /// Timeout for reading a body.
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);

@@ -1,4 +1,5 @@
-//! Responses of the API. Invariant: an error is one sentence as JSON.
+//! Builds the HTTP responses of the agent's API. An error response is JSON with a one-sentence
+//! message.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -64,7 +65,8 @@ pub fn error(status: StatusCode, message: &str) -> Response<Body> {
     json(status, &serde_json::json!({ "error": message }))
 }
 
-/// Rejects an operator with a stale epoch. The response contains the epoch to exceed.
+/// Builds the response that rejects a former operator leader. It contains `seen`, the highest
+/// operator leadership epoch that this agent has received.
 pub fn old_epoch(message: &str, seen: u64) -> Response<Body> {
     json(
         StatusCode::CONFLICT,

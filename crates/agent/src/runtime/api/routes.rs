@@ -30,11 +30,12 @@ use crate::runtime::{Runtime, disk, image};
 /// How long a request waits for its operation to finish before 202 Accepted is returned.
 const OPERATION_WAIT: Duration = Duration::from_secs(2);
 /// Status changes within this interval are sent together. They are sent sooner while clients wait
-/// for an election or a link switchover.
+/// for an election or a replication link switchover.
 const COALESCE: Duration = Duration::from_millis(200);
 /// Maximum interval between two messages on a status watch.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_mins(1);
-/// Timeout for persisting a cluster view. After the timeout, the view is used anyway.
+/// Timeout for persisting a cluster view. After the timeout, the view is used anyway. The cluster
+/// view is the configuration that the operator sends to agents.
 const DISK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Authorizes and handles one request.
@@ -93,7 +94,10 @@ fn readyz(runtime: &Runtime) -> Response<Body> {
     // A Service must not route to an engine with a partial restore, which may start over.
     let (_, group) = state.own(&runtime.member.id);
     if state.history.restored && group.is_some_and(|group| !group.founded) {
-        return text(StatusCode::SERVICE_UNAVAILABLE, "a backup is being loaded");
+        return text(
+            StatusCode::SERVICE_UNAVAILABLE,
+            "the member is not ready: a backup is being loaded",
+        );
     }
     // The only member stays in its Services, because reads may still work.
     if !state.stalled_volumes.is_empty() && !state.group_peers(&runtime.member.id).is_empty() {
@@ -236,7 +240,7 @@ async fn put_view(runtime: &Rc<Runtime>, request: Request<Incoming>) -> Response
 }
 
 /// Persists the cluster view and makes it current. The view is used even if the disk is full or
-/// hung.
+/// hung. The cluster view is the configuration that the operator sends to agents.
 async fn install_view(runtime: &Rc<Runtime>, held: VerifiedView) {
     let same = runtime
         .state

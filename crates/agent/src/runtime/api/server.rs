@@ -97,7 +97,7 @@ async fn handle_connection(
         let (runtime, peer, is_known) = (runtime.clone(), peer.clone(), is_known());
         async move {
             if !is_known {
-                return Err("the client's CA is no longer trusted");
+                return Err("closing the connection: the client's CA is no longer trusted");
             }
             Ok::<Response<Body>, _>(routes::answer(runtime, peer, request).await)
         }
@@ -145,7 +145,7 @@ pub async fn accept(listener: &TcpListener) -> Option<(TcpStream, IpAddr)> {
         Err(error) => {
             log::event(
                 Level::Warn,
-                "a connection cannot be accepted",
+                "the agent cannot accept an incoming connection",
                 &[("error", &error)],
             );
             tokio::time::sleep(Duration::from_millis(100)).await;

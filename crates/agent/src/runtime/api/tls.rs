@@ -30,7 +30,7 @@ use crate::log::{self, Level};
 pub enum Peer {
     /// The operator of this cluster.
     Operator,
-    /// A mover of this cluster.
+    /// A backup or restore pod (mover) of this database.
     Mover,
     /// A member of this cluster.
     Member(String),
@@ -45,20 +45,21 @@ pub struct Identity {
     pub config: Arc<ServerConfig>,
     /// Configuration for connections to other members.
     pub client: Arc<ClientConfig>,
-    /// Ed25519 public keys of the CA certificates, for the signatures of cluster views.
+    /// Ed25519 public keys of the CA certificates, for the signatures of configurations from the
+    /// operator.
     pub ca_keys: Vec<Vec<u8>>,
     /// The contents of `ca.crt`.
     pub ca_bundle: Vec<u8>,
     verifier: Arc<AnyDate>,
     files: Vec<FileState>,
-    /// The directory of the projected files.
+    /// The directory in which the TLS certificate, key and CA bundle are mounted.
     pub directory: PathBuf,
     namespace: Option<String>,
 }
 
 type FileState = Option<(u64, std::time::SystemTime, u64)>;
 
-/// Why the identity cannot be used.
+/// Why the agent's TLS certificate and key cannot be used.
 #[derive(Debug, thiserror::Error)]
 #[error("{file}: {problem}")]
 pub struct IdentityError {
@@ -154,7 +155,7 @@ impl Identity {
         verdict.is_ok()
     }
 
-    /// Reloads the identity. Returns `None` if the files are unchanged.
+    /// Reloads the agent's TLS certificate and key. Returns `None` if the files are unchanged.
     pub fn reload(&self) -> Option<Result<Self, IdentityError>> {
         (file_states(&self.directory) != self.files)
             .then(|| Self::load(&self.directory, self.namespace.as_deref()))
@@ -186,13 +187,18 @@ pub fn refresh(identity: &RefCell<Identity>) {
     match reloaded {
         None => {}
         Some(Ok(new)) => {
-            log::event(Level::Info, "the identity was renewed", &[]);
+            log::event(
+                Level::Info,
+                "the agent reloaded its renewed TLS certificate",
+                &[],
+            );
             identity.replace(new);
         }
         Some(Err(error)) => {
             log::event(
                 Level::Error,
-                "the renewed identity is invalid; keeping the previous identity",
+                "the agent's renewed TLS certificate or key is invalid; keeping the previous \
+                 certificate",
                 &[("error", &error)],
             );
         }

@@ -16,7 +16,7 @@ use backlot_election::storage::{SLOT, StorageError, decode, encode};
 use crate::runtime::disk;
 use crate::runtime::marks::STARTED;
 
-/// File name in the agent's state directory.
+/// Name of the election state file in the agent's state directory.
 pub const FILE: &str = "election";
 
 /// Why the election state is unavailable.
@@ -28,7 +28,7 @@ pub enum StateError {
     /// The file is locked, because an earlier container of this member is still running.
     #[error("another agent has locked the election state on this volume")]
     InUse,
-    /// The state is corrupt or missing.
+    /// The election state is corrupt or missing.
     #[error(transparent)]
     Lost(#[from] StorageError),
 }
@@ -41,7 +41,7 @@ pub struct StateFile {
 }
 
 impl StateFile {
-    /// Creates the file with its initial state.
+    /// Creates the election state file with its initial state.
     ///
     /// # Errors
     ///
@@ -54,7 +54,7 @@ impl StateFile {
         Ok(Self { file, sequence: 1 })
     }
 
-    /// Opens and locks the file. Returns `None` if it does not exist.
+    /// Opens and locks the election state file. Returns `None` if it does not exist.
     ///
     /// # Errors
     ///
@@ -74,13 +74,13 @@ impl StateFile {
         Ok(Some((Self { file, sequence }, stored)))
     }
 
-    /// Reads the current state without taking the lock.
+    /// Reads the current election state without taking the lock.
     pub fn peek(directory: &Path) -> Option<Stored> {
         let file = File::open(directory.join(FILE)).ok()?;
         read(&file).ok().map(|(stored, _)| stored)
     }
 
-    /// Writes and syncs both slots in sequence.
+    /// Writes the election state to both of its on-disk copies, syncing each in turn.
     ///
     /// # Errors
     ///
@@ -113,7 +113,8 @@ pub(super) fn open_state(directory: &Path) -> Result<(StateFile, Stored), StateE
     }
 }
 
-/// Locks the file. The kernel releases the lock when the process exits for any reason.
+/// Locks the election state file. The kernel releases the lock when the process exits for any
+/// reason.
 fn lock(file: File) -> Result<Arc<File>, StateError> {
     match file.try_lock() {
         Ok(()) => Ok(Arc::new(file)),

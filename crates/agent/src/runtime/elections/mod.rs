@@ -1,4 +1,4 @@
-//! Leader election in groups that have a lease in the cluster view (ADR 15). Connects
+//! Leader election in groups that have a lease in the operator's configuration (ADR 15). Connects
 //! `backlot_election` to the disk (`file`), the network (`runtime::peers`) and the engine
 //! (`orders`).
 //!
@@ -45,7 +45,8 @@ const STARVED: Millis = 200;
 /// Minimum duration of the leader lease while the agent is starved of CPU.
 const STARVED_LEASE: Millis = 10_000;
 const STARVED_HOLD: Millis = 120_000;
-/// Maximum sleep, so that time during which the machine was suspended is noticed.
+/// Maximum sleep of the election loop, so that it notices time that passed while the machine was
+/// suspended.
 const MAX_SLEEP: Duration = Duration::from_mins(1);
 
 /// Takes part in the elections of this member's group, if it has any.
@@ -73,7 +74,7 @@ pub async fn run(runtime: Rc<Runtime>, inbox: mpsc::Receiver<Envelope>) {
         }
     };
     // Without durable state the member must not vote, and its engine must be fenced.
-    let message = "this member cannot participate in elections";
+    let message = "this member cannot participate in leader elections";
     log::event(Level::Error, message, &[("error", &ended)]);
     runtime.update(|state| {
         state.election = Some(Order::Fence);
@@ -84,7 +85,7 @@ pub async fn run(runtime: Rc<Runtime>, inbox: mpsc::Receiver<Envelope>) {
     });
     if matches!(ended, StateError::Io(_)) {
         tokio::time::sleep(RETRY_DELAY).await;
-        restart_runtime("restarting the runtime to reload the election state");
+        restart_runtime("restarting the agent's runtime process to reload the election state");
     }
     while let Err(error) = replace_lost_state(&runtime, own, lease).await {
         let message = format!(
@@ -97,7 +98,7 @@ pub async fn run(runtime: Rc<Runtime>, inbox: mpsc::Receiver<Envelope>) {
             }
         });
     }
-    restart_runtime("restarting the runtime to reload the election state");
+    restart_runtime("restarting the agent's runtime process to reload the election state");
 }
 
 /// Waits for a forced recovery and persists the resulting election state. This is the only way to
@@ -116,7 +117,8 @@ async fn replace_lost_state(
     disk::run_blocking(move || Ok(StateFile::create(&directory, &stored).map(drop))).await?
 }
 
-/// This member's voter id and the lease duration. `None` if the cluster view appoints the leader.
+/// Returns this member's voter ID and the duration of the leader lease. `None` if the operator
+/// appoints the leader instead of the members electing one.
 fn electorate_of(runtime: &Runtime) -> Option<(MemberId, Millis)> {
     let state = runtime.state.borrow();
     let (Some(member), Some(group)) = state.own(&runtime.member.id) else {
@@ -137,10 +139,10 @@ struct Elector {
     lease: Millis,
     participant: Participant,
     file: StateFile,
-    /// The state that is on disk.
+    /// The election state that is on disk.
     durable: Stored,
     inbox: mpsc::Receiver<Envelope>,
-    /// Messages that arrived during a write.
+    /// Election messages that arrived while the election state was being written to disk.
     deferred: VecDeque<Envelope>,
     peers: Peers,
     view: View,
@@ -250,7 +252,8 @@ impl Elector {
         }
     }
 
-    /// Processes an input, followed by any pending local changes.
+    /// Passes an event to the election state machine, followed by any pending requests and changes
+    /// of the engine's status.
     async fn handle(&mut self, input: Input) -> Result<(), StateError> {
         self.step(input).await?;
         let resets_election = self.runtime.state.borrow().link.resets_election;
@@ -359,14 +362,16 @@ impl Elector {
         let (reason, message) = if self.participant.is_history_replaced() {
             (
                 BlockReason::HistoryReplaced,
-                "a recovery has replaced this member's data, so it cannot vote or lead. Bring the \
-                 last leader back, or create a DatabaseOperation with spec.recoverQuorum.member",
+                "this member's data predates a forced recovery of the database, so the member \
+                 cannot vote or lead. Bring the last leader back, or create a \
+                 DatabaseOperation with spec.recoverQuorum.member",
             )
         } else if self.participant.awaits_rebuild() {
             (
                 BlockReason::WaitingForRebuild,
-                "this member's data cannot follow the leader and will be rebuilt automatically. \
-                 Without a healthy majority, rebuilds are delayed and run one at a time",
+                "this member cannot replicate from the leader with its current data and will \
+                 be rebuilt automatically. Without a healthy majority, rebuilds are delayed \
+                 and run one at a time",
             )
         } else {
             return None;
@@ -413,8 +418,9 @@ impl Elector {
         });
     }
 
-    /// Updates the supervisor's fencing deadline. Without a lease, the last deadline stays active
-    /// until the engine is known to be fenced.
+    /// Sends the supervisor the time at which it must kill the engine because the leader lease
+    /// expires. Without a lease, the last deadline stays active until the engine is known to reject
+    /// writes.
     fn update_deadline(&mut self) {
         let (number, order) = self.participant.order();
         let is_fenced = *order == Order::Fence && self.engine.order == number;
@@ -432,7 +438,8 @@ impl Elector {
         }
     }
 
-    /// Whether this member has bootstrapped its group but is not yet its first voter.
+    /// Whether this member has initialized the database but has not yet registered itself as the
+    /// first voter in leader elections.
     fn has_bootstrapped(&self) -> bool {
         let state = self.runtime.state.borrow();
         let (_, group) = state.own(&self.runtime.member.id);
@@ -455,7 +462,8 @@ impl Elector {
         Some(view)
     }
 
-    /// Whether this leader has been unready for the hang timeout. True once per timeout.
+    /// Whether this leader's engine has been unready for so long (the hang timeout) that another
+    /// member should take over. Returns true at most once per timeout.
     fn is_unfit(&mut self) -> bool {
         let state = self.runtime.state.borrow();
         // A hung engine cannot hand over gracefully and is killed instead.
@@ -471,7 +479,7 @@ impl Elector {
     }
 
     /// Returns the next election input: a switchover or recovery request, or a change of the
-    /// cluster view or the engine's status.
+    /// operator's configuration or the engine's status.
     fn next_input(&mut self) -> Option<Input> {
         let request = self.runtime.state.borrow_mut().request.take();
         if request.is_some() {

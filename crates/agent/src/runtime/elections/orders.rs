@@ -24,9 +24,11 @@ use crate::runtime::verb::request::Call;
 
 /// Maximum backoff after a failed verb. Kept short because an election is waiting.
 const MAX_BACKOFF: Duration = Duration::from_secs(2);
-/// How long `fence` is retried on an unresponsive follower before its engine is stopped.
+/// How long the image's `fence` verb is retried on an unresponsive follower before its engine is
+/// stopped.
 const FENCE_RETRY_TIMEOUT: Duration = Duration::from_secs(4);
-/// Grace period for a leader's running verb when only the acknowledgement rule has changed.
+/// How long a running verb on the leader may continue before it is cancelled, if only the required
+/// write acknowledgements have changed.
 const ACKS_GRACE: Duration = Duration::from_secs(1);
 
 /// Applies the roles that the election assigns to the engine, until the process exits.
@@ -47,7 +49,7 @@ pub async fn run(runtime: Rc<Runtime>) {
         match execute(&runtime, &image, &order, action).await {
             Ok(()) => failures = 0,
             Err(error) => {
-                let message = "cannot change the engine's role";
+                let message = "cannot change the engine's role to leader, follower or read-only";
                 log::event(Level::Warn, message, &[("error", &error)]);
                 failures += 1;
                 let pause = MAX_BACKOFF.min(Duration::from_millis(50 << failures.min(6)));
@@ -244,8 +246,8 @@ async fn call_with_retries(
     outcome
 }
 
-/// Calls the verb that applies the role assignment. Sets the acknowledgement rule before a
-/// promotion.
+/// Calls the verb that gives the engine its elected role. Before a promotion, configures which
+/// followers must acknowledge writes.
 async fn call_for_order(
     runtime: &Rc<Runtime>,
     image: &Image,
@@ -283,7 +285,8 @@ fn names(runtime: &Runtime, acks: &Acks) -> Vec<String> {
         .collect()
 }
 
-/// Calls a verb and cancels it when the role assignment is superseded.
+/// Calls a verb, and cancels it if leader election assigns the engine a different role in the
+/// meantime.
 async fn call_under(runtime: &Runtime, order: &Order, verb: Verb, params: &Value) -> Outcome {
     let mut call = Call::own(verb, &runtime.session_name(), 1, CallReason::Restart);
     call.params = params.as_object().cloned().unwrap_or_default();
@@ -298,8 +301,8 @@ async fn call_under(runtime: &Runtime, order: &Order, verb: Verb, params: &Value
     }
 }
 
-/// Resolves when the role assignment is superseded. Adds a grace period if only the acknowledgement
-/// rule has changed.
+/// Waits until leader election assigns the engine a role other than `order`. Adds a grace period if
+/// only the required write acknowledgements have changed.
 async fn superseded(runtime: &Runtime, order: &Order) {
     runtime.order_changed(Some(order)).await;
     let term = |order: &Order| match order {
@@ -318,8 +321,8 @@ async fn superseded(runtime: &Runtime, order: &Order) {
     let _ = tokio::time::timeout(ACKS_GRACE, deposed).await;
 }
 
-/// Calls `pre-stop` early during a planned link switchover, while the leader still accepts writes.
-/// This shortens the engine stop that follows.
+/// Calls the image's `pre-stop` verb early during a planned link switchover, while the leader still
+/// accepts writes. This shortens the engine stop that follows.
 async fn shorten_stop(runtime: &Runtime, image: &Image, order: &Order) {
     let is_planned = runtime
         .state
@@ -335,7 +338,8 @@ async fn shorten_stop(runtime: &Runtime, image: &Image, order: &Order) {
     }
 }
 
-/// Stops the engine. The lifecycle restarts it immediately in the fenced state.
+/// Stops the engine to end its current role. The agent restarts it immediately, with writes and
+/// replication disabled.
 async fn stop(runtime: &Runtime) -> Result<(), RoleChangeError> {
     let mut changed = runtime.changed.subscribe();
     // A requested start cannot be cancelled, so wait for its result.

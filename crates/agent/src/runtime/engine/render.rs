@@ -16,28 +16,32 @@ use crate::runtime::verb::secrets;
 
 const PLACEHOLDER: &str = "${secret:";
 
-/// Why the output of `render` cannot be applied.
+/// Why the output of the image's `render` verb cannot be applied.
 #[derive(Debug, thiserror::Error)]
 pub enum RenderError {
-    /// The output has no `argv`.
-    #[error("render returned no argv; its first element must be the engine's executable")]
+    /// The `render` verb returned no command line (`argv`) for the engine.
+    #[error(
+        "the image's command render returned no argv (command line); the first element of argv \
+         must be the engine's executable"
+    )]
     NoArgv,
     /// A file is outside the allowed directories.
-    #[error("render returned the file `{path}`, which is not \
-             below /run/db{}", if *.volumes { " or on a volume" } else { "; files on a volume \
-             need `owner: engine`" })]
+    #[error(
+        "the image's command render returned the file `{path}`, which is not below /run/db{}",
+        if *.volumes { " or on a volume" } else { "; files on a volume need `owner: engine`" }
+    )]
     ForbiddenPath {
-        /// The path.
+        /// Path of the configuration file that the `render` verb returned.
         path: String,
         /// Whether this file may also be placed on a volume.
         volumes: bool,
     },
     /// A file whose fields contradict each other or do not parse.
-    #[error("render returned the file `{path}`: {problem}")]
+    #[error("the image's command render returned the file `{path}`: {problem}")]
     File {
-        /// The path.
+        /// Path of the configuration file that the `render` verb returned.
         path: String,
-        /// The cause.
+        /// Why the configuration file cannot be written.
         problem: FileError,
     },
 }
@@ -52,16 +56,19 @@ pub enum FileError {
     #[error("`from: {0}` must be a path relative to $DB_SCRATCH")]
     SourceOutsideScratch(String),
     /// Both or neither of `content` and `from` are set.
-    #[error("needs one of `content` and `from`")]
+    #[error("the file needs exactly one of `content` and `from`")]
     AmbiguousSource,
     /// A file on a volume refers to a secret.
-    #[error("has a secret's placeholder, but secrets are written below /run/db only")]
+    #[error(
+        "the file contains a placeholder for a secret, but secrets are written below /run/db \
+         only"
+    )]
     SecretOnVolume,
     /// The mode is not an octal number up to 0777.
-    #[error("mode `{0}` is not octal, e.g. 0600")]
+    #[error("the file mode `{0}` is not octal; use a value such as 0600")]
     InvalidMode(String),
     /// A placeholder lacks its closing brace.
-    #[error("`{PLACEHOLDER}` is not closed by `}}`")]
+    #[error("the secret placeholder `{PLACEHOLDER}` is not closed by `}}`")]
     UnclosedPlaceholder,
     /// A placeholder contains an invalid name.
     #[error("`{0}` is not a valid secret name")]
@@ -71,7 +78,7 @@ pub enum FileError {
     UnreadableSecret {
         /// The secret's name.
         name: String,
-        /// The cause.
+        /// The underlying I/O error.
         error: io::Error,
     },
 }

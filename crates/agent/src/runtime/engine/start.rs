@@ -53,7 +53,8 @@ enum StartError {
 }
 
 impl Runtime {
-    /// Determines the state of the data with `prepare`, or else from the `started` marker.
+    /// Determines the state of the data on the volume by calling the `prepare` verb. If the image
+    /// has no such verb, checks whether an engine has ever started on the volume.
     pub async fn prepare(&self, image: &Image) {
         let state = if image.has(Verb::Prepare) {
             self.update(|state| state.engine.preparing = true);
@@ -282,7 +283,7 @@ impl Runtime {
         log::event(
             Level::Info,
             "the engine was started",
-            &[("pid", &running.pid), ("founding", &bootstrapping)],
+            &[("pid", &running.pid), ("bootstrapping", &bootstrapping)],
         );
         Ok(())
     }
@@ -360,8 +361,8 @@ impl Runtime {
         });
     }
 
-    /// Updates and persists the last known good settings. `change` receives that record and the
-    /// desired settings.
+    /// Updates and persists the last known good settings. `change` receives the stored settings
+    /// history and the desired settings.
     pub async fn update_last_good(&self, change: impl FnOnce(&mut LastGood, &Values)) {
         let Ok(image) = &self.image else { return };
         let has_changed = self.update(|state| {
@@ -409,7 +410,7 @@ impl Runtime {
                 if outcome.exit != Exit::Done {
                     log::event(
                         Level::Warn,
-                        "pre-stop failed, stopping anyway",
+                        "the image's pre-stop command failed; stopping the engine anyway",
                         &[("error", &outcome.message())],
                     );
                 }

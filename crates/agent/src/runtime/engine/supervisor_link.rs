@@ -1,4 +1,5 @@
-//! The runtime's connection to the supervisor. Also persists the state of the current engine run.
+//! The runtime's connection to the agent's supervisor process. Also persists the state of the
+//! current engine run.
 //!
 //! Invariant: an unresponsive supervisor cannot enforce the fencing deadline, so the runtime then
 //! kills the engine itself.
@@ -33,7 +34,8 @@ use crate::runtime::state::{DEPOSED, Session};
 use crate::runtime::verb::secrets;
 
 const SESSION: &str = "session.json";
-/// Unanswered pings before the supervisor counts as hung. Three pings are sent per ping timeout.
+/// Unanswered pings before the agent's supervisor process counts as hung. Three pings are sent per
+/// ping timeout.
 const SILENT_TICKS: u32 = 3;
 /// Number of engine output lines in the message about a failed start.
 const LAST_LINES: usize = 3;
@@ -42,21 +44,21 @@ const LAST_LINE_CHARS: usize = 300;
 /// Uptime after which the engine's restart backoff is reset.
 const BACKOFF_RESET: Duration = Duration::from_mins(5);
 
-/// Why the supervisor did not start the engine.
+/// Why the agent's supervisor process did not start the engine.
 #[derive(Debug, thiserror::Error)]
 pub enum SpawnError {
-    /// The supervisor reported a failure.
+    /// The agent's supervisor process reported a failure.
     #[error("{message}")]
     Failed {
-        /// The message that the supervisor sent.
+        /// The message that the agent's supervisor process sent.
         message: String,
     },
-    /// The request was dropped without a response.
-    #[error("the supervisor did not respond")]
+    /// The supervisor never answered the request to start the engine.
+    #[error("the agent's supervisor process did not respond to the request to start the engine")]
     NoResponse,
 }
 
-/// Sends messages to the supervisor.
+/// Sends messages to the agent's supervisor process.
 pub struct SupervisorLink {
     outgoing: mpsc::UnboundedSender<ToSupervisor>,
     start: std::cell::RefCell<Option<oneshot::Sender<Result<Running, SpawnError>>>>,
@@ -70,8 +72,8 @@ pub struct Incoming {
 }
 
 impl SupervisorLink {
-    /// Sends a message. If the supervisor has exited, the message is lost and the runtime exits
-    /// too.
+    /// Sends a message. If the agent's supervisor process has exited, the message is lost and the
+    /// runtime exits too.
     pub fn send(&self, message: ToSupervisor) {
         let _ = self.outgoing.send(message);
     }
@@ -132,8 +134,8 @@ impl Incoming {
     }
 }
 
-/// Spawns a task that handles the supervisor's messages and pings the supervisor. The task kills
-/// the engine and finishes when the connection closes.
+/// Spawns a task that handles the supervisor's messages and pings the agent's supervisor process.
+/// The task kills the engine and finishes when the connection closes.
 pub fn spawn(runtime: &Rc<Runtime>, mut incoming: Incoming) -> JoinHandle<()> {
     let runtime = runtime.clone();
     tokio::task::spawn_local(async move {
@@ -170,7 +172,11 @@ pub fn spawn(runtime: &Rc<Runtime>, mut incoming: Incoming) -> JoinHandle<()> {
 
 fn handle_message(runtime: &Rc<Runtime>, message: ToRuntime) {
     if runtime.state.borrow().supervisor_silent {
-        log::event(Level::Warn, "the supervisor is responding again", &[]);
+        log::event(
+            Level::Warn,
+            "the agent's supervisor process is responding again",
+            &[],
+        );
         runtime.update(|state| state.supervisor_silent = false);
     }
     match message {
@@ -211,7 +217,7 @@ fn answer_start(runtime: &Runtime, answer: Result<Running, SpawnError>) {
     }
 }
 
-/// The engine's last exit in this container, from before the runtime restarted.
+/// The engine's last exit in this container, from before the agent's runtime process restarted.
 pub fn last_exit(settings: &Settings, hello: &Hello) -> Option<EngineExit> {
     let ended = hello.last_exit.clone()?;
     let session = read_session(&settings.paths.session());
@@ -221,8 +227,8 @@ pub fn last_exit(settings: &Settings, hello: &Hello) -> Option<EngineExit> {
     Some(report_end(ended, was_up, &settings.paths))
 }
 
-/// Converts an exit for the status. Omits the output of an engine that was up, because that output
-/// may contain client data.
+/// Describes an engine exit for the member's status. Omits the output of an engine that was up,
+/// because that output may contain client data.
 fn report_end(ended: Ended, was_up: bool, paths: &Paths) -> EngineExit {
     let mut exit = EngineExit::from(ended);
     exit.output_tail = if was_up {
@@ -334,12 +340,14 @@ fn record_exit(runtime: &Rc<Runtime>, ended: Ended) {
     }
 }
 
-/// Kills the engine, because a stopped or hung supervisor cannot enforce the fencing deadline.
+/// Kills the engine, because a stopped or hung supervisor cannot stop writes when the leader lease
+/// expires.
 fn fence_without_supervisor(runtime: &Runtime) {
     if !runtime.state.borrow().supervisor_silent {
         log::event(
             Level::Error,
-            "the supervisor is unresponsive: killing the engine",
+            "the supervisor is unresponsive: killing the engine, because the agent's \
+             supervisor process can no longer stop writes when the leader lease expires",
             &[],
         );
         runtime.update(|state| state.supervisor_silent = true);
@@ -347,7 +355,7 @@ fn fence_without_supervisor(runtime: &Runtime) {
     kill_engine(runtime);
 }
 
-/// Kills all descendants of the supervisor except the runtime and its verbs.
+/// Kills all descendants of the agent's supervisor process except the runtime and its verbs.
 fn kill_engine(runtime: &Runtime) {
     let supervisor = getppid();
     if let Some(running) = runtime.state.borrow().engine.running {
@@ -361,7 +369,7 @@ fn kill_engine(runtime: &Runtime) {
 }
 
 impl Runtime {
-    /// Asks the supervisor to start the engine.
+    /// Asks the agent's supervisor process to start the engine.
     ///
     /// # Errors
     ///
@@ -393,7 +401,7 @@ impl Runtime {
         self.store_session(change);
     }
 
-    /// Like [`Self::update_session`], but returns whether the session was saved.
+    /// Updates the state of the current engine run, and returns whether it was saved on tmpfs.
     pub fn store_session(&self, change: impl FnOnce(&mut Session)) -> bool {
         let session = self.update(|state| {
             change(&mut state.session);
@@ -407,7 +415,8 @@ impl Runtime {
         if let Err(error) = &written {
             log::event(
                 Level::Warn,
-                "cannot save the running engine's state to the session file",
+                "cannot save the running engine's state to the file that the agent reads after \
+                 a restart",
                 &[("error", error)],
             );
         }
@@ -427,7 +436,7 @@ pub fn load_session(directory: &Path, hello: &Hello) -> Session {
     read_session(directory).filter(current).unwrap_or_default()
 }
 
-/// Reads the saved session, which may belong to an earlier engine run.
+/// Reads the engine state that was saved on tmpfs. It may belong to an earlier run of the engine.
 pub fn read_session(directory: &Path) -> Option<Session> {
     disk::read_json(&directory.join(SESSION))
 }

@@ -1,4 +1,4 @@
-//! Applies the link configuration to the running engine and polls the link's status.
+//! Applies the replication link configuration to the running engine and polls the link's status.
 //!
 //! Invariant: a result is reported only for the link, engine run and leadership under which it was
 //! requested.
@@ -20,10 +20,11 @@ use crate::runtime::verb::directory::{CallError, Outcome};
 use crate::runtime::verb::request::Call;
 use crate::runtime::verb::secrets;
 
-/// Initial poll interval while a change is awaited. The interval grows with the elapsed time.
+/// Initial interval for polling the replication link's status while a change is expected. The
+/// interval grows with the elapsed time.
 const MIN_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Why the link could not be applied, seeded or polled.
+/// Why configuring a replication link, copying its initial data or reading its status failed.
 #[derive(Debug, thiserror::Error)]
 enum LinkError {
     #[error(transparent)]
@@ -32,7 +33,8 @@ enum LinkError {
     Seed(SeedError),
 }
 
-/// Reconciles the link until the process exits.
+/// Keeps the engine's replication link to another database configured, and polls its status, until
+/// the process exits.
 pub async fn run(runtime: Rc<Runtime>) {
     let Some(image) = runtime
         .image

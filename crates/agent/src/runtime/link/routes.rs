@@ -1,4 +1,5 @@
-//! Derives the tunnel's routes from the cluster view and the election.
+//! Configures the replication tunnel to a linked database from the operator's configuration and the
+//! current leader.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -16,7 +17,8 @@ use crate::runtime::Runtime;
 /// Delay before retrying a failed bind.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
 
-/// Starts the tunnel once a cluster view requires it, and keeps its routes up to date.
+/// Starts the replication tunnel to a linked database once a link is configured, and keeps its
+/// routes up to date.
 pub async fn run(runtime: Rc<Runtime>) {
     let Some((_, link)) = runtime
         .image

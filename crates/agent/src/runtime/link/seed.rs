@@ -1,4 +1,5 @@
-//! Replaces this member's data with the initial data of a mirror or stretch member.
+//! Replaces this member's data so that it can replicate from a linked database. This step is called
+//! seeding.
 //!
 //! Invariant: a seed is recorded as done only once this member is the group's sole voter, so that
 //! no member with the old data can lead again.
@@ -15,7 +16,7 @@ use crate::runtime::verb::directory::CallError;
 use crate::runtime::verb::request::Call;
 use crate::runtime::{Runtime, disk, spool};
 
-/// Why copying a link's initial data failed.
+/// Why copying a replication link's initial data failed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum SeedError {
     #[error(transparent)]
@@ -27,7 +28,8 @@ pub(super) enum SeedError {
 }
 
 impl Runtime {
-    /// Returns the pending request to copy a link's initial data to this member, if any.
+    /// Returns the pending request to copy a replication link's initial data to this member, if
+    /// any.
     pub fn pending_seed(&self) -> Option<Seed> {
         let state = self.state.borrow();
         state
@@ -36,7 +38,7 @@ impl Runtime {
             .filter(|it| it.is_for(&self.member.id) && state.link.seeded.as_ref() != Some(it))
     }
 
-    /// Makes one attempt to copy a link's initial data while the engine is stopped.
+    /// Makes one attempt to copy a replication link's initial data while the engine is stopped.
     pub async fn seed_stopped(&self) {
         self.update(|state| state.engine.preparing = true);
         spool::interrupt(self).await;
@@ -55,7 +57,7 @@ impl Runtime {
         });
     }
 
-    /// Makes one attempt to replace this member's data with the link's initial data.
+    /// Makes one attempt to replace this member's data with the replication link's initial data.
     pub(super) async fn seed(&self) -> Result<(), SeedError> {
         let Some(seed) = self.pending_seed() else {
             return Ok(());

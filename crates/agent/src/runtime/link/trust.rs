@@ -1,5 +1,5 @@
-//! Mutual TLS 1.3 between the ends of a link. Uses raw public keys (RFC 7250), so there are no CAs,
-//! names or validity dates.
+//! Mutual TLS 1.3 between the ends of a replication link. Uses raw public keys (RFC 7250), so there
+//! are no CAs, names or validity dates.
 
 use std::io;
 use std::sync::Arc;

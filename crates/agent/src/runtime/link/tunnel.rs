@@ -29,7 +29,7 @@ use crate::runtime::api::server;
 
 /// Timeout for each step of connection setup.
 const SETUP_TIMEOUT: Duration = Duration::from_secs(5);
-/// Delay between connection attempts to the peer's addresses (RFC 8305, §5).
+/// Delay between connection attempts to the linked database's addresses (RFC 8305, §5).
 const HEAD_START: Duration = Duration::from_millis(250);
 /// Time after which TCP keepalive closes a connection to an unresponsive host.
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -43,24 +43,26 @@ const BUFFER_BYTES: usize = 16 << 10;
 #[derive(Clone, Default, PartialEq)]
 pub(super) struct Routes {
     pub(super) view: LinkView,
-    /// The Ed25519 seed of the local database's private key for the link.
+    /// The Ed25519 seed of the local database's private key for the replication link.
     pub(super) key: String,
     pub(super) cluster_uid: String,
     /// Numeric id of this member.
     pub(super) own: u32,
     pub(super) leader: Option<u32>,
-    /// DNS names by numeric id.
+    /// DNS name of each member of the local database, by numeric member ID.
     pub(super) members: BTreeMap<u32, String>,
 }
 
 /// The first message on a connection. The response is a rejection reason, or null on success.
 #[derive(Serialize, Deserialize)]
 struct Hello {
-    /// UID of the target cluster. Both ends share a key, so TLS cannot detect a loop.
+    /// UID of the database to connect to. Both linked databases use the same TLS key, so only this
+    /// UID reveals a database connecting to itself.
     cluster: String,
     /// Numeric id of the target member. Defaults to the leader.
     member: Option<u32>,
-    /// Index among the ports that the manifest names.
+    /// The engine port to connect to, as an index into the replication ports in the image's
+    /// manifest.
     #[serde(default)]
     port: usize,
     /// Whether another member has forwarded the connection.
@@ -72,7 +74,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Stream for T {}
 
 struct Tunnel {
     routes: watch::Receiver<Routes>,
-    /// Why the last connection did not reach the peer.
+    /// Why the last connection did not reach the linked database.
     last_error: watch::Sender<Option<String>>,
     inward: Semaphore,
     outward: Semaphore,
@@ -144,7 +146,7 @@ impl Tunnel {
         }
     }
 
-    /// Proxies a connection from the local engine to the peer.
+    /// Proxies a connection from the local engine to the linked database.
     async fn send(self: Rc<Self>, engine: TcpStream, port: usize) -> Option<()> {
         let member = match engine.local_addr().ok()?.ip() {
             IpAddr::V4(TO_LEADER) => None,
@@ -162,7 +164,7 @@ impl Tunnel {
         let peer = match one {
             Ok(_) => dial_any(&routes, &hello).await,
             Err(_) => Err(Error::other(format!(
-                "all {CONNECTIONS} connections to the peer are in use"
+                "all {CONNECTIONS} connections to the linked Database are in use"
             ))),
         };
         let last_error = peer.as_ref().err().map(Error::to_string);
@@ -173,7 +175,7 @@ impl Tunnel {
         Some(())
     }
 
-    /// Proxies a connection from the peer to the target engine.
+    /// Proxies a connection from the linked database to the target engine.
     async fn receive(&self, stream: TcpStream, slot: Slot) -> io::Result<()> {
         let routes = self.routes.borrow().clone();
         let (_, acceptor) = trust::tls_pair(&routes.key, &routes.view.trusted)?;
@@ -204,11 +206,14 @@ impl Tunnel {
         hello: &Hello,
     ) -> io::Result<Box<dyn Stream>> {
         if hello.cluster != routes.cluster_uid {
-            return Err(Error::other("the address belongs to a different Database"));
+            return Err(Error::other(
+                "the replication link's address belongs to a different Database",
+            ));
         }
         if !routes.view.link.serves {
             return Err(Error::other(
-                "the peer sends no data: it is not the writer, or no LinkGrant allows it to send",
+                "the linked Database sends no data: it is not the writer of the replication \
+                 link, or no LinkGrant allows it to send",
             ));
         }
         let target = hello.member.or(routes.leader);
@@ -284,7 +289,10 @@ async fn dial(routes: &Routes, address: &str, hello: &Hello) -> io::Result<Box<d
         let stream = with_keepalive(TcpStream::connect(address).await?)?;
         let handshake = connector.connect(ServerName::from(TO_LEADER), stream).await;
         let mut stream = handshake.map_err(|_| {
-            Error::other("TLS handshake failed: the peer may lack the current link key")
+            Error::other(
+                "TLS handshake failed: the linked Database may lack the current key of the \
+                 replication link",
+            )
         })?;
         write(&mut stream, hello).await?;
         let refusal: Option<String> = read(&mut stream).await?;
@@ -294,9 +302,11 @@ async fn dial(routes: &Routes, address: &str, hello: &Hello) -> io::Result<Box<d
     };
     match timeout(SETUP_TIMEOUT, opened).await {
         Ok(Ok(stream)) => Ok(Box::new(stream)),
-        Ok(Err(why)) => Err(Error::other(format!("the endpoint at {address}: {why}"))),
+        Ok(Err(why)) => Err(Error::other(format!(
+            "cannot connect to the linked Database's replication endpoint at {address}: {why}"
+        ))),
         Err(_) => Err(Error::other(format!(
-            "the endpoint at {address} does not answer"
+            "the linked Database's replication endpoint at {address} does not answer"
         ))),
     }
 }

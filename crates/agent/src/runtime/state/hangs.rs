@@ -13,12 +13,12 @@ const DEFAULT_HANG_TIMEOUT_SECONDS: u32 = 30;
 /// How long an engine may need to notice a killed peer and to elect a leader.
 const TAKEOVER: Duration = Duration::from_secs(30);
 
-/// Why a poll did not find a serving engine.
+/// Why a health check found the engine unable to serve clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Symptom {
     /// The engine did not answer, but its threads are working.
     Busy,
-    /// `health` reported `stuck`.
+    /// The image's `health` verb reported that the engine responds but cannot serve any client.
     Stuck,
     /// `health` failed or timed out, and the engine is idle.
     Silent,
@@ -56,16 +56,16 @@ impl State {
         held.view.members.iter().filter(is_peer).cloned().collect()
     }
 
-    /// Whether this member could replace a hanging one. Readiness is no criterion: a follower of a
-    /// hanging leader may not be ready.
+    /// Whether this member could take over from an unresponsive member. It need not be ready,
+    /// because a follower of an unresponsive leader may be unready for that reason.
     pub fn can_take_over(&self) -> bool {
         self.is_running()
             && self.stalled_volumes.is_empty()
             && (self.engine.symptom.is_none() || self.is_busy())
     }
 
-    /// Whether the engine may be replacing a hanging peer now. Only a poll shows the result of its
-    /// election.
+    /// Whether the engine may be electing a replacement for an unresponsive member right now. The
+    /// agent must poll the engine's role to learn the result.
     pub fn is_taking_over(&self) -> bool {
         let agreed_at = self.engine.takeover_agreed_at;
         // Frequent polls must not shorten the time after which an engine counts as hung.
@@ -77,7 +77,7 @@ impl State {
         matches!(self.engine.symptom, Some((Symptom::Busy, _)))
     }
 
-    /// Describes the first stalled volume.
+    /// Describes the first volume that no longer completes writes, if there is one.
     pub fn volume_stall(&self) -> Option<Blocked> {
         self.stalled_volumes.first().map(|volume| Blocked {
             reason: "VolumeStalled".to_owned(),

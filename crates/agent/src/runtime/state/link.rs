@@ -1,4 +1,4 @@
-//! Runtime state of the cluster's link.
+//! Runtime state of the cluster's replication link.
 
 use backlot_election::Order;
 use backlot_member::election::LeaderMode;
@@ -8,24 +8,26 @@ use backlot_standard::link::{
 
 use super::State;
 
-/// File in the state directory that stores [`LinkState::seeded`].
+/// Name of the file that records the last completed copy of a linked database's data. See
+/// [`LinkState::seeded`].
 pub const SEEDED: &str = "seeded.json";
 
-/// This member's progress in the link.
+/// This member's state in a replication link to another database.
 #[derive(Debug, Default)]
 pub struct LinkState {
-    /// The latest result of the link verbs.
+    /// The latest result of configuring the replication link (`link-apply`) and reading its status
+    /// (`link-status`).
     pub answer: Option<LinkResult>,
-    /// The last initial data copy for a link that completed on this volume.
+    /// The last initial data copy for a replication link that completed on this volume.
     pub seeded: Option<Seed>,
     /// Whether the data was replaced and the election state must still be reset.
     pub resets_election: bool,
-    /// The tunnel's latest error.
+    /// The latest error of the replication tunnel to the linked database.
     pub tunnel_error: Option<String>,
 }
 
 impl LinkState {
-    /// The initial state when the runtime starts.
+    /// The initial state when the agent's runtime process starts.
     pub fn of(seeded: Option<Seed>) -> Self {
         Self {
             seeded,
@@ -34,35 +36,37 @@ impl LinkState {
     }
 }
 
-/// The inputs of the link verbs. A result is stale once any of them changes.
+/// The conditions under which a replication link was configured and its status was read. That
+/// status is stale once any of them changes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LinkInputs {
-    /// The link configuration that is passed to the verbs.
+    /// The replication link configuration that is passed to the verbs.
     pub link: Link,
-    /// The engine's start count.
+    /// Number of engine starts in this container so far, which identifies one run of the engine.
     pub starts: u32,
     /// Whether this member is the elected leader.
     pub leads: bool,
 }
 
-/// The result of the link verbs.
+/// The latest result of configuring the replication link (`link-apply`) and reading its status
+/// (`link-status`).
 #[derive(Debug)]
 pub struct LinkResult {
-    /// The inputs for which this result is valid.
+    /// The replication link configuration and engine state under which this result was obtained.
     pub inputs: LinkInputs,
-    /// Whether `link-apply` is done.
+    /// Whether the `link-apply` verb has configured the engine for the replication link.
     pub applied: bool,
-    /// The output of `link-status`, or an error message.
+    /// The output of the image's `link-status` verb, or an error message.
     pub output: LinkOutput,
 }
 
 impl State {
-    /// The link in the current cluster view.
+    /// Returns the replication link configuration that the operator last sent, if any.
     pub fn link_view(&self) -> Option<&LinkView> {
         self.view.as_ref()?.view.link.as_ref()
     }
 
-    /// Returns the link's initial data copy that is in progress, if any.
+    /// Returns the replication link's initial data copy that is in progress, if any.
     pub fn seed(&self) -> Option<&Seed> {
         self.link_view()
             .filter(|it| it.link.role == LinkRole::Seeding)?
@@ -70,7 +74,8 @@ impl State {
             .as_ref()
     }
 
-    /// The mode in which an elected leader must run, given the link role.
+    /// Returns whether an elected leader must accept writes, replicate from a linked database or do
+    /// neither.
     pub fn lead(&self) -> LeaderMode {
         LeaderMode::of(self.link_view().map(|it| it.link.role))
     }
@@ -82,8 +87,9 @@ impl State {
             && matches!(self.session.under, Order::Lead { .. })
     }
 
-    /// The current inputs of the link verbs. `None` while the engine is not running, or does not
-    /// yet lead in the mode that the link requires.
+    /// Returns the state needed to configure the replication link and read its status. `None` while
+    /// the engine is not running, or is a leader that has not yet switched to the mode that the
+    /// link requires.
     pub fn link_inputs(&self) -> Option<LinkInputs> {
         let (link, session) = (&self.link_view()?.link, &self.session);
         let leads = matches!(session.under, Order::Lead { .. });
@@ -95,7 +101,7 @@ impl State {
         })
     }
 
-    /// The link status that is reported to the operator.
+    /// The replication link status that is reported to the operator.
     pub fn link_report(&self) -> Option<LinkReport> {
         let (view, inputs) = (self.link_view()?, self.link_inputs());
         let answer = self

@@ -41,27 +41,30 @@ pub const DEPOSED: &str = "the engine must give up its role as leader";
 /// How long an election has priority over other work after it last assigned a role to the engine.
 const ELECTION: Duration = Duration::from_secs(10);
 
-/// Period after a role assignment in which the election is likely to issue another.
+/// How long after leader election changes the engine's role a second change is still expected.
 const NEXT_ORDER: Duration = Duration::from_millis(500);
 
-/// File in the state directory that stores [`State::last_good`].
+/// Name of the file that stores the last settings with which the engine worked. See
+/// [`State::last_good`].
 pub const LAST_GOOD: &str = "settings.json";
 
-/// File in the state directory that stores [`State::copied_in`].
+/// Name of the file that stores the election term in which the data was cloned. See
+/// [`State::copied_in`].
 pub const COPIED_IN: &str = "copied-in.json";
 
-/// All mutable state of the runtime.
+/// All mutable state of the agent's runtime process.
 #[derive(Debug)]
 #[expect(
     clippy::struct_excessive_bools,
     reason = "independent facts, not states"
 )]
 pub struct State {
-    /// The current cluster view.
+    /// The members and settings that the operator last sent (the cluster view).
     pub view: Option<VerifiedView>,
-    /// Whether the current cluster view has yet to be written to the volume.
+    /// Whether the operator's current configuration has yet to be written to the volume.
     pub view_unsaved: bool,
-    /// The highest operator epoch seen.
+    /// The highest leadership epoch that this agent has received from the operator. Lower epochs
+    /// come from a former operator leader.
     pub seen_epoch: u64,
     /// The role that leader election assigned to this member.
     /// `None` if the agents hold no elections.
@@ -74,7 +77,7 @@ pub struct State {
     pub register: Option<Register>,
     /// How full the volumes are, by name.
     pub usage: BTreeMap<String, Usage>,
-    /// Volumes whose write probe is overdue, by name.
+    /// Names of the volumes on which a periodic test write has not completed in time.
     pub stalled_volumes: BTreeSet<String>,
     /// A pending request to become the leader without an election. The new term must exceed this
     /// value.
@@ -82,13 +85,13 @@ pub struct State {
     /// Memory limit in bytes after an in-place resize, capped at the desired size; 0 if not
     /// resized.
     pub raised_memory: u64,
-    /// The archiver's latest report.
+    /// The log archiver's latest report on whether the backups and archived log are restorable.
     pub archive: Option<backlot_standard::backup::ArchiveReport>,
     /// Unix seconds at which the container was terminated, if this member was the leader then.
     pub led_until: Option<i64>,
     /// Set while a terminating agent waits for its final log segments to be archived.
     pub log_tail: Option<backlot_standard::backup::LogTail>,
-    /// Status of the log spool, if there is a spool.
+    /// Progress of log archiving on this member, if archiving is active.
     pub log: Option<LogStatus>,
     /// Whether other members still consider this member the leader.
     pub leads: bool,
@@ -98,35 +101,37 @@ pub struct State {
     pub requested: bool,
     /// The durability that this member guarantees as the leader.
     pub promises: Option<DurabilityLevel>,
-    /// Term of the leader from which the data was cloned.
+    /// Election term of the leader from which this member last copied all data.
     pub copied_in: Option<u64>,
-    /// This member's progress in a cross-cluster link.
+    /// This member's state in a replication link to another database.
     pub link: LinkState,
-    /// The ownership state of the member's volume.
+    /// Whether the data volume belongs to this member, belongs to another member or is unusable.
     pub volume: Volume,
-    /// Cached marker files of the volume.
+    /// Whether an engine start, a bootstrap or a restore has happened on the volume.
     pub history: VolumeHistory,
     /// The state of the engine's process.
     pub engine: Engine,
-    /// The result of `prepare` since the engine last exited.
+    /// The state of the data on the volume, as reported by the `prepare` verb. `None` if that verb
+    /// has not run since the engine last exited.
     pub data: Option<DataState>,
-    /// The latest result of `prepare`, for the status.
+    /// The state of the data on the volume, as last reported by the image's `prepare` verb.
     pub reported_data: Option<DataState>,
-    /// The latest output of `role`.
+    /// The latest output of the image's `role` verb.
     pub role: Option<Observed<RoleOutput>>,
-    /// The latest output of `health`.
+    /// The latest output of the image's `health` verb.
     pub health: Option<Observed<HealthOutput>>,
     /// Why the last `render` or `reconfigure` failed.
     pub config_error: Option<String>,
     /// The last known good settings and any rejected settings.
     pub last_good: LastGood,
-    /// Why the lifecycle is blocked.
+    /// Why the agent cannot start the engine or proceed with its setup, if it is blocked.
     pub blocked: Option<Blocked>,
     /// Why the election lets this member neither lead nor follow.
     pub election_blocked: Option<Blocked>,
     /// Pending operations that start or stop the engine, oldest first.
     pub orders: VecDeque<PendingOrder>,
-    /// Why `post-start` rejected the data as foreign.
+    /// The error message if the image's `post-start` verb found that the data does not belong to
+    /// this member.
     pub rejected: Option<String>,
     /// Whether the engine must stay stopped.
     pub held: bool,
@@ -134,11 +139,11 @@ pub struct State {
     pub terminating: bool,
     /// Whether another container holds the volume lock.
     pub volume_in_use: bool,
-    /// Whether the supervisor is unresponsive.
+    /// Whether the agent's supervisor process is unresponsive.
     pub supervisor_silent: bool,
     /// State of the current engine run.
     pub session: Session,
-    /// End of the lifecycle's current backoff.
+    /// Earliest time at which a failed step in starting the engine may be retried.
     pub pause_until: Option<Instant>,
     /// Consecutive failed lifecycle steps.
     pub failures: u32,
@@ -151,7 +156,7 @@ pub struct State {
 /// A verb's output with the time of its arrival.
 #[derive(Clone, Debug)]
 pub struct Observed<T> {
-    /// The output.
+    /// The parsed output of the verb.
     pub value: T,
     /// When the output was received.
     pub at: Instant,
@@ -180,7 +185,7 @@ pub struct Engine {
     pub since: Option<Instant>,
     /// A graceful stop is under way.
     pub stopping: bool,
-    /// Whether the last stop needed more than its first signal.
+    /// Whether the engine failed to exit on the first signal when it was last stopped.
     pub was_forced: bool,
     /// Whether the agent is running an image verb that must finish before the engine starts.
     pub preparing: bool,
@@ -188,7 +193,7 @@ pub struct Engine {
     pub crashed: bool,
     /// Why the engine must be restarted.
     pub restart_reason: Option<&'static str>,
-    /// Consecutive polls that reported `hung`.
+    /// Number of consecutive health checks that reported the engine as hung.
     pub hung_polls: u32,
     /// When the first of the consecutive `hung` reports arrived.
     pub hung_since: Option<Instant>,
@@ -197,7 +202,7 @@ pub struct Engine {
     pub symptom: Option<(Symptom, Instant)>,
     /// When this member last agreed to take over from a hanging peer.
     pub takeover_agreed_at: Option<Instant>,
-    /// Consecutive failed polls.
+    /// Number of consecutive failed health checks of the engine.
     pub silent_polls: u32,
     /// Polls in a row in which a follower was not ready.
     pub unready_polls: u32,
@@ -237,31 +242,29 @@ pub struct PendingOrder {
 pub struct Session {
     /// Random identifier of this run of the container.
     pub boot_id: String,
-    /// The engine's start count.
+    /// Number of engine starts in this container so far, which identifies one run of the engine.
     pub starts: u32,
     /// Whether the engine was started to bootstrap the cluster.
-    #[serde(rename = "founding")]
     pub bootstrapping: bool,
     /// Whether log archiving has been enabled since before the engine started.
     pub spools: bool,
-    /// Whether `health` has reported `up`.
+    /// Whether the image's health check has reported the engine as up since it started.
     pub up: bool,
-    /// Whether `post-start` has succeeded.
+    /// Whether the image's `post-start` verb has succeeded.
     pub post_started: bool,
     /// The settings in effect.
     pub applied: BTreeMap<String, String>,
     /// Settings that the engine was last started or reconfigured with.
-    #[serde(rename = "told")]
     pub sent_settings: BTreeMap<String, String>,
     /// Whether a `reconfigure` began without succeeding, so the engine's settings are uncertain.
     pub reconfiguring: bool,
-    /// The raised memory limit in bytes that `reconfigure` has applied; 0 if none.
+    /// The raised memory limit in bytes that the image's `reconfigure` verb has applied; 0 if none.
     pub raised_memory: u64,
-    /// The listener configuration with which the engine was started.
+    /// The TLS settings and external address with which the engine was started.
     pub listeners: Listeners,
-    /// The TLS configuration that `reconfigure` has confirmed.
+    /// The TLS configuration that the image's `reconfigure` verb has confirmed.
     pub tls: Option<AppliedTls>,
-    /// The latest result of `account`.
+    /// The result of the last attempt to apply user accounts to the engine with the `account` verb.
     pub accounts: Option<AppliedAccounts>,
     /// Whether the engine must restart to end access that the `account` verb has revoked.
     pub accounts_need_restart: bool,
@@ -271,7 +274,7 @@ pub struct Session {
     pub rotation: Option<AppliedRotation>,
     /// The durability in effect.
     pub durability: Option<DurabilityLevel>,
-    /// Generation of the cluster view whose settings are in effect.
+    /// Generation of the operator's configuration whose settings are in effect.
     pub applied_generation: u64,
     /// Names of the settings that take effect only after a restart.
     pub pending_restart: Vec<String>,
@@ -287,10 +290,11 @@ pub struct Session {
     pub is_done: bool,
     /// The leader mode (writing, mirroring or fenced) that was last sent to the engine.
     pub lead: LeaderMode,
-    /// Whether the engine has become the leader in the mode `lead`. The required acknowledgements
-    /// may have changed since.
+    /// Whether the engine has finished becoming the leader in the mode that the field `lead` names.
+    /// A later change of the required write acknowledgements may still be pending.
     pub has_led: bool,
-    /// Term of a leader that the engine cannot follow with its current data.
+    /// Set to the leader's election term if the engine cannot replicate from that leader with its
+    /// current data.
     pub too_far_behind: Option<u64>,
 }
 
@@ -310,9 +314,9 @@ pub struct Usage {
 /// Counters for the metrics.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Counters {
-    /// Verb calls.
+    /// Total number of calls of the image's verbs.
     pub verb_calls: u64,
-    /// Verb calls whose result was neither *done* nor *pending*.
+    /// Number of verb calls that neither succeeded nor reported work in progress.
     pub verb_failures: u64,
     /// Unplanned engine exits.
     pub crashes: u64,
@@ -340,7 +344,7 @@ impl Session {
 }
 
 impl State {
-    /// Returns the entries of this member and its group in the cluster view.
+    /// Returns the entries of this member and its group in the operator's configuration.
     pub fn own(&self, member: &str) -> (Option<&Member>, Option<&GroupView>) {
         let Some(held) = &self.view else {
             return (None, None);
@@ -394,22 +398,23 @@ impl State {
         })
     }
 
-    /// The desired settings of this member according to the cluster view.
+    /// The desired settings of this member according to the operator's configuration.
     pub fn desired(&self, member: &str, manifest: &Manifest) -> Values {
         self.view.as_ref().map_or_else(Values::new, |held| {
             config::desired_settings(&held.view, member, manifest)
         })
     }
 
-    /// The settings that the engine should use now, and the generation of their cluster view.
+    /// Returns the settings that the engine should use now, and the generation of the operator's
+    /// configuration that contained them.
     pub fn settings(&self, member: &str, manifest: &Manifest) -> (Values, u64) {
         let generation = self.view.as_ref().map_or(0, |held| held.view.generation);
         self.last_good
             .choose(self.desired(member, manifest), generation)
     }
 
-    /// Clears the blocked state after a successful step. `StartFailed` stays until a start
-    /// succeeds.
+    /// Clears the reported reason why the member is blocked, after a startup step has succeeded.
+    /// The reason `StartFailed` stays until the engine starts successfully.
     pub fn unblock(&mut self) {
         self.blocked
             .take_if(|blocked| blocked.reason != BlockReason::StartFailed);
@@ -463,7 +468,7 @@ impl State {
             && fresh(self.health.as_ref(), manifest).is_some_and(|health| health.ready)
     }
 
-    /// The remaining backoff of the lifecycle.
+    /// Time left before a failed step in starting the engine may be retried.
     pub fn pause(&self) -> Option<Duration> {
         self.pause_until
             .map(|until| until.saturating_duration_since(Instant::now()))
@@ -483,7 +488,7 @@ impl State {
     }
 }
 
-/// The blocked status for a failing lifecycle verb.
+/// Builds the status that reports the member as blocked because `verb` failed.
 pub fn verb_failed(verb: Verb, error: &dyn std::fmt::Display) -> Blocked {
     Blocked {
         reason: BlockReason::VerbFailed.to_string(),
@@ -491,7 +496,7 @@ pub fn verb_failed(verb: Verb, error: &dyn std::fmt::Display) -> Blocked {
     }
 }
 
-/// Returns the output unless it is older than three poll intervals.
+/// Returns a polled verb's output unless it is older than three poll intervals.
 pub fn fresh<'a, T>(answer: Option<&'a Observed<T>>, manifest: &Manifest) -> Option<&'a T> {
     // Allow ten extra seconds for the duration of the calls.
     let limit = Duration::from_secs(u64::from(manifest.poll.seconds) * 3 + 10);

@@ -5,7 +5,6 @@
 //! settings.
 
 use std::rc::Rc;
-use std::time::Duration;
 
 use backlot_member::back_off;
 use backlot_standard::accounts::{AccountOutput, AppliedAccounts};
@@ -19,11 +18,7 @@ use crate::runtime::state::{State, fresh};
 use crate::runtime::verb::request::Call;
 use crate::runtime::verb::secrets;
 
-/// Interval at which unchanged accounts are applied again, to undo changes that were made in the
-/// engine.
-const RESYNC_INTERVAL: Duration = Duration::from_mins(5);
-
-/// Reconciles the engine's accounts with the cluster view until the process exits.
+/// Reconciles the engine's accounts with the operator's configuration until the process exits.
 pub async fn run(runtime: Rc<Runtime>) {
     let Some(image) = runtime
         .image
@@ -35,20 +30,22 @@ pub async fn run(runtime: Rc<Runtime>) {
     };
     let (mut changed, mut failures) = (runtime.changed.subscribe(), 0);
     let desired_now = || desired(&runtime.state.borrow(), image);
-    let mut next_resync = Instant::now() + RESYNC_INTERVAL;
+    let resync_interval = runtime.settings.account_resync_interval;
+    let mut next_resync = Instant::now() + resync_interval;
+    let mut failing_since = None;
     loop {
         changed.borrow_and_update();
         let is_due = |it: &AppliedAccounts| !is_applied(&runtime.state.borrow(), it);
         let Some(desired) = desired_now().filter(is_due) else {
             if timeout_at(next_resync, changed.changed()).await.is_err() {
                 if let Some(desired) = desired_now().filter(|it| !it.digests.is_empty()) {
-                    apply(&runtime, &desired).await;
+                    apply(&runtime, &desired, &mut failing_since).await;
                 }
-                next_resync = Instant::now() + RESYNC_INTERVAL;
+                next_resync = Instant::now() + resync_interval;
             }
             continue;
         };
-        if apply(&runtime, &desired).await {
+        if apply(&runtime, &desired, &mut failing_since).await {
             failures = 0;
             continue;
         }
@@ -80,7 +77,12 @@ fn desired(state: &State, image: &Image) -> Option<AppliedAccounts> {
 }
 
 /// Calls `account` and records the result. Returns false if the caller should back off.
-async fn apply(runtime: &Runtime, desired: &AppliedAccounts) -> bool {
+/// `failing_since` tracks the time of the first in a series of failed calls.
+async fn apply(
+    runtime: &Runtime,
+    desired: &AppliedAccounts,
+    failing_since: &mut Option<Instant>,
+) -> bool {
     let snapshot = || {
         let state = runtime.state.borrow();
         (
@@ -89,7 +91,6 @@ async fn apply(runtime: &Runtime, desired: &AppliedAccounts) -> bool {
         )
     };
     let before = snapshot();
-    let is_resync = is_applied(&runtime.state.borrow(), desired);
     runtime.update_session(|session| session.are_accounts_stale = false);
     let mut call = Call::own(
         Verb::Account,
@@ -116,6 +117,7 @@ async fn apply(runtime: &Runtime, desired: &AppliedAccounts) -> bool {
     let sanitize = |why: &str| secrets::sanitize(why, &runtime.settings.paths.secrets());
     let applied = match outcome.output::<AccountOutput>() {
         Ok(output) => {
+            *failing_since = None;
             runtime
                 .update_session(|session| session.accounts_need_restart = output.restart_required);
             let why = |name: &String| Some((name.clone(), sanitize(output.refused.get(name)?)));
@@ -125,10 +127,11 @@ async fn apply(runtime: &Runtime, desired: &AppliedAccounts) -> bool {
                 ..desired.clone()
             }
         }
-        // A busy engine still has the accounts that were applied.
-        Err(_) if is_resync => return false,
         Err(error) => AppliedAccounts {
+            writable: desired.writable,
             error: Some(sanitize(&error.to_string())),
+            is_error_persistent: failing_since.get_or_insert_with(Instant::now).elapsed()
+                >= runtime.settings.account_resync_interval,
             ..AppliedAccounts::default()
         },
     };

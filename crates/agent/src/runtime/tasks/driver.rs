@@ -162,7 +162,8 @@ async fn execute(runtime: &Rc<Runtime>, step: Step) -> Wait {
     Wait::No
 }
 
-/// Rechecks an unusable volume. Once it is usable, the runtime restarts to reload its state.
+/// Rechecks an unusable volume. Once it is usable, the agent's runtime process restarts to reload
+/// its state.
 fn recheck_volume(runtime: &Runtime) -> Wait {
     let unusable = matches!(runtime.state.borrow().volume, Volume::Unusable { .. });
     if !unusable || runtime.state.borrow().engine.running.is_some() {
@@ -172,7 +173,7 @@ fn recheck_volume(runtime: &Runtime) -> Wait {
         identity::claim(&runtime.state_directory, runtime.is_volume, &runtime.member),
         Volume::Unusable { .. }
     ) {
-        restart_runtime("the volume is usable now, restarting the runtime");
+        restart_runtime("the volume is usable now, restarting the agent's runtime process");
     }
     Wait::For(VOLUME_RETRY)
 }
@@ -219,19 +220,23 @@ async fn is_volume_in_use(runtime: &Rc<Runtime>) -> bool {
     };
     let was_in_use = std::mem::replace(&mut runtime.state.borrow_mut().volume_in_use, in_use);
     if was_in_use && !in_use {
-        restart_runtime("the other container has released the volume, restarting the runtime");
+        restart_runtime(
+            "the other container has released the volume, restarting the agent's runtime \
+             process",
+        );
     }
     in_use
 }
 
-/// Exits the runtime. The supervisor restarts it, which reloads all state from the volume.
+/// Exits the agent's runtime process. The supervisor restarts it, which reloads all state from the
+/// volume.
 pub fn restart_runtime(why: &str) {
     log::event(Level::Info, why, &[]);
     std::process::exit(0);
 }
 
-/// Reports why the lifecycle is waiting. While the engine runs, the callers of verbs report
-/// failures instead.
+/// Records in the member's status why the engine cannot start. While the engine runs, other tasks
+/// report their own failures instead.
 fn report_blocked(runtime: &Runtime, blocked: Option<Blocked>) {
     let changed = {
         let state = runtime.state.borrow();
@@ -292,7 +297,8 @@ async fn refuse_order(runtime: &Rc<Runtime>, blocked: Blocked) {
     runtime.update(|state| drop(state.orders.pop_front()));
 }
 
-/// Calls the verb of the pending lifecycle operation once.
+/// Makes one attempt to run `verb` for the oldest pending operation that starts or stops the
+/// engine.
 async fn run_order(runtime: &Rc<Runtime>, verb: Verb) {
     let Some((id, order)) = front(runtime) else {
         return;

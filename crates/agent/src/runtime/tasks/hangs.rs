@@ -20,18 +20,19 @@ use crate::runtime::state::Symptom;
 
 /// HTTP path at which an agent reports whether its member can take over from a hanging peer.
 pub const PATH: &str = "/v1/can-take-over";
-/// After this many hang timeouts without one answer, a busy engine is assumed to be in an endless
-/// loop.
+/// How long a busy engine may leave health checks unanswered before it is assumed to be in an
+/// endless loop, as a multiple of the configured hang timeout.
 const BUSY_TIMEOUTS: u32 = 30;
-/// Number of hang timeouts before the stuck engine of a group's only member is killed. The wait is
-/// long because no other member can take over.
+/// How long the engine of a sole member may be stuck before it is killed, as a multiple of the
+/// configured hang timeout. The wait is long because no other member can take over.
 const SINGLE_MEMBER_TIMEOUTS: u32 = 10;
 /// Number of times that the engine's threads are sampled. The engine counts as busy if at most one
 /// sample finds all threads idle.
 const SAMPLES: u32 = 6;
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(40);
 
-/// Records the symptom that a poll shows, and kills the engine if that symptom has lasted too long.
+/// Records whether a health check found the engine busy, stuck or unresponsive, and kills the
+/// engine if that has lasted too long.
 pub async fn assess(runtime: &Runtime, starts: u32, health: Option<&HealthOutput>) {
     let symptom = match health.map(|it| it.process) {
         Some(ProcessHealth::Hung) | None if is_working(runtime).await => Some(Symptom::Busy),
@@ -88,8 +89,8 @@ pub async fn assess(runtime: &Runtime, starts: u32, health: Option<&HealthOutput
     kill_engine(runtime, why);
 }
 
-/// Estimates when the engine became stuck. The duration that `health` reports is capped, so that a
-/// single report never causes the engine to be killed.
+/// Estimates when the engine became stuck. The duration that the image's `health` verb reports is
+/// capped, so that a single report never causes the engine to be killed.
 fn onset(health: Option<&HealthOutput>, hang_timeout: Duration) -> Instant {
     let seconds = health.and_then(|it| it.stuck_seconds).unwrap_or(0);
     let age = Duration::from_secs(seconds.into()).min(hang_timeout / 2);

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::runtime::disk;
 
-/// File name in the agent's state directory.
+/// Name of the operation journal file in the agent's state directory.
 pub const FILE: &str = "operations.jsonl";
 /// Number of finished operations to retain.
 const KEPT: usize = 100;
@@ -36,7 +36,8 @@ pub struct Entry {
     pub request: OperationRequest,
     /// The operation's current state and result.
     pub report: OperationReport,
-    /// The engine's handle for ongoing work, passed to the next call.
+    /// Identifier of a job that is still running in the engine. It is passed to the next call of
+    /// the operation's verb.
     #[serde(default)]
     pub handle: Option<String>,
     /// When the operation was accepted, in Unix seconds.
@@ -105,7 +106,8 @@ impl Journal {
         entries
     }
 
-    /// Applies a change in memory. The caller must write the returned line.
+    /// Adds or updates an operation in the in-memory journal. The caller must write the returned
+    /// line to disk.
     pub fn put(&mut self, mut entry: Entry, state: &Path) -> Line {
         entry.number = self.next_number;
         self.next_number += 1;

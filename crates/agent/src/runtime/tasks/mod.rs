@@ -1,6 +1,6 @@
 //! The runtime's background tasks, including the engine lifecycle (`driver`), operations and their
 //! journal, health polls, reactions to cluster view changes (`reactions`) and resource usage
-//! (`usage`).
+//! (`usage`). The cluster view is the configuration that the operator sends to agents.
 
 pub mod accounts;
 pub mod driver;

@@ -26,7 +26,7 @@ use crate::runtime::tasks::requests;
 use crate::runtime::verb::directory::Outcome;
 use crate::runtime::verb::request::Call;
 
-/// How long an operation waits for the engine state that its verb needs.
+/// How long an operation waits for the engine to be running or stopped, as its verb requires.
 const ENGINE_WAIT: Duration = Duration::from_mins(10);
 /// Accepts an operation and returns its current report.
 ///
@@ -128,14 +128,18 @@ fn rejection(
         OperationAction::Verb(verb) if verb != Verb::Found && !image.has(verb) => Some((
             Exit::Unsupported,
             "NoSuchVerb",
-            format!("the image has no verb {}", verb.name()),
+            format!(
+                "the image has no verb {}, the command that this operation requires",
+                verb.name()
+            ),
         )),
         OperationAction::Verb(_) | OperationAction::Restart | OperationAction::Stop => None,
     }
 }
 
-/// Returns the verb if the action runs synchronously, outside the journal and the status. This
-/// applies to read-only verbs and to `object`, where a replayed request could drop an object.
+/// Returns the operation's verb if it runs immediately, without being recorded in the journal or
+/// the status. That applies to read-only verbs, and to the `object` verb, because replaying it
+/// could drop a database object.
 fn synchronous_verb(runtime: &Runtime, act: OperationAction) -> Option<Verb> {
     let (OperationAction::Verb(verb), Ok(image)) = (act, &runtime.image) else {
         return None;
@@ -371,7 +375,7 @@ pub async fn attempt(runtime: &Rc<Runtime>, id: &str, bootstrapping: bool) -> Ve
     verdict
 }
 
-/// Changes a report and journals it.
+/// Updates the reported state of operation `id` and writes it to the journal on disk.
 pub async fn amend(runtime: &Rc<Runtime>, id: &str, change: impl FnOnce(&mut OperationReport)) {
     let Some(mut entry) = runtime.journal.borrow().get(id).cloned() else {
         return;
@@ -380,7 +384,8 @@ pub async fn amend(runtime: &Rc<Runtime>, id: &str, change: impl FnOnce(&mut Ope
     record_outcome(runtime, entry).await;
 }
 
-/// Journals an outcome. If the write fails, the outcome is kept in memory.
+/// Writes an operation's outcome to the journal on disk. If the write fails, the outcome is kept in
+/// memory.
 async fn record_outcome(runtime: &Rc<Runtime>, entry: Entry) {
     let id = entry.report.id.clone();
     if let Err(error) = write(runtime, entry).await {

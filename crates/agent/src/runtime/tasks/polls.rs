@@ -26,10 +26,10 @@ const STARTING_MS: (u64, u64) = (250, 1000);
 const CHANGING: Duration = Duration::from_secs(1);
 /// Poll interval while an election waits for this member's replication position.
 const ELECTING: Duration = Duration::from_millis(250);
-/// Maximum poll interval for an unhealthy engine with agent elections, where writes may be blocked
-/// until the problem is detected.
+/// Maximum interval between health checks of an unhealthy engine if the agents elect the leader. It
+/// is short because writes may be blocked until the problem is detected.
 const UNHEALTHY_INTERVAL: Duration = Duration::from_secs(5);
-/// Maximum number of reasons from `health` in the status.
+/// Maximum number of reasons from the image's `health` verb in the status.
 const REASONS: usize = 16;
 /// Consecutive failed polls before the last result is discarded. A busy machine may miss one poll.
 const SILENT_POLLS: u32 = 2;
@@ -39,7 +39,7 @@ const HUNG_POLLS: u32 = 3;
 /// permanently lost its replication stream.
 const UNREADY_POLLS: u32 = 3;
 
-/// Polls while the engine runs.
+/// Periodically checks the engine's health and role while the engine runs.
 pub async fn run(runtime: Rc<Runtime>) {
     let Ok(image) = runtime.image.as_ref().cloned() else {
         return;
@@ -78,9 +78,9 @@ pub async fn run(runtime: Rc<Runtime>) {
                 Level::Warn
             };
             let message = if error.is_empty() {
-                "polls succeed again"
+                "the engine's periodic health and role checks succeed again"
             } else {
-                "a poll failed"
+                "a periodic health or role check of the engine failed"
             };
             log::event(level, message, &[("error", &error)]);
             last_error = error;
@@ -100,7 +100,7 @@ async fn yield_to_role_change(runtime: &Runtime) {
     }
 }
 
-/// Time until the next poll, if the last one `took` this long.
+/// Returns the delay before the next health check. `took` is the duration of the last check.
 fn pause(runtime: &Runtime, image: &Image, starting: &mut u64, took: Duration) -> Duration {
     let settled = Duration::from_secs(u64::from(image.manifest.poll.seconds));
     let busy = runtime
@@ -196,7 +196,8 @@ async fn poll(runtime: &Runtime, image: &Image, starts: u32) -> Result<(), CallE
     answered
 }
 
-/// Calls `role` and records the result if the engine's start count is still `starts`.
+/// Queries the engine's role and records it, unless the engine has restarted since start number
+/// `starts`.
 ///
 /// # Errors
 ///
@@ -241,7 +242,8 @@ fn take<T>(known: &mut Option<Observed<T>>, answer: Option<T>, silent: u32) {
     }
 }
 
-/// Records the output of `health`. Returns false if the polled engine has exited since.
+/// Records the output of the image's `health` verb. Returns false if the polled engine has exited
+/// since.
 fn record_health(
     runtime: &Runtime,
     image: &Image,
@@ -304,7 +306,10 @@ fn record_health(
         if state.engine.hung_polls >= HUNG_POLLS && has_hung {
             state.engine.restart_reason = Some(HUNG);
         } else if late && !hung {
-            state.engine.restart_reason = Some("the engine was not up within startup.maxSeconds");
+            state.engine.restart_reason = Some(
+                "the engine was not up within startup.maxSeconds, the startup timeout in the \
+                 image's manifest",
+            );
         }
         true
     })
@@ -318,7 +323,7 @@ async fn health(runtime: &Runtime, image: &Image) -> Result<HealthOutput, CallEr
             ready: true,
             cluster: ClusterHealth::Unknown,
             reasons: vec![],
-            message: "the engine is running; the image has no health verb".to_owned(),
+            message: "the engine is running; the image has no health check command".to_owned(),
             stuck_seconds: None,
         });
     }

@@ -1,5 +1,5 @@
 //! Applies cluster view changes to the running engine: leader (`elections: agent`), settings,
-//! durability and TLS.
+//! durability and TLS. The cluster view is the configuration that the operator sends to agents.
 //!
 //! Invariant: these tasks are level-triggered. They compare the applied state with the view and
 //! retry until both match.
@@ -26,10 +26,11 @@ use crate::runtime::state::fresh;
 use crate::runtime::verb::directory::CallError;
 use crate::runtime::verb::request::Call;
 
-/// The pending-restart key for a durability change on an image without `reconfigure`.
+/// The name under which a durability change is listed as needing a restart, if the image cannot
+/// reconfigure a running engine.
 const DURABILITY: &str = "durability";
 
-/// Applies the leader that the cluster view appoints.
+/// Makes the engine a leader or a follower, according to the leader that the operator appoints.
 pub async fn lead(runtime: Rc<Runtime>) {
     let Ok(image) = runtime.image.as_ref().cloned() else {
         return;
@@ -55,7 +56,7 @@ pub async fn lead(runtime: Rc<Runtime>) {
             Err(error) => {
                 log::event(
                     Level::Warn,
-                    "cannot change the engine's role",
+                    "cannot change the engine's role to leader, follower or read-only",
                     &[("error", &error)],
                 );
                 let blocked = Blocked {
@@ -78,7 +79,8 @@ fn next_action(runtime: &Runtime, image: &Image) -> (Action, String) {
     if group.lease_milliseconds.is_some() {
         return (Action::Nothing, String::new());
     }
-    let bootstrapping = !group.founded && group.founder.as_ref() == Some(&runtime.member.id);
+    let bootstrapping =
+        !group.founded && group.bootstrap_member.as_ref() == Some(&runtime.member.id);
     let view = state.view.as_ref().map(|held| &held.view);
     let leader = view.and_then(|view| Leader::of(view, &runtime.member.id));
     let key = leader.as_ref().map(Leader::key).unwrap_or_default();
@@ -199,9 +201,9 @@ enum ReconfigureError {
 }
 
 struct Change {
-    /// Generation of the current cluster view.
+    /// Generation of the operator's current configuration.
     view: u64,
-    /// Generation of the cluster view from which the settings come.
+    /// Generation of the operator's configuration from which the settings come.
     generation: u64,
     desired: Values,
     durability: Option<DurabilityLevel>,

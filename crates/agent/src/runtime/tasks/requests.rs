@@ -20,7 +20,8 @@ use crate::runtime::verb::request::Call;
 /// Exit, error code and message of a failed request.
 type Refusal = (Exit, &'static str, String);
 
-/// Timeout for a request, which spans several leases.
+/// Timeout for a switchover or quorum recovery request. It covers several periods of the leader
+/// lease.
 const TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY: Duration = Duration::from_millis(250);
 
@@ -36,7 +37,7 @@ pub async fn answer(runtime: &Rc<Runtime>, request: &OperationRequest) -> Option
         let mut state = runtime.state.borrow_mut();
         state.own(&runtime.member.id).1?.lease_milliseconds?;
         if std::mem::replace(&mut state.requested, true) {
-            let message = "an earlier request is still in progress";
+            let message = "an earlier switchover or quorum recovery request is still in progress";
             return Some(Outcome::failed(Exit::Busy, "Busy", message));
         }
     }
@@ -103,7 +104,7 @@ async fn recover(runtime: &Rc<Runtime>, request: &OperationRequest) -> Result<()
         let register = state.register.as_ref();
         register.is_some_and(|register| register.voters == desired)
     };
-    let why = "the group has a leader, or an election is in progress";
+    let why = "cannot recover the quorum: the database has a leader, or an election is in progress";
     submit(runtime, Input::Recover { voters }, is_done, why).await
 }
 
@@ -127,7 +128,7 @@ async fn force_leadership(runtime: &Runtime, term: u64) -> Result<(), Refusal> {
         return Ok(());
     }
     let message = format!(
-        "{member} has not become the leader. If the Database still has none, create a new \
+        "{member} has not become the leader. If the Database still has no leader, create a new \
          DatabaseOperation"
     );
     Err((Exit::Failed, "NotTheLeader", message))

@@ -18,10 +18,11 @@ use crate::runtime::state::fresh;
 use crate::runtime::verb::request::Call;
 use crate::runtime::verb::secrets;
 
-/// Poll interval while waiting for the kubelet to project the files.
+/// Poll interval while waiting for the kubelet to mount the rotated credentials.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A rotation step, with the engine state for which its confirmation is valid.
+/// A step of a credential rotation, with the engine state in which it is applied. The step must be
+/// confirmed again if that state changes.
 #[derive(PartialEq)]
 struct PendingStep {
     view: RotationView,
@@ -29,7 +30,7 @@ struct PendingStep {
     starts: u32,
 }
 
-/// Applies each rotation step in the cluster view until the process exits.
+/// Applies each rotation step in the operator's configuration until the process exits.
 pub async fn run(runtime: Rc<Runtime>) {
     let (mut changed, mut done, mut failures) = (runtime.changed.subscribe(), None, 0);
     loop {
@@ -82,7 +83,8 @@ fn has_files(runtime: &Runtime, view: &RotationView) -> bool {
     own == view.digest && !runtime.state.borrow().view_unsaved
 }
 
-/// Calls `rotate-secret` if the step has a phase. Returns the error message on failure.
+/// Applies a credential rotation step to the engine with the `rotate-secret` verb, unless only the
+/// agents' keys change. Returns the error message on failure.
 async fn call(runtime: &Runtime, step: &PendingStep) -> Option<String> {
     let mut call = Call::own(
         Verb::RotateSecret,

@@ -46,7 +46,7 @@ impl Schedule {
     }
 }
 
-/// Where a probe writes.
+/// Where the periodic test write that detects an unresponsive volume goes.
 #[derive(Clone)]
 enum Target {
     /// A file in the agent's state directory.
@@ -55,7 +55,7 @@ enum Target {
     Unnamed(PathBuf),
 }
 
-/// Starts one probe for each volume of the member.
+/// Starts a periodic test write on each of the member's volumes, to detect unresponsive storage.
 pub fn spawn(runtime: &Rc<Runtime>) {
     let Ok(image) = &runtime.image else { return };
     if !runtime.is_volume || !runtime.state.borrow().volume.is_own() {
@@ -96,7 +96,8 @@ async fn watch(runtime: Rc<Runtime>, volume: String, target: Target, elections: 
     }
 }
 
-/// Reports the stall, and later hands the member's work to its peers. Never returns.
+/// Reports that `volume` no longer completes writes, and later kills the engine if other members
+/// can take over. Never returns.
 async fn escalate(runtime: &Runtime, volume: &str, schedule: Schedule) {
     sleep(schedule.report_after).await;
     log::event(

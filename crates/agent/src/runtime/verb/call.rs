@@ -197,7 +197,7 @@ impl Runtime {
             return Outcome::failed(
                 Exit::Unknown,
                 "CallLost",
-                "the verb's processes could not be killed",
+                "the processes of the image's command could not be killed",
             );
         }
         let mut outcome = directory.read_outcome(verb, rule.timeout_seconds);

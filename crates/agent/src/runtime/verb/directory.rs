@@ -37,33 +37,33 @@ pub enum CallError {
         /// Description of the problem.
         message: String,
     },
-    /// A user's object blocks the operation.
+    /// A database object, such as a table or a queue, prevents the operation.
     #[error("{}", shorten(format!("{}: {} {}", blocker.object, blocker.reason, blocker.hint)))]
     Blocked {
-        /// The first blocker that the verb reported.
+        /// The first database object that the verb reported as preventing the operation.
         blocker: Blocker,
     },
-    /// The verb reported neither an error nor a blocker.
-    #[error("the verb returned {0:?} without a reason")]
+    /// The verb did not succeed and reported no reason.
+    #[error("the image's command returned {0:?} without a reason")]
     NoReason(Exit),
     /// The verb succeeded, but its output cannot be parsed.
-    #[error("the verb's output violates the standard: {0}")]
+    #[error("the output of the image's command violates the standard for database images: {0}")]
     InvalidOutput(serde_json::Error),
 }
 
-/// How a call ended.
+/// How a call of an image verb ended.
 #[derive(Debug)]
 pub struct Outcome {
     /// Meaning of the exit code.
     pub exit: Exit,
-    /// The result.
+    /// The content of the verb's result file.
     pub result: VerbResult,
     /// Directory with the files that the verb wrote. It is deleted when the outcome is dropped.
     pub scratch: Option<CallDirectory>,
 }
 
 impl Outcome {
-    /// A failure of the agent itself.
+    /// Builds the outcome of a verb call that failed in the agent rather than in the verb.
     pub fn failed(exit: Exit, code: &str, message: impl Into<String>) -> Self {
         let error = VerbError {
             code: code.to_owned(),
@@ -134,7 +134,7 @@ pub fn shorten(mut text: String) -> String {
     text
 }
 
-/// Directory of one call; removed when dropped.
+/// The temporary directory of one verb call. It is deleted when this value is dropped.
 #[derive(Debug)]
 pub struct CallDirectory(PathBuf);
 
@@ -150,7 +150,7 @@ impl CallDirectory {
         Ok(directory)
     }
 
-    /// The path of `$DB_SCRATCH`.
+    /// Returns the directory for the verb's temporary files, which it receives as `$DB_SCRATCH`.
     pub fn scratch(&self) -> PathBuf {
         self.0.join("scratch")
     }
@@ -240,7 +240,7 @@ fn read_outcome(verb: Verb, timeout: u32, end: Option<CallEnd>, result_file: &Pa
         return Outcome::failed(
             Exit::Unknown,
             "CallLost",
-            format!("the process that ran {verb} was killed"),
+            format!("the process that ran the image's command {verb} was killed"),
         );
     };
     if let Some(error) = end.start_error {
@@ -250,24 +250,28 @@ fn read_outcome(verb: Verb, timeout: u32, end: Option<CallEnd>, result_file: &Pa
         return Outcome::failed(
             Exit::Failed,
             "CannotStart",
-            format!("the verb {verb} cannot be started: {error}"),
+            format!("the image's command {verb} cannot be started: {error}"),
         );
     }
     match end.killed {
         Some(Killed::Deadline) => {
-            let message =
-                format!("{verb} was killed after {timeout} s, with everything it had started");
+            let message = format!(
+                "the image's command timed out: {verb} was killed after {timeout} s, with \
+                     everything it had started"
+            );
             return Outcome::failed(Exit::Unknown, "DeadlineExceeded", message);
         }
         Some(Killed::Cancelled) => {
             return Outcome::failed(
                 Exit::Unknown,
                 CANCELLED,
-                format!("{verb} was cancelled, for example by a shutdown"),
+                format!("the image's command {verb} was cancelled, for example by a shutdown"),
             );
         }
         Some(Killed::ResultTooLarge) => {
-            let message = format!("{verb} wrote a result of more than {RESULT_BYTES} bytes");
+            let message = format!(
+                "the image's command {verb} wrote a result of more than {RESULT_BYTES} bytes"
+            );
             return Outcome::failed(Exit::Unknown, "ResultTooLarge", message);
         }
         None => {}
@@ -277,7 +281,7 @@ fn read_outcome(verb: Verb, timeout: u32, end: Option<CallEnd>, result_file: &Pa
             [("verb", &verb), ("processes", &end.leftovers)];
         log::event(
             Level::Warn,
-            "the verb left processes behind; they were killed",
+            "the image's command left processes behind; they were killed",
             &fields,
         );
     }
@@ -308,13 +312,16 @@ fn read_outcome(verb: Verb, timeout: u32, end: Option<CallEnd>, result_file: &Pa
 /// Why a verb's result file cannot be used.
 #[derive(Debug, thiserror::Error)]
 enum ResultFileError {
-    #[error("the result has {bytes} bytes, at most {RESULT_BYTES} are allowed")]
+    #[error(
+        "the result file of the image's command has {bytes} bytes, at most {RESULT_BYTES} are \
+         allowed"
+    )]
     TooLarge { bytes: u64 },
-    #[error("the verb's result is not a file")]
+    #[error("the result of the image's command ($DB_RESULT) is not a file")]
     NotAFile,
-    #[error("the verb's result cannot be read: {0}")]
+    #[error("the result file of the image's command cannot be read: {0}")]
     Unreadable(io::Error),
-    #[error("the result violates the standard: {0}")]
+    #[error("the result of the image's command violates the standard for database images: {0}")]
     Invalid(serde_json::Error),
 }
 

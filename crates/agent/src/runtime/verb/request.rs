@@ -1,5 +1,5 @@
-//! Builds a verb's request from the cluster view, without I/O. `backlot_standard::environment`
-//! converts the request to variables and plain files.
+//! Builds a verb's request from the operator's configuration, without I/O.
+//! `backlot_standard::environment` converts the request to variables and plain files.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ use serde_json::{Map, Value};
 /// One call of a verb.
 #[derive(Clone, Debug)]
 pub struct Call {
-    /// The verb.
+    /// The image verb to call.
     pub verb: Verb,
     /// Identifier of the operation. It stays the same when the call is retried.
     pub operation_id: String,
@@ -26,7 +26,7 @@ pub struct Call {
     pub attempt: u32,
     /// The reason for the call.
     pub reason: CallReason,
-    /// The member acted on.
+    /// ID of the member that the operation targets, if it is not this member.
     pub subject: Option<String>,
     /// Another member that the verb contacts to perform the operation.
     pub via: Option<String>,
@@ -37,7 +37,8 @@ pub struct Call {
 }
 
 impl Call {
-    /// A call initiated by the agent, without subject or parameters.
+    /// Creates a verb call that the agent initiates itself, with no target member and no
+    /// parameters.
     pub fn own(verb: Verb, purpose: &str, attempt: u32, reason: CallReason) -> Self {
         Self {
             verb,
@@ -55,21 +56,21 @@ impl Call {
 /// The member state from which a request is built.
 #[derive(Clone, Copy, Debug)]
 pub struct RequestContext<'a> {
-    /// The current cluster view.
+    /// The members and settings that the operator last sent (the cluster view).
     pub view: &'a ClusterView,
-    /// The manifest.
+    /// The database image's manifest.
     pub manifest: &'a Manifest,
     /// The role that the election has ordered. `None` if the agents hold no elections.
     pub election: Option<&'a Order>,
     /// The last known good settings and any rejected settings.
     pub last_good: &'a LastGood,
-    /// This member.
+    /// ID of the member on which the verb runs.
     pub member: &'a str,
     /// The pod's IP address; empty if unknown.
     pub address: &'a str,
     /// The member's volume.
     pub volume: &'a Volume,
-    /// The volume's marker files.
+    /// Whether an engine start, a bootstrap or a restore has happened on the volume.
     pub history: VolumeHistory,
     /// The container's memory limit in bytes; 0 if unknown.
     pub memory_limit: u64,
@@ -79,7 +80,7 @@ pub struct RequestContext<'a> {
     pub started: Option<Stage>,
 }
 
-/// Builds the request. Returns `None` if this member is not in the cluster view.
+/// Builds the input of a verb call. Returns `None` if this member is not in the cluster view.
 pub fn build(call: &Call, deadline_seconds: u32, context: &RequestContext<'_>) -> Option<Request> {
     let view = context.view;
     let own = view.member(context.member)?;
@@ -148,7 +149,7 @@ pub fn build(call: &Call, deadline_seconds: u32, context: &RequestContext<'_>) -
     })
 }
 
-/// Returns the member's desired role from the election, or else from the cluster view.
+/// Returns the member's desired role from the election, or else from the operator's configuration.
 fn intent(context: &RequestContext<'_>, group: &GroupView) -> Intent {
     let (leader, epoch) = match context.election {
         None if group.lease_milliseconds.is_none() => (leader_of(context, group), group.epoch),
@@ -172,11 +173,12 @@ fn intent(context: &RequestContext<'_>, group: &GroupView) -> Intent {
     }
 }
 
-/// The leader in the cluster view. The bootstrap member leads until the view names a leader.
+/// Returns the leader that the operator appointed. Until it appoints one, the member that
+/// bootstraps the database is the leader.
 fn leader_of(context: &RequestContext<'_>, group: &GroupView) -> Option<String> {
     let bootstrap_member = || {
         group
-            .founder
+            .bootstrap_member
             .clone()
             .filter(|id| !group.founded && id == context.member)
     };

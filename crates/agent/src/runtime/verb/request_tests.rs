@@ -55,7 +55,7 @@ fn view(leader: Option<&str>, founded: bool) -> ClusterView {
         groups: vec![GroupView {
             component: "data".to_owned(),
             shard: 0,
-            founder: Some("m-0".to_owned()),
+            bootstrap_member: Some("m-0".to_owned()),
             founded,
             leader: leader.map(str::to_owned),
             lease_milliseconds: None,

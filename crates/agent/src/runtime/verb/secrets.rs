@@ -33,7 +33,8 @@ pub struct Secrets {
 type FileState = (u64, u64, i64, i64, u64);
 
 impl Secrets {
-    /// Synchronizes `to` with the projected files below `from`, if they have changed.
+    /// Copies the mounted secret files from the directory `from` to the directory `to`, if they
+    /// have changed.
     ///
     /// # Errors
     ///
@@ -66,7 +67,8 @@ impl Secrets {
     }
 
     /// Decrypts a cluster view's sealed secrets into `to`, with the private key in the file `key`.
-    /// If `member` cannot decrypt them, the existing files stay in use.
+    /// If `member` cannot decrypt them, the existing files stay in use. The cluster view is the
+    /// configuration that the operator sends to agents.
     ///
     /// # Errors
     ///
@@ -112,7 +114,7 @@ impl Secrets {
         Ok(())
     }
 
-    /// Whether the current files were decrypted from `sealed`.
+    /// Whether the secret files on tmpfs were decrypted from the encrypted secrets `sealed`.
     pub fn are_from(&self, sealed: &Sealed) -> bool {
         self.opened.as_ref().is_some_and(|it| it.0 == *sealed)
     }

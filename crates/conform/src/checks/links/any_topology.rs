@@ -17,11 +17,12 @@ use crate::pair::Pair;
 use crate::processes;
 use crate::world::NAMESPACE;
 
-/// Number of records written while replication is cut. Exceeds what any check writes afterwards.
+/// Number of test records written while replication is cut. Exceeds what any check writes
+/// afterwards.
 pub(super) const UNREPLICATED_RECORDS: u32 = 100;
 
-/// Checks that a link to a non-empty target is refused, and that the target keeps its records and
-/// stays writable.
+/// Checks that a replication link to a non-empty target is refused, and that the target keeps its
+/// records and stays writable.
 ///
 /// # Errors
 ///
@@ -31,28 +32,32 @@ pub fn target_with_data(pair: &mut Pair) -> Result<()> {
         .write(pair.writer.records + UNREPLICATED_RECORDS)?;
     pair.propose()?;
     let has_begun = || (pair.status().decision).is_some_and(|it| it.phase != Phase::Proposed);
-    pair.wait("the link is refused as NotEmpty", || {
-        has_begun()
-            || pair
-                .status()
-                .conditions
-                .iter()
-                .any(|it| it.reason == Reason::NotEmpty)
-    })?;
+    pair.wait(
+        "the DatabaseLink is refused because its target Database contains data (NotEmpty)",
+        || {
+            has_begun()
+                || pair
+                    .status()
+                    .conditions
+                    .iter()
+                    .any(|it| it.reason == Reason::NotEmpty)
+        },
+    )?;
     ensure!(
         !has_begun(),
         "`link-status` reports a Database with records as empty"
     );
-    pair.mirror
-        .write_more()
-        .context("the target Database failed a write and read check after its link was refused")?;
+    pair.mirror.write_more().context(
+        "the target Database failed a write and read check after its DatabaseLink was \
+             refused",
+    )?;
     pair.unlink()?;
     pair.wait("the target's LocalDatabaseLink is deleted", || {
         pair.mirror.local_link().is_none()
     })?;
     pair.mirror
         .write_more()
-        .context("writing or reading records failed after the refused link")?;
+        .context("writing or reading test records failed after the DatabaseLink was refused")?;
     pair.mirror.delete()?;
     pair.mirror.create_end()?;
     pair.wait_healthy()
@@ -68,12 +73,13 @@ pub(super) fn repeat_during(
         while !work.is_finished() {
             repeat();
         }
-        work.join().map_err(|_| anyhow!("the check panicked"))?
+        work.join()
+            .map_err(|_| anyhow!("the thread that runs the conformance check panicked"))?
     })
 }
 
-/// Checks that the link's password appears in no log, process arguments or environment while `work`
-/// runs.
+/// Checks that the replication link's password appears in no log, process arguments or environment
+/// while `work` runs.
 pub(super) fn expect_no_password_leak(
     pair: &mut Pair,
     work: fn(&mut Pair) -> Result<()>,
@@ -81,7 +87,9 @@ pub(super) fn expect_no_password_leak(
     let members = pair.ends().map(Kit::members).concat();
     let pids = members.iter().map(|it| pair.writer.first_process(it));
     let pids = pids.collect::<Result<Vec<_>>>()?;
-    let first = pids.first().context("there is no member")?;
+    let first = pids
+        .first()
+        .context("the Database under test has no members")?;
     let file = format!("/proc/{first}/root{RUN_DIR}/secrets/{DIRECTORY}/{PASSWORD}");
     let password = std::fs::read_to_string(&file).context(file)?;
     let values = [("of the link".to_owned(), password.trim().to_owned())];
@@ -103,7 +111,8 @@ pub(super) fn expect_no_password_leak(
     Ok(())
 }
 
-/// Promotes the fenced Database, then checks that it has its records and accepts writes.
+/// Promotes the Database that was left read-only when its replication link was deleted. Checks that
+/// it still has its test records and accepts writes.
 pub(super) fn release(pair: &mut Pair) -> Result<()> {
     let server = &pair.mirror.world.server;
     let local_link = server.get::<LocalDatabaseLink>(NAMESPACE, pair.mirror.name);

@@ -9,8 +9,8 @@ use crate::checks::max_members;
 use crate::kit::Kit;
 use crate::pair::Pair;
 
-/// Checks that writes replicate in both directions, and that a Stretch target also has the records
-/// written before the link.
+/// Checks that writes replicate in both directions, and that a Stretch target also has the test
+/// records written before the link.
 ///
 /// # Errors
 ///
@@ -19,12 +19,18 @@ pub fn joined(pair: &mut Pair) -> Result<()> {
     pair.propose()?;
     pair.wait_replicating()?;
     if pair.is_of(Topology::Stretch) {
-        pair.read_mirror(pair.writer.records)?.map_err(|output| anyhow!("the link is Ready, but the stretch members lack earlier records or do not respond: {output}"))?;
+        pair.read_mirror(pair.writer.records)?.map_err(|output| {
+            anyhow!(
+                "the DatabaseLink is Ready, but the target Database's members lack records written \
+             before linking or do not respond: {output}"
+            )
+        })?;
     }
     verify_replication(pair)
 }
 
-/// Runs `work` with the source as the pair's `writer`, then with the target.
+/// Runs `work` twice, so that each of the two linked Databases acts as `pair.writer` once, starting
+/// with the source.
 fn at_each_end(pair: &mut Pair, work: impl Fn(&mut Pair) -> Result<()>) -> Result<()> {
     for end in ["at the source", "at the target"] {
         work(pair).context(end)?;
@@ -50,9 +56,10 @@ pub fn lost_members(pair: &mut Pair) -> Result<()> {
     verify_replication(pair)?;
     at_each_end(pair, |pair| {
         pair.writer.hold_down(&[pair.writer.last()?])?;
-        pair.wait("the loss of a member is noticed", || {
-            pair.is("Ready", "False")
-        })?;
+        pair.wait(
+            "the DatabaseLink stops being Ready after a member was killed",
+            || pair.is("Ready", "False"),
+        )?;
         if pair.writer.bound_members().len() >= 3 {
             pair.write_through()
                 .context("replication failed while a member is down")?;
@@ -85,13 +92,13 @@ pub fn resized(pair: &mut Pair) -> Result<()> {
     })
 }
 
-/// Withdraws the source's grant, waits until the target has noticed, and writes records that cannot
-/// reach it.
+/// Interrupts replication by revoking the source Database's permission to send. Waits until the
+/// target Database reports the interruption, then writes test records to the source.
 fn write_unreplicated(pair: &mut Pair) -> Result<()> {
     verify_replication(pair)?;
     pair.writer.grant(false, &[])?;
     pair.wait(
-        "the disconnected target stops reporting Replicating",
+        "the disconnected target Database stops reporting Replicating",
         || {
             let flow = pair.mirror.local_link().and_then(|it| it.replication_state);
             flow.is_some_and(|it| it != ReplicationState::Replicating) && pair.is("Ready", "False")
@@ -99,11 +106,14 @@ fn write_unreplicated(pair: &mut Pair) -> Result<()> {
     )?;
     pair.writer
         .write(pair.writer.records + UNREPLICATED_RECORDS)
-        .context("writing or reading records failed on the source that is cut off")
+        .context(
+            "writing or reading test records failed on the source Database while replication \
+             was disconnected",
+        )
 }
 
-/// Checks that withdrawing the grant stops replication and shows in the link's status. The source
-/// stays writable, and the target catches up once the grant is restored.
+/// Checks that revoking the source Database's LinkGrant stops replication and shows in the link's
+/// status. The source stays writable, and the target catches up once the grant is restored.
 ///
 /// # Errors
 ///
@@ -116,19 +126,25 @@ pub fn cut(pair: &mut Pair) -> Result<()> {
     } else {
         pair.mirror_lacks(pair.writer.records)?
     };
-    ensure!(lacks, "records arrive without a grant");
+    ensure!(
+        lacks,
+        "test records were replicated although the LinkGrant no longer allows sending"
+    );
     pair.writer
         .wait_end_ready()
         .context("the Database did not become healthy after its LinkGrant was deleted")?;
     pair.writer.grant(true, &[])?;
     pair.wait_replicating()?;
-    pair.wait_arrived()
-        .context("replication failed for records written while disconnected")?;
+    pair.wait_arrived().context(
+        "test records written while the linked Databases were disconnected were not \
+             replicated afterwards",
+    )?;
     verify_replication(pair)
 }
 
-/// Restarts the source and deletes the link while disconnected. A Stretch target must stay fenced
-/// until it is promoted. Both Databases must then work independently.
+/// Restarts the source Database and deletes the DatabaseLink while replication is interrupted. With
+/// the Stretch topology, the target Database must reject writes until it is promoted. Both
+/// Databases must then work independently.
 ///
 /// # Errors
 ///
@@ -141,8 +157,10 @@ pub fn unlinked(pair: &mut Pair) -> Result<()> {
     };
     write_unreplicated(pair)?;
     pair.mirror.records = pair.writer.records - UNREPLICATED_RECORDS;
-    restart(&mut pair.writer)
-        .context("the restart check failed on the source, started without the target")?;
+    restart(&mut pair.writer).context(
+        "the source Database failed its checks after restarting while disconnected from \
+             the target Database",
+    )?;
     pair.unlink()?;
     if pair.is_of(Topology::Stretch) {
         pair.mirror.wait_role(LinkRole::Fenced)?;
@@ -152,14 +170,17 @@ pub fn unlinked(pair: &mut Pair) -> Result<()> {
     pair.wait("the target's LocalDatabaseLink is deleted", || {
         pair.mirror.local_link().is_none()
     })?;
-    restart(&mut pair.mirror)
-        .context("the restart check failed on the former target, after a restart")?;
-    pair.writer
-        .write_more()
-        .context("writing or reading records failed on the former source")?;
+    restart(&mut pair.mirror).context(
+        "the former target Database of the deleted DatabaseLink failed its checks after a \
+             restart",
+    )?;
+    pair.writer.write_more().context(
+        "writing or reading records failed on the former source Database of the deleted \
+             DatabaseLink",
+    )?;
     ensure!(
         pair.mirror_lacks(pair.writer.records)?,
-        "records arrive without a link"
+        "test records were replicated although the DatabaseLink was deleted"
     );
     pair.wait_healthy()
 }

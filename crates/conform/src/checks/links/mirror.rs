@@ -32,13 +32,14 @@ pub fn seeded(pair: &mut Pair) -> Result<()> {
     pair.wait_healthy()?;
     // Verify before writing more, because the workload rewrites all records.
     pair.wait_arrived()
-        .context("replication failed for records written before linking")?;
+        .context("replication failed for records written before the DatabaseLink was created")?;
     pair.write_through()?;
     pair.mirror_keeps_no_write()?;
     pair.mirror_refuses_writes()
 }
 
-/// Switches over and back, each time under write load.
+/// Checks that two linked Databases can swap the primary role and swap it back, each time under
+/// write load.
 ///
 /// # Errors
 ///
@@ -73,13 +74,15 @@ fn switch(pair: &mut Pair) -> Result<()> {
     })?;
     pair.swap_roles(records);
     pair.wait_replicating()?;
-    pair.writer
-        .verify()
-        .context("writing or reading records failed on the new writer")?;
+    pair.writer.verify().context(
+        "writing or reading records failed on the Database that became writable in the \
+             switchover",
+    )?;
     verify_replication(pair)
 }
 
-/// Checks that both Databases have all records, new records replicate, and everything is Ready.
+/// Checks that both Databases have all test records, new records replicate, and everything is
+/// Ready.
 fn verify_replication(pair: &mut Pair) -> Result<()> {
     pair.wait_replicating()?;
     pair.wait_arrived()?;
@@ -97,17 +100,23 @@ fn verify_replication(pair: &mut Pair) -> Result<()> {
 pub fn switchover_without_data(pair: &mut Pair) -> Result<()> {
     let server = pair.writer.world.server.clone();
     pair.writer.grant(true, &[UNREACHABLE_ENDPOINT])?;
-    pair.wait("the mirror receives the unreachable endpoint", || {
-        let secret = server.get(NAMESPACE, &names::cluster_secret(pair.mirror.name));
-        LinkRecord::of(secret.as_ref())
-            .is_some_and(|it| it.view.addresses == [UNREACHABLE_ENDPOINT])
-    })?;
+    pair.wait(
+        "the replica Database is configured with an unreachable address for its source, to \
+         interrupt replication",
+        || {
+            let secret = server.get(NAMESPACE, &names::cluster_secret(pair.mirror.name));
+            LinkRecord::of(secret.as_ref())
+                .is_some_and(|it| it.view.addresses == [UNREACHABLE_ENDPOINT])
+        },
+    )?;
     // Give the mirror's members time to receive the new view.
     sleep(OBSERVATION_PERIOD / 4);
     // Established connections may survive an address change, so replace the pods.
     pair.mirror.delete_pods(&pair.mirror.members(), None)?;
-    pair.wait_healthy()
-        .context("the database failed its checks after a start without the peer")?;
+    pair.wait_healthy().context(
+        "the database failed its checks after starting while the linked Database was \
+             unreachable",
+    )?;
     write_unreplicated(pair)?;
     pair.edit(|spec, _| spec.writer = pair.mirror.side())?;
     // Simulate the hub starting the switchover just before it learns of the disconnection.
@@ -122,17 +131,22 @@ pub fn switchover_without_data(pair: &mut Pair) -> Result<()> {
     let has_switched =
         || (pair.status().decision).is_some_and(|it| it.writer == pair.mirror.side());
     let mut since = None;
-    pair.wait("the fenced writer reports a token", || {
-        let has_token = pair
-            .writer
-            .local_link()
-            .is_some_and(|it| it.token.is_some());
-        has_switched()
-            || has_token && since.get_or_insert_with(Instant::now).elapsed() > OBSERVATION_PERIOD
-    })?;
+    pair.wait(
+        "the primary Database stops accepting writes and reports its final replication position",
+        || {
+            let has_token = pair
+                .writer
+                .local_link()
+                .is_some_and(|it| it.token.is_some());
+            has_switched()
+                || has_token
+                    && since.get_or_insert_with(Instant::now).elapsed() > OBSERVATION_PERIOD
+        },
+    )?;
     ensure!(
         !has_switched(),
-        "`link-status` reports `reached`, although {UNREPLICATED_RECORDS} records cannot have been replicated"
+        "`link-status` reports that the replica has caught up (`reached`), although \
+         {UNREPLICATED_RECORDS} records cannot have been replicated"
     );
     pair.edit(|spec, _| spec.writer = pair.writer.side())?;
     pair.writer.wait_role(LinkRole::Writer)?;
@@ -140,10 +154,11 @@ pub fn switchover_without_data(pair: &mut Pair) -> Result<()> {
     verify_replication(pair).context("replication failed after the switchover was cancelled")
 }
 
-/// Waits until the mirror has noticed that it is cut off, and writes records that it cannot get.
+/// Waits until the replica Database reports that replication is interrupted, then writes test
+/// records to the primary Database.
 fn write_unreplicated(pair: &mut Pair) -> Result<()> {
     pair.wait(
-        "the disconnected mirror stops reporting Replicating",
+        "the disconnected replica Database stops reporting Replicating",
         || {
             let flow = pair.mirror.local_link().and_then(|it| it.replication_state);
             flow.is_some_and(|it| it != ReplicationState::Replicating) && pair.is("Ready", "False")
@@ -171,9 +186,10 @@ pub fn lost_members(pair: &mut Pair) -> Result<()> {
                 format!("the database failed its checks while {victim} is down")
             })?;
         }
-        pair.wait("the loss of a member is noticed", || {
-            pair.is("Ready", "False")
-        })?;
+        pair.wait(
+            "the DatabaseLink stops being Ready after a member was killed",
+            || pair.is("Ready", "False"),
+        )?;
         pair.writer.release();
         verify_replication(pair)
             .with_context(|| format!("replication failed after {victim} was killed"))?;
@@ -187,11 +203,11 @@ fn leader(kit: &Kit) -> Result<String> {
     let leader = groups.into_iter().find_map(|it| it.leader);
     leader
         .or(kit.bound_members().pop())
-        .context("there is no member")
+        .context("the Database under test has no members")
 }
 
-/// Checks that withdrawing the writer's grant stops replication and shows in the link's status.
-/// Both Databases stay healthy, and replication resumes once the grant is restored.
+/// Checks that revoking the primary Database's LinkGrant stops replication and shows in the link's
+/// status. Both Databases stay healthy, and replication resumes once the grant is restored.
 ///
 /// # Errors
 ///
@@ -202,16 +218,16 @@ pub fn withdrawn_grant(pair: &mut Pair) -> Result<()> {
     pair.mirror_refuses_writes()?;
     ensure!(
         pair.mirror_lacks(pair.writer.records)?,
-        "records arrive without a grant"
+        "test records were replicated although the LinkGrant no longer allows sending"
     );
     pair.wait_healthy()
         .context("the Database did not become healthy after its LinkGrant was deleted")?;
     pair.writer.grant(true, &[])?;
-    verify_replication(pair).context("replication failed after the grant was restored")
+    verify_replication(pair).context("replication failed after the LinkGrant was restored")
 }
 
-/// Forces a failover to a lagging mirror. The former writer must be fenced, and reseeding must
-/// discard its unreplicated records.
+/// Forces a failover to a lagging replica Database. The former primary must stop accepting writes,
+/// and must lose its unreplicated records when its data is copied again.
 ///
 /// # Errors
 ///
@@ -227,26 +243,28 @@ pub fn forced(pair: &mut Pair) -> Result<()> {
         spec.force_failover = confirmation;
     })?;
     pair.writer.wait_role(LinkRole::Writer)?;
-    pair.writer
-        .write_more()
-        .context("writing or reading records failed on the forced writer")?;
+    pair.writer.write_more().context(
+        "writing or reading records failed on the Database that a forced failover promoted",
+    )?;
     pair.mirror.wait_role(LinkRole::Fenced)?;
     pair.mirror_refuses_writes()?;
     pair.mirror.grant(true, &[])?;
     reseed(pair)?;
     ensure!(
         pair.mirror_lacks(arrived + UNREPLICATED_RECORDS)?,
-        "after `link-seed` the mirror has records that its writer never had"
+        "after `link-seed` replaced its data, the replica Database still has records that the \
+         primary Database never had"
     );
     Ok(())
 }
 
 fn reseed(pair: &mut Pair) -> Result<()> {
     pair.edit(|spec, confirmation| spec.reseed = confirmation)?;
-    verify_replication(pair).context("replication failed after spec.reseed")
+    verify_replication(pair)
+        .context("replication failed after the replica's data was replaced with spec.reseed")
 }
 
-/// Checks that the link's password does not leak during a reseed and a switchover.
+/// Checks that the link's password does not leak during a fresh copy of the data and a switchover.
 ///
 /// # Errors
 ///
@@ -255,8 +273,8 @@ pub fn password(pair: &mut Pair) -> Result<()> {
     expect_no_password_leak(pair, |pair| reseed(pair).and_then(|()| switch(pair)))
 }
 
-/// Checks that a mirror stays fenced after its link is deleted, until it is promoted and its
-/// LocalDatabaseLink is deleted. Both Databases must then work independently.
+/// Checks that a replica Database keeps rejecting writes after its link is deleted, until it is
+/// promoted and its LocalDatabaseLink is deleted. Both Databases must then work independently.
 ///
 /// # Errors
 ///
@@ -266,14 +284,18 @@ pub fn unlinked(pair: &mut Pair) -> Result<()> {
     pair.mirror.records = pair.writer.records;
     pair.unlink()?;
     pair.mirror.wait_role(LinkRole::Fenced)?;
-    pair.writer
-        .write_more()
-        .context("writing or reading records failed on the former writer")?;
+    pair.writer.write_more().context(
+        "writing or reading records failed on the former primary Database of the deleted \
+             DatabaseLink",
+    )?;
     pair.mirror_refuses_writes()?;
     // A Database that is fenced is not Ready, but its members are.
-    pair.wait("the fenced members are ready", || {
-        let pods = pair.mirror.pods();
-        (pair.mirror.world).machine(|machine| pods.iter().all(|it| machine.ready(it)))
-    })?;
+    pair.wait(
+        "the members of the former replica Database, which is still read-only, are ready",
+        || {
+            let pods = pair.mirror.pods();
+            (pair.mirror.world).machine(|machine| pods.iter().all(|it| machine.ready(it)))
+        },
+    )?;
     release(pair)
 }

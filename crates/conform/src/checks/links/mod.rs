@@ -1,4 +1,4 @@
-//! Level 5: two Databases linked with the topology that the image supports.
+//! Conformance checks of level 5: two Databases linked with the topology that the image supports.
 
 pub mod any_topology;
 pub mod joint;
@@ -10,34 +10,34 @@ use backlot_api::link::Topology;
 use crate::claims::Claims;
 use crate::pair::Pair;
 
-/// Returns the reason to skip all link checks, if any.
+/// Returns the reason to skip all replication link checks, if any.
 pub fn skip_reason(claims: &Claims) -> Option<&'static str> {
     super::no_workload(claims).or(claims
         .topology()
         .is_none()
-        .then_some("the manifest offers no link"))
+        .then_some("the image's manifest declares no replication links"))
 }
 
 /// Returns the reason to skip the checks for Mirror links, if any.
 pub fn no_mirror(claims: &Claims) -> Option<&'static str> {
-    skip_reason(claims)
-        .or((claims.topology() != Some(Topology::Mirror))
-            .then_some("the link topology is not Mirror"))
+    skip_reason(claims).or((claims.topology() != Some(Topology::Mirror))
+        .then_some("the image's replication link topology is not Mirror"))
 }
 
-/// Returns the reason to skip the checks for links with two writable ends, if any.
+/// Returns the reason to skip the checks for links in which both Databases accept writes, if any.
 pub fn one_writer(claims: &Claims) -> Option<&'static str> {
-    skip_reason(claims)
-        .or((claims.topology() == Some(Topology::Mirror)).then_some("the link topology is Mirror"))
+    skip_reason(claims).or((claims.topology() == Some(Topology::Mirror)).then_some(
+        "the check needs two writable Databases, but the image's link topology is Mirror",
+    ))
 }
 
 /// Returns the reason to skip the checks for links that replace the target's data, if any.
 pub fn no_seed(claims: &Claims) -> Option<&'static str> {
-    skip_reason(claims)
-        .or((claims.topology() == Some(Topology::Peer)).then_some("peers keep their data"))
+    skip_reason(claims).or((claims.topology() == Some(Topology::Peer))
+        .then_some("a link with the Peer topology never replaces the target Database's data"))
 }
 
-/// Checks that the link's password does not leak.
+/// Checks that the replication link's password does not leak.
 ///
 /// # Errors
 ///

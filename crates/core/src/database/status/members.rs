@@ -1,5 +1,5 @@
-//! Counts members and identifies the unhealthy ones. A member that is starting after a recorded
-//! change is neither ready nor unhealthy until the manifest's startup time has elapsed.
+//! Counts members and identifies the unhealthy ones. A member that is starting after a planned
+//! restart or join is neither ready nor unhealthy until the manifest's startup time has elapsed.
 
 use backlot_api::database::{GroupStatus, MemberRecord};
 use backlot_standard::manifest::Manifest;
@@ -17,8 +17,8 @@ pub(super) struct Members<'a> {
     pub(super) all: usize,
     pub(super) joined: Vec<&'a MemberRecord>,
     pub(super) ready: usize,
-    /// Unhealthy members, each with the cause: joined members that are not ready outside a recorded
-    /// change, and new members whose engine does not start.
+    /// Unhealthy members, each with the cause: joined members that are not ready although no
+    /// planned change explains it, and new members whose engine does not start.
     pub(super) unhealthy: Vec<String>,
     /// The first unhealthy member that is recovering without intervention.
     pub(super) recovering: Option<&'a str>,
@@ -75,8 +75,9 @@ impl<'a> Members<'a> {
         }
         if is_unhealthy && is_deposed(group, agent) {
             let (name, term) = (&member.name, group.epoch);
-            self.unhealthy
-                .push(format!("{name} (no report since election {term})"));
+            self.unhealthy.push(format!(
+                "{name} (has sent no status since leader election {term})"
+            ));
         } else if is_unhealthy {
             self.unhealthy.push(describe(snapshot, &member.name));
         }
@@ -157,7 +158,10 @@ fn describe_exit(exit: &EngineExit) -> String {
         (_, Some(9)) => {
             "the engine was killed; check its log and whether it ran out of memory".to_owned()
         }
-        (_, Some(signal)) => format!("signal {signal}; see its log"),
-        (code, None) => format!("exit code {}; see its log", code.unwrap_or_default()),
+        (_, Some(signal)) => format!("signal {signal}; see the member's log"),
+        (code, None) => format!(
+            "exit code {}; see the member's log",
+            code.unwrap_or_default()
+        ),
     }
 }

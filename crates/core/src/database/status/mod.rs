@@ -92,8 +92,8 @@ pub fn status(snapshot: &Snapshot, validation: &Validation, plan: &Plan) -> Data
     status
 }
 
-/// Records the external address. Pending exposure is reported only if the Database is otherwise
-/// ready.
+/// Stores the Database's external address in the status. Reports that external access is still
+/// pending only if the Database is otherwise ready.
 fn record_exposure(
     exposed: exposure::ExposureReadiness,
     status: &mut DatabaseStatus,
@@ -231,7 +231,12 @@ fn stopped_status(
     let available = if let Some(stop) =
         stop.filter(|it| [Reason::Stopping, Reason::Stopped].contains(&it.reason))
     {
-        verdict("Available", false, stop.reason, "spec.stopped is set")
+        verdict(
+            "Available",
+            false,
+            stop.reason,
+            "the Database does not serve clients because spec.stopped is set",
+        )
     } else {
         let leader = routes::leader(snapshot, desired).map(|it| &*it.member);
         verdict::available(snapshot, desired, plan, leader)
@@ -364,7 +369,8 @@ fn joined_members(plan: &Plan, component: &str) -> u32 {
     u32::try_from(joined.count()).unwrap_or(u32::MAX)
 }
 
-/// Returns the revision to report: the old revision until the last member has been updated.
+/// Returns the pod revision (image and resources) to report in the status: the old revision until
+/// the last member has been updated.
 fn oldest_revision(group: &GroupStatus) -> Option<&Revision> {
     let runs = |member: &&MemberRecord| member.revision != group.revision;
     let number = group
@@ -378,7 +384,7 @@ fn oldest_revision(group: &GroupStatus) -> Option<&Revision> {
         .find(|revision| revision.number == number)
 }
 
-/// Sets the start time of the changes that this reconcile adds.
+/// Sets the start time of the member changes, such as joins and restarts, that this reconcile adds.
 fn with_start_times(groups: &[GroupStatus], now: Timestamp) -> Vec<GroupStatus> {
     let mut groups = groups.to_vec();
     for change in groups.iter_mut().flat_map(|group| &mut group.changes) {
@@ -425,9 +431,9 @@ fn unobserved(previous: DatabaseStatus) -> DatabaseStatus {
     }
 }
 
-/// Converts verdicts to conditions. `lastTransitionTime` changes only when the status does.
-/// Previous conditions without a verdict become `Unknown`, except for those that [`crate::backup`]
-/// or [`crate::health`] manages.
+/// Converts computed results (verdicts) to Kubernetes conditions. `lastTransitionTime` changes only
+/// when the status does. Previous conditions without a verdict become `Unknown`, except for those
+/// that [`crate::backup`] or [`crate::health`] manages.
 pub(crate) fn conditions(
     previous: &[Condition],
     verdicts: Vec<Verdict>,
@@ -476,7 +482,9 @@ fn unknown_condition(known: &Condition, generation: Option<i64>, now: Timestamp)
     Condition {
         status: "Unknown".to_owned(),
         reason: Reason::NotObserved.to_string(),
-        message: "members are not being observed; see the Ready condition".to_owned(),
+        message: "the operator is not collecting the status of the members; see the Ready \
+             condition for the cause"
+            .to_owned(),
         observed_generation: generation,
         last_transition_time: if is_new {
             Time(now)

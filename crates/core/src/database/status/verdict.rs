@@ -63,14 +63,15 @@ pub(super) fn engine(
     })
 }
 
-/// Reasons of `Available=False` that are never intended.
+/// Reasons of `Available=False` that indicate an unplanned outage.
 const OUTAGES: [Reason; 4] = [
     Reason::NoServingMember,
     Reason::NoQuorum,
     Reason::NoWritableLeader,
     Reason::WritesBlocked,
 ];
-/// How long an outage may last before it is a fault. A switchover takes less.
+/// How long an outage may last before the Database is reported as degraded. A planned switchover is
+/// shorter than this period.
 const OUTAGE_GRACE: SignedDuration = SignedDuration::from_secs(10);
 const NO_WRITABLE_MEMBER: &str = "no member reports that it accepts writes";
 
@@ -93,13 +94,16 @@ fn lost_majority(snapshot: &Snapshot, plan: &Plan) -> Option<String> {
     })
 }
 
-/// The `Available` condition of a Database whose link forbids writes: true if clients can read.
+/// The `Available` condition of a Database whose replication link forbids writes: true if clients
+/// can read.
 fn readable(snapshot: &Snapshot, link: &LinkRecord) -> Verdict {
     let (name, peer) = (&link.spec.link_name, &link.spec.peer);
     let mut members = snapshot.agents.values().filter_map(Observed::known);
     if link.role() != LinkRole::Mirror {
-        let message =
-            format!("link {name} does not allow client writes; see kubectl get localdatabaselink");
+        let message = format!(
+            "replication link {name} does not allow client writes; see kubectl get \
+                 localdatabaselink"
+        );
         let reason = if link.role() == LinkRole::Seeding {
             Reason::Seeding
         } else {
@@ -118,7 +122,7 @@ fn readable(snapshot: &Snapshot, link: &LinkRecord) -> Verdict {
             "Available",
             false,
             Reason::NoServingMember,
-            "no member of the mirror is ready",
+            "no member of this read-only mirror Database is ready to serve clients",
         )
     }
 }
@@ -194,8 +198,8 @@ pub(super) fn available(
     }
 }
 
-/// `Available=False` if the engine rejects writes at a resource limit. A mirror has no writes to
-/// reject.
+/// Returns `Available=False` if the engine rejects writes because it reached a resource limit. Does
+/// not apply to a read-only mirror.
 pub(super) fn writes_blocked(snapshot: &Snapshot, members: &[&MemberRecord]) -> Option<Verdict> {
     if LinkRecord::from_snapshot(snapshot).is_some_and(|it| !it.role().accepts_writes()) {
         return None;
@@ -213,12 +217,12 @@ pub(super) fn writes_blocked(snapshot: &Snapshot, members: &[&MemberRecord]) -> 
     })
 }
 
-/// The activities, one of each kind, that determine the conditions.
+/// The current problem, pause and work in progress from which a Database's conditions are computed.
 #[derive(Clone, Copy)]
 pub(super) struct Activities<'a> {
     /// A problem that may require manual intervention.
     pub(super) obstacle: Option<&'a Activity>,
-    /// An intentional pause.
+    /// An intentional wait, such as for `spec.paused` or for a user's approval.
     pub(super) pause: Option<&'a Activity>,
     /// Work that progresses without intervention.
     pub(super) work: Option<&'a Activity>,
@@ -245,8 +249,9 @@ impl Activities<'_> {
     }
 }
 
-/// Computes the `Ready` condition. If `is_running` is true, the condition is false only when writes
-/// are blocked. Backups and restores rely on the reason reported in that case.
+/// Computes the `Ready` condition. If the Database is running normally (`is_running`), the
+/// condition is false only when the engine rejects writes. Backups and restores check for that
+/// reason.
 pub(super) fn ready(
     is_running: bool,
     counts: &str,
@@ -356,7 +361,8 @@ pub(super) fn summary(
     }
 }
 
-/// Whether the spec has an error. Waiting for the inspection of an image is not one.
+/// Whether the spec has an error. Waiting for the inspection of an image does not count as an
+/// error.
 pub(super) fn is_spec_refused(refusals: &[Refusal]) -> bool {
     refusals
         .iter()

@@ -45,7 +45,7 @@ pub(super) fn up_to_date(snapshot: &Snapshot, desired: &Desired, plan: &Plan) ->
         ),
         Some(command) => outdated(
             Reason::NewerVersion,
-            format!("the class's default is newer: {command}"),
+            format!("the DatabaseClass has a newer default version: {command}"),
         ),
         None if is_kept => outdated(
             Reason::NewerVersion,
@@ -58,12 +58,13 @@ pub(super) fn up_to_date(snapshot: &Snapshot, desired: &Desired, plan: &Plan) ->
             "UpToDate",
             true,
             Reason::UpToDate,
-            format!("members run {current}"),
+            format!("members run the up-to-date version {current}"),
         ),
     })
 }
 
-/// Returns the last version in `path` that can be reached without skipping a release line.
+/// Returns the furthest version in the upgrade `path` that one upgrade can reach, without skipping
+/// a required release series.
 fn first_step<'a>(
     class: &DatabaseClass,
     desired: &Desired,

@@ -7,7 +7,8 @@ use crate::model::snapshot::{Observed, Snapshot};
 
 const MAX_WARNINGS: usize = 32;
 
-/// The members' current warnings. An unreachable member keeps those that it reported last.
+/// Collects the warnings that the members report. For an unreachable member, its last reported
+/// warnings are kept.
 pub(super) fn collect(snapshot: &Snapshot) -> Vec<Warning> {
     let mut warnings: Vec<Warning> = vec![];
     for (member, agent) in &snapshot.agents {

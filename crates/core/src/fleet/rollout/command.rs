@@ -16,7 +16,7 @@ pub enum RolloutCommand {
     Resume,
     /// Continues with the remaining Databases after the canaries.
     Promote,
-    /// Retries the targets that failed or were refused.
+    /// Retries the Databases that failed or were refused.
     Retry,
     /// Restores the previous values of the updated Databases.
     Rollback,
@@ -46,7 +46,13 @@ impl RolloutCommand {
                 .iter()
                 .any(|it| it.reason == Reason::InvalidRollout);
         let is_known = is_pending || status.targets.iter().any(|it| only_this.skips(&it.address));
-        (!is_known).then(|| format!("this DatabaseRollout has no Database in {place}; use SITE, SITE/NAMESPACE or SITE/NAMESPACE/NAME. To skip it beforehand, edit spec.skip"))
+        (!is_known).then(|| {
+            format!(
+                "this DatabaseRollout has no Database in {place}; use SITE, SITE/NAMESPACE or \
+             SITE/NAMESPACE/NAME. To skip a Database that the rollout has not selected yet, \
+             edit spec.skip"
+            )
+        })
     }
 
     /// Returns the merge patch that applies the command to `rollout`.

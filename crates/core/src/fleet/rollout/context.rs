@@ -17,7 +17,7 @@ use crate::fleet::query::Filter;
 use crate::model::reason::{Activity, stuck};
 use crate::model::{calendar, gates};
 
-/// A snapshot of the hub's view of the fleet.
+/// The sites (Kubernetes clusters) and their Databases, as known to the hub at one point in time.
 #[derive(Clone, Debug, Default)]
 pub struct Fleet {
     /// Time of the snapshot.
@@ -26,7 +26,7 @@ pub struct Fleet {
     pub sites: BTreeMap<String, Option<Timestamp>>,
     /// The Databases of all sites.
     pub databases: BTreeMap<Address, Arc<FleetDatabase>>,
-    /// Results of the dry runs that earlier iterations of this step requested.
+    /// Results of the dry-run updates that were requested earlier in this reconcile, by Database.
     pub dry_runs: BTreeMap<Address, DryRun>,
 }
 
@@ -39,7 +39,8 @@ pub enum DryRun {
         generation: i64,
         /// Current values of the fields that the rollout changes.
         before: Before,
-        /// The class version to which the change resolves at this site.
+        /// The DatabaseClass version that provides the rollout's requested version or image at the
+        /// Database's site.
         version: Option<String>,
     },
     /// The update would be refused with this message.
@@ -104,7 +105,7 @@ impl<'a> Context<'a> {
         !self.spec.skips(&target.address)
     }
 
-    /// Targets in this phase that are not skipped.
+    /// Returns the rollout's Databases that are in the given phase and are not skipped.
     pub fn in_phase<'s>(
         &'s self,
         status: &'s DatabaseRolloutStatus,
@@ -151,7 +152,7 @@ impl<'a> Context<'a> {
             && [Health::Unavailable, Health::Degraded].contains(&database.state().health)
     }
 
-    /// Returns the sites whose Databases have not been selected yet.
+    /// Returns the sites whose Databases have not been selected yet for the rollout.
     pub fn pending_sites(&self, status: &DatabaseRolloutStatus) -> Vec<String> {
         let mut sites = self.spec.selector.sites.clone();
         if sites.is_empty() {
@@ -162,8 +163,8 @@ impl<'a> Context<'a> {
         sites
     }
 
-    /// Returns the annotation value that records this wave's update on a Database. It remains even
-    /// if the update is reverted.
+    /// Returns the annotation value that marks a Database as updated by this rollout and wave. The
+    /// annotation remains even if the update is reverted.
     pub fn annotation(&self, target: &Target) -> String {
         let wave = target.wave.unwrap_or(0);
         let generation = target.generation.unwrap_or(0) + 1;
@@ -173,8 +174,8 @@ impl<'a> Context<'a> {
         )
     }
 
-    /// Returns the pending update of a started target, provided that its spec still has the
-    /// generation for which the update was planned.
+    /// Returns the pending update of a Database whose rollout has started, provided that its spec
+    /// still has the generation for which the update was planned.
     pub fn edit(&self, target: &Target) -> Option<Edit> {
         let database = self.database(target)?;
         let values = Values::desired(self.spec, target);

@@ -19,7 +19,8 @@ pub struct Values {
 }
 
 impl Values {
-    /// Returns the desired values of a target. In a rollback, these are its previous values.
+    /// Returns the version and settings that the rollout should set on a Database. In a rollback,
+    /// these are the Database's previous values.
     pub fn desired(spec: &DatabaseRolloutSpec, target: &Target) -> Self {
         match target.before.as_ref().filter(|_| spec.rollback) {
             Some(before) => Self::of(spec, before),
@@ -27,7 +28,7 @@ impl Values {
         }
     }
 
-    /// Returns the values that `spec.change` sets on the target.
+    /// Returns the version and settings that the rollout's `spec.change` sets on one Database.
     pub(super) fn changed(spec: &DatabaseRolloutSpec, target: &Target) -> Self {
         let config = spec.change.config.iter();
         Self {
@@ -61,7 +62,7 @@ impl Values {
                 .all(|(key, value)| spec.config.get(key) == value.as_ref())
     }
 
-    /// Returns the Database's current values of these fields.
+    /// Returns the Database's current values of the spec fields that the rollout changes.
     pub fn current_in(&self, database: &Database) -> Before {
         let mut config = database.spec.config.clone();
         config.retain(|key, _| self.config.contains_key(key));

@@ -1,4 +1,5 @@
-//! Evaluates one rollout target: whether it can start, has finished or has become unhealthy.
+//! Evaluates one Database of a rollout: whether its update can start, has finished or has made it
+//! unhealthy.
 //!
 //! | From | To | When |
 //! |---|---|---|
@@ -32,8 +33,8 @@ const UNHEALTHY_GRACE_PERIOD: SignedDuration = SignedDuration::from_mins(2);
 const MAX_UNHEALTHY_COUNT: u8 = 2;
 const OVERWRITTEN: &str = "another client or DatabaseRollout reverted the change; if a GitOps tool manages this spec, make the change there";
 
-/// Updates the target's phase and message. `may_edit` is whether the rollout may currently update
-/// any spec.
+/// Updates the rollout phase and message of one Database. `may_edit` is whether the rollout may
+/// currently update any spec.
 pub(super) fn evaluate(context: &Context<'_>, target: &mut Target, may_edit: bool) {
     if [Phase::Failed, Phase::Unchanged].contains(&target.phase) {
         return;
@@ -59,7 +60,8 @@ pub(super) fn evaluate(context: &Context<'_>, target: &mut Target, may_edit: boo
             mark_in_progress(
                 context,
                 target,
-                "the site reports an outdated spec for this database",
+                "the database's site (Kubernetes cluster) reports an outdated spec for this \
+                 database",
             );
         }
         Phase::Updating if context.has_desired_values(target) => {
@@ -81,7 +83,10 @@ fn mark_unreachable(target: &mut Target) {
             "the database was unhealthy when its site became unreachable",
         );
     } else if target.phase != Phase::Refused {
-        target.hold_for(Hold::SiteUnreachable, "the site is unreachable");
+        target.hold_for(
+            Hold::SiteUnreachable,
+            "the site is unreachable, so the hub cannot check this database",
+        );
     }
 }
 
@@ -92,7 +97,7 @@ fn evaluate_pending(context: &Context<'_>, target: &mut Target, database: &Fleet
     if target.before.is_none() && !is_selected {
         target.end(
             Phase::Unchanged,
-            "the version or labels do not match spec.selector",
+            "the database's version or labels do not match spec.selector",
         );
     } else if let Some(message) = start_blocker(context, database) {
         target.hold_for(Hold::Waiting, &message);
@@ -107,7 +112,9 @@ fn start_blocker(context: &Context<'_>, database: &FleetDatabase) -> Option<Stri
     }
     let health = database.state().health;
     if health != Health::Ready {
-        return Some(format!("the database is {health} and must be Ready first"));
+        return Some(format!(
+            "the database is {health} and must be Ready before the rollout updates it"
+        ));
     }
     let opens = gates::window_start(
         database.spec.maintenance_window.as_ref()?,
@@ -118,7 +125,8 @@ fn start_blocker(context: &Context<'_>, database: &FleetDatabase) -> Option<Stri
         .then(|| format!("the database's maintenance window opens at {opens}"))
 }
 
-/// Evaluates a target in the Updating phase whose spec does not contain the change.
+/// Evaluates a Database that the rollout has marked as `Updating`, but whose spec does not contain
+/// the change.
 fn evaluate_unwritten(
     context: &Context<'_>,
     target: &mut Target,
@@ -131,9 +139,12 @@ fn evaluate_unwritten(
             None if may_edit => mark_in_progress(
                 context,
                 target,
-                "the spec could not be updated; see the hub's log",
+                "the database's spec could not be updated; see the hub's log",
             ),
-            None => target.hold_for(Hold::Waiting, "the spec has not been updated yet"),
+            None => target.hold_for(
+                Hold::Waiting,
+                "the rollout has not updated the database's spec yet",
+            ),
         }
     } else if database.annotations().get(labels::ROLLOUT) == Some(&context.annotation(target)) {
         target.end(Phase::Failed, OVERWRITTEN);
@@ -263,7 +274,8 @@ fn regression<'a>(target: &Target, database: &'a FleetDatabase) -> Option<&'a st
     lost.map(|it| &*it.message)
 }
 
-/// Returns the time since the target's last transition, starting the timer if necessary.
+/// Returns the time since `last_transition_time` of a Database in the rollout. Sets that field to
+/// now if it is unset.
 fn elapsed(context: &Context<'_>, target: &mut Target) -> SignedDuration {
     let now = context.fleet.now;
     now.duration_since(target.last_transition_time.get_or_insert(Time(now)).0)

@@ -18,7 +18,7 @@ pub(super) fn edit_blocker(
     first_blocker(&[has_failed, is_paused, window_is_closed], context, status)
 }
 
-/// Returns the reason why the next wave cannot start, if any.
+/// Returns the reason why the rollout's next wave (batch of Databases) cannot start, if any.
 pub(super) fn wave_blocker(
     context: &Context<'_>,
     status: &DatabaseRolloutStatus,
@@ -52,8 +52,9 @@ pub(super) fn completion_blocker(
     )
 }
 
-/// Updates the soak start time: the time since which no target has been updating, failed or
-/// unhealthy. Time during which all updated Databases were unreachable does not count.
+/// Updates the start of the rollout's observation (soak) period: the time since which no Database
+/// has been updating, failed or unhealthy. Time during which all updated Databases were unreachable
+/// does not count.
 pub(super) fn update_soak_start(context: &Context<'_>, status: &mut DatabaseRolloutStatus) {
     let is_stable = first_blocker(
         &[has_failed, is_updating, health_is_unconfirmed],
@@ -89,7 +90,7 @@ fn describe_target(target: &Target) -> String {
         target
             .message
             .as_deref()
-            .unwrap_or("waiting for a later wave")
+            .unwrap_or("waiting for a later wave of the rollout")
     )
 }
 
@@ -107,10 +108,12 @@ fn has_failed(context: &Context<'_>, status: &DatabaseRolloutStatus) -> Option<A
 }
 
 fn is_paused(context: &Context<'_>, _: &DatabaseRolloutStatus) -> Option<Activity> {
-    context
-        .spec
-        .paused
-        .then(|| paused(Reason::Paused, "spec.paused is set"))
+    context.spec.paused.then(|| {
+        paused(
+            Reason::Paused,
+            "the rollout is paused because spec.paused is set",
+        )
+    })
 }
 
 fn window_is_closed(context: &Context<'_>, status: &DatabaseRolloutStatus) -> Option<Activity> {
@@ -141,8 +144,9 @@ fn is_updating(context: &Context<'_>, status: &DatabaseRolloutStatus) -> Option<
     })
 }
 
-/// Blocks if an updated Database is unhealthy, or if the health of a canary or a retried target is
-/// unknown. Other targets that are waiting or unreachable do not block the rollout.
+/// Blocks the rollout if an updated Database is unhealthy, or if the health of a canary or a
+/// retried Database is unknown. Other Databases that are waiting or unreachable do not block the
+/// rollout.
 fn health_is_unconfirmed(
     context: &Context<'_>,
     status: &DatabaseRolloutStatus,
@@ -160,7 +164,7 @@ fn health_is_unconfirmed(
     Some(working(Reason::Blocked, describe_target(unconfirmed)))
 }
 
-/// Whether only canaries have been started.
+/// Whether the rollout has so far started to update only its canary Databases.
 fn is_at_canaries(context: &Context<'_>, status: &DatabaseRolloutStatus) -> bool {
     let started = status
         .targets
@@ -188,7 +192,8 @@ fn awaits_promotion(context: &Context<'_>, status: &DatabaseRolloutStatus) -> Op
     waits.then(|| {
         paused(
             Reason::CanariesDone,
-            "promote the rollout to update the remaining databases",
+            "the canary databases are updated; promote the rollout to update the remaining \
+             databases",
         )
     })
 }
@@ -219,7 +224,8 @@ fn has_remaining_targets(
             working(
                 Reason::Blocked,
                 format!(
-                    "{count}, and no database that matches spec.canaries.labelSelector can start"
+                    "{count}, and no database that matches spec.canaries.labelSelector can \
+                     start its update"
                 ),
             )
         } else {

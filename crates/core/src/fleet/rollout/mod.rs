@@ -26,18 +26,20 @@ pub use edit::{Edit, Values, preserve_external_changes, version_with};
 use crate::model::reason::{Activity, stuck};
 use context::{Context, has_labels};
 
-/// Maximum number of targets of a DatabaseRollout. The status must fit into one object.
+/// Maximum number of Databases in a DatabaseRollout. The status must fit into one object.
 const MAX_TARGETS: usize = 1500;
-const BROKEN_BY_EARLIER_ROLLOUT: &str = "the database is unhealthy, and an earlier DatabaseRollout of this name updated it; its previous values are unknown";
+const BROKEN_BY_EARLIER_ROLLOUT: &str = "the database is unhealthy after an update by an earlier DatabaseRollout with the same \
+     name; its previous values are unknown, so it cannot be rolled back";
 
-/// The result of planning one step.
+/// The result of planning one reconcile of a DatabaseRollout.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Step {
     /// The new status, which must be stored before `edits` are applied.
     pub status: DatabaseRolloutStatus,
-    /// Targets that could start once [`Fleet::dry_runs`] contains a result for them.
+    /// Databases whose update needs a dry run before it can start. The caller adds the results to
+    /// [`Fleet::dry_runs`].
     pub required_dry_runs: Vec<Target>,
-    /// Updates to apply at the sites.
+    /// The Database spec updates to send to the Kubernetes clusters that host the Databases.
     pub edits: Vec<Edit>,
 }
 

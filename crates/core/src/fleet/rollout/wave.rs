@@ -12,7 +12,8 @@ use super::context::{Context, DryRun, has_labels};
 use super::edit::{Values, preserve_external_changes};
 use crate::fleet::summary::sanitize_line;
 
-/// The scope of a concurrency limit.
+/// The part of the fleet to which a rollout's concurrency limit applies, such as a site or a
+/// namespace.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Scope {
     All,
@@ -21,7 +22,7 @@ enum Scope {
     Namespace(String),
 }
 
-/// How many Databases are being changed in each scope.
+/// Number of Databases that are being updated, for each concurrency limit of a rollout.
 #[derive(Default)]
 struct Slots(BTreeMap<Scope, usize>);
 
@@ -39,7 +40,8 @@ impl Slots {
     }
 }
 
-/// Starts a wave. Returns the targets that need a dry run before they can fill the remaining slots.
+/// Starts updating the next batch of Databases. Returns the Databases that need a dry run before
+/// they can be added to the batch.
 pub(super) fn begin(context: &Context<'_>, status: &mut DatabaseRolloutStatus) -> Vec<Target> {
     let mut slots = Slots::default();
     for target in context.in_phase(status, Phase::Updating) {
@@ -157,7 +159,8 @@ fn apply_dry_run(context: &Context<'_>, target: &mut Target, dry_run: &DryRun) {
     }
 }
 
-/// Handles an accepted dry run. `current` holds the current values in the Database's spec.
+/// Updates a Database's rollout state after the dry run of its update succeeded. `current` holds
+/// the current values in the Database's spec.
 fn accept(context: &Context<'_>, target: &mut Target, current: &Before) {
     let current_values = Values::of(context.spec, current);
     let has_change = current_values.is_equivalent(&Values::changed(context.spec, target));

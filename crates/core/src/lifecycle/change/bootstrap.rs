@@ -1,5 +1,5 @@
-//! Bootstraps each group exactly once. The bootstrap member is recorded in status before it is
-//! asked to run the `found` verb.
+//! Bootstraps (initializes) each replication group exactly once. The member that does so is saved
+//! in the status before it is asked to run the image's `found` command.
 //!
 //! An empty volume alone never triggers a bootstrap. Data without a matching record blocks it.
 
@@ -93,7 +93,8 @@ fn record_bootstrap_member(
     next.bootstrap_member = Some(bootstrap_member);
 }
 
-/// Chooses the bootstrap member, or returns the reason why none can be chosen yet.
+/// Chooses the member that initializes the database, or returns the reason why none can be chosen
+/// yet.
 fn choose(
     group: &Group<'_>,
     next: &GroupStatus,
@@ -116,9 +117,9 @@ fn choose(
         return Err(stuck(
             Reason::UnexpectedData,
             format!(
-                "cannot bootstrap {title}: the volume of {} already holds data, but there is no \
-                 record of a bootstrap. The data is unchanged; move it away or restore the \
-                 Secret of its cluster",
+                "cannot bootstrap {title}: the volume of {} already holds data, but the \
+                 operator has no record of initializing this database. The data is unchanged; \
+                 move it away or restore the Secret of its cluster",
                 member.name
             ),
         ));
@@ -155,7 +156,7 @@ pub(super) fn unexplained_data(
     };
     let mut to_remove = to_remove.iter().filter(|_| !group.record.bootstrapped);
     let member = to_remove.find(may_hold_data)?;
-    let why = "its volume may hold data of an unknown cluster".to_owned();
+    let why = "the member's volume may hold data of an unknown cluster".to_owned();
     Some((member.name.clone(), why))
 }
 

@@ -13,10 +13,12 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use crate::planning::cluster::{Group, stays};
 
-/// Time for the other members' health reports to reflect a fault that has affected them too.
+/// Delay before a member with corrupt data is rebuilt. It gives the other members time to report
+/// whether the same fault has affected them.
 const DELAY: SignedDuration = SignedDuration::from_secs(30);
 
-/// Records an automatic rebuild where one is needed, and withdraws one that no longer is.
+/// Requests a rebuild of a member with corrupt data, and cancels an automatic rebuild request that
+/// is no longer needed.
 pub(super) fn order_rebuilds(group: &Group<'_>, next: &mut GroupStatus) {
     for member in group.record.members.iter().filter(|it| stays(it)) {
         let order = group.change(ChangeKind::Rebuild, &member.name);
@@ -31,7 +33,8 @@ pub(super) fn order_rebuilds(group: &Group<'_>, next: &mut GroupStatus) {
     }
 }
 
-/// Whether this is an automatic rebuild whose delay has not passed.
+/// Whether `order` is an automatic request to rebuild a corrupt member, and is still in its waiting
+/// period.
 pub(super) fn is_delayed(group: &Group<'_>, order: &Change) -> bool {
     let is_recent = |since: &Time| group.snapshot.now.duration_since(since.0) < DELAY;
     is_automatic(order) && order.start_time.as_ref().is_some_and(is_recent)

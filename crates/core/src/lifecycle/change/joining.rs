@@ -17,7 +17,7 @@ use crate::model::snapshot::Observed;
 use crate::planning::cluster::{self, Group};
 use crate::planning::plan::{Event, Plan};
 
-/// Joins new members. Returns `Busy` while any member is new or joining.
+/// Adds new members to the engine's cluster. Returns `Busy` while any member is new or joining.
 pub(super) fn join(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan) -> Progress {
     admit(group, next, plan);
     for change in group.changes(ChangeKind::Join) {
@@ -77,9 +77,9 @@ pub(super) fn admit(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan) 
     }
 }
 
-/// Allows members with empty volumes to start together with a bootstrap member that cannot create
-/// the cluster alone. Their volume identities are recorded, because from then on the engine may
-/// rely on the writes that these volumes acknowledge.
+/// Allows members with empty volumes to start together with the first member, if that member cannot
+/// create the cluster alone. Their volume IDs are saved, because from then on the volumes may hold
+/// acknowledged writes.
 pub(super) fn admit_with_bootstrap_member(
     group: &Group<'_>,
     next: &mut GroupStatus,
@@ -107,7 +107,8 @@ pub(super) fn admit_with_bootstrap_member(
     }
 }
 
-/// Records the joins that may begin. The operations are sent in the next reconcile.
+/// Saves in the status which new members may start joining the cluster. The `join` requests are
+/// sent in the next reconcile.
 fn start_joins(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan) {
     let is_one_at_a_time = group.desired.manifest.membership.change == MembershipChange::One;
     let candidates = group.record.members.iter();
@@ -152,8 +153,10 @@ fn start_joins(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan) {
             }
             continue;
         };
-        plan.activities
-            .push(working(Reason::Joining, format!("{name} is joining")));
+        plan.activities.push(working(
+            Reason::Joining,
+            format!("{name} is joining the database cluster"),
+        ));
         // Record the volume identity: from now on the engine may rely on the writes that this
         // volume acknowledges, so no other volume may replace it.
         let mut members = next.members.iter_mut();
@@ -203,7 +206,7 @@ fn continue_join(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan, cha
     }
     if !group.is_running(name) {
         if is_in_progress(group, change) || may_be_running(group, name) {
-            let message = format!("{name} is joining but is not responding");
+            let message = format!("{name} is joining the database cluster but is not responding");
             plan.activities.push(working(Reason::Joining, message));
         } else {
             // A member that does not start must not block other joins.
@@ -221,8 +224,10 @@ fn continue_join(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan, cha
         for known in next.changes.iter_mut().filter(|known| *known == change) {
             known.executor = Some(place.clone());
         }
-        plan.activities
-            .push(working(Reason::Joining, format!("{name} is joining")));
+        plan.activities.push(working(
+            Reason::Joining,
+            format!("{name} is joining the database cluster"),
+        ));
         return;
     }
     plan.activities.push(match report {
@@ -244,14 +249,15 @@ fn continue_join(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan, cha
     ));
 }
 
-/// Keeps the join recorded until the member has caught up or its startup time has elapsed.
+/// Keeps a member's join marked as in progress until the member has caught up or its startup
+/// timeout has elapsed.
 fn catch_up(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan, change: &Change) {
     let name = &change.member;
     let serves = group.is_ready(name) && !group.is_catching_up(change);
     if serves || !cluster::is_coming_up(group.snapshot, &group.desired.manifest, change) {
         remove_change(next, change);
     } else {
-        let message = format!("{name} has joined and is catching up");
+        let message = format!("{name} has joined and is catching up on replication");
         plan.activities.push(working(Reason::Joining, message));
     }
 }
@@ -303,13 +309,14 @@ fn mark_joined(
         .push(working(Reason::Joining, format!("{name} joined")));
 }
 
-/// Returns the engine's own member ID from the output of `found` or `join`.
+/// Returns the engine's own member ID from the output of the image's `found` (bootstrap) or `join`
+/// command.
 pub(super) fn engine_id(report: &OperationReport) -> Option<String> {
     let output = report.result.output.clone()?;
     serde_json::from_value::<JoinOutput>(output).ok()?.engine_id
 }
 
-/// Whether a member has not joined and its `found` or `join` operation has failed.
+/// Whether a member has not joined and its `found` (bootstrap) or `join` operation has failed.
 pub(super) fn has_failed(group: &Group<'_>, member: &MemberRecord) -> bool {
     let name = &member.name;
     let bootstrap = group.operation_report(name, &group.bootstrap_id());

@@ -107,7 +107,7 @@ pub(super) fn lead(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan) -
     Progress::Busy
 }
 
-/// Records the winner of the latest election.
+/// Saves the winner of the latest leader election in the group's status.
 pub(super) fn record_election(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan) {
     if group.record.lease_milliseconds.is_none() {
         return;
@@ -151,15 +151,19 @@ fn report_reduced_durability(group: &Group<'_>, plan: &mut Plan) {
         .map(|election| election.voters.len())
         && voter_count < desired
     {
-        let message =
-            format!("{voter_count} of {desired} members vote; the others are catching up");
+        let message = format!(
+            "{voter_count} of {desired} members vote in leader elections; the others are \
+                 still catching up on replication"
+        );
         plan.activities.push(working(Reason::VotesMissing, message));
     }
     if let (Some(level), Some(desired)) = (status.config.durability, group.desired.durability)
         && level != desired
     {
-        let message =
-            format!("durability is {level:?} until a majority has caught up, then {desired:?}");
+        let message = format!(
+            "durability is {level:?} until a majority of the members has caught up on \
+                 replication, and then becomes {desired:?}"
+        );
         plan.activities
             .push(working(Reason::DurabilityPending, message));
     }
@@ -176,8 +180,8 @@ pub(super) fn may_vote(group: &Group<'_>, member: &str) -> bool {
     group.record.lease_milliseconds.is_some() && !is_non_voter
 }
 
-/// Whether a member's data must be considered when assigning a leader. An adopted member may have
-/// the newest data even if it is not known to have joined.
+/// Whether a member's data must be considered when assigning a leader. A member whose volume comes
+/// from a deleted Database may have the newest data even if it is not known to have joined.
 fn may_have_data(group: &Group<'_>, member: &MemberRecord) -> bool {
     // A member that reports an empty volume waits for admission, which itself requires a leader.
     let is_empty = group.status(&member.name).is_some_and(|status| {
@@ -211,7 +215,7 @@ fn accepts_writes(status: &MemberStatus) -> bool {
     status.role.as_ref().is_some_and(|role| role.writable)
 }
 
-/// Returns a member's log offset within its term. `None` sorts as the oldest.
+/// Returns a member's log offset within its election term. `None` sorts as the oldest.
 fn position(status: &MemberStatus) -> Option<u64> {
     Some(status.role.as_ref()?.position.as_ref()?.offset)
 }

@@ -11,23 +11,24 @@ use super::joining::is_in_progress;
 use crate::model::snapshot::{Observed, Question};
 use crate::planning::cluster::Group;
 
-/// Number of members whose lists are compared if `membership` can run on any member.
+/// Number of members that are asked for the engine's member list, if any member can provide it.
+/// Their lists are compared.
 const WITNESSES: usize = 2;
 
 /// The reason why the member list is not available.
 pub(super) enum ListError {
-    /// These queries must be answered first.
+    /// The engine's member list is known only after the operator has run these queries.
     Query(Vec<Question>),
-    /// The list cannot be read, for the given reason.
+    /// The engine's member list cannot be read, for the given reason.
     Unavailable(String),
 }
 
-/// Why the queried members provided no usable list.
+/// Why the queried members provided no usable list of the engine's members.
 #[derive(Debug, thiserror::Error)]
 enum WitnessError {
     #[error("no other member is responding")]
     NoneResponding,
-    #[error("{0} does not list itself")]
+    #[error("{0} does not list itself as a member of the cluster")]
     OmitsItself(String),
     #[error("{0} did not respond")]
     NoResponse(String),
@@ -97,7 +98,7 @@ fn list_of(
     }
 }
 
-/// Whether the list contains the member.
+/// Whether the engine's member list contains the member.
 pub(super) fn names(list: &MembershipOutput, member: &MemberRecord) -> bool {
     list.members.iter().any(|known| is_same(known, member))
 }
@@ -107,7 +108,8 @@ fn is_same(known: &EngineMember, member: &MemberRecord) -> bool {
         || member.engine_id.as_deref() == Some(known.engine_id.as_str())
 }
 
-/// Returns the reason why the member's absence from the list does not prove that it has left.
+/// Returns the reason why the member's absence from the engine's member list does not prove that it
+/// has left.
 pub(super) fn why_unproven(
     group: &Group<'_>,
     list: &MembershipOutput,
@@ -117,11 +119,12 @@ pub(super) fn why_unproven(
     if let Some(unidentified) = list.members.iter().find(is_unidentified) {
         let id = &unidentified.engine_id;
         return Some(format!(
-            "the engine lists {id}, which cannot be matched to a member"
+            "the engine's member list contains {id}, which cannot be matched to a member of \
+             this Database"
         ));
     }
     let join = group.change(ChangeKind::Join, &member.name)?;
-    is_in_progress(group, join).then(|| "the member's join is still in progress".to_owned())
+    is_in_progress(group, join).then(|| "the member is still being added to the cluster".to_owned())
 }
 
 /// Returns a message if the remaining voters in the engine's list would have no quorum. A voter
@@ -147,7 +150,8 @@ pub(super) fn removal_quorum_blocker(group: &Group<'_>, list: &MembershipOutput)
     })
 }
 
-/// Whether the quorum is checked before the member is restarted.
+/// Whether the operator must check that the other voters still form a quorum before it restarts the
+/// member.
 pub(super) fn counts_votes(group: &Group<'_>, member: &str) -> bool {
     let image = group.image(member);
     let has_others = group.record.members.len() >= 2;
@@ -175,7 +179,7 @@ pub(super) fn restart_quorum_blocker(
     })
 }
 
-/// Whether a voter is known to be up.
+/// Whether a voting member from the engine's member list is known to be up.
 fn is_up(group: &Group<'_>, known: &EngineMember) -> bool {
     match &known.id {
         Some(id) => known.up != Some(false) && group.is_running(id),

@@ -46,7 +46,7 @@ pub(super) fn claims<'a>(
         .collect()
 }
 
-/// Why a member must be moved; `None` when it can stay where it is.
+/// Why a member must be moved to new volumes; `None` when it can stay where it is.
 pub(crate) fn misplacement(group: &Group<'_>, member: &MemberRecord) -> Option<Misplacement> {
     let (claims, size) = (claims(group, member), group.component.storage_bytes);
     let shrinks = (group.record.shrinks_volumes || group.component.shrinks_volumes)
@@ -69,7 +69,8 @@ pub(crate) fn misplacement(group: &Group<'_>, member: &MemberRecord) -> Option<M
     node_misplacement(group, member)
 }
 
-/// Like [`misplacement`], but checks only the node selector.
+/// Returns why a member must move to new volumes to satisfy the node selector. Unlike
+/// [`misplacement`], ignores volume size and storage class.
 pub(super) fn node_misplacement(group: &Group<'_>, member: &MemberRecord) -> Option<Misplacement> {
     let desired = &group.desired.placement.node_selector;
     let pod = group.snapshot.objects.pod(&member.name).map(pods::revision);

@@ -61,8 +61,8 @@ const MEMBERSHIP: &[Stage] = &[
     rebalancing::rebalance,
     moving::advance,
 ];
-/// Planning steps that disrupt remaining members. They run only after membership changes, because
-/// those may be required to make the other members healthy.
+/// Planning steps that resize or restart members. They run only after membership changes, because
+/// adding or removing a member may be required to make the other members healthy.
 const DISRUPTIONS: &[Stage] = &[resizing::resize, restarting::restart];
 /// Planning steps that require all members of all groups to be in the desired state.
 const LAST: &[Stage] = &[upgrading::finish];
@@ -110,7 +110,10 @@ pub(crate) fn failure_message(report: &OperationReport) -> String {
             let exit = report
                 .exit
                 .map_or_else(|| "no response".to_owned(), |exit| format!("{exit:?}"));
-            format!("ended with {exit} after {} attempts", report.attempts)
+            format!(
+                "the operation ended with {exit} after {} attempts",
+                report.attempts
+            )
         }
     }
 }

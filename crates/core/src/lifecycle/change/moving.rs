@@ -23,7 +23,8 @@ use crate::model::reason::{counted, stuck, working};
 use crate::planning::cluster::{Group, stays};
 use crate::planning::plan::{Event, Plan};
 
-/// Usage, in percent, at which a replacement's smaller volume is too full to complete the move.
+/// Disk usage, in percent, at which a replacement member's smaller volume is too full for the old
+/// member to be removed.
 const TOO_FULL_PERCENT: u8 = 90;
 
 /// Returns the reason why no member of the group can be moved to new volumes, if any.
@@ -38,14 +39,16 @@ pub(crate) fn move_blocker(group: &Group<'_>) -> Option<String> {
         ))
     } else if group.component.members >= max_members {
         Some(format!(
-            "a move temporarily needs one additional member, and {engine} allows at most {max_members}"
+            "moving a member to new volumes temporarily needs one additional member, and \
+             {engine} allows at most {max_members}"
         ))
     } else if has_leader
         && manifest.elections == Elections::Agent
         && group.record.lease_milliseconds.is_none()
     {
         Some(
-            "this Database was created without elections, so its leader cannot switch over"
+            "this Database was created without leader elections, so its leader cannot switch \
+             over"
                 .to_owned(),
         )
     } else if !has(Verb::Leave)
@@ -60,14 +63,15 @@ pub(crate) fn move_blocker(group: &Group<'_>) -> Option<String> {
     }
 }
 
-/// Returns the reason why the group's members cannot all be moved in sequence automatically.
+/// Returns the reason why the group's members cannot all be moved to new volumes automatically, one
+/// after another.
 pub(crate) fn group_move_blocker(group: &Group<'_>) -> Option<String> {
     let (name, declared) = (&group.record.component, &group.component.declared);
     let are_voters = declared.members.min == 0 && group.desired.root(name) == name;
     let why = || {
         format!(
-            "other members may only be able to find {name} under the host names that they were \
-             started with"
+            "the other members may depend on the host names of {name}, because they know only \
+             the host names that they were started with"
         )
     };
     are_voters.then(why).or_else(|| move_blocker(group))
@@ -120,8 +124,9 @@ pub(super) fn review(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan)
     next.shrinks_volumes &= group.record.members.iter().any(is_too_large);
 }
 
-/// Starts a rebuild. A healthy member is moved. An unhealthy member is removed first, because it
-/// could prevent its replacement from joining.
+/// Starts replacing a member with one that has new volumes. A healthy member leaves after its
+/// replacement has joined. An unhealthy member is removed first, because it could prevent its
+/// replacement from joining.
 fn rebuild(
     group: &Group<'_>,
     next: &mut GroupStatus,
@@ -131,7 +136,8 @@ fn rebuild(
 ) {
     let name = &member.name;
     if corruption::is_delayed(group, order) {
-        let message = format!("{name} has unreadable data and will be rebuilt from the others");
+        let message =
+            format!("{name} has unreadable data and will be rebuilt from the other members");
         return plan
             .activities
             .push(working(Reason::RebuildPending, message));
@@ -190,7 +196,7 @@ fn unhealthy_removal_blocker(group: &Group<'_>, member: &MemberRecord) -> Option
         .filter(|it| it.member != member.name && it.executor.is_some());
     let join = joins
         .next()
-        .map(|it| format!("{} must finish joining first", it.member));
+        .map(|it| format!("{} must finish joining the cluster first", it.member));
     join.or_else(|| removal::removal_blocker(group, member))
 }
 
@@ -222,7 +228,7 @@ pub(super) fn advance(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan
     let name = &member.name;
     let waits = |why: &str| {
         format!(
-            "{} waiting to be moved; {why}",
+            "{} waiting to be moved to new volumes; {why}",
             counted(due.len(), "member is", "members are")
         )
     };

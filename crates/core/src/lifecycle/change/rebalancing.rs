@@ -1,4 +1,4 @@
-//! Rebalances data after the set of members has changed, for images with a `rebalance` verb.
+//! Rebalances data after the set of members has changed, for images with a `rebalance` command.
 
 use backlot_api::Reason;
 use backlot_api::database::{Change, ChangeKind, GroupStatus};
@@ -48,8 +48,10 @@ pub(super) fn rebalance(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Pl
         next.rebalances = number;
         next.changes
             .retain(|change| change.kind != ChangeKind::Rebalance);
-        plan.activities
-            .push(working(Reason::Rebalanced, "data was rebalanced"));
+        plan.activities.push(working(
+            Reason::Rebalanced,
+            "data was rebalanced across the members",
+        ));
         return Progress::Busy;
     }
     plan.activities.push(match report {

@@ -33,8 +33,8 @@ use crate::planning::plan::{Event, Plan};
 const MAX_ROUNDS: u32 = 20;
 
 /// Returns the members that are not leaving, in removal order: members with a lost volume, members
-/// that never joined, members that would have to move, then by descending ordinal. The leader is
-/// last.
+/// that never joined, members that would need new volumes anyway, then by descending ordinal. The
+/// leader is last.
 pub(crate) fn in_leaving_order(group: &Group<'_>, record: &GroupStatus) -> Vec<MemberRecord> {
     let staying = record.members.iter().filter(|member| stays(member));
     let mut members: Vec<_> = staying.cloned().collect();
@@ -89,7 +89,8 @@ pub(super) fn choose(
     None
 }
 
-/// Marks a member as `Leaving`, or as `Left` if it cannot have joined.
+/// Marks a member as `Leaving`, or as `Left` if it is certain that the member never joined the
+/// engine's cluster.
 pub(super) fn mark(group: &Group<'_>, next: &mut GroupStatus, candidate: &MemberRecord) {
     let has_run = group.record.bootstrapped && may_have_joined(group, candidate);
     let mut members = next.members.iter_mut();
@@ -156,8 +157,8 @@ fn first_reason_to_stay(
     Some((stuck.name.clone(), why))
 }
 
-/// Whether the verb that removes a member can run. A `leave` on the member itself needs its engine.
-/// An unrecoverable member is removed by another member with `forget`.
+/// Whether the image's command to remove a member can run now. `leave` needs a running engine if it
+/// runs on the member itself. For an unrecoverable member, another member runs `forget`.
 fn can_hand_over(group: &Group<'_>, member: &MemberRecord) -> bool {
     let image = group.image(&member.name);
     !image.has(Verb::Leave)
@@ -167,9 +168,9 @@ fn can_hand_over(group: &Group<'_>, member: &MemberRecord) -> bool {
             && (image.has(Verb::Forget) || !image.manifest.membership.quorum))
 }
 
-/// Whether a member may ever have been part of the engine's membership. That is ruled out if it was
-/// never admitted. For an admitted member the engine's list decides or, if there is no list,
-/// whether its container started.
+/// Whether a member may ever have joined the engine's cluster. False if the operator never allowed
+/// it to start. Otherwise the engine's member list decides or, without a list, whether the member's
+/// container has started.
 fn may_have_joined(group: &Group<'_>, member: &MemberRecord) -> bool {
     let name = &member.name;
     let is_up = || {
@@ -192,8 +193,8 @@ fn may_have_joined(group: &Group<'_>, member: &MemberRecord) -> bool {
     }
 }
 
-/// Cancels up to `desired` removals that have not taken effect. Returns the number of members that
-/// are still missing.
+/// Cancels up to `desired` member removals that have not taken effect. Returns the number of
+/// members that are still missing.
 pub(super) fn cancel_removals(group: &Group<'_>, next: &mut GroupStatus, desired: usize) -> usize {
     let may_stay = |member: &&MemberRecord| {
         member.state == MemberState::Leaving
@@ -276,13 +277,13 @@ pub(super) fn remove(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan)
 
 /// The next step for a leaving member.
 enum Step {
-    /// These queries must be answered first.
+    /// The operator must run these queries before the member's removal can continue.
     Query(Vec<Question>),
-    /// The removal must wait.
+    /// The member's removal from the cluster must wait.
     Wait(Activity),
-    /// Run this verb to remove the member. The number counts repeated attempts.
+    /// Run this command of the image to remove the member. The number counts repeated attempts.
     Call(Verb, u32),
-    /// The removal is confirmed.
+    /// The member's removal from the cluster is confirmed.
     HasLeft,
 }
 
@@ -295,7 +296,9 @@ fn next_step(group: &Group<'_>, member: &MemberRecord) -> Step {
         ))
     };
     if may_vote(group, name) {
-        let why = format!("waiting for the leader to confirm that {name} no longer votes");
+        let why = format!(
+            "waiting for the leader to confirm that {name} no longer votes in leader elections"
+        );
         return Step::Wait(working(Reason::Leaving, why));
     }
     let lists = match membership::read(group, name) {
@@ -323,7 +326,7 @@ fn next_step(group: &Group<'_>, member: &MemberRecord) -> Step {
             Step::Wait(stuck(
                 Reason::ScaleDownUnsupported,
                 format!(
-                    "cannot remove {name}: the image of {engine} has no verb to remove a \
+                    "cannot remove {name}: the image of {engine} does not support removing a \
                      member. Revert the number of members"
                 ),
             ))
@@ -349,8 +352,8 @@ fn next_step(group: &Group<'_>, member: &MemberRecord) -> Step {
         // A peer with stale state added the member back. Remove it again with a new operation ID.
         (true, Some(_)) if round < MAX_ROUNDS => Step::Call(verb, round + 1),
         (true, Some(_)) => stays(&format!(
-            "the member was removed {} times, and the engine still lists it. See the engine's own \
-             log",
+            "the member was removed {} times, and the engine still lists it as part of the \
+             cluster. See the engine's own log",
             round + 1
         )),
     }
@@ -387,7 +390,8 @@ fn apply_step(
     }
 }
 
-/// Records the member that will run the verb, and sends the operation once that record is stored.
+/// Saves in the status which member will run the removal command. Sends the command only after that
+/// choice has been stored.
 fn call(
     group: &Group<'_>,
     next: &mut GroupStatus,
@@ -452,8 +456,9 @@ fn call(
     });
 }
 
-/// Returns the verb that removes the member: `leave` if it has data to hand over, otherwise
-/// `forget` on a remaining member. `None` if the engine has no membership or no verb applies.
+/// Returns the image command (verb) that removes the member: `leave` if it has data to hand over,
+/// otherwise `forget` on a remaining member. `None` if the engine has no membership or no verb
+/// applies.
 fn removing_verb(group: &Group<'_>, member: &MemberRecord) -> Option<Verb> {
     let image = group.image(&member.name);
     let has_no_data = has_no_data(group, member);

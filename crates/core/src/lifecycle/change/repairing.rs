@@ -1,5 +1,5 @@
-//! Updates members that are down to the desired revision immediately, unless that revision is known
-//! to make another member fail.
+//! Updates members that are down to the desired pod revision (image, resources and placement)
+//! immediately, unless that revision is known to make another member fail.
 
 use backlot_api::Reason;
 use backlot_api::database::{ChangeKind, GroupStatus, MemberRecord};
@@ -93,8 +93,9 @@ fn awaits_restore(group: &Group<'_>, member: &MemberRecord) -> bool {
         && group.status(&member.name).is_some_and(|it| !it.restored)
 }
 
-/// Whether a member keeps its image while it waits to be scheduled. After a stop all members may be
-/// waiting, and changing all their images at once would leave no way to roll back.
+/// Whether a member's image update is postponed because its pod is not scheduled yet. When a
+/// stopped Database starts, all pods may be unscheduled, and updating them at once would prevent a
+/// rollback.
 fn awaits_node(group: &Group<'_>, member: &MemberRecord) -> bool {
     let (snapshot, name) = (group.snapshot, &member.name);
     let revisions = group.revision_of(member).zip(group.desired_revision());
@@ -115,8 +116,8 @@ fn awaits_node(group: &Group<'_>, member: &MemberRecord) -> bool {
         && (is_ignored || (is_starting && pods::unschedulable(pod).is_some()))
 }
 
-/// Whether a member is down because of the desired revision: it was healthy before the update, its
-/// pod cannot start, or its engine exits. An unschedulable pod alone is no evidence against the
+/// Whether a member is down because of the desired pod revision: it was healthy before the update,
+/// its pod cannot start, or its engine exits. An unschedulable pod alone is no evidence against the
 /// revision.
 fn fails_on_revision(group: &Group<'_>, member: &MemberRecord) -> bool {
     let name = &member.name;

@@ -78,7 +78,7 @@ pub(crate) fn prove_loss(
 /// Why the apparent loss of a volume is not confirmed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum UnconfirmedLoss {
-    #[error("the volume claim exists without its labels")]
+    #[error("the member's volume claim still exists, but has lost its Backlot labels")]
     ClaimUnlabeled,
     #[error("checking whether the member's volume claim exists")]
     QueryPending,
@@ -88,9 +88,9 @@ pub(crate) enum UnconfirmedLoss {
 
 /// The missing object that caused the loss of a volume.
 enum Loss {
-    /// The claim with this name.
+    /// The member's PersistentVolumeClaim with this name no longer exists.
     Claim(String),
-    /// The node that has the volume.
+    /// The node that held the member's local volume no longer exists.
     Node,
 }
 
@@ -101,7 +101,8 @@ fn loss(group: &Group<'_>, member: &MemberRecord) -> Option<Loss> {
 }
 
 impl Loss {
-    /// Returns the reason why the loss is not confirmed. Adds the necessary query to the plan.
+    /// Returns the reason why the loss of a member's volume is not confirmed. Adds the necessary
+    /// query to the plan.
     fn unconfirmed_reason(&self, group: &Group<'_>, plan: &mut Plan) -> Option<UnconfirmedLoss> {
         let Self::Claim(claim) = self else {
             return None;
@@ -149,7 +150,7 @@ fn replacement_blocker(
         && group.component.declared.leader != Leadership::None
         && group.record.lease_milliseconds.is_none();
     if has_assigned_leader {
-        return Some("the other members may not have its newest data".to_owned());
+        return Some("the other members may not have the lost member's newest data".to_owned());
     }
     let pod = group.snapshot.objects.pod(&lost.name);
     if pod.is_some_and(pods::has_node) || group.status(&lost.name).is_some() {

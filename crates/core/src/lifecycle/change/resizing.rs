@@ -25,10 +25,11 @@ use crate::planning::cluster::Group;
 use crate::planning::plan::{Event, Plan, Target, Write};
 use crate::planning::revision::is_resize;
 
-/// Time for the kubelet and the engine to apply a resize.
+/// Time for the kubelet and the engine to apply an in-place CPU or memory increase.
 const TIMEOUT_SECONDS: i64 = 60;
 
-/// Resizes the next eligible member. Returns `Busy` while a resize is in progress.
+/// Increases the CPU or memory of the next eligible member in place. Returns `Busy` while a resize
+/// is in progress.
 pub(super) fn resize(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan) -> Progress {
     if let Some(change) = group.changes(ChangeKind::Resize).next() {
         if continue_resize(group, plan, change).is_none() {
@@ -36,7 +37,7 @@ pub(super) fn resize(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan)
         }
         plan.activities.push(working(
             Reason::Resizing,
-            format!("resizing {} in place", change.member),
+            format!("resizing the pod of {} in place", change.member),
         ));
         return Progress::Busy;
     }
@@ -74,7 +75,7 @@ pub(super) fn resize(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan)
             next.changes
                 .push(Change::new(ChangeKind::Resize, &member.name));
             let message = format!(
-                "resizing {} in place: {}",
+                "resizing the pod of {} in place: {}",
                 member.name,
                 describe(group, member)
             );
@@ -84,7 +85,8 @@ pub(super) fn resize(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan)
     Progress::Busy
 }
 
-/// Plans the next step of a resize. Returns `None` once it has completed or been abandoned.
+/// Plans the next step of an in-place CPU or memory increase. Returns `None` once it has completed
+/// or been abandoned.
 fn continue_resize(group: &Group<'_>, plan: &mut Plan, change: &Change) -> Option<()> {
     let name = &change.member;
     let (pod, status) = (group.snapshot.objects.pod(name)?, group.status(name));

@@ -173,8 +173,9 @@ fn continue_update(
     })
 }
 
-/// Whether a recorded change may start now, or `None` if it has become blocked. Since the change
-/// was recorded, the operator may have restarted and another member may have failed.
+/// Whether a restart or update that is saved in the status may start now, or `None` if it has
+/// become blocked. Since the change was recorded, the operator may have restarted and another
+/// member may have failed.
 fn may_still_begin(context: &RestartContext<'_>, plan: &mut Plan) -> Option<bool> {
     match check_restart_allowed(context) {
         Ok(()) => Some(true),
@@ -186,8 +187,8 @@ fn may_still_begin(context: &RestartContext<'_>, plan: &mut Plan) -> Option<bool
     }
 }
 
-/// Whether a member needs a new revision. Uses `next`, because its record may have changed in this
-/// reconcile.
+/// Whether a member's pod must be updated to the desired revision. Reads the member from `next`,
+/// the new group status, which this reconcile may already have changed.
 fn is_outdated(group: &Group<'_>, next: &GroupStatus, member: &MemberRecord) -> bool {
     let recorded = next.members.iter().find(|known| known.name == member.name);
     recorded.is_some_and(|member| !differences_of(group, member).is_empty())
@@ -262,9 +263,9 @@ fn check_restart_allowed(context: &RestartContext<'_>) -> Result<(), Obstacle> {
     may_disrupt(context.group, &context.member.name)
 }
 
-/// Whether the member is unready and belongs to a linked Database's cluster (a Stretch link). It
-/// neither votes nor serves clients, so restarting it is safe, and all members may be unready until
-/// they restart (SPEC.md §5.13).
+/// Whether the member is unready and has joined another Database's cluster through a Stretch link.
+/// Restarting such a member is safe, because it neither votes nor serves clients. All of them may
+/// be unready until they restart (SPEC.md §5.13).
 fn is_idle_stretch_member(context: &RestartContext<'_>) -> bool {
     let is_stretch_member = LinkRecord::from_snapshot(context.group.snapshot)
         .is_some_and(|it| it.role() == LinkRole::Guest);
@@ -275,7 +276,8 @@ fn is_idle_stretch_member(context: &RestartContext<'_>) -> bool {
     is_stretch_member && health.is_some_and(|it| !it.ready)
 }
 
-/// Checks that the other voters form a quorum. The image's `can-disrupt` verb covers only data.
+/// Checks that the other voters form a quorum while the member restarts. The image's `can-disrupt`
+/// command checks only the availability of data.
 fn check_quorum(context: &RestartContext<'_>) -> Result<(), Obstacle> {
     let (group, member) = (context.group, context.member);
     if !membership::counts_votes(group, &member.name) {
@@ -346,8 +348,8 @@ fn window_is_closed(context: &RestartContext<'_>) -> Option<Activity> {
     turns::window_is_closed(context.group, context.member)
 }
 
-/// Checks that the member keeps its volumes. A member that must move is not restarted: its
-/// replacement gets the desired revision, and its own new pod might be unschedulable.
+/// Blocks the restart of a member that must move to new volumes. Its replacement gets the desired
+/// pod configuration anyway, and a new pod on the old volumes might be unschedulable.
 fn check_not_moving(context: &RestartContext<'_>) -> Result<(), Obstacle> {
     match misplacement(context.group, context.member) {
         None => Ok(()),
@@ -398,7 +400,7 @@ fn settings_are_being_applied(context: &RestartContext<'_>) -> Option<Activity> 
     let (late, _) = statuses.iter().find(|(_, status)| is_late(status))?;
     Some(restart_pending(
         context,
-        &format!("{late} must apply the settings first"),
+        &format!("{late} must apply the changed settings first"),
     ))
 }
 
@@ -419,7 +421,7 @@ fn credential_is_missing(context: &RestartContext<'_>) -> Option<Activity> {
     let has = |name: &str| data.is_some_and(|data| data.contains_key(&build::password_key(name)));
     let mut secrets = group.desired.manifest.secrets.iter();
     let missing = secrets.find(|secret| !has(&secret.name))?;
-    let why = format!("the cluster's Secret lacks {}", missing.name);
+    let why = format!("the cluster's Secret lacks the credential {}", missing.name);
     Some(restart_pending(context, &why))
 }
 
@@ -458,20 +460,20 @@ pub(super) enum Obstacle {
     Wait(Activity),
 }
 
-/// Whether `can-disrupt` is called before the restart. With a single member, downtime is
-/// unavoidable.
+/// Whether the image's `can-disrupt` safety check runs before the member restarts. The check is
+/// skipped for a single member, where downtime is unavoidable.
 fn has_disruption_check(group: &Group<'_>, name: &str) -> bool {
     group.image(name).has(Verb::CanDisrupt) && group.record.members.len() >= 2
 }
 
-/// Whether the safety of a restart can be checked in a degraded cluster: by `can-disrupt` or, if
-/// every member has all data, by counting votes.
+/// Whether the safety of a restart can be checked in a degraded cluster: by the image's
+/// `can-disrupt` command or, if every member has all data, by counting votes.
 fn can_check_safety(group: &Group<'_>, name: &str) -> bool {
     let has_all = !group.image(name).has(Verb::Rebalance);
     has_disruption_check(group, name) || has_all && membership::counts_votes(group, name)
 }
 
-/// Checks with `can-disrupt` that the engine allows the member to restart now.
+/// Checks with the image's `can-disrupt` command that the engine allows the member to restart now.
 fn may_disrupt(group: &Group<'_>, name: &str) -> Result<(), Obstacle> {
     if !has_disruption_check(group, name) {
         return Ok(());
@@ -499,7 +501,8 @@ fn may_disrupt(group: &Group<'_>, name: &str) -> Result<(), Obstacle> {
     }
 }
 
-/// Records the restart or update. It is carried out after the record has been stored.
+/// Adds a member's restart or update to the group's status. The change is carried out only after
+/// that status has been stored.
 fn record_change(context: &RestartContext<'_>, next: &mut GroupStatus) -> Activity {
     let (group, name) = (context.group, &context.member.name);
     let (left, all) = (context.waiting, group.record.members.len());
@@ -533,8 +536,8 @@ fn record_change(context: &RestartContext<'_>, next: &mut GroupStatus) -> Activi
     )
 }
 
-/// Returns an operation ID for the current engine run, so that the restart cannot apply to a later
-/// run.
+/// Returns a restart operation ID that is specific to the running engine process, so that a
+/// repeated request cannot restart a later process.
 fn run_id(name: &str, status: &MemberStatus) -> String {
     format!("restart/{name}/{}/{}", status.boot_id, status.engine.starts)
 }

@@ -13,7 +13,8 @@ use crate::model::reason::{Activity, counted, stuck};
 use crate::planning::cluster::{Group, stays};
 use crate::records::staging;
 
-/// Adjusts the member records to the desired count. Returns the reason if scaling is blocked.
+/// Adds members to the group's status, or marks members for removal, to reach the desired count.
+/// Returns the reason if scaling is blocked.
 pub(crate) fn resize(group: &Group<'_>, next: &mut GroupStatus) -> Option<Activity> {
     let staying = next.members.iter().filter(|member| stays(member)).count();
     let awaits = |kind| {

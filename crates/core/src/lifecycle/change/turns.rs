@@ -15,8 +15,8 @@ use crate::planning::cluster::Group;
 use crate::planning::desired::Desired;
 use crate::planning::revision::{differences, is_resize};
 
-/// Returns the revision number that a member runs. For a member that others may depend on, the
-/// pod's label takes precedence over the revision in the status.
+/// Returns the number of the pod revision that a member runs. If the member's engine may be
+/// serving, the pod's label takes precedence over the number in the status.
 fn running_revision(group: &Group<'_>, member: &MemberRecord) -> u32 {
     let pod = group.snapshot.objects.pod(&member.name);
     pod.filter(|_| group.may_be_needed(member))
@@ -31,7 +31,8 @@ fn current_and_desired<'a>(
     current.zip(group.desired_revision())
 }
 
-/// Describes how the desired revision differs from the running one. Empty if they are equivalent.
+/// Describes how the desired pod revision differs from the running one. Empty if they are
+/// equivalent.
 pub(crate) fn differences_of(group: &Group<'_>, member: &MemberRecord) -> Vec<String> {
     let known = current_and_desired(group, running_revision(group, member));
     known.map_or_else(
@@ -40,7 +41,7 @@ pub(crate) fn differences_of(group: &Group<'_>, member: &MemberRecord) -> Vec<St
     )
 }
 
-/// Describes how the desired revision differs from the member's recorded revision.
+/// Describes how the desired pod revision differs from the member's recorded revision.
 pub(super) fn describe(group: &Group<'_>, member: &MemberRecord) -> String {
     let known = current_and_desired(group, member.revision);
     let changes = known.map(|(current, desired)| differences(current, desired).join(", "));
@@ -56,8 +57,8 @@ pub(crate) fn is_live(desired: &Desired, key: &str) -> bool {
     setting.is_none_or(|it| it.apply == Apply::Live && desired.has(Verb::Reconfigure))
 }
 
-/// Predicts which settings require a restart of an engine running with `applied`, before its agent
-/// reports them. Returns each key with its current value.
+/// Predicts which changed settings require an engine restart, before the agent reports them.
+/// `applied` holds the settings that the engine runs with. Returns each key with its current value.
 pub(crate) fn restarts_for<'a>(
     group: &'a Group<'_>,
     applied: &'a BTreeMap<String, String>,
@@ -69,7 +70,7 @@ pub(crate) fn restarts_for<'a>(
     changed.map(|key| (key, applied.get(key))).collect()
 }
 
-/// Whether a member can be updated to the desired revision by an in-place resize.
+/// Whether a member can be updated to the desired pod revision by an in-place resize.
 pub(crate) fn is_resizable(group: &Group<'_>, member: &MemberRecord) -> bool {
     let known = current_and_desired(group, running_revision(group, member));
     known.is_some_and(|(current, desired)| {
@@ -77,8 +78,8 @@ pub(crate) fn is_resizable(group: &Group<'_>, member: &MemberRecord) -> bool {
     })
 }
 
-/// Returns an activity if the member must wait for the maintenance window. A manually requested
-/// restart does not wait.
+/// Returns a status message if the member must wait for the maintenance window. A manually
+/// requested restart does not wait.
 pub(super) fn window_is_closed(group: &Group<'_>, member: &MemberRecord) -> Option<Activity> {
     let opens = gates::closed_until(&group.desired.policy, group.snapshot.now)?;
     let known = current_and_desired(group, running_revision(group, member))

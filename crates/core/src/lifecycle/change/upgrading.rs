@@ -41,8 +41,8 @@ fn version<'a>(group: &'a Group<'_>, member: &MemberRecord) -> Option<&'a str> {
         .map(|it| &*it.version)
 }
 
-/// Records an upgrade together with the revision that starts it, and records when it passes its
-/// point of no return.
+/// Adds a version upgrade to the status when members are first assigned the new version. Also marks
+/// the upgrade once it can no longer be rolled back.
 pub(crate) fn record_upgrade(groups: &[Group<'_>], next: &mut [GroupStatus], plan: &mut Plan) {
     for (group, next) in groups
         .iter()
@@ -150,7 +150,7 @@ pub(super) fn why_halted(group: &Group<'_>) -> Option<Activity> {
     if group.desired.is_superseded {
         return Some(paused(
             Reason::WaitingForApproval,
-            "the upgrade is paused while a plan for another version awaits approval",
+            "the upgrade is paused while a change to another version awaits approval",
         ));
     }
     let is_near = matches!(
@@ -224,7 +224,8 @@ fn last_step_plan(group: &Group<'_>, from: &str) -> PendingPlan {
     }
 }
 
-/// Runs `upgrade-step` once it is allowed. Returns whether it has completed.
+/// Runs the image's `upgrade-step` command, which finalizes a version upgrade, once that is
+/// allowed. Returns whether the command has completed.
 fn run_last_step(
     group: &Group<'_>,
     next: &mut GroupStatus,

@@ -9,7 +9,8 @@ use crate::model::snapshot::{Observed, Question, belongs_to};
 use crate::planning::cluster::Group;
 use crate::planning::plan::Plan;
 
-/// Whether the group's cluster was bootstrapped with zones.
+/// Whether the database is zone-aware, that is, its first member had an availability zone when the
+/// cluster was bootstrapped.
 pub(super) fn are_known(group: &Group<'_>) -> bool {
     let own = group.record.bootstrap_member.as_ref();
     let bootstrap_member = own.or_else(|| group.bootstrap_group()?.bootstrap_member.as_ref());

@@ -18,9 +18,9 @@ use crate::records::origin::archive_settings;
 
 pub(crate) const TIMEOUT: SignedDuration = SignedDuration::from_mins(2);
 pub(crate) const WAITING: &str = "waiting up to 2 minutes for the last log segments to be archived";
-pub(crate) const NOT_ARCHIVED_MESSAGE: &str = "the last writes may be missing from the BackupStore: the \
-    members stopped before their log was archived, or before a required backup. If the volumes still exist, \
-    check the store and start the Database";
+pub(crate) const NOT_ARCHIVED_MESSAGE: &str = "the last writes may be missing from the BackupStore: the members stopped before their \
+     log was archived, or before a required backup. If the volumes still exist, check the \
+     store and start the Database";
 
 /// Whether the Database has a log that is being archived.
 pub(crate) fn applies(database: &Database, manifest: &Manifest) -> bool {
@@ -31,7 +31,7 @@ pub(crate) fn applies(database: &Database, manifest: &Manifest) -> bool {
         && needs_archiver(database)
 }
 
-/// The progress of a stop, for status.
+/// Returns the progress of stopping the Database, for `status.stop`.
 pub(crate) fn status(snapshot: &Snapshot) -> StopStatus {
     let previous = snapshot
         .database
@@ -47,8 +47,8 @@ pub(crate) fn status(snapshot: &Snapshot) -> StopStatus {
     }
 }
 
-/// Whether the pods must keep running. Emits an event if they are about to stop with an unarchived
-/// log.
+/// Whether the pods must keep running because their log is not archived yet. Emits an event if they
+/// are about to stop with an unarchived log.
 pub(crate) fn is_pending(snapshot: &Snapshot, requested_at: Timestamp, plan: &mut Plan) -> bool {
     if has_drain_failed(snapshot) {
         plan.events.push(not_archived_event());
@@ -79,7 +79,7 @@ fn not_archived_event() -> Event {
     }
 }
 
-/// Whether the former leader is about to exit with unarchived segments.
+/// Whether the former leader is about to exit with unarchived log segments.
 pub(crate) fn has_drain_failed(snapshot: &Snapshot) -> bool {
     let mut members = snapshot.agents.values().filter_map(|agent| agent.known());
     members.any(|member| member.archive.as_ref().is_some_and(|it| it.drain_failed))
@@ -109,7 +109,7 @@ fn is_draining(snapshot: &Snapshot) -> bool {
         && spooling.all(|member| member.archive.as_ref().is_some_and(|it| it.draining))
 }
 
-/// Whether a Database needs a log archiver, provided that its image has a log spool.
+/// Whether a Database needs a log archiver, provided that its image supports log archiving.
 pub fn needs_archiver(database: &Database) -> bool {
     let mut groups = database.status.iter().flat_map(|status| &status.groups);
     archive_settings(database).is_some()

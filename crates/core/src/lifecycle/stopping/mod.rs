@@ -60,8 +60,8 @@ pub(crate) fn stop(snapshot: &Snapshot, desired: &Desired, plan: &mut Plan) -> A
         return stuck(
             Reason::VolumeTerminating,
             format!(
-                "cannot stop: claim {claim} was deleted and would be lost with its pod. Save \
-                 its data, then delete the pod"
+                "cannot stop the Database: volume claim {claim} was deleted and would be lost \
+                 with its pod. Save its data, then delete the pod"
             ),
         );
     }
@@ -123,7 +123,8 @@ fn stop_leader_first(snapshot: &Snapshot, desired: &Desired, due: &mut Vec<&Pod>
     }
 }
 
-/// Returns the length of the longest chain of components that this component joins or depends on.
+/// Returns a component's depth in the dependency graph of components, which determines the shutdown
+/// order.
 fn depth(manifest: &Manifest, component: &str) -> usize {
     let declared = manifest.component(component).into_iter();
     let dependencies = declared.flat_map(|it| it.joins.iter().chain(&it.depends_on));
@@ -134,7 +135,8 @@ fn depth(manifest: &Manifest, component: &str) -> usize {
         .unwrap_or(0)
 }
 
-/// Gives the members of a previously stopped Database the same startup time as after a join.
+/// Gives the members of a previously stopped Database the startup grace period of new members, so
+/// that they are not reported as unhealthy while they start.
 pub(crate) fn start(snapshot: &Snapshot, next: &mut [GroupStatus]) {
     if !matches!(
         available_reason(&snapshot.database),

@@ -17,7 +17,7 @@ use crate::model::reason::{Activity, Refusal, refuse};
 use crate::model::snapshot::Snapshot;
 use crate::planning::desired::Desired;
 
-/// A plan that is not allowed to start yet.
+/// A planned change to a Database that cannot start yet, for example because it needs approval.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HeldPlan {
     /// The plan as shown in `status.pendingPlan`.
@@ -145,7 +145,8 @@ fn hash(snapshot: &Snapshot, before: &Desired, desired: &Desired) -> String {
     ]))
 }
 
-/// Returns the plan if it is not allowed to start yet.
+/// Returns the planned change if it must wait, for example for approval or a recent backup. Returns
+/// `None` if it may start.
 pub(super) fn hold(snapshot: &Snapshot, desired: &Desired, preview: Preview) -> Option<HeldPlan> {
     let plan = PendingPlan {
         hash: preview.approval?,

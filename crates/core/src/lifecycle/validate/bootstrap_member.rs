@@ -12,8 +12,8 @@ pub(super) fn bootstraps(draft: &Draft<'_>, name: &str) -> bool {
     root(&draft.image.manifest, name, |other| draft.has(other)) == name
 }
 
-/// Refuses a change of the bootstrap component, which is fixed by the first accepted spec. A
-/// bootstrap component cannot become a joining component, or vice versa.
+/// Refuses a spec that would change which component bootstraps the cluster and which ones join it.
+/// The first accepted spec fixes these roles.
 pub(super) fn is_unchanged(draft: &Draft<'_>) -> Vec<Refusal> {
     let manifest = &draft.image.manifest;
     let bound = manifest.bound_component();

@@ -24,7 +24,8 @@ pub(super) struct Draft<'a> {
     pub(super) identity: Identity,
     pub(super) bootstrap: Option<BootstrapRecord>,
     pub(super) parts: Vec<ComponentDraft<'a>>,
-    /// Errors about the identity of the data. Any such error blocks all changes.
+    /// Errors showing that the existing volumes or Secret may belong to another database. Any such
+    /// error blocks all changes.
     pub(super) identity_errors: Vec<Refusal>,
 }
 

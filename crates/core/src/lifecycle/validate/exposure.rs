@@ -18,11 +18,21 @@ use crate::planning::desired::DesiredExposure;
 fn why_not_allowed(draft: &Draft<'_>, kind: ExposureType) -> Option<String> {
     let policy = &draft.snapshot.operator.exposure;
     (!policy.allows(kind)).then(|| match &*policy.domain {
-        "" => "Backlot was installed without a domain for external access. An administrator can set \
-         the chart value exposure.domain".to_owned(),
-        _ if policy.types.contains(&kind) => "Backlot was installed without a Gateway. An administrator can set the chart value \
-             exposure.gateway".to_owned(),
-        _ => format!("this installation allows {:?}. An administrator can add it to the chart value exposure.types", policy.types),
+        "" => {
+            "Backlot was installed without a domain for external access. An administrator can set \
+         the chart value exposure.domain"
+                .to_owned()
+        }
+        _ if policy.types.contains(&kind) => {
+            "Backlot was installed without a Gateway. An administrator can set the chart value \
+             exposure.gateway"
+                .to_owned()
+        }
+        _ => format!(
+            "this installation allows {:?}. An administrator can add the requested type to \
+             the chart value exposure.types",
+            policy.types
+        ),
     })
 }
 
@@ -37,8 +47,8 @@ fn accepted(snapshot: &Snapshot) -> Option<&Exposure> {
         .as_ref()
 }
 
-/// Whether the last accepted exposure has been removed and the spec no longer requests it. It must
-/// not be recreated while the new spec is refused or held.
+/// Whether external access was removed and the current spec no longer requests it. The last
+/// accepted spec must then not reopen access while the current spec is refused or awaits approval.
 pub(super) fn was_closed(snapshot: &Snapshot) -> bool {
     let mut services = snapshot.objects.services.iter();
     let link_service = snapshot
@@ -51,7 +61,8 @@ pub(super) fn was_closed(snapshot: &Snapshot) -> bool {
         && services.all(|it| annotation(it, EXPOSED).is_none() || it.metadata.name == link_service)
 }
 
-/// Whether `new` may grant more access than the last accepted exposure.
+/// Whether the external access settings `new` may admit more clients than those of the last
+/// accepted spec.
 fn is_widened(draft: &Draft<'_>, new: &Exposure) -> bool {
     let networks = |it: &Exposure| -> Vec<IpNet> {
         it.source_ranges.iter().flat_map(|it| it.parse()).collect()
@@ -86,7 +97,10 @@ fn bad_ranges(exposure: &Exposure) -> Vec<String> {
             "list the networks that may connect, e.g. [10.0.0.0/8]".to_owned()
         }
         (ExposureType::NodePort | ExposureType::PodAddress | ExposureType::TLSRoute, false) => {
-            format!("cannot be enforced with {kind:?}. Use a firewall, or LoadBalancer")
+            format!(
+                "client address ranges cannot be enforced with {kind:?}. Use a firewall, or \
+                 LoadBalancer"
+            )
         }
         _ => {
             let bad = ranges.iter().enumerate().filter_map(|(index, range)| {
@@ -126,8 +140,8 @@ pub(super) fn is_possible(draft: &Draft<'_>) -> Vec<Refusal> {
     });
     if is_tls_pending && is_widened(draft, exposure) {
         all.push(
-            "spec.exposure: members still accept clear text connections. Leave the field \
-             unchanged until spec.tls.mode: Required has made the condition Encrypted true"
+            "spec.exposure: members still accept clear text connections. Set spec.tls.mode: \
+             Required, and change spec.exposure only after the Encrypted condition is true"
                 .to_owned(),
         );
     }
@@ -158,8 +172,8 @@ pub(super) fn is_possible(draft: &Draft<'_>) -> Vec<Refusal> {
         .collect()
 }
 
-/// Returns the desired exposure, or `None` if the spec has none or the installation no longer
-/// allows it.
+/// Returns the desired external access settings, or `None` if the spec has none or the installation
+/// no longer allows them.
 pub(super) fn desired(draft: &Draft<'_>) -> Option<DesiredExposure> {
     let exposure = draft
         .spec

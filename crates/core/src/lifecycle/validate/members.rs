@@ -17,8 +17,8 @@ pub(super) fn name_fits(draft: &Draft<'_>) -> Vec<Refusal> {
         refuse(
             Reason::NameTooLong,
             format!(
-                "metadata.name: {length} characters; at most 32 are allowed. Create it under a \
-                 shorter name"
+                "metadata.name: {length} characters; at most 32 are allowed. Create the \
+                 Database under a shorter name"
             ),
         )
     };
@@ -155,7 +155,8 @@ pub(super) fn durability(draft: &Draft<'_>) -> Option<DurabilityLevel> {
         .or_else(first)
 }
 
-/// Returns a voting component with exactly two members. Joining components do not vote.
+/// Returns a voting component with exactly two members. Components that join another component's
+/// cluster do not vote.
 fn two_voter_component<'a>(draft: &'a Draft<'_>) -> Option<&'a ComponentDraft<'a>> {
     let bootstraps =
         |part: &&ComponentDraft<'_>| bootstrap_member::bootstraps(draft, &part.component.name);

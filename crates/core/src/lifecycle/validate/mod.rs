@@ -30,7 +30,8 @@ use crate::records::staging;
 pub use admission::HeldPlan;
 use draft::Draft;
 
-/// Maximum number of refusals reported at once. Further errors appear once these are fixed.
+/// Maximum number of validation errors reported at once. Further errors appear once these are
+/// fixed.
 const MAX_REFUSALS: usize = 20;
 
 /// The validation rules, in the order in which their errors are reported.
@@ -63,12 +64,14 @@ const RULES: &[fn(&Draft<'_>) -> Vec<Refusal>] = &[
 /// The result of validating the spec of a Database.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Validation {
-    /// The desired state in effect: the current spec or, while that is refused or held, the last
-    /// accepted spec. `None` if neither is usable, in which case members are left unchanged.
+    /// The desired state in effect: the current spec or, while the current spec is refused or
+    /// awaits approval, the last accepted spec. `None` if neither is usable, in which case members
+    /// are left unchanged.
     pub effective: Option<Desired>,
     /// Why the spec is refused; empty when it is accepted.
     pub refusals: Vec<Refusal>,
-    /// Set if the spec is valid but must wait. The last accepted spec stays in effect.
+    /// Set if the spec is valid but must wait, for example for approval. The last accepted spec
+    /// stays in effect.
     pub held: Option<HeldPlan>,
     /// Hash of the approved plan that this reconcile accepts.
     pub approved: Option<String>,
@@ -122,7 +125,7 @@ pub fn validate(snapshot: &Snapshot) -> Validation {
     }
 }
 
-/// Predicts what the operator will do with the snapshot's spec.
+/// Predicts what the operator will do with the Database's spec.
 ///
 /// # Errors
 /// Returns at least one refusal if the operator would refuse the spec.
@@ -160,7 +163,7 @@ pub fn preview(snapshot: &Snapshot) -> Result<Preview, Vec<Refusal>> {
     admission::judge(snapshot, before.as_ref(), &desired).map_err(|refusal| vec![refusal])
 }
 
-/// Checks the snapshot's spec against its image and the existing objects.
+/// Checks the Database's spec against its image and the existing objects.
 ///
 /// # Errors
 /// Returns 1 to 20 distinct refusals if the spec, the image or the identity of the data is invalid.
@@ -183,8 +186,9 @@ pub fn check(snapshot: &Snapshot) -> Result<Desired, Vec<Refusal>> {
     Ok(desired)
 }
 
-/// Returns the last accepted state for client routing, even if the current spec is invalid. `None`
-/// if no spec was accepted, or if the cluster identity or the running image is unknown.
+/// Returns the desired state from the last accepted spec, so that clients can be routed, even if
+/// the current spec is invalid. `None` if no spec was accepted, or if the cluster identity or the
+/// running image is unknown.
 pub fn routed(snapshot: &Snapshot) -> Option<Desired> {
     adoption::identity(snapshot).ok()?;
     accepted(snapshot)

@@ -101,7 +101,7 @@ const RESERVED: [&str; 11] = [
     "istio.io",
     "linkerd.io",
 ];
-/// Keys in reserved domains that are safe to allow.
+/// Label and annotation keys that users may set although their domain prefix is reserved.
 const HARMLESS: [&str; 3] = [
     "app.kubernetes.io/part-of",
     "cluster-autoscaler.kubernetes.io/safe-to-evict",
@@ -200,8 +200,9 @@ pub(super) fn grants_no_privileges(draft: &Draft<'_>) -> Vec<Refusal> {
         refusal(
             "placement.priorityClassName",
             it,
-            "it is reserved for Kubernetes system pods. Use another PriorityClass, or ask an \
-             administrator to add it to the chart value allow.priorityClasses",
+            "this PriorityClass is reserved for Kubernetes system pods. Use another \
+             PriorityClass, or ask an administrator to add it to the chart value \
+             allow.priorityClasses",
         )
     }));
     refusals

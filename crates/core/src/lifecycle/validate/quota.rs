@@ -34,13 +34,8 @@ pub(super) fn footprint(draft: &Draft<'_>) -> Footprint {
 
 pub(super) fn is_within_limits(draft: &Draft<'_>) -> Vec<Refusal> {
     let status = draft.snapshot.database.status.as_ref();
-    // A status written by an older operator has no footprint.
-    let accepted = || {
-        let spec = status?.accepted_spec.as_ref()?;
-        Some(footprint(&Draft::parse(draft.snapshot, spec, draft.image)))
-    };
     let violations = |quota: &DatabaseQuota| {
-        let reserved = status.and_then(|it| it.footprint).or_else(accepted);
+        let reserved = status.and_then(|it| it.footprint);
         let class = disallowed_class(draft, quota).filter(|_| reserved.is_none());
         class
             .into_iter()

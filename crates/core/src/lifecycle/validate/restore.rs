@@ -25,7 +25,9 @@ pub(super) fn is_possible(draft: &Draft<'_>) -> Vec<Refusal> {
     let problem = if staging::target(database).is_some()
         && staging::target_secret(draft.snapshot).is_none()
     {
-        "this staging Database does not belong to a running in-place restore. Delete it".to_owned()
+        "this temporary Database was created for an in-place restore that is no longer \
+         running. Delete it"
+            .to_owned()
     } else if Some(&draft.identity.cluster_uid) != database.metadata.uid.as_ref() {
         format!(
             "spec.restoreFrom: an earlier Database of this name has left its data. To adopt \
@@ -42,7 +44,8 @@ pub(super) fn is_possible(draft: &Draft<'_>) -> Vec<Refusal> {
         )
     } else if !bootstrap_member::bootstraps(draft, draft.image.manifest.bound_component()) {
         "spec.restoreFrom: a backup can be restored only if the data members bootstrap the \
-         cluster; remove the separate voters from spec.components"
+         cluster; remove the separate voters (members that store no data) from \
+         spec.components"
             .to_owned()
     } else if from.target_position.is_some()
         && (from.backup_name.is_none() || from.target_time.is_some())

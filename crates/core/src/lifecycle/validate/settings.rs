@@ -109,9 +109,9 @@ fn show(setting: &Setting, value: Option<&String>) -> String {
     )
 }
 
-/// Keeps the current value of each setting in `components` that cannot be lowered, and returns
-/// those settings. With agent elections every engine starts as a follower. An engine that rejects a
-/// lower value than its leader had could therefore never restart, even on the leader.
+/// Resets each setting in `components` that cannot be lowered to its current value, and returns
+/// those settings. Some engines refuse to start as a follower with a lower value than their leader
+/// had. If the agents run elections, every engine starts as a follower, so no member could restart.
 pub(super) fn keep_what_cannot_be_lowered(
     draft: &Draft<'_>,
     components: &mut [DesiredComponent],
@@ -131,7 +131,8 @@ pub(super) fn keep_what_cannot_be_lowered(
     keep_as_applied(&draft.image.manifest, &applied, components)
 }
 
-/// Like [`keep_what_cannot_be_lowered`], but takes the applied settings as an argument.
+/// Resets settings that cannot be lowered to their applied values. Unlike
+/// [`keep_what_cannot_be_lowered`], takes the applied settings as an argument.
 pub(super) fn keep_as_applied(
     manifest: &Manifest,
     applied: &[&BTreeMap<String, String>],
@@ -155,14 +156,17 @@ pub(super) fn keep_as_applied(
                     show(setting, before),
                     show(setting, desired.config.get(key)),
                 );
-                kept.push((key.clone(), paused(
-                    Reason::SettingNotLowered,
-                    format!(
-                        "{key} stays {current}, not {to}: followers of this engine reject a lower \
-                         value than their leader had, and the operator does not support \
-                         lowering it yet"
+                kept.push((
+                    key.clone(),
+                    paused(
+                        Reason::SettingNotLowered,
+                        format!(
+                            "setting {key} stays {current}, not {to}: followers of this engine \
+                         reject a lower value than their leader had, and the operator does \
+                         not support lowering it yet"
+                        ),
                     ),
-)));
+                ));
                 match before {
                     Some(value) => desired.config.insert(key.clone(), value.clone()),
                     None => desired.config.remove(key),
@@ -173,7 +177,7 @@ pub(super) fn keep_as_applied(
     kept
 }
 
-/// Returns the settings of a component. Immutable settings come from the bootstrap record, so
+/// Returns the settings of a component. Immutable settings keep the values saved at bootstrap, so
 /// setting one explicitly to its default causes no restart.
 fn config(draft: &Draft<'_>, part: &ComponentDraft<'_>) -> BTreeMap<String, String> {
     let mut config = values(part);

@@ -53,7 +53,8 @@ pub(super) fn are_quantities(draft: &Draft<'_>) -> Vec<Refusal> {
     invalid.chain(tiny).chain(slow).collect()
 }
 
-/// The CPU request if it differs from the limit. Spelling out the default must not restart members.
+/// Returns the CPU request only if it differs from the limit. A request equal to the limit is the
+/// default, so setting it explicitly must not restart members.
 pub(super) fn distinct_cpu_request(part: &draft::ComponentDraft<'_>) -> Option<u64> {
     let request = part.cpu_request.value.parsed;
     request.filter(|_| request != part.cpu.value.parsed)

@@ -43,7 +43,7 @@ pub(super) fn is_offered(draft: &Draft<'_>) -> Vec<Refusal> {
         _ if manifest.tls.is_some() => None,
         _ if status.is_some_and(|it| it.stage != Stage::Disabled || !it.applied) => Some(format!(
             "mode: this image of {image} has no TLS. Revert to the running image, and set \
-             Disabled first"
+             spec.tls.mode to Disabled first"
         )),
         Some(TlsMode::Required | TlsMode::Optional) => Some(format!(
             "mode: this image of {image} has no TLS. Remove the field"

@@ -33,7 +33,7 @@ pub(super) fn accepted(snapshot: &Snapshot) -> Option<&UsableImage> {
     snapshot.images.get(&recorded(snapshot)?)
 }
 
-/// Returns the unfinished upgrade from the status, or else from the bootstrap record.
+/// Returns the unfinished upgrade from the status, or else from the copy on the cluster Secret.
 pub(super) fn upgrade(snapshot: &Snapshot) -> Option<UpgradeRecord> {
     let status = snapshot.database.status.as_ref();
     match status.filter(|status| !status.groups.is_empty()) {
@@ -46,8 +46,8 @@ pub(super) fn upgrade(snapshot: &Snapshot) -> Option<UpgradeRecord> {
     }
 }
 
-/// Returns the image for the spec, with an explanation if members cannot move to the class's
-/// current image.
+/// Selects the image that members should run. If they cannot be updated to the DatabaseClass's
+/// current image, returns their running image and a message that explains why.
 ///
 /// # Errors
 /// Fails if a required image is unusable or not yet inspected, or if the requested version change
@@ -69,7 +69,10 @@ pub(super) fn choose(snapshot: &Snapshot) -> Result<(&UsableImage, Option<Activi
         return match recorded(snapshot) {
             Some(image) => Err(refuse(
                 Reason::ImageNotInspected,
-                format!("image {image}, which wrote the data, is being inspected again"),
+                format!(
+                    "image {image}, which wrote the data, is being inspected again to read \
+                     its manifest"
+                ),
             )),
             None => Ok((target, None)),
         };
@@ -105,10 +108,16 @@ fn version_change_blocker(
 ) -> Option<String> {
     let (from, to) = (&running.manifest, &target.manifest);
     if from.engine != to.engine {
-        return Some(format!("{} cannot become {}", from.engine, to.engine));
+        return Some(format!(
+            "engine {} cannot be changed to engine {}",
+            from.engine, to.engine
+        ));
     }
     if shape(snapshot, from) != shape(snapshot, to) {
-        return Some("its volumes or components differ".to_owned());
+        return Some(
+            "the new image declares different volumes or components than the running image"
+                .to_owned(),
+        );
     }
     let (from_line, to_line) = (release_line(&from.version), release_line(&to.version));
     match upgrade(snapshot) {
@@ -185,7 +194,9 @@ fn line_change_blocker(snapshot: &Snapshot, from: &Manifest, to: &Manifest) -> O
     }
     let lines: Vec<_> = to.upgrade.ranges.iter().map(|it| &*it.from).collect();
     if lines.is_empty() {
-        return Some("its image cannot upgrade data from another release line".to_owned());
+        return Some(
+            "the new version's image cannot upgrade data from another release line".to_owned(),
+        );
     }
     let offered = snapshot
         .class
@@ -211,7 +222,7 @@ fn line_change_blocker(snapshot: &Snapshot, from: &Manifest, to: &Manifest) -> O
         )
     };
     Some(format!(
-        "it supports upgrades from {} only, {advice}",
+        "the new version supports upgrades from {} only, {advice}",
         lines.join(" or ")
     ))
 }

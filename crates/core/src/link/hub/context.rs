@@ -1,4 +1,5 @@
-//! The hub's observations of a link, and the checks that determine which of them can be trusted.
+//! The hub's observations of a replication link, and the checks that determine which of them can be
+//! trusted.
 
 use backlot_api::Reason;
 use backlot_api::link::{
@@ -11,14 +12,15 @@ use serde_json::json;
 use crate::model::gates;
 use crate::model::snapshot::Observed;
 
-/// Age at which a site's status is ignored. Sites renew their status every minute.
+/// Age at which the hub ignores the status of a LocalDatabaseLink. Sites renew their status every
+/// minute.
 const MAX_STATUS_AGE: SignedDuration = SignedDuration::from_mins(3);
 
-/// Maximum amount by which a site's epoch may exceed the hub's, as after the hub has lost its
-/// state.
+/// Maximum amount by which a link's configuration version (epoch) at a site may exceed the hub's. A
+/// site can be ahead after the hub has lost its state.
 const MAX_EPOCH_GAP: u64 = 1_000_000;
 
-/// The reason and message that explain why a link cannot proceed.
+/// The reason and message that explain why a replication link cannot proceed.
 pub(super) type Blocker = (Reason, String);
 
 pub(super) struct Context<'a> {
@@ -30,7 +32,8 @@ pub(super) struct Context<'a> {
 }
 
 impl<'a> Context<'a> {
-    /// The token that a request must contain before the hub discards data.
+    /// Returns the token that a user must put in `spec.forceFailover` or `spec.reseed` to confirm
+    /// the data loss.
     pub(super) fn confirmation_token(&self) -> String {
         // Include the site's epoch, so that a hub which lost its state does not accept a used
         // token.
@@ -70,7 +73,7 @@ impl<'a> Context<'a> {
     }
 
     /// Returns the LocalDatabaseLink of the source or target, if it belongs to this link and has a
-    /// plausible epoch.
+    /// plausible configuration version (epoch).
     pub(super) fn local_link(&self, side: Side) -> Result<&'a LocalDatabaseLink, Blocker> {
         match &self.local_links[side.index()] {
             Observed::Known(local_link)
@@ -109,7 +112,8 @@ impl<'a> Context<'a> {
     }
 
     /// Returns the status of the link's source or target, if it is recent and comes from the
-    /// Database that was originally linked. The status may describe an older epoch.
+    /// Database that was originally linked. The status may describe an older configuration version
+    /// (epoch).
     pub(super) fn reported(&self, side: Side) -> Result<&'a LocalDatabaseLinkStatus, Blocker> {
         let is_fresh = |it: &&LocalDatabaseLinkStatus| {
             it.last_heartbeat_time
@@ -140,14 +144,16 @@ impl<'a> Context<'a> {
             (Some(at_site), Some(pinned)) if at_site != pinned => Err(self.blocker(
                 side,
                 Reason::Replaced,
-                "this is not the Database that was linked. Force a failover to the Database that has the data, or promote it, then create a new link from it",
+                "this is not the Database that was linked for replication. Force a failover \
+                 to the Database that has the data, or promote it, then create a new link \
+                 from it",
             )),
             _ => Ok(status),
         }
     }
 
-    /// Like [`Self::reported`], but also requires the status to describe the hub's current choice
-    /// of writer.
+    /// Returns the status of the link's source or target, if it passes the checks of
+    /// [`Self::reported`] and reflects the hub's latest choice of the writable Database.
     pub(super) fn current(&self, side: Side) -> Result<&'a LocalDatabaseLinkStatus, Blocker> {
         let (status, epoch) = (self.reported(side)?, self.decision.epoch);
         if status.epoch == Some(epoch) && self.local_link(side)?.spec.decision == self.decision {
@@ -163,7 +169,8 @@ impl<'a> Context<'a> {
         ))
     }
 
-    /// Like [`Self::current`], but also requires the `Applied` condition to be true.
+    /// Returns the status of the link's source or target, if it is up to date (see
+    /// [`Self::current`]) and its `Applied` condition is true.
     pub(super) fn applied(&self, side: Side) -> Result<&'a LocalDatabaseLinkStatus, Blocker> {
         let status = self.current(side)?;
 
@@ -212,7 +219,7 @@ impl<'a> Context<'a> {
             );
             return Err((
                 Reason::Diverged,
-                format!("{detail}. To replace its data, set spec.reseed: {confirmation}"),
+                format!("{detail}. To replace the mirror's data, set spec.reseed: {confirmation}"),
             ));
         }
         self.applied(side.other())?;
@@ -227,7 +234,7 @@ impl<'a> Context<'a> {
     }
 
     /// Checks that both linked Databases have applied their assigned roles and data replicates in
-    /// both directions. The source of a Stretch may omit its replication state.
+    /// both directions. In the Stretch topology, the source need not report a replication state.
     pub(super) fn check_bidirectional(&self) -> Result<(), Blocker> {
         // Stretch members may be unready because they are disconnected. Report that cause first.
         if let Ok(status) = self.current(Side::Target)
@@ -272,12 +279,15 @@ impl<'a> Context<'a> {
         if self.status.abandoned_generation.is_some()
             && self.status.abandoned_generation == self.link.metadata.generation
         {
-            let message = "the switchover timed out before all members confirmed the data. Revert spec.writer, then retry, if necessary with a higher spec.switchoverTimeoutSeconds";
+            let message = "the switchover timed out before all members confirmed that they had received \
+                 all data. Revert spec.writer, then retry, if necessary with a higher \
+                 spec.switchoverTimeoutSeconds";
             return Err(self.blocker(mirror, Reason::SwitchoverAbandoned, message));
         }
         self.check_compatible()?;
         if self.current(mirror.other())?.log_archive_lagging {
-            let message = "a switchover would discard the writer's unarchived log segments. Fix archiving or disable spec.backup.logArchive";
+            let message = "a switchover would discard log segments that the writable Database has not \
+                 archived. Fix archiving or disable spec.backup.logArchive";
             return Err(self.blocker(mirror.other(), Reason::LogArchiveLagging, message));
         }
         if let Some(side) = Side::BOTH
@@ -305,7 +315,8 @@ impl<'a> Context<'a> {
         ))
     }
 
-    /// Returns the fenced writer's final replication position for the current epoch.
+    /// Returns the final replication position that the writable Database reported after its writes
+    /// were blocked for the current switchover.
     pub(super) fn token(&self) -> Option<&'a String> {
         self.current(self.decision.writer).ok()?.token.as_ref()
     }
@@ -334,8 +345,8 @@ impl<'a> Context<'a> {
         self.local_link(side).ok()?.status.as_ref()
     }
 
-    /// Whether the side's LocalDatabaseLink may have been deleted, judging by what its site
-    /// reports. In that case the Database may accept writes.
+    /// Whether the LocalDatabaseLink of the link's source or target may have been deleted, judging
+    /// by what its site reports. In that case the Database may accept writes.
     pub(super) fn may_be_released(&self, side: Side) -> bool {
         let reports_release = |it: &LocalDatabaseLinkStatus| {
             it.conditions.iter().any(|it| it.reason == Reason::Released)

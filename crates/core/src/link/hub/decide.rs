@@ -1,4 +1,4 @@
-//! The state machine of a link.
+//! The state machine of a replication link.
 //!
 //! ```text
 //! Proposed ─► Seeding ─► Mirroring ◄─► Switching        any ─deleted─► Ended
@@ -17,10 +17,12 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use super::context::{Blocker, Context};
 
-/// Epoch increment of a forced failover. The decision may reach only one site, and it must
-/// supersede decisions that a hub which lost its state makes with the other site.
+/// Amount by which a forced failover raises the link's configuration version (epoch). The failover
+/// may reach only one site. The large increment lets it override versions that a hub later sends to
+/// the other site after losing its state.
 const FORCED_EPOCH_INCREMENT: u64 = 10;
-/// How long a confirmation token stays valid while its request cannot be carried out.
+/// How long a user's data loss confirmation stays valid while the requested forced failover or
+/// reseed is blocked.
 const TOKEN_TIMEOUT: SignedDuration = SignedDuration::from_mins(1);
 
 /// Advances the link's state machine. Once the link has started, records the identities of both
@@ -137,7 +139,8 @@ fn transition(context: &mut Context<'_>, writer: Side, phase: Phase) {
     };
 }
 
-/// Completes or abandons a switchover when possible.
+/// Completes a planned change of the writable Database once the mirror has all data, or abandons
+/// the change if it was reverted or timed out.
 fn finish_switchover(context: &mut Context<'_>) {
     let (spec, writer) = (&context.link.spec, context.decision.writer);
     let reached = context
@@ -172,20 +175,22 @@ pub(super) fn check_forced_failover(context: &Context<'_>) -> Result<(), Blocker
     let is_consistent = status.consistent && (is_seeded || newest.phase != Phase::Seeding);
     match newest.phase {
         _ if context.link.spec.topology != Topology::Mirror => {
-            refuse("the Database already accepts writes")
+            refuse("the Database already accepts writes, so no forced failover is needed")
         }
         _ if newest.writer != side && !status.reversible => {
-            refuse("the LinkGrant must allow send and receive")
+            refuse("the LinkGrant must allow send and receive for a forced failover")
         }
-        Phase::Ended => {
-            refuse("the link is deleted; delete its LocalDatabaseLink and confirm the promotion")
-        }
+        Phase::Ended => refuse(
+            "the link is deleted; to make the Database writable, delete its \
+                 LocalDatabaseLink and confirm the promotion",
+        ),
         _ if newest.writer != side && !is_consistent => {
             refuse("the Database has no complete copy of the data yet")
         }
-        _ if decision.writer == side && sent.writer == side && context.ahead().is_none() => {
-            refuse("the Database is already the writer. Also set spec.writer")
-        }
+        _ if decision.writer == side && sent.writer == side && context.ahead().is_none() => refuse(
+            "the Database is already the writer. Also set spec.writer to the Database \
+                 that should take over",
+        ),
         _ => Ok(()),
     }
 }
@@ -199,8 +204,8 @@ pub(super) fn check_reseed(context: &Context<'_>) -> Result<(), Blocker> {
         return Err(context.blocker(
             writer.other(),
             Reason::ReseedRefused,
-            "the Database is not a mirror, or spec.writer names it as the writer; only a mirror \
-             can be reseeded",
+            "the Database is not a mirror, or spec.writer names it as the writer; only a \
+             mirror can be reseeded (have its data replaced with a new copy)",
         ));
     }
     context.applied(writer)?;
@@ -210,6 +215,7 @@ pub(super) fn check_reseed(context: &Context<'_>) -> Result<(), Blocker> {
     Err(context.blocker(
         writer.other(),
         Reason::MembersNotReady,
-        "a reseed requires all members to be reachable",
+        "a reseed (replacing the mirror's data with a new copy) requires all members to be \
+         reachable",
     ))
 }

@@ -1,5 +1,6 @@
-//! The hub's link logic. `context` validates the inputs, `decide` advances the state machine,
-//! `verdict` builds the status, and this module builds the LocalDatabaseLinks.
+//! Decides, in the multi-cluster hub, which of two linked Databases accepts writes. `context`
+//! validates the inputs, `decide` advances the state machine, `verdict` builds the status, and this
+//! module builds the LocalDatabaseLinks.
 //!
 //! Invariants: a decision is stored in the link's status before any site receives it. The old
 //! writer receives a planned writer change before the new writer, so a hub that lost its state
@@ -25,23 +26,23 @@ use crate::model::snapshot::Observed;
 use crate::network::link_endpoint::MAX_ADDRESSES;
 use context::Context;
 
-/// The writes that result from one reconcile of a link.
+/// The writes that result from one reconcile of a replication link.
 #[derive(Clone, Debug)]
 pub struct Step {
     /// The link's status. It must be written first, conditional on the resource version that was
     /// read.
     pub status: DatabaseLinkStatus,
-    /// The LocalDatabaseLinks to write next, each at the site of its side. An object without a
-    /// resource version is created, and any other is replaced.
+    /// The LocalDatabaseLinks to write next, each in the Kubernetes cluster of its Database. An
+    /// object without a resource version is created, and any other is replaced.
     pub local_links: Vec<LocalDatabaseLink>,
-    /// Whether the link has ended and both sites have been notified.
+    /// Whether the replication link has ended and both sites have been notified.
     pub is_finished: bool,
     /// Delay until the next reconcile.
     pub requeue_after: Duration,
 }
 
-/// Plans the next step of a link. `local_links` holds the LocalDatabaseLinks of the source and the
-/// target, in that order. `now` must be in whole seconds.
+/// Plans the next step of a replication link. `local_links` holds the LocalDatabaseLinks of the
+/// source and the target, in that order. `now` must be in whole seconds.
 pub fn step(
     link: &DatabaseLink,
     local_links: &[Observed<LocalDatabaseLink>; 2],

@@ -62,8 +62,8 @@ pub(super) fn status(context: &Context<'_>) -> DatabaseLinkStatus {
     }
 }
 
-/// Sanitizes a reported lag, so that a site cannot prevent the status and its decision from being
-/// stored.
+/// Sanitizes the replication lag that a site reports, so that an invalid value cannot make the API
+/// server reject the DatabaseLink's status.
 fn sanitize_lag(lag: &Lag) -> Lag {
     let [seconds, amount] =
         [lag.seconds, lag.amount].map(|it| it.filter(|it| i64::try_from(*it).is_ok()));
@@ -124,8 +124,9 @@ fn check_requests(context: &Context<'_>) -> Result<(), Blocker> {
         check_forced_failover(context)?;
     }
     if let Some(side) = context.ahead() {
-        let message = "the site has a newer link configuration than the hub, which waits until both sites \
-             agree; until then, only deleting a LinkGrant stops replication";
+        let message = "the site has a newer link configuration than the hub, so the hub changes nothing \
+             until both sites have the same configuration. To stop replication meanwhile, \
+             delete a LinkGrant";
         return Err(with_failover_hint(
             context,
             context.blocker(side, Reason::HubOutdated, message),
@@ -152,15 +153,17 @@ fn ready(context: &Context<'_>) -> Result<String, Blocker> {
     match context.decision.phase {
         Phase::Proposed if spec.writer != writer => not_ready(
             Reason::NotStarted,
-            "revert spec.writer, or recreate the link".to_owned(),
+            "the writer cannot change before replication has started; revert spec.writer, or \
+             recreate the link"
+                .to_owned(),
         ),
         Phase::Proposed => context.check_compatible().and(not_ready(
             Reason::NotStarted,
-            "both Databases passed validation".to_owned(),
+            "both Databases passed validation; replication has not started yet".to_owned(),
         )),
         Phase::Seeding => context.replicating_mirror().and(not_ready(
             Reason::Seeding,
-            format!("{to} has finished the initial copy"),
+            format!("{to} has finished the initial copy of the data"),
         )),
         Phase::Ended => {
             let unreachable = Side::BOTH.into_iter().find_map(|it| {
@@ -172,7 +175,8 @@ fn ready(context: &Context<'_>) -> Result<String, Blocker> {
             not_ready(
                 Reason::LinkDeleted,
                 format!(
-                    "the link is removed once both sites are notified{}",
+                    "the DatabaseLink is being deleted and is removed once both sites are \
+                     notified{}",
                     unreachable
                         .map(|it| format!("; {}", it.1))
                         .unwrap_or_default()
@@ -193,7 +197,8 @@ fn ready(context: &Context<'_>) -> Result<String, Blocker> {
             context.applied(writer).map_err(or_force)?;
             let other = split_brain(context).unwrap_or_else(|| {
                 format!(
-                    "{to} is fenced. Save its unreplicated data, then set spec.reseed: {confirmation}"
+                    "{to} is fenced (blocked from accepting writes). Save its unreplicated \
+                     data, then set spec.reseed: {confirmation}"
                 )
             });
             not_ready(
@@ -219,15 +224,16 @@ fn ready(context: &Context<'_>) -> Result<String, Blocker> {
     }
 }
 
-/// Describes the writer's progress in a switchover. Adds the blocker if the switchover is slow.
+/// Describes the progress of switching writes to the other linked Database. If the switchover is
+/// slow, adds what it is waiting for.
 fn progress(context: &Context<'_>) -> String {
     let writer = context.decision.writer;
     let (step, awaited) = match context.token() {
         Some(_) => (
-            "is fenced, and the remaining data is being replicated",
+            "is fenced (rejects client writes), and the remaining data is being replicated",
             writer.other(),
         ),
-        None => ("is being fenced", writer),
+        None => ("is being fenced to stop client writes", writer),
     };
     match context.applied(awaited) {
         Err((_, message))
@@ -282,7 +288,8 @@ fn split_brain(context: &Context<'_>) -> Option<String> {
         if has_left || phase == Phase::Ended {
             format!("{other} may accept writes independently: direct all clients to only one of the two Databases")
         } else {
-            format!("{other} is not known to be fenced: do not let clients connect to it")
+            format!("{other} is not known to be fenced (blocked from accepting writes): do not \
+                 let clients connect to it")
         }
     })
 }

@@ -24,22 +24,22 @@ use crate::records::origin;
 /// The reason and message that explain why a LocalDatabaseLink is not applied.
 pub(super) type Refusal = (Reason, String);
 
-/// The inputs of one reconcile step.
+/// The inputs for reconciling one LocalDatabaseLink.
 #[derive(Clone, Copy)]
 pub struct Facts<'a> {
     /// The current time.
     pub now: Timestamp,
     /// The LocalDatabaseLink being reconciled.
     pub local_link: &'a LocalDatabaseLink,
-    /// The grant that [`select_grant`] returned.
+    /// The LinkGrant that permits this link, as chosen by [`select_grant`].
     pub grant: Option<&'a LinkGrantSpec>,
-    /// The Database with the same name, if it exists.
+    /// The Database with the same name as the LocalDatabaseLink, if it exists.
     pub end: Option<&'a LinkedDatabase>,
     /// Random bytes from which the key of a new link is generated.
     pub random: [u8; 32],
 }
 
-/// Returns the oldest grant for the Database and its peer, among the grants of one namespace.
+/// Returns the oldest LinkGrant for the Database and its peer, among the grants of one namespace.
 /// Names break ties. Grants are never merged, so adding one cannot widen or redirect a link.
 pub fn select_grant<'a>(
     grants: impl IntoIterator<Item = &'a LinkGrant>,
@@ -57,7 +57,7 @@ pub fn select_grant<'a>(
         .map(|it| &it.spec)
 }
 
-/// The state of a Database that is relevant to its link.
+/// The state of a Database that is relevant to its replication link.
 #[derive(Clone, Debug, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct LinkedDatabase {
@@ -71,13 +71,14 @@ pub struct LinkedDatabase {
     pub links: Links,
     /// Whether the agents elect the leader, in which case any member can become leader.
     pub elects: bool,
-    /// The reason why a link cannot start now, if any.
+    /// The reason why a replication link cannot start now, if any.
     pub not_ready_reason: Option<&'static str>,
     /// The link state that is stored in the cluster Secret.
     pub record: Option<LinkRecord>,
-    /// Whether the cluster Secret contains a link record that cannot be parsed.
+    /// Whether the cluster Secret contains replication link state that cannot be parsed.
     pub is_record_unreadable: bool,
-    /// Value of the Database's [`PROMOTE`] annotation.
+    /// Value of the Database's [`PROMOTE`] annotation: the UID of the link that the user allows the
+    /// Database to leave as an independent writer.
     pub promoted_link_uid: Option<String>,
     /// Whether the Database is available to clients.
     pub is_available: bool,
@@ -146,8 +147,10 @@ impl LinkedDatabase {
                 "the Database was bootstrapped without leader election. Restore a backup into a new Database",
             )
         } else {
-            (desired.paused || desired.stopped)
-                .then_some("the Database is paused or stopped, so its members receive no updates")
+            (desired.paused || desired.stopped).then_some(
+                "the Database is paused or stopped, so its members receive no \
+                     configuration updates",
+            )
         };
         let endpoint = record.as_ref().and_then(|it| it.endpoint.as_ref());
         Self {
@@ -215,7 +218,8 @@ impl LinkedDatabase {
         Ok(offer)
     }
 
-    /// Returns the identifier of the engine and mechanism, which must be equal on both sides.
+    /// Returns the identifier of the engine and replication mechanism, which must be equal for both
+    /// linked Databases.
     pub(super) fn mechanism(&self, offer: &Mechanism) -> String {
         let line = offer
             .same_line
@@ -228,14 +232,14 @@ impl LinkedDatabase {
         )
     }
 
-    /// Whether every member has applied `link`. An unreachable member counts as unconfirmed,
-    /// because it may return with an older configuration.
+    /// Whether every member has applied the replication settings in `link`. An unreachable member
+    /// counts as unconfirmed, because it may return with an older configuration.
     pub(super) fn has_confirmed(&self, link: &Link) -> bool {
         !self.members.is_empty() && self.members.iter().all(|it| it.output_for(link).is_some())
     }
 
-    /// Combines a flag from all members: false if any reports false, otherwise true if any reports
-    /// true. Returns `None` until all members have applied `link`.
+    /// Combines a boolean from the replication reports of all members: false if any reports false,
+    /// otherwise true if any reports true. Returns `None` until all members have applied `link`.
     pub(super) fn combined_flag(
         &self,
         link: &Link,
@@ -259,7 +263,8 @@ impl LinkedDatabase {
         })
     }
 
-    /// Whether any member reports a link role that prevents it from accepting writes independently.
+    /// Whether any member reports a replication role, such as mirror, that prevents it from
+    /// accepting writes independently.
     pub(super) fn is_held(&self) -> bool {
         self.members
             .iter()
@@ -276,7 +281,8 @@ impl LinkedDatabase {
 }
 
 impl Member {
-    /// Returns the member's output if it has applied exactly this link, including epoch and token.
+    /// Returns the member's replication report, but only if the member has applied exactly the
+    /// settings in `link`.
     pub(super) fn output_for(&self, link: &Link) -> Option<&LinkOutput> {
         let report = self.report.as_ref()?;
         (report.applied && report.link == *link).then_some(&report.output)
@@ -284,7 +290,7 @@ impl Member {
 }
 
 impl<'a> Facts<'a> {
-    /// Returns the grant if it names the peer in `spec`.
+    /// Returns the LinkGrant if it permits a link to the remote Database that `spec` names.
     pub(super) fn grant_for(&self, spec: &LocalDatabaseLinkSpec) -> Option<&'a LinkGrantSpec> {
         self.grant.filter(|it| it.peer == spec.peer)
     }
@@ -324,7 +330,8 @@ impl<'a> Facts<'a> {
         Err((
             Reason::NotGranted,
             format!(
-                "a LinkGrant with databaseName {name}, peer {peer} and {permission}: true is required. If several name this peer, only the oldest applies"
+                "a LinkGrant with databaseName {name}, peer {peer} and {permission}: true is \
+                 required. If several LinkGrants name this peer, only the oldest applies"
             ),
         ))
     }

@@ -1,4 +1,5 @@
-//! Determines a Database's role in a link in which both sides accept writes (SPEC.md §5.13).
+//! Determines a Database's role in a replication link in which both Databases accept writes
+//! (SPEC.md §5.13).
 //!
 //! Invariants: only the target of a Stretch is ever fenced or loses data, regardless of which side
 //! the hub names as the writer. The target is seeded once, after all members were fenced and it was
@@ -11,7 +12,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use super::facts::{Facts, LinkedDatabase};
 use crate::records::link_record::{JOIN_SERIAL_INCREMENT, LinkRecord};
 
-/// Computes the next stored state of a Stretch or Peer link.
+/// Computes the next state to store for a replication link in which both Databases accept writes
+/// (Stretch or Peer topology).
 pub(super) fn advance(facts: &Facts<'_>, end: &LinkedDatabase, mut next: LinkRecord) -> LinkRecord {
     let (phase, is_stretch_target) = (next.spec.decision.phase, next.spec.is_seeded());
     if is_stretch_target && phase != Phase::Proposed {
@@ -81,8 +83,9 @@ fn recover_from_reports(end: &LinkedDatabase, record: &mut LinkRecord) {
     }
 }
 
-/// Returns the next role of a Stretch target. All members are fenced, then move their data away,
-/// and then start as members of the peer's cluster.
+/// Returns the next replication role of a Database that joins another Database's cluster (Stretch
+/// topology). Its members first stop accepting writes, then set their data aside, and then start in
+/// the other cluster.
 fn next_target_role(end: &LinkedDatabase, record: &mut LinkRecord) -> LinkRole {
     let view = &mut record.view;
     let is_seeded = |seed: &Seed| end.unseeded(seed).is_none();

@@ -1,4 +1,5 @@
-//! Determines a Database's role in a Mirror link from the hub's decision and the LinkGrant.
+//! Determines a Database's role in a one-way (Mirror) replication link from the hub's choice of
+//! writer and the LinkGrant.
 //!
 //! Invariants: a Database that has not joined the link is seeded only after all members were fenced
 //! and it was then found empty. Revoking a grant stops replication and never makes a copy writable.
@@ -11,7 +12,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use super::facts::{Facts, LinkedDatabase};
 use crate::records::link_record::{JOIN_SERIAL_INCREMENT, LinkRecord};
 
-/// Computes the next stored state of a Mirror link.
+/// Computes the next stored state of a one-way (Mirror) replication link.
 pub(super) fn advance(facts: &Facts<'_>, end: &LinkedDatabase, mut next: LinkRecord) -> LinkRecord {
     recover_from_reports(end, &mut next);
     let (grant, decision) = (facts.grant_for(&next.spec), next.spec.decision.clone());
@@ -69,7 +70,8 @@ fn recover_from_reports(end: &LinkedDatabase, record: &mut LinkRecord) {
     }
 }
 
-/// Records whether the Database holds a copy of the peer's data, and whether its data is complete.
+/// Records whether the Database holds a copy of the linked Database's data, and whether its data is
+/// complete.
 fn record_data_state(end: &LinkedDatabase, record: &mut LinkRecord, now: Timestamp) {
     let (role, spec) = (record.role(), &record.spec);
     let mut outputs = end
@@ -95,8 +97,8 @@ fn join(record: &mut LinkRecord) {
     }
 }
 
-/// Returns the next role of a mirror that is being seeded. All members are fenced, then one member
-/// copies the data, and then all members replicate.
+/// Returns the next replication role of a mirror during its initial data copy. All members first
+/// stop accepting writes, then one member copies the data, and then all members replicate.
 fn seed(end: &LinkedDatabase, record: &mut LinkRecord) -> LinkRole {
     let (view, epoch) = (&mut record.view, record.spec.decision.epoch);
     let (link, started) = (

@@ -1,5 +1,6 @@
-//! A site's link logic, which also works while the hub is unreachable. `facts` collects the inputs,
-//! `role` advances the link record (using `mirror` or `joint`), and `report` builds the status.
+//! The operator's logic for replication links, which also works while the hub is unreachable.
+//! `facts` collects the inputs, `role` updates the stored link state (using `mirror` or `joint`),
+//! and `report` builds the status.
 //!
 //! Invariants: a LocalDatabaseLink with an older epoch has no effect. The status only describes a
 //! record that has been stored.
@@ -18,7 +19,7 @@ use crate::records::link_record::{Keys, LinkRecord};
 use facts::Refusal;
 pub use facts::{Facts, LinkedDatabase, Member, select_grant};
 
-/// The next write to perform.
+/// The next Kubernetes API write for a LocalDatabaseLink.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Step {
     /// Stores the given link state in the cluster Secret.
@@ -103,20 +104,24 @@ fn new_record(facts: &Facts<'_>) -> Result<LinkRecord, Refusal> {
     let Some(end) = facts.end else {
         return refuse(
             Reason::DatabaseNotFound,
-            "no running Database has this name",
+            "no running Database has the same name as this LocalDatabaseLink",
         );
     };
     if spec.decision.phase != Phase::Proposed {
         return refuse(
             Reason::Replaced,
-            "this is not the Database that was linked, or its Secret was lost. Force a failover to the Database that has the data, or promote it, then create a new link from it",
+            "this is not the Database that was linked for replication, or its Secret was \
+             lost. Force a failover to the Database that has the data, or promote it, then \
+             create a new link from it",
         );
     }
     end.supported_mechanism(spec)?;
     if end.is_held() {
         return refuse(
             Reason::AlreadyLinked,
-            "members still have their role from an earlier link. To release them, delete this LocalDatabaseLink and confirm the promotion",
+            "members still have their replication role from an earlier link. To make the \
+             Database independent and writable, delete this LocalDatabaseLink and confirm the \
+             promotion",
         );
     }
     match end.not_ready_reason {

@@ -11,8 +11,9 @@ use kube::ResourceExt as _;
 
 use super::facts::{Facts, LinkedDatabase};
 
-/// Whether the LocalDatabaseLink is being deleted and must wait for the annotation. A Database
-/// that is missing or being deleted never blocks the deletion.
+/// Whether the LocalDatabaseLink is being deleted and must wait for the annotation with which a
+/// user confirms making the Database an independent writer. A Database that is missing or being
+/// deleted never blocks the deletion.
 pub(super) fn blocks_deletion(facts: &Facts<'_>) -> bool {
     let spec = &facts.local_link.spec;
     facts.local_link.metadata.deletion_timestamp.is_some()
@@ -21,7 +22,8 @@ pub(super) fn blocks_deletion(facts: &Facts<'_>) -> bool {
         })
 }
 
-/// Whether leaving the link could create a new independent writer.
+/// Whether leaving the replication link could make this Database accept writes independently of the
+/// other linked Database.
 fn would_promote(end: &LinkedDatabase, spec: &LocalDatabaseLinkSpec) -> bool {
     let record = end.record.as_ref();
     // Deleting the LocalDatabaseLink of a different link does not affect the active one.
@@ -41,12 +43,14 @@ fn would_promote(end: &LinkedDatabase, spec: &LocalDatabaseLinkSpec) -> bool {
         || is_held_by_decision && !is_confirmed
 }
 
-/// The status message while the deletion is blocked.
+/// Returns the status message that explains how to confirm the promotion that deleting a
+/// LocalDatabaseLink requires.
 pub(super) fn instructions(facts: &Facts<'_>) -> String {
     format!(
-        "deleting the LocalDatabaseLink requires a promotion, which loses unreplicated writes and \
-         does not fence the peer. To confirm, run: \
-         kubectl -n {} annotate --overwrite databases.backlot.dev {} {PROMOTE}={}",
+        "deleting the LocalDatabaseLink requires promoting the Database to an independent \
+         writer, which loses unreplicated writes and does not stop writes on the linked \
+         Database. To confirm, run: kubectl -n {} annotate --overwrite databases.backlot.dev \
+         {} {PROMOTE}={}",
         facts.local_link.namespace().unwrap_or_default(),
         facts.local_link.name_any(),
         facts.local_link.spec.link_uid

@@ -97,7 +97,8 @@ fn observed(
     }
 }
 
-/// Returns the output of the member with the worst replication state or the highest lag.
+/// Returns the replication report of the member with the worst replication state or the highest
+/// lag.
 fn worst_output<'a>(end: &'a LinkedDatabase, link: &Link) -> Option<&'a LinkOutput> {
     let receives = link.role == LinkRole::Mirror || link.family != Topology::Mirror && link.serves;
     let outputs = end.members.iter().filter_map(|it| it.output_for(link));
@@ -138,9 +139,8 @@ fn check_spec(facts: &Facts<'_>, end: &LinkedDatabase, record: &LinkRecord) -> R
         return Err((
             Reason::EpochMismatch,
             format!(
-                "epoch {received} of the LocalDatabaseLink cannot replace the recorded epoch \
-                 {recorded}, which stays in effect. The epoch is the version of the link's \
-                 configuration"
+                "the LocalDatabaseLink's configuration (epoch {received}) cannot replace the \
+                 stored configuration (epoch {recorded}), which stays in effect"
             ),
         ));
     }
@@ -180,7 +180,8 @@ fn check_spec(facts: &Facts<'_>, end: &LinkedDatabase, record: &LinkRecord) -> R
     Ok(())
 }
 
-/// Checks that all members are ready in their role, and returns the `Applied` message.
+/// Checks that all members are ready in their replication role, and returns the message of the
+/// `Applied` condition.
 fn check_members(end: &LinkedDatabase, record: &LinkRecord) -> Result<String, Refusal> {
     let (link, role) = (&record.view.link, record.role());
     let detail_of = |it: &Member| {
@@ -203,9 +204,10 @@ fn check_members(end: &LinkedDatabase, record: &LinkRecord) -> Result<String, Re
         return Err((
             Reason::Seeding,
             match &seed.member {
-                Some(member) => format!("{member} is copying the peer's data{detail}"),
+                Some(member) => format!("{member} is copying the linked Database's data{detail}"),
                 None => format!(
-                    "all members are restarting to join the peer's cluster; if {} is lost, recreate the Database{detail}",
+                    "all members are restarting to join the linked Database's cluster; if {} \
+                     is lost, recreate the Database{detail}",
                     end.unseeded(seed).map_or("a member", |it| &it.name)
                 ),
             },
@@ -220,7 +222,7 @@ fn check_members(end: &LinkedDatabase, record: &LinkRecord) -> Result<String, Re
         return Err((
             Reason::MembersNotReady,
             format!(
-                "{} is not yet ready as {role:?}{member_detail}",
+                "{} is not yet ready in the replication role {role:?}{member_detail}",
                 unready.name
             ),
         ));
@@ -231,7 +233,8 @@ fn check_members(end: &LinkedDatabase, record: &LinkRecord) -> Result<String, Re
             Some(false) => Err((
                 Reason::NotEmpty,
                 format!(
-                    "a link does not overwrite client data; use a new Database with new volumes{detail}"
+                    "the Database is not empty, and a link does not overwrite client data; \
+                     use a new Database with new volumes{detail}"
                 ),
             )),
             None => Err((
@@ -240,5 +243,7 @@ fn check_members(end: &LinkedDatabase, record: &LinkRecord) -> Result<String, Re
             )),
         };
     }
-    Ok(format!("the link role is {role:?}{detail}"))
+    Ok(format!(
+        "the Database's role in the replication link is {role:?}{detail}"
+    ))
 }

@@ -1,4 +1,4 @@
-//! State transitions of a link that are common to all topologies.
+//! State transitions of a replication link that are common to all topologies.
 
 use backlot_api::link::{LinkRole, Phase, Topology};
 use jiff::Timestamp;

@@ -13,7 +13,8 @@ use serde_json::{Value, json};
 
 use super::Platform;
 
-/// Keys outside `backlot.dev/` that selectors, routing and data retention depend on.
+/// Label and annotation keys outside `backlot.dev/` that selectors, routing and data retention
+/// depend on.
 const MANAGED_KEYS: [&str; 8] = [
     labels::MANAGED_BY,
     labels::NAME,
@@ -31,8 +32,8 @@ pub(crate) fn is_managed_key(key: &str) -> bool {
 }
 
 impl Platform {
-    /// Adds inherited metadata to a new object. Only the accepted spec of `database` is used, never
-    /// a refused one.
+    /// Adds the labels and annotations configured in `inheritedMetadata` to a new object. Only the
+    /// accepted spec of `database` is used, never a refused one.
     pub fn add_metadata(&self, object: &mut ObjectMeta, kind: &str, database: Option<&Database>) {
         let accepted = database.and_then(|it| it.status.as_ref()?.accepted_spec.as_ref());
         let own = accepted.map(|spec| spec.inherited_metadata.clone());
@@ -100,7 +101,8 @@ fn annotation<'a>(object: &'a ObjectMeta, key: &str) -> Option<&'a String> {
     object.annotations.as_ref()?.get(key)
 }
 
-/// New values by key; `None` removes the key.
+/// Changes to an object's labels and annotations: the new value for each key, or `None` to remove
+/// the key.
 #[derive(Serialize)]
 struct Changes {
     labels: BTreeMap<String, Option<String>>,

@@ -24,17 +24,19 @@ pub struct Platform {
     pub image_pull_secrets: Vec<String>,
     /// Default labels and annotations for every object.
     pub inherited_metadata: InheritedMetadata,
-    /// Exceptions to the restrictions on Databases.
+    /// Restricted metadata keys and priority classes that the administrator allows Databases to
+    /// use.
     pub allow: Allow,
 }
 
-/// Names that a Database may use although they are restricted. A trailing `*` matches any suffix.
+/// Metadata keys and priority classes that a Database may use although they are restricted. A
+/// trailing `*` matches any suffix.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Allow {
-    /// Label and annotation keys.
+    /// Restricted label and annotation keys that Databases may use.
     pub metadata_keys: Vec<String>,
-    /// System priority classes.
+    /// System priority classes that Databases may use.
     pub priority_classes: Vec<String>,
 }
 

@@ -1,4 +1,5 @@
-//! Pod defaults, and the function that completes every pod.
+//! Installation-wide pod defaults, and the function that applies them to every pod that Backlot
+//! creates.
 //!
 //! Invariant: only [`Platform::complete_pod`] sets security contexts. A pod built without it is
 //! rejected by the chart's admission policy and by Pod Security `restricted`, so a new kind of pod
@@ -17,13 +18,13 @@ use sha2::{Digest as _, Sha256};
 
 use super::Platform;
 
-/// Annotations that keep sidecars out unless the administrator overrides them.
+/// Annotations that disable service mesh sidecar injection unless the administrator overrides them.
 const MESH_OPT_OUTS: [(&str, &str); 2] = [
     ("sidecar.istio.io/inject", "false"),
     ("linkerd.io/inject", "disabled"),
 ];
 
-/// The chart value `podDefaults`.
+/// Installation-wide defaults for all pods, from the Helm chart value `podDefaults`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct PodDefaults {
@@ -54,16 +55,17 @@ const MEMBER_CPU_REQUEST: &str = "50m";
 pub(crate) enum Workload {
     /// A database member. Its Database determines memory and the CPU limit.
     Member {
-        /// False if the default node selector would separate the member from its volumes.
+        /// Whether to apply the default node selector. False if no selected node could mount the
+        /// member's volumes.
         use_default_nodes: bool,
     },
-    /// An inspection, mover, masking or shell pod.
+    /// A helper pod for image inspection, backup and restore, data masking or a client shell.
     Auxiliary,
 }
 
 /// A pod that still lacks its security contexts, scheduling settings and defaults.
 pub(crate) struct PodDraft<'a> {
-    /// Metadata, containers and volumes.
+    /// The pod's metadata, containers and volumes, as JSON.
     pub body: Value,
     pub workload: Workload,
     /// User and group ID, unless the platform assigns them.
@@ -74,7 +76,7 @@ pub(crate) struct PodDraft<'a> {
     pub placement: &'a Placement,
     /// The pod's own labels and annotations, which override inherited ones.
     pub pod_metadata: &'a Metadata,
-    /// `spec.inheritedMetadata` of its Database.
+    /// The labels and annotations from `spec.inheritedMetadata` of the pod's Database.
     pub inherited: &'a InheritedMetadata,
 }
 
@@ -185,8 +187,8 @@ impl PodDefaults {
 }
 
 impl Resources {
-    /// Replaces request and limit of each named resource together, so that a built-in value never
-    /// contradicts a configured one.
+    /// Applies the configured default resources to a container. The request and limit of a resource
+    /// are replaced together, so that a built-in value never contradicts a configured one.
     fn apply(&self, resources: &mut Value, workload: Workload) {
         for name in self.requests.keys().chain(self.limits.keys()) {
             let is_member = workload != Workload::Auxiliary;

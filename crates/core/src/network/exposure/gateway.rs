@@ -34,8 +34,8 @@ fn removal(route: &TlsRoute) -> Write {
     }
 }
 
-/// Deletes routes without an annotated Service. A route can be orphaned if its creation races with
-/// the removal of the annotation.
+/// Deletes `TLSRoute`s whose Service lacks the Gateway annotation. A route can be orphaned if its
+/// creation races with the removal of the annotation.
 pub(super) fn orphans(snapshot: &Snapshot) -> impl Iterator<Item = Write> {
     let objects = &snapshot.objects;
     let routes = objects.tls_routes.iter().flatten();
@@ -49,7 +49,7 @@ fn live<'a>(snapshot: &'a Snapshot, name: &str) -> Option<&'a TlsRoute> {
     named(snapshot.objects.tls_routes.as_ref()?, name)
 }
 
-/// Returns the write that creates or updates a route, if one is required.
+/// Returns the write that creates or updates a `TLSRoute`, if one is required.
 pub(super) fn reconcile(snapshot: &Snapshot, route: Object) -> Option<Write> {
     snapshot.objects.tls_routes.as_ref()?;
     named(&snapshot.objects.services, &route.name).filter(|it| is_routed(it))?;
@@ -60,7 +60,8 @@ pub(super) fn reconcile(snapshot: &Snapshot, route: Object) -> Option<Write> {
     (!build::covers(&live, &route.body)).then(|| Write::Apply(route.into_patch(&live)))
 }
 
-/// Deletes the route of a Service first, and returns the write `then` only once the route is gone.
+/// Returns a write that deletes the Service's `TLSRoute` while the route exists. Afterwards,
+/// returns the follow-up write `then`.
 pub(super) fn after_removal(
     snapshot: &Snapshot,
     service: &Service,

@@ -60,8 +60,8 @@ fn kind_of(service: &Service) -> ExposureType {
     }
 }
 
-/// The exposure to apply now. An exposed Database stays exposed while its TLS mode changes;
-/// validation prevents widening the exposure during that time.
+/// Returns the external access settings to apply now. An exposed Database stays exposed while its
+/// TLS mode changes; validation prevents widening the exposure during that time.
 fn active_exposure<'a>(snapshot: &Snapshot, desired: &'a Desired) -> Option<&'a DesiredExposure> {
     let is_in_force = desired
         .tls
@@ -230,8 +230,8 @@ fn unreachable(
         .then(|| format!("Service {name} is waiting for its load balancer. If this persists, check its events: the Kubernetes cluster may be unable to provision one"))
 }
 
-/// Describes what a member has yet to confirm: that it advertises its external address, and that it
-/// serves a certificate for the `new` host name.
+/// Describes what a member has not confirmed yet: that it advertises its external address to
+/// clients, or that it serves a certificate for the `new` host name.
 fn unconfirmed(
     snapshot: &Snapshot,
     desired: &Desired,
@@ -259,5 +259,5 @@ fn unconfirmed(
     }
     let own = advertised(snapshot, desired, group, name)?;
     (config.and_then(|it| it.advertised.as_ref()) != Some(&own))
-        .then(|| format!("{name} will advertise {own} after its next restart"))
+        .then(|| format!("{name} will advertise {own} to clients after its next restart"))
 }

@@ -106,8 +106,8 @@ fn link_service(snapshot: &Snapshot, desired: &Desired) -> Option<Object> {
     Some(service)
 }
 
-/// Withdraws exposure that the installation no longer allows, for a Database that is otherwise not
-/// reconciled. This prevents a tenant from keeping a forbidden endpoint open.
+/// Removes external access that the installation no longer allows, for a Database that is otherwise
+/// not reconciled. This prevents a tenant from keeping a forbidden endpoint open.
 pub(crate) fn withdraw_forbidden(snapshot: &Snapshot) -> Vec<Write> {
     let (services, policy) = (
         snapshot.objects.services.iter(),
@@ -127,8 +127,8 @@ pub(crate) fn withdraw_forbidden(snapshot: &Snapshot) -> Vec<Write> {
         .collect()
 }
 
-/// Returns the write that withdraws the exposure of a Service. Per-member and link Services have no
-/// other purpose and are deleted.
+/// Returns the write that removes external access from a Service. Per-member and link Services have
+/// no other purpose and are deleted.
 fn close(snapshot: &Snapshot, live: &Service) -> Option<Write> {
     if is_ungranted_link_service(snapshot, live) {
         let target = Target::of(Kind::Service, live);
@@ -153,7 +153,7 @@ fn withdraw(live: &Service) -> Option<Write> {
         let target = Target::of(Kind::Service, live);
         return Some(Write::Delete {
             target,
-            why: "the member is no longer exposed",
+            why: "the member is no longer exposed outside Kubernetes",
         });
     }
     let body = json!({"spec": {"type": "ClusterIP"}});

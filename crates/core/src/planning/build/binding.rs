@@ -17,7 +17,8 @@ use crate::planning::desired::{Desired, DesiredTls};
 use crate::records::keyring::Keyring;
 use crate::records::link_record::LinkRecord;
 
-/// The credentials and database name in a binding.
+/// The credentials and database name in the Secret from which applications read their connection
+/// details.
 pub(crate) struct Login {
     pub(crate) username: Option<String>,
     pub(crate) password: Option<String>,
@@ -43,10 +44,10 @@ impl Login {
     }
 }
 
-/// Prefix of the keys for external clients.
+/// Prefix of the connection (binding) Secret's keys that apply to clients outside Kubernetes.
 const EXTERNAL: &str = "external-";
 
-/// The hosts and ports in a binding.
+/// The hosts and ports in the Secret from which applications read their connection details.
 pub struct Addresses {
     /// The address for writes.
     pub(crate) host: (String, u16),
@@ -117,8 +118,8 @@ pub(crate) fn binding_of(
     Some(Object::new(Kind::Secret, name, body))
 }
 
-/// Turns a binding into a merge patch of `live` that also removes obsolete TLS and external
-/// entries.
+/// Turns the desired connection (binding) Secret into a merge patch for the existing Secret `live`.
+/// The patch also removes obsolete TLS and external entries.
 pub(crate) fn without_leftovers(mut binding: Object, desired: &Desired, live: &Value) -> Object {
     let tls = desired.manifest.tls.iter();
     let of_tls = tls.flat_map(|it| it.extra.keys().map(String::as_str).chain([CA_BUNDLE]));
@@ -186,8 +187,8 @@ pub(crate) fn binding_entries(
     Some(entries)
 }
 
-/// Builds the binding Secret's entries: those that the image's manifest declares, and the values
-/// that have standard key names.
+/// Builds the entries of the applications' connection (binding) Secret: the entries that the
+/// image's manifest declares, plus standard keys such as `host` and `port`.
 fn entries(binding: &Binding, values: &[(&str, Option<String>)]) -> BTreeMap<String, ByteString> {
     let mut entries = BTreeMap::from([
         ("type".to_owned(), binding.kind.clone()),

@@ -33,15 +33,15 @@ pub use volume::{claim, claim_for_volume};
 /// Kinds of objects that the operator writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
-    /// Pod.
+    /// A Kubernetes Pod.
     Pod,
     /// `PersistentVolumeClaim`.
     Claim,
-    /// `PersistentVolume`, patched only.
+    /// A `PersistentVolume`. The operator patches volumes, but never creates them.
     Volume,
-    /// Secret.
+    /// A Kubernetes Secret.
     Secret,
-    /// Service.
+    /// A Kubernetes Service.
     Service,
     /// `TLSRoute` of the Gateway API.
     TlsRoute,
@@ -51,7 +51,7 @@ pub enum Kind {
     Budget,
     /// `NetworkPolicy`.
     Policy,
-    /// Database, metadata only.
+    /// A Database. Only its metadata is written this way.
     Database,
 }
 
@@ -81,11 +81,11 @@ impl Kind {
 /// The desired state of a Kubernetes object.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Object {
-    /// Kind.
+    /// Kind of the Kubernetes object.
     pub kind: Kind,
-    /// Name.
+    /// Name of the Kubernetes object.
     pub name: String,
-    /// The whole object.
+    /// The complete Kubernetes object, as JSON.
     pub body: Value,
 }
 
@@ -137,9 +137,9 @@ fn replacement_patch(live: &Value, desired: &Value) -> Value {
     removed.chain(kept).collect()
 }
 
-/// Whether every field of `desired` is in `live` with the same value; lists must have the same
-/// length, selectors the same entries. Fields that only `live` has are defaults or belong to
-/// others, unless they are null in `desired`.
+/// Whether the existing object `live` already has every field of `desired` with the same value.
+/// Lists must have the same length, and selectors the same entries. Other fields of `live` are
+/// ignored, unless they are null in `desired`.
 pub fn covers(live: &Value, desired: &Value) -> bool {
     match (live, desired) {
         (Value::Object(live), Value::Object(desired)) => desired.iter().all(|(key, value)| {

@@ -1,6 +1,6 @@
-//! The `NetworkPolicy` for members. Applications can reach client ports, the operator and movers
-//! the agent port, and members all ports. Many engines allow any connection to a peer port to
-//! modify data.
+//! The `NetworkPolicy` for members. Applications can reach the client ports. The operator and
+//! backup pods can reach the agent port. Members can reach all ports. Many engines allow any
+//! connection to a peer port to modify data.
 
 use backlot_api::labels::{CLUSTER_UID, MOVER, NAME};
 use backlot_standard::layout::{AGENT_PORT, LINK_PORT, METRICS_PORT};

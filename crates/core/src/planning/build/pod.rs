@@ -33,13 +33,14 @@ pub struct MemberPod<'a> {
     pub desired: &'a Desired,
     /// The member's component.
     pub component: &'a DesiredComponent,
-    /// The member.
+    /// The member for which the pod is built.
     pub member: &'a MemberRecord,
     /// The member's shard.
     pub shard: u32,
-    /// The revision that the member runs, which may differ from the desired revision.
+    /// The pod revision (image, resources and placement) that the member runs, which may differ
+    /// from the desired revision.
     pub revision: &'a Revision,
-    /// The image that `revision` specifies.
+    /// The database image that the member's pod runs.
     pub image: &'a UsableImage,
     /// The operator's configuration.
     pub operator: &'a OperatorFacts,
@@ -51,7 +52,7 @@ pub struct MemberPod<'a> {
     pub use_default_nodes: bool,
 }
 
-/// The pod of a member.
+/// Builds the pod of a member.
 pub fn pod(input: &MemberPod<'_>) -> Object {
     let member = input.member;
     // The desired state may be newer than the revision. Destructure exhaustively, so that the
@@ -221,7 +222,7 @@ fn engine(
         "name": "engine",
         "image": desired.image,
         "imagePullPolicy": "IfNotPresent",
-        "command": [layout::AGENT_BINARY, "keeper"],
+        "command": [layout::AGENT_BINARY, "supervisor"],
         "env": variables,
         "ports": ports,
         "readinessProbe": {
@@ -384,7 +385,8 @@ pub fn inspection_pod(
     Object::new(Kind::Pod, name, body)
 }
 
-/// Builds a pod in which a user runs `binding.shell` (SPEC §3). The pod terminates after 8 hours.
+/// Builds a pod in which a user runs the database's command-line client, as declared in the image
+/// manifest's `binding.shell` (SPEC §3). The pod terminates after 8 hours.
 pub fn shell_pod(database: &Database, image: &DatabaseImageSpec, platform: &Platform) -> Value {
     let (name, placement) = (database.name_any(), &database.spec.placement);
     let resources = json!({"limits": {"cpu": "1", "memory": "512Mi"}, "requests": {"cpu": "50m", "memory": "128Mi"}});

@@ -26,17 +26,18 @@ pub struct SecretRequest {
     pub is_new: bool,
     /// Members that need a certificate.
     pub members: Vec<String>,
-    /// Whether to generate a second CA for a rotation, and a new key for every existing identity.
+    /// Whether to generate a second CA for a key rotation, with new keys for the operator and every
+    /// existing member.
     pub other_keys: bool,
     /// Labels of the Secret.
     pub labels: Value,
     /// Credentials to generate, by name.
     pub passwords: BTreeMap<String, Generate>,
-    /// Entries that a new Secret gets instead of generated ones.
+    /// Existing credentials to copy into a new Secret instead of generating them.
     pub inherited: BTreeMap<String, Vec<u8>>,
 }
 
-/// Key of a generated credential.
+/// Returns the key under which the cluster Secret stores the generated credential `name`.
 pub fn password_key(name: &str) -> String {
     format!("secret.{name}")
 }

@@ -89,8 +89,8 @@ pub(crate) fn member_service(
     Object::new(Kind::Service, names::member_service(&member.name), body)
 }
 
-/// Builds the Service for the peer of a link. Any member forwards a connection to the member that
-/// the peer requests.
+/// Builds the Service for a linked Database (the replication peer). Any member forwards a
+/// connection to the member that the peer requests.
 pub(crate) fn link_service(desired: &Desired) -> Object {
     let selector =
         json!({CLUSTER_UID: desired.cluster_uid, COMPONENT: desired.manifest.bound_component()});

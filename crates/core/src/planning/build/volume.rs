@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::{Kind, Object, member_labels, retained_meta};
 use crate::planning::desired::{Desired, DesiredComponent};
 
-/// The claim for one volume of a member.
+/// Builds the persistent volume claim for one volume of a member.
 pub fn claim(
     desired: &Desired,
     component: &DesiredComponent,

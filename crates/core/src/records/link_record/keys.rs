@@ -1,6 +1,6 @@
-//! The credentials of a link. Both sites derive them from an X25519 shared secret (RFC 7748), so no
-//! credential passes through the hub. The tunnel key rotates by date, without communication between
-//! the sites.
+//! The credentials of a replication link. Both sites derive them from an X25519 shared secret (RFC
+//! 7748), so no credential passes through the hub. The tunnel key rotates by date, without
+//! communication between the sites.
 //!
 //! Invariant: members receive only derived credentials, never the shared secret.
 
@@ -16,10 +16,11 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use x25519_dalek::{PublicKey, StaticSecret};
 
-/// Rotation period of the tunnel key in seconds (30 days).
+/// Rotation period of the key that authenticates replication connections between linked Databases,
+/// in seconds (30 days).
 const PERIOD_SECONDS: i64 = 30 * 86_400;
 
-/// The keys of one side of a link.
+/// The keys that one of two linked Databases uses to authenticate replication.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Keys {
     private: [u8; 32],
@@ -52,7 +53,8 @@ impl Keys {
             .then(|| self.shared = Some(shared.to_bytes()))
     }
 
-    /// Updates the rotation period and returns whether it changed.
+    /// Advances to the key rotation period that contains `now`. Returns whether the period, and
+    /// therefore the derived key, changed.
     pub(crate) fn renew(&mut self, now: Timestamp) -> bool {
         std::mem::replace(&mut self.period, now.as_second() / PERIOD_SECONDS) != self.period
     }
@@ -66,8 +68,8 @@ impl Keys {
         self.derive(&format!("backlot link tunnel {period}"))
     }
 
-    /// The trusted public tunnel keys. The previous and next periods are included to tolerate clock
-    /// skew and operator downtime.
+    /// The public keys that are accepted on replication connections. The keys of the previous and
+    /// next rotation periods are included to tolerate clock skew and operator downtime.
     pub(crate) fn trusted(&self) -> Vec<String> {
         let public = |period| {
             let pair = Ed25519KeyPair::from_seed_unchecked(self.tunnel(period)?.as_ref()).ok()?;
@@ -78,7 +80,8 @@ impl Keys {
             .collect()
     }
 
-    /// The credential files to send to members; `None` before key agreement.
+    /// The replication credential files to send to members. `None` until the linked Databases have
+    /// exchanged public keys.
     pub(crate) fn files(&self) -> Option<BTreeMap<String, String>> {
         let password = Sha256::digest(self.derive("backlot link password")?);
         let key = BASE64.encode(self.tunnel(self.period)?);

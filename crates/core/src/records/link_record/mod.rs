@@ -1,5 +1,5 @@
-//! The link state that a site has accepted for a cluster (ADR 26). It is stored in the cluster
-//! Secret, so that it is retained with the data.
+//! The state of a Database's replication link (ADR 26). It is stored in the cluster Secret, so that
+//! it is retained with the data.
 
 mod keys;
 
@@ -17,23 +17,24 @@ use crate::model::gates;
 use crate::model::snapshot::{Snapshot, annotation, entry};
 pub(crate) use keys::Keys;
 
-/// Amount by which the link's sequence number increases when a cluster joins. It is 2 so that
-/// members reject both the earlier link state and that state's end, which is numbered one higher.
+/// Amount by which the sequence number of a link's configuration increases when a Database joins
+/// the link. Ending a link adds 1, so adding 2 makes members reject both the earlier configuration
+/// and its ended form.
 pub(crate) const JOIN_SERIAL_INCREMENT: u64 = 2;
 
-/// The most recent link of a cluster. The record remains after the link ends, so that members that
-/// were unreachable still receive the change.
+/// The most recent replication link of a cluster. The record remains after the link ends, so that
+/// members that were unreachable still receive the change.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct LinkRecord {
     /// The latest spec of the LocalDatabaseLink.
     pub spec: LocalDatabaseLinkSpec,
-    /// The link section of the agents' configuration.
+    /// The replication link section of the agents' configuration.
     pub view: LinkView,
     /// The endpoint that the linked Database connects to, while a LinkGrant allows it.
     pub(crate) endpoint: Option<LinkEndpoint>,
-    /// Whether all of the cluster's data belongs to the link: the cluster was the writer, or was
-    /// observed to be empty while fenced.
+    /// Whether the Database holds only data of this replication link: it was the link's writer, or
+    /// was found empty while its writes were blocked.
     pub(crate) has_joined: bool,
     pub(crate) is_whole: bool,
     pub(crate) is_copy: bool,
@@ -46,8 +47,8 @@ pub struct LinkRecord {
 }
 
 impl LinkRecord {
-    /// Key of the link state in the cluster Secret. An in-place restore does not carry the entry
-    /// over.
+    /// Key of the replication link state in the cluster Secret. An in-place restore does not carry
+    /// the entry over.
     pub const ENTRY: &str = "link.json";
 
     /// Reads the link state from a cluster Secret. If the Secret was copied from another namespace,
@@ -72,13 +73,13 @@ impl LinkRecord {
         secret.is_some_and(|it| entry(it, Self::ENTRY).is_some()) && Self::of(secret).is_none()
     }
 
-    /// Returns the state to store when the link ends for this Database.
+    /// Returns the state to store when the replication link ends for this Database.
     pub(crate) fn ended(&self) -> Self {
         Self::new(&self.spec, self.view.serial + 1, None)
     }
 
-    /// Creates the initial link state, which does not affect the cluster yet. Without `keys`, the
-    /// state describes an ended link.
+    /// Creates the initial replication link state, which does not affect the cluster yet. Without
+    /// `keys`, the state describes an ended link.
     pub(crate) fn new(spec: &LocalDatabaseLinkSpec, serial: u64, keys: Option<Keys>) -> Self {
         let link = Link {
             id: gates::hash(&json!(spec.link_uid)),
@@ -109,12 +110,12 @@ impl LinkRecord {
         }
     }
 
-    /// The cluster's role in the link.
+    /// The cluster's role in the replication link.
     pub fn role(&self) -> LinkRole {
         self.view.link.role
     }
 
-    /// Whether the link has ended.
+    /// Whether the replication link has ended.
     pub fn has_ended(&self) -> bool {
         self.role() == LinkRole::Unlinked
     }
@@ -130,7 +131,7 @@ impl LinkRecord {
         })
     }
 
-    /// The credential files to send to members.
+    /// The replication link's credential files to send to members.
     pub(crate) fn files(&self) -> Option<BTreeMap<String, String>> {
         self.keys.as_ref()?.files()
     }

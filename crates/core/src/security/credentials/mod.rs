@@ -115,8 +115,8 @@ impl Rotation<'_> {
                 && origin::is_closed(&self.snapshot.database, &self.desired.manifest)
     }
 
-    /// The members that must confirm each step: joined members and those whose pods have an
-    /// address. A pod that starts later mounts the latest files.
+    /// The members that must confirm each step of a credential rotation: joined members and those
+    /// whose pods have an address. A pod that starts later mounts the latest files.
     fn members(&self) -> impl Iterator<Item = &MemberRecord> {
         let members = self.groups.iter().flat_map(|group| &group.members);
         members.filter(|it| match it.state {
@@ -204,7 +204,9 @@ impl Rotation<'_> {
         let kept = kept.filter(|it| !names.contains(&it.name)).map(|it| {
             let cause = match it.rotation {
                 None => "not supported by the image",
-                Some(Method::Cutover) if self.is_bound(&it.name) => "only with overlap: 0s",
+                Some(Method::Cutover) if self.is_bound(&it.name) => {
+                    "can be rotated only with overlap: 0s"
+                }
                 Some(_) => "included in the next rotation",
             };
             format!("; skipped {} ({cause})", it.name)
@@ -215,7 +217,7 @@ impl Rotation<'_> {
             .iter()
             .flat_map(|it| ["; last requestId ", it]);
         let (kept, request): (String, String) = (kept.collect(), request.collect());
-        format!("replaced: the agents' keys{replaced}{kept}{request}")
+        format!("credentials replaced: the agents' keys{replaced}{kept}{request}")
     }
 
     fn continue_phase(&self, phase: Phase, plan: &mut Plan) -> String {
@@ -280,8 +282,9 @@ impl Rotation<'_> {
         }));
     }
 
-    /// Describes the first member that has not confirmed the step. Annotates the pods of all such
-    /// members, which makes their kubelets refresh the mounted Secret.
+    /// Describes the first member that has not confirmed the current credential rotation step.
+    /// Annotates the pods of all such members, which makes their kubelets refresh the mounted
+    /// Secret.
     fn unconfirmed(&self, view: &RotationView, plan: &mut Plan) -> Option<String> {
         let mut first = self
             .members()
@@ -307,7 +310,8 @@ impl Rotation<'_> {
         first
     }
 
-    /// Describes an unmet precondition of the next step, other than member confirmation.
+    /// Describes an unmet precondition of the next credential rotation step, other than member
+    /// confirmation.
     fn blocker(&self, phase: Phase) -> Option<String> {
         let (objects, manifest) = (&self.snapshot.objects, &self.desired.manifest);
         let revisions = self.groups.iter().flat_map(|it| &it.revisions);

@@ -16,12 +16,13 @@ use crate::model::snapshot::{Snapshot, annotation, belongs_to, entry, label};
 use crate::planning::build::password_key;
 use crate::planning::plan::{Activity, stuck};
 
-/// Secret entry with the CA bundle of the operator and agents. The first CA signs.
+/// Secret entry with the CA bundle of the operator and agents. The first CA in the bundle signs new
+/// certificates.
 pub(super) const CA_BUNDLE: &str = "ca.crt";
 const END_OF_CERTIFICATE: &str = "-----END CERTIFICATE-----\n";
 
-/// The progress of a rotation. It is stored in the cluster Secret, so that it is updated atomically
-/// with the entries that it describes.
+/// The progress of a credential rotation. It is stored in the cluster Secret, so that it is updated
+/// atomically with the entries that it describes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Record {
@@ -30,9 +31,10 @@ pub struct Record {
     /// Names of the secrets in the current or last rotation.
     pub(super) names: Vec<String>,
     pub(super) request_id: Option<String>,
-    /// Whether a user requested the rotation. Cleared when the overlap starts or the rotation ends.
+    /// Whether a user requested the rotation. Cleared when the grace period for the old password
+    /// starts or the rotation ends.
     pub(super) is_asked: bool,
-    /// Number of times that this record has been written.
+    /// Number of times that the rotation state has been written.
     pub(super) steps: u32,
     /// Time of the last phase change, such as the start of the overlap or the end of the rotation.
     pub(super) since: Option<Timestamp>,
@@ -42,13 +44,14 @@ pub struct Record {
 pub(super) enum Phase {
     /// A new CA is trusted in addition to the old CA.
     Trust,
-    /// The new CA signs, and the operator and all agents have new keys.
+    /// The new CA signs certificates, and the operator and all agents have new keys.
     Switch,
     /// The old CA is no longer trusted.
     Retire,
     Add,
     Use,
-    /// Both passwords are valid, so that clients have time to reload their binding.
+    /// Both the old and the new password are valid, so that clients have time to reload their
+    /// credentials.
     Overlap,
     Drop,
 }
@@ -76,7 +79,8 @@ pub(super) fn bytes(secret: &Secret, key: &str) -> Option<Vec<u8>> {
     entry(secret, key).map(<[u8]>::to_vec)
 }
 
-/// The entries whose keys have the prefix [`OTHER`], with the prefix removed.
+/// Returns the second set of credentials that exists during a rotation: the Secret entries whose
+/// keys start with [`OTHER`], with that prefix removed.
 pub(super) fn others(secret: &Secret) -> impl Iterator<Item = (&str, &[u8])> {
     let entries = secret.data.iter().flatten();
     entries.filter_map(|(key, value)| Some((key.strip_prefix(ALTERNATE_KEY_PREFIX)?, &*value.0)))
@@ -119,12 +123,13 @@ pub(crate) fn view(secret: &Secret) -> Option<RotationView> {
 /// Entry of the cluster's Secret that the operator increments with every change of another entry.
 pub const SERIAL: &str = "serial";
 
-/// The value of [`SERIAL`]; absent until the Secret is first changed.
+/// Returns the cluster Secret's change counter ([`SERIAL`]), or `None` if the Secret has never
+/// changed.
 pub fn serial(secret: &Secret) -> Option<u64> {
     str::from_utf8(entry(secret, SERIAL)?).ok()?.parse().ok()
 }
 
-/// The highest serial number that the cluster's Secret has had.
+/// Returns the highest value that the cluster Secret's change counter is known to have had.
 pub(crate) fn highest_serial(snapshot: &Snapshot) -> Option<u64> {
     let seen = snapshot
         .database
@@ -148,8 +153,8 @@ pub(crate) fn outdated(snapshot: &Snapshot) -> Option<Activity> {
     is_older.then(|| {
         let (name, database) = (secret.name_any(), snapshot.database.name_any());
         let message = format!(
-            "Secret {name} is an outdated copy, whose keys or passwords have since changed. Put the newest one back, \
-             or run kubectl backlot adopt {database}"
+            "Secret {name} is an outdated copy, whose keys or passwords have since changed. \
+             Restore the newest copy of the Secret, or run kubectl backlot adopt {database}"
         );
         stuck(Reason::SecretOutdated, message)
     })

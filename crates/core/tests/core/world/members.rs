@@ -59,7 +59,7 @@ pub struct Agent {
     stopped: bool,
     /// Whether the agent made its engine the leader.
     pub promoted: bool,
-    pub(super) config: ConfigStatus,
+    pub config: ConfigStatus,
     pub blocked: Option<Blocked>,
     pub warnings: Vec<Warning>,
 }

@@ -146,6 +146,7 @@ impl World {
             let accounts = view.accounts.iter();
             let accounts = AppliedAccounts {
                 error: None,
+                is_error_persistent: false,
                 writable: self.report(name).role.unwrap().writable,
                 digests: accounts
                     .clone()

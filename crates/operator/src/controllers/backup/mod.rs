@@ -41,7 +41,8 @@ use crate::runtime::context::Operator;
 
 use crate::runtime::status;
 
-/// Retry delay while caches sync, and interval of the archiver check, which reads only caches.
+/// Delay between attempts while the watch caches sync. Also the interval at which log archiver pods
+/// are reconciled, which reads only caches.
 const POLL_INTERVAL: Duration = Duration::from_secs(3);
 
 /// The backup and restore controller. Its queue is keyed by Database.
@@ -227,8 +228,8 @@ impl<A: Agents> Controller for BackupController<A> {
     }
 }
 
-/// Whether a failed action skips the remaining ones. A result must be recorded before its mover is
-/// deleted, but a rejected cleanup or verification must not block backups.
+/// Whether a failed action skips the remaining ones. A result must be recorded before the backup
+/// pod that reported it is deleted, but a rejected cleanup or verification must not block backups.
 fn ends_step(act: &BackupAction, error: &anyhow::Error) -> bool {
     match act {
         BackupAction::UpdateDatabaseStatus(_)
@@ -486,7 +487,8 @@ async fn delete<A, K: Object>(operator: &Operator<A>, object: &K) -> Result<()> 
     }
 }
 
-/// Creates a mover pod, then the pod's Secret, which is garbage-collected with the pod.
+/// Creates a backup or restore pod (a mover), then the pod's Secret, which is garbage-collected
+/// with the pod.
 async fn start<A>(operator: &Operator<A>, mover: &Mover) -> Result<()> {
     let facts = operator.facts(0);
     let files = match &mover.work {

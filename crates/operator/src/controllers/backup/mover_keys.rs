@@ -19,8 +19,8 @@ use crate::security::pki;
 /// Minimum length of a store's password, in bytes.
 const MIN_PASSWORD_BYTES: usize = 16;
 
-/// Derives a mover's credentials for each database in its task. `namespace` contains the store's
-/// Secret.
+/// Derives the credentials that a backup or restore pod needs for each database in its task.
+/// `namespace` is the namespace of the BackupStore's Secret.
 pub(crate) async fn keyring<A>(
     operator: &Operator<A>,
     mover: &Mover,

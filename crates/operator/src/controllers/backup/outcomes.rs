@@ -22,7 +22,7 @@ pub(crate) fn restored(operation: &DatabaseOperation) -> Option<Key> {
     })
 }
 
-/// The actions that failed in one reconcile.
+/// The backup and restore API writes that failed in one reconcile.
 #[derive(Default)]
 pub(crate) struct FailedActions(Vec<(BackupAction, WriteOutcome)>);
 
@@ -33,14 +33,14 @@ impl FailedActions {
             .push((action.clone(), WriteOutcome::of_error(&**error)));
     }
 
-    /// Removes the matching actions and returns their combined outcome.
+    /// Removes the failed API writes that `matches` selects and returns their combined outcome.
     fn take(&mut self, matches: impl Fn(&BackupAction) -> bool) -> WriteOutcome {
         let outcome = self.outcome(&matches);
         self.0.retain(|(action, _)| !matches(action));
         outcome
     }
 
-    /// The combined outcome of the matching actions.
+    /// The combined outcome of the failed API writes that `matches` selects.
     pub(crate) fn outcome(&self, matches: impl Fn(&BackupAction) -> bool) -> WriteOutcome {
         let mut combined = WriteOutcome::default();
         for (_, outcome) in self.0.iter().filter(|(action, _)| matches(action)) {
@@ -102,7 +102,8 @@ impl FailedActions {
     }
 }
 
-/// Whether an action writes the status, or starts the mover, of the object with this UID.
+/// Whether an action writes the status, or starts the backup or restore pod, of the object with
+/// this UID.
 fn is_for(action: &BackupAction, uid: Option<String>) -> bool {
     match action {
         BackupAction::UpdateBackupStatus(backup) => backup.uid() == uid,

@@ -18,8 +18,8 @@ use crate::controllers::backup::outcomes::restored;
 use crate::runtime::context::Operator;
 use crate::runtime::status;
 
-/// Copies the object's progress to its receipt annotation, or restores a lost status from it.
-/// Returns whether the object was written, so that the cached one is outdated.
+/// Copies the object's progress to its `backlot.dev/receipt` annotation, or restores a lost status
+/// from it. Returns whether the object was written, so that the cached one is outdated.
 ///
 /// A receipt that cannot be written does not block the work itself.
 pub(crate) async fn sync<K>(client: &Client, object: &K) -> kube::Result<bool>
@@ -38,12 +38,14 @@ where
         .patch(&key.name, &PatchParams::default(), &Patch::Merge(patch))
         .await;
     if let Err(error) = &result {
-        tracing::warn!(object = %key, error = describe(error), "failed to record the request's progress in its receipt annotation");
+        tracing::warn!(object = %key, error = describe(error), "failed to save the progress of a DatabaseBackup or DatabaseOperation in its \
+             annotation");
     }
     Ok(result.is_ok_and(|it| it.meta().resource_version != object.meta().resource_version))
 }
 
-/// Runs [`sync`] on the backups and restore operations of a Database. Stops at the first write.
+/// Saves or recovers the progress of a Database's backups and restore operations with [`sync`].
+/// Stops after the first object that is written.
 pub(crate) async fn sync_database<A>(operator: &Operator<A>, key: &Key) -> kube::Result<bool> {
     for backup in operator.caches.backups.group(key) {
         if sync(&operator.client, &*backup).await? {

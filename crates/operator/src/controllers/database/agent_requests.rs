@@ -14,7 +14,8 @@ use crate::runtime::context::Operator;
 use crate::runtime::memory::Finished;
 use crate::security::pki::{self, PkiError};
 
-/// Adds completed operations to the snapshot if the member's report no longer lists them.
+/// Adds operations that the operator remembers as completed to the members' observed status. Agents
+/// list only their most recent operations.
 pub(crate) fn add_finished<A>(operator: &Operator<A>, key: &Key, snapshot: &mut Snapshot) {
     let finished = operator.memory(key, |memory| std::mem::take(&mut memory.finished));
     for Finished { member, report } in finished {
@@ -26,8 +27,8 @@ pub(crate) fn add_finished<A>(operator: &Operator<A>, key: &Key, snapshot: &mut 
     }
 }
 
-/// Requests an operation that was planned for configuration generation `view`, unless it is already
-/// running or in backoff.
+/// Sends an operation to a member, unless it is already running or waiting for a retry. `view` is
+/// the generation of the member configuration for which it was planned.
 pub(crate) async fn request<A: Agents>(
     operator: &Operator<A>,
     key: &Key,
@@ -63,14 +64,15 @@ pub(crate) async fn request<A: Agents>(
         }
         Err(CallError::Late) => {}
         Err(error) => {
-            tracing::info!(database = %key, member, id, %error, "operation not accepted");
+            tracing::info!(database = %key, member, id, %error, "the member's agent did not accept the requested operation");
             operator.seen_epoch.raise(error.seen_epoch());
             operator.memory(key, |memory| memory.retries.record(id, true));
         }
     }
 }
 
-/// Sends the configuration to every reachable member that has a different generation.
+/// Sends the current membership and settings to every reachable member that reports a different
+/// configuration generation.
 pub(crate) async fn send_view<A: Agents>(
     operator: &Operator<A>,
     key: &Key,

@@ -76,7 +76,7 @@ pub enum ApplyError {
 }
 
 impl ApplyError {
-    /// The activity to report in the status, or `None` if a retry is enough to resolve the error.
+    /// The problem to report in the status, or `None` if a retry is enough to resolve the error.
     pub fn to_activity(&self) -> Option<Activity> {
         let reason = match self {
             Self::Stale { .. } => return None,
@@ -154,8 +154,8 @@ impl Writer {
         }
     }
 
-    /// Updates the TLS keyring. With an external issuer this takes several reconciles: store the
-    /// key, request a certificate, and store the certificate.
+    /// Updates the TLS keys and certificates in the cluster Secret. With an external issuer this
+    /// takes several reconciles: store the key, request a certificate, and store the certificate.
     async fn keyring(
         &self,
         database: &Database,
@@ -183,7 +183,7 @@ impl Writer {
             }
         };
         let keyring = order.apply(&BuiltInIssuer(key.to_string()), signed.as_ref())?;
-        tracing::info!(database = %key, step = ?order.step, "updating the TLS keyring");
+        tracing::info!(database = %key, step = ?order.step, "updating the Database's TLS keys and certificates");
         let keyring = BASE64.encode(serde_json::to_vec(&keyring)?);
         let patch = json!({"data": {Keyring::ENTRY: keyring, Keyring::REQUESTED_KEY: null}});
         self.patch(database, target, &patch).await?;

@@ -34,8 +34,8 @@ fn volume_usage_warning(before: &Database, database: &Database) -> Option<EventC
     (nearly_full(before) != Some(full)).then(|| event_content(true, Reason::VolumeNearlyFull, full))
 }
 
-/// Returns events for the image's new warnings and, after a leader change, for the consequences
-/// that the former leader had warned about.
+/// Returns Kubernetes events for new warnings from the database image. After a leader change, also
+/// returns an event for each failover consequence that the former leader had warned about.
 fn image_warnings(before: &Database, database: &Database) -> Vec<EventContent> {
     let (Some(old), Some(new)) = (&before.status, &database.status) else {
         return vec![];
@@ -62,7 +62,8 @@ fn event_content(is_warning: bool, reason: Reason, note: &str) -> EventContent {
     }
 }
 
-/// Publishes events for the changes since `before`.
+/// Publishes Kubernetes events for the changes between the Database's previous state `before` and
+/// its current state.
 pub(crate) async fn publish_changes<A>(
     operator: &Operator<A>,
     key: &Key,
@@ -120,8 +121,9 @@ pub(crate) async fn publish_retained<A>(operator: &Operator<A>, key: &Key) {
     }
     let secret = names::cluster_secret(&key.name);
     let note = format!(
-        "volumes {} and Secret {secret} are retained (deletionPolicy was Retain, or was set to Delete too late). A Database {} of the same \
-         class adopts them. To free the space, create that Database with deletionPolicy Delete and delete it",
+        "volumes {} and Secret {secret} are retained (deletionPolicy was Retain, or was set \
+         to Delete too late). A new Database {} of the same class reuses them. To free the \
+         space, create that Database with deletionPolicy Delete and delete it",
         claims.join(", "),
         key.name
     );

@@ -1,5 +1,5 @@
-//! Finds reasons why a member's next pod would not start although admission accepts it, before the
-//! running pod is deleted.
+//! Finds reasons why a member's replacement pod would not start although admission accepts it,
+//! before the running pod is deleted.
 
 use backlot_core::model::quantity;
 use backlot_core::model::snapshot::PodUpdate;

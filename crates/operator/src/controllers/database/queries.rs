@@ -35,10 +35,12 @@ use crate::controllers::database::next_pod;
 use crate::controllers::database::resource_quota;
 use crate::runtime::context::Operator;
 
-/// Maximum number of query rounds for one plan.
+/// Maximum number of times that one reconcile queries members or Kubernetes and plans again with
+/// the results.
 const MAX_QUERY_ROUNDS: usize = 6;
 
-/// Builds the plan, running its queries and planning again with the results.
+/// Plans a reconcile. If planning needs information from members or Kubernetes, runs those queries
+/// and plans again with the results.
 pub(crate) async fn plan<A: Agents>(
     operator: &Operator<A>,
     key: &Key,
@@ -161,7 +163,7 @@ pub(crate) async fn run_query<A: Agents>(
     }
 }
 
-/// Whether a member's next pod would be admitted, and could start.
+/// Whether a member's replacement pod would be admitted, and could start.
 async fn check_next_pod(
     client: &Client,
     namespace: &str,
@@ -222,7 +224,9 @@ async fn dry_run(client: &Client, namespace: &str, body: &str) -> Observed<()> {
             "cannot check whether Kubernetes admits the member's replacement pod: {why}"
         ));
     }
-    Observed::Unknown(format!("Kubernetes refuses its next pod: {why}"))
+    Observed::Unknown(format!(
+        "Kubernetes refuses the member's replacement pod: {why}"
+    ))
 }
 
 /// Reads a node's zone from `label`.
@@ -296,7 +300,8 @@ pub(crate) async fn keep_pod_with_claim(
     Ok(())
 }
 
-/// Calls a read-only verb and parses its output. Returns `None` while the response is pending.
+/// Runs a read-only image command on a member and parses its output. Returns `None` while the
+/// response is pending.
 async fn call<A: Agents, T: DeserializeOwned>(
     operator: &Operator<A>,
     key: &Key,
@@ -331,7 +336,7 @@ async fn call<A: Agents, T: DeserializeOwned>(
     })
 }
 
-/// Why a verb that a member was asked to run did not succeed.
+/// Why an image command (verb) that a member was asked to run did not succeed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RequestError {
     #[error(transparent)]
@@ -348,8 +353,8 @@ pub(crate) enum RequestError {
     Unexplained { verb: Verb, member: String },
 }
 
-/// Asks a member to run a verb immediately. Returns the output or the cause of the failure,
-/// or `None` while the response is pending.
+/// Asks a member to run an image command (verb) immediately. Returns the output or the cause of the
+/// failure, or `None` while the response is pending.
 pub(crate) async fn request<A: Agents>(
     operator: &Operator<A>,
     key: &Key,
@@ -384,7 +389,7 @@ pub(crate) async fn request<A: Agents>(
     }
 }
 
-/// Returns why a verb failed or is blocked.
+/// Returns why an image command (verb) failed or is blocked.
 fn verb_error(member: &str, verb: Verb, report: OperationReport) -> RequestError {
     if !report.result.blockers.is_empty() {
         return RequestError::Blocked(report.result.blockers);
@@ -448,7 +453,7 @@ mod tests {
             panic!("a pod with an invalid name was admitted");
         };
         assert!(
-            why.starts_with("Kubernetes refuses its next pod: "),
+            why.starts_with("Kubernetes refuses the member's replacement pod: "),
             "{why}"
         );
     }

@@ -47,7 +47,7 @@ pub enum ReconcileError {
     /// Status could not be written.
     #[error("status: {0}")]
     Status(#[from] Box<kube::Error>),
-    /// A write failed.
+    /// A write to the Kubernetes API failed.
     #[error(transparent)]
     Apply(#[from] ApplyError),
     /// The members' configuration could not be signed.
@@ -214,8 +214,8 @@ fn is_ready(database: &Database) -> bool {
 /// The result of planning in one reconcile.
 struct Decision {
     plan: Plan,
-    /// Whether planning reached a fixed point, so that the status write need not trigger a
-    /// reconcile.
+    /// Whether planning again would give the same result, so that the status write need not trigger
+    /// another reconcile.
     is_final: bool,
 }
 

@@ -17,7 +17,7 @@ pub(crate) struct Recorded {
 }
 
 impl Recorded {
-    /// The plan.
+    /// Returns the plan, whose decisions are already saved in the Database's status.
     pub(crate) fn plan(&self) -> &Plan {
         &self.plan
     }

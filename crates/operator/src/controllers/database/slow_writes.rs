@@ -6,10 +6,10 @@ use std::time::Duration;
 use backlot_core::planning::build::Kind;
 use backlot_core::planning::plan::Write;
 
-/// A write that fails after this time has run into a timeout.
+/// A Kubernetes API write that fails after running for this long is treated as timed out.
 const SLOW: Duration = Duration::from_secs(3);
 
-/// The kinds whose updates have timed out in this reconcile.
+/// The Kubernetes object kinds whose updates have timed out in this reconcile.
 #[derive(Default)]
 pub(crate) struct SlowWrites(Vec<Kind>);
 

@@ -4,6 +4,7 @@
 //! [`crate::simulated`].
 
 mod defaults;
+mod field_error;
 mod immutable;
 mod names;
 mod quantity;
@@ -51,7 +52,10 @@ pub(crate) fn keep_allocated(resource: &ResourceType, old: &Value, object: &mut 
 }
 
 /// Checks that an applied configuration uses only the fields and types of its kind.
-pub(crate) fn check_applied(resource: &ResourceType, config: &Value) -> Result<(), String> {
+pub(crate) fn check_applied(
+    resource: &ResourceType,
+    config: &Value,
+) -> Result<(), field_error::FieldError> {
     match &resource.custom {
         Some(custom) => structural::check_fields(&custom.openapi, config),
         None => typed::check_fields(resource, config),

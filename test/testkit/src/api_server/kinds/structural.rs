@@ -3,6 +3,7 @@
 
 use serde_json::{Map, Value, json};
 
+use super::field_error::FieldError;
 use crate::api_server::error::Cause;
 
 /// Prunes unknown fields and applies the schema's defaults.
@@ -64,28 +65,29 @@ fn walk(schema: &Value, value: &mut Value) {
 }
 
 /// Fails on the first field that is undeclared or has the wrong type.
-pub(super) fn check_fields(schema: &Value, object: &Value) -> Result<(), String> {
+pub(super) fn check_fields(schema: &Value, object: &Value) -> Result<(), FieldError> {
     for (name, value) in object.as_object().into_iter().flatten() {
         if matches!(name.as_str(), "apiVersion" | "kind" | "metadata") {
             continue;
         }
         match schema["properties"].get(name) {
             Some(schema) => check_field(schema, value, &format!(".{name}"))?,
-            None => return Err(format!(".{name}: field not declared in schema")),
+            None => return Err(FieldError::Undeclared(format!(".{name}"))),
         }
     }
     Ok(())
 }
 
-fn check_field(schema: &Value, value: &Value, path: &str) -> Result<(), String> {
+fn check_field(schema: &Value, value: &Value, path: &str) -> Result<(), FieldError> {
     if value.is_null() || schema["x-kubernetes-preserve-unknown-fields"] == true {
         return Ok(());
     }
     if !has_type(schema, value) {
-        return Err(format!(
-            "{path}: expected {}, got {value}",
-            schema["type"].as_str().unwrap_or_default()
-        ));
+        return Err(FieldError::WrongType {
+            path: path.to_owned(),
+            expected: schema["type"].as_str().unwrap_or_default().to_owned(),
+            value: value.clone(),
+        });
     }
     for (name, inner) in value.as_object().into_iter().flatten() {
         let path = format!("{path}.{name}");
@@ -94,7 +96,7 @@ fn check_field(schema: &Value, value: &Value, path: &str) -> Result<(), String> 
             .or_else(|| schema.get("additionalProperties"))
         {
             Some(schema) => check_field(schema, inner, &path)?,
-            None => return Err(format!("{path}: field not declared in schema")),
+            None => return Err(FieldError::Undeclared(path)),
         }
     }
     value

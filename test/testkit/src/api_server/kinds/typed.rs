@@ -16,6 +16,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
+use super::field_error::FieldError;
 use super::quantity;
 use crate::api_server::error::ApiError;
 use crate::api_server::resource::ResourceType;
@@ -49,13 +50,13 @@ pub(super) fn normalise(resource: &ResourceType, object: &mut Value) -> Result<(
 }
 
 /// Fails on the first field of `config` that is undeclared or has the wrong type.
-pub(super) fn check_fields(resource: &ResourceType, config: &Value) -> Result<(), String> {
+pub(super) fn check_fields(resource: &ResourceType, config: &Value) -> Result<(), FieldError> {
     let Some(pass) = pass(resource) else {
         return Ok(());
     };
-    let typed = pass(config).map_err(|error| error.to_string())?;
+    let typed = pass(config)?;
     match lost_field(config, &typed, "") {
-        Some(path) => Err(format!("{path}: field not declared in schema")),
+        Some(path) => Err(FieldError::Undeclared(path)),
         None => Ok(()),
     }
 }

@@ -1,14 +1,14 @@
-# What `found` and `restore` share: a server that only this machine reaches begins the data, in a
-# folder that is renamed at the end.
+# Shared by `found` and `restore`. A temporary server on loopback initializes a data directory,
+# which is then renamed.
 # shellcheck shell=sh
 . /db/lib/consul.sh
 
-# ask METHOD PATH [OPTION…]: that server's answer in `said`, however late. A refusal ends the verb.
+# ask METHOD PATH [OPTION…]: calls that server without a timeout and sets `reply`. Exits on errors.
 ask() {
-  said=$(api localhost "$@" -m 0) || fail 30 ConsulRefused "$1 $2 failed: ${said:-Consul ended}"
+  reply=$(api localhost "$@" -m 0) || fail 30 ConsulRefused "$1 $2 failed: ${reply:-Consul exited}"
 }
 
-# begin FOLDER: starts the server, and waits until it knows the administrator.
+# begin FOLDER: starts the server, and waits until it accepts the admin token.
 begin() {
   new=$1
   rm -rf "$new"
@@ -21,25 +21,26 @@ begin() {
   server=$!
   trap 'kill $server 2> /dev/null || :; wait $server || :' EXIT
   until api localhost GET acl/token/self > /dev/null 2>&1; do
-    kill -0 $server 2> /dev/null || fail 30 ConsulEnded "Consul ended, its log says why"
+    kill -0 $server 2> /dev/null ||
+      fail 30 ConsulEnded "Consul exited during startup; check its log"
     sleep 0.3
   done
 }
 
-# admit: the binding's token may do everything that applications do, and nothing of an operator.
-admit() {
+# create_app_token: creates the binding's token, with application but not operator permissions.
+create_app_token() {
   jq -n '{Name: "application", Rules: ("agent_prefix \"\" { policy = \"read\" }\n" +
     (["event", "key", "node", "query", "service", "session"]
       | map("\(.)_prefix \"\" { policy = \"write\" }") | join("\n")))}' > "$DB_SCRATCH/policy.json"
   jq -n --rawfile app "$(secret app)" '{SecretID: $app | rtrimstr("\n"), Description: "app",
     Policies: [{Name: "application"}]}' > "$DB_SCRATCH/token.json"
   ask GET acl/policies
-  printf '%s' "$said" | jq -e 'any(.Name == "application")' > /dev/null ||
+  printf '%s' "$reply" | jq -e 'any(.Name == "application")' > /dev/null ||
     ask PUT acl/policy -d "@$DB_SCRATCH/policy.json"
   ask PUT acl/token -d "@$DB_SCRATCH/token.json"
 }
 
-# finish FOLDER [PATH…]: ends the server, removes the paths, and gives its data this name.
+# finish FOLDER [PATH…]: stops the server, removes the paths, and moves the data to FOLDER.
 finish() {
   folder=$1
   shift
