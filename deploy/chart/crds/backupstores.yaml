@@ -242,7 +242,7 @@ spec:
                 minimum: 1.0
                 type: integer
               minimumRetentionDays:
-                description: Number of days that remain restorable, regardless of a Database's `spec.backup.retention`. There is no minimum by default.
+                description: Minimum number of past days to which a Database can be restored, regardless of a Database's `spec.backup.retention`. There is no minimum by default.
                 format: int32
                 maximum: 3660.0
                 minimum: 0.0
@@ -279,7 +279,7 @@ spec:
                     type: object
                 type: object
               perNamespaceCredentials:
-                description: Uses separate credentials for each namespace, so that access can be limited to `PREFIX/NAMESPACE/`. They come from the Secret `SECRET.NAMESPACE` or, with `identity`, the ServiceAccount `backlot-mover.STORE.NAMESPACE`. Applies to `s3` and `gcs`. Defaults to false.
+                description: Uses separate credentials for each namespace, so that access can be limited to `PREFIX/NAMESPACE/`. They come from the Secret `SECRET.NAMESPACE`, where SECRET is `secretRef.name`, or, with `identity`, the ServiceAccount `backlot-mover.STORE.NAMESPACE`. Applies to `s3` and `gcs`. Defaults to false.
                 type: boolean
               quota:
                 description: Limits the size of each namespace's backups and logs. At the limit, backups fail and logs are not archived. Unlimited by default.
@@ -460,7 +460,7 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               lastProbeTime:
-                description: Time at which the last successful probe completed.
+                description: Time at which the last successful health check of the store completed.
                 format: date-time
                 nullable: true
                 type: string

@@ -165,7 +165,7 @@ spec:
                     nullable: true
                     type: string
                   member:
-                    description: Member that provided the data. If several members did, the member that started the backup.
+                    description: Member that provided the data. If several members provided data, this is the member that started the backup.
                     type: string
                   position:
                     description: Position of the backup in the engine's log. The format depends on the engine.

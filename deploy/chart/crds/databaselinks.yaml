@@ -40,7 +40,7 @@ spec:
             description: The two linked Databases and the direction of replication.
             properties:
               forceFailover:
-                description: Loses unreplicated writes by forcing an immediate failover to `spec.writer`. An unreachable previous writer may keep accepting writes (split brain). Mirror only.
+                description: Forces an immediate failover to `spec.writer`, which loses unreplicated writes. An unreachable previous writer may keep accepting writes (split brain). Mirror only.
                 nullable: true
                 properties:
                   acceptDataLoss:
@@ -101,7 +101,7 @@ spec:
                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                     type: string
                   site:
-                    description: Name of the site, as listed by `kubectl get fleetsites`.
+                    description: Name of the site (a Kubernetes cluster registered with the hub), as listed by `kubectl get fleetsites`.
                     maxLength: 63
                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                     type: string
@@ -112,7 +112,7 @@ spec:
                 type: object
               switchoverTimeoutSeconds:
                 default: 60
-                description: Number of seconds after which an unfinished switchover is abandoned and the previous writer accepts writes again. Neither side accepts writes during a switchover. Defaults to 60.
+                description: Number of seconds after which an unfinished switchover is abandoned and the previous writer accepts writes again. Neither Database accepts writes during a switchover. Defaults to 60.
                 format: int32
                 maximum: 3600.0
                 minimum: 5.0
@@ -131,7 +131,7 @@ spec:
                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                     type: string
                   site:
-                    description: Name of the site, as listed by `kubectl get fleetsites`.
+                    description: Name of the site (a Kubernetes cluster registered with the hub), as listed by `kubectl get fleetsites`.
                     maxLength: 63
                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                     type: string
@@ -150,7 +150,7 @@ spec:
                 type: string
               writer:
                 default: Source
-                description: The side of a Mirror that accepts writes. Changing it requests a planned switchover, which loses no data. Defaults to Source.
+                description: 'Which Database accepts writes in the Mirror topology: Source or Target. Changing it requests a planned switchover, which loses no data. Defaults to Source.'
                 enum:
                 - Source
                 - Target
@@ -164,7 +164,7 @@ spec:
               rule: self.source.site != self.target.site || self.source.__namespace__ != self.target.__namespace__ || self.source.name != self.target.name
             - message: spec.topology, source, target and include are immutable. To switch over, set spec.writer
               rule: self.topology == oldSelf.topology && self.source == oldSelf.source && self.target == oldSelf.target && self.include == oldSelf.include
-            - message: spec.writer, forceFailover and reseed require the Mirror topology. If a Stretch has lost its source, promote the target (see docs/how-to/replication/recover-stretch.md)
+            - message: spec.writer, forceFailover and reseed require the Mirror topology. If a link with the Stretch topology has lost its source Database, promote the target Database (see docs/how-to/replication/recover-stretch.md)
               rule: self.topology == 'Mirror' || self.writer == 'Source' && !has(self.forceFailover) && !has(self.reseed)
             - message: 'spec.forceFailover.acceptDataLoss must be true: unreplicated writes are lost'
               rule: '!has(self.forceFailover) || self.forceFailover.acceptDataLoss'
@@ -219,20 +219,20 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               confirmationPendingTime:
-                description: Time since which the spec has contained the current token for a request that cannot be carried out. The token expires after one minute in this state.
+                description: Time since which a confirmed `spec.forceFailover` or `spec.reseed` has been blocked. The confirmation token expires after one minute in this state.
                 format: date-time
                 nullable: true
                 type: string
               confirmationToken:
                 default: ''
-                description: Token required by `spec.forceFailover` and `spec.reseed`. It is valid only for this link and the current epoch.
+                description: Token required by `spec.forceFailover` and `spec.reseed`. It is valid only for this link and the current `status.decision.epoch`.
                 type: string
               decision:
-                description: The hub's latest decision.
+                description: The hub's latest choice of the writable Database and of the link's phase.
                 nullable: true
                 properties:
                   epoch:
-                    description: Sequence number of the decision. It never decreases.
+                    description: Version of the link's writer and phase assignment. It never decreases.
                     format: int64
                     minimum: 0.0
                     type: integer
@@ -248,12 +248,12 @@ spec:
                     - Ended
                     type: string
                   startTime:
-                    description: Time at which the hub made the decision.
+                    description: Time at which the hub assigned this writer and phase.
                     format: date-time
                     maxLength: 40
                     type: string
                   writer:
-                    description: The side whose data is authoritative.
+                    description: The linked Database, Source or Target, whose data is authoritative.
                     enum:
                     - Source
                     - Target
@@ -266,7 +266,7 @@ spec:
                 type: object
               expiredTokenCount:
                 default: 0
-                description: Number of confirmation tokens that have expired.
+                description: Number of confirmation tokens that have expired because the forced failover or reseed that they confirmed stayed blocked.
                 format: int32
                 maximum: 2147483647.0
                 minimum: 0.0
@@ -324,7 +324,7 @@ spec:
                 type: string
               writer:
                 default: ''
-                description: 'The side that the hub has designated to accept writes: Source, Target or Both.'
+                description: 'The linked Database that the hub has designated to accept writes: Source, Target or Both.'
                 type: string
             type: object
         required:

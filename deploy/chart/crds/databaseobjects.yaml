@@ -91,7 +91,7 @@ spec:
             nullable: true
             properties:
               applied:
-                description: Record of the spec that was last applied. For internal use by the operator.
+                description: Identifies the version of the spec that was last applied to the engine. For internal use by the operator.
                 nullable: true
                 properties:
                   clusterUid:

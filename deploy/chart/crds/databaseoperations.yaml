@@ -152,7 +152,7 @@ spec:
                         nullable: true
                         type: string
                       maskStatements:
-                        description: Statements that mask personal data, for example in SQL. They run before clients can connect. Requires support by the database image. Not allowed for in-place restores.
+                        description: Statements that mask personal data, for example in SQL. They run on the restored data before clients can connect. Requires support by the database image. Not allowed for in-place restores.
                         maxLength: 16384
                         minLength: 1
                         nullable: true

@@ -385,7 +385,7 @@ spec:
                 type: boolean
               sites:
                 default: []
-                description: Sites for which the selector has been evaluated.
+                description: Sites whose matching Databases have already been added to the rollout.
                 items:
                   type: string
                 type: array
@@ -443,7 +443,7 @@ spec:
                       nullable: true
                       type: string
                     missedWave:
-                      description: The last wave that the Database missed because its site did not respond to a dry run. Other Databases are tried first.
+                      description: The last wave (batch of updates) that the Database missed because its site did not respond to a dry run. Other Databases are tried first.
                       format: int32
                       maximum: 2147483647.0
                       minimum: 0.0
@@ -470,10 +470,10 @@ spec:
                       - Unchanged
                       type: string
                     retried:
-                      description: Whether the Database is being retried after failing with the change applied. No wave starts until it is done.
+                      description: Whether the rollout is retrying this Database, which failed after the change was applied. No further Databases are updated until the retry finishes.
                       type: boolean
                     site:
-                      description: Name of the site, as listed by `kubectl get fleetsites`.
+                      description: Name of the site (a Kubernetes cluster registered with the hub), as listed by `kubectl get fleetsites`.
                       maxLength: 63
                       pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                       type: string
@@ -492,7 +492,7 @@ spec:
                       nullable: true
                       type: string
                     wave:
-                      description: The wave that includes the Database.
+                      description: The wave (batch of updates) that includes the Database.
                       format: int32
                       maximum: 2147483647.0
                       minimum: 0.0
@@ -508,7 +508,7 @@ spec:
                 type: array
               wave:
                 default: 0
-                description: Number of the most recently started wave.
+                description: Number of the most recently started wave (batch of updates).
                 format: int32
                 maximum: 2147483647.0
                 minimum: 0.0

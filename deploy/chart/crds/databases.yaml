@@ -144,7 +144,7 @@ spec:
                 description: Approval policy and maintenance window for changes to the spec.
                 properties:
                   approval:
-                    description: Which plans require approval. With Automatic, the default, only plans that are irreversible or shrink volumes do. With Manual, every plan does. To approve a plan, set the annotation `backlot.dev/approved` to `status.pendingPlan.hash`.
+                    description: Which planned changes require approval. With Automatic, the default, only plans that are irreversible or shrink volumes do. With Manual, every plan does. To approve a plan, set the annotation `backlot.dev/approved` to `status.pendingPlan.hash`.
                     enum:
                     - Automatic
                     - Manual
@@ -206,7 +206,7 @@ spec:
                       - message: setting names must have at most 64 characters
                         rule: self.all(key, key.size() <= 64)
                     members:
-                      description: Number of members in each group of the component. Only optional components accept 0.
+                      description: Number of members in each shard of the component. Only optional components accept 0.
                       format: int32
                       maximum: 99.0
                       minimum: 0.0
@@ -387,7 +387,7 @@ spec:
                     type: object
                 type: object
               members:
-                description: Number of members (replicas) in each group of every required component. The database image defines the default and the allowed values.
+                description: Number of members (replicas) per shard, for every component that the engine requires. The database image defines the default and the allowed values.
                 format: int32
                 maximum: 99.0
                 minimum: 1.0
@@ -555,7 +555,7 @@ spec:
                     nullable: true
                     type: string
                   maskStatements:
-                    description: Statements that mask personal data, for example in SQL. They run before clients can connect. Requires support by the database image. Not allowed for in-place restores.
+                    description: Statements that mask personal data, for example in SQL. They run on the restored data before clients can connect. Requires support by the database image. Not allowed for in-place restores.
                     maxLength: 16384
                     minLength: 1
                     nullable: true
@@ -788,7 +788,7 @@ spec:
                         type: string
                       replaces:
                         default: ''
-                        description: UID of the superseded database cluster.
+                        description: UID of the database cluster that the restore replaces.
                         type: string
                       startTime:
                         description: Time at which the switch to the restored members started.
@@ -1127,7 +1127,7 @@ spec:
                     changes:
                       description: Internal, not covered by API compatibility. Changes in progress. Each is recorded before it starts.
                       items:
-                        description: A change to a group that is in progress.
+                        description: A change to the members of a replication group that is in progress, such as a join or a restart.
                         properties:
                           executor:
                             description: Member that performs the change. Until this is set, reverting the spec cancels the change.
@@ -1218,7 +1218,7 @@ spec:
                             minimum: 0.0
                             type: integer
                           state:
-                            description: Membership state. A `New` member is waiting to be admitted. A `Dead` member was lost together with its volume.
+                            description: Membership state. A `New` member is waiting for the operator to allow it to join. A `Dead` member was lost together with its volume.
                             enum:
                             - New
                             - Joining
@@ -1247,7 +1247,7 @@ spec:
                       minimum: 0.0
                       type: integer
                     revision:
-                      description: Internal, not covered by API compatibility. Number of the desired revision.
+                      description: Internal, not covered by API compatibility. Number of the pod revision that all members should run.
                       format: int32
                       maximum: 2147483647.0
                       minimum: 0.0
@@ -1255,7 +1255,7 @@ spec:
                     revisions:
                       description: Internal, not covered by API compatibility. The desired pod revision and the revisions that members still run.
                       items:
-                        description: Immutable inputs of a member pod. Changing an input creates a new revision, which is rolled out one member at a time.
+                        description: An immutable version of a member pod's configuration, such as its image and resources. Changing the configuration creates a new revision, which is rolled out one member at a time.
                         properties:
                           cpuMillis:
                             default: 0
@@ -1369,7 +1369,7 @@ spec:
                                 type: object
                             type: object
                           restartRequestTime:
-                            description: Time of the last restart request that this revision includes.
+                            description: Time of the last rolling restart request that pods of this revision already satisfy.
                             format: date-time
                             nullable: true
                             type: string
@@ -1458,7 +1458,7 @@ spec:
                 nullable: true
                 type: string
               link:
-                description: The link to another Database, if any. For details, run `kubectl get localdatabaselink`.
+                description: The replication link to another Database, if any. For details, run `kubectl get localdatabaselink`.
                 nullable: true
                 properties:
                   copy:
@@ -1473,7 +1473,7 @@ spec:
                     description: Name of the DatabaseLink in the hub cluster.
                     type: string
                   peer:
-                    description: The Database on the other side of the link.
+                    description: The other Database of the replication link.
                     properties:
                       name:
                         description: Name of the Database.
@@ -1486,7 +1486,7 @@ spec:
                         pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                         type: string
                       site:
-                        description: Name of the site, as listed by `kubectl get fleetsites`.
+                        description: Name of the site (a Kubernetes cluster registered with the hub), as listed by `kubectl get fleetsites`.
                         maxLength: 63
                         pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                         type: string
@@ -1496,7 +1496,7 @@ spec:
                     - site
                     type: object
                   role:
-                    description: The link role assigned to this Database.
+                    description: The replication role, such as Mirror, assigned to this Database.
                     enum:
                     - Writer
                     - Fenced
@@ -1612,7 +1612,7 @@ spec:
                 description: Whether the current spec was refused. The `Ready` condition has the cause.
                 type: boolean
               stop:
-                description: Progress of the stop, while `spec.stopped` is set.
+                description: Progress of stopping the members, while `spec.stopped` is set.
                 nullable: true
                 properties:
                   finalArchiveFailed:
@@ -1638,7 +1638,7 @@ spec:
                 nullable: true
                 properties:
                   applied:
-                    description: Whether every member has applied the current stage.
+                    description: Whether every member has applied the current stage of the TLS mode transition.
                     type: boolean
                   mode:
                     description: Desired TLS mode. It is retained when `spec.tls.mode` is not set.
@@ -1653,7 +1653,7 @@ spec:
                     nullable: true
                     type: string
                   stage:
-                    description: Current stage of the transition to the desired mode.
+                    description: Current stage of the transition to the desired TLS mode.
                     enum:
                     - Disabled
                     - Allowed
@@ -1680,7 +1680,7 @@ spec:
                   description: A warning or risk that the database image reported.
                   properties:
                     appliesTo:
-                      description: If set, the message describes a consequence of this disruption, not a current problem.
+                      description: If set, the warning is not a current problem. It describes what would happen after the given event, such as a failover.
                       enum:
                       - Restart
                       - LeaderChange
@@ -1692,7 +1692,7 @@ spec:
                       description: Text of the warning.
                       type: string
                     verb:
-                      description: Verb of the image that reported the warning, such as `health` or `backup`.
+                      description: Command (verb) of the image that reported the warning, such as `health` or `backup`.
                       type: string
                   required:
                   - member

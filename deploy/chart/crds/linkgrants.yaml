@@ -42,11 +42,11 @@ spec:
                 minLength: 1
                 type: string
               endpoint:
-                description: The endpoint to which the peer connects. Required if `send` is true.
+                description: The endpoint to which the peer (the other linked Database) connects. Required if `send` is true.
                 nullable: true
                 properties:
                   addresses:
-                    description: Addresses to advertise to the peer, as `host` or `host:port`. By default they are derived from `type`.
+                    description: Addresses to advertise to the peer (the other linked Database), as `host` or `host:port`. By default they are derived from `type`.
                     items:
                       maxLength: 253
                       pattern: ^([a-zA-Z0-9.-]+|\[[0-9a-fA-F:]+\])(:[0-9]{1,5})?$
@@ -72,7 +72,7 @@ spec:
                 - type
                 type: object
               peer:
-                description: The Database on the other side of the link.
+                description: The other Database of the replication link.
                 properties:
                   name:
                     description: Name of the Database.
@@ -85,7 +85,7 @@ spec:
                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                     type: string
                   site:
-                    description: Name of the site, as listed by `kubectl get fleetsites`.
+                    description: Name of the site (a Kubernetes cluster registered with the hub), as listed by `kubectl get fleetsites`.
                     maxLength: 63
                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                     type: string
@@ -100,7 +100,7 @@ spec:
                 type: boolean
               send:
                 default: false
-                description: Allows the peer to copy this Database's data, which can include password hashes. Defaults to false.
+                description: Allows the peer (the other linked Database) to copy this Database's data, which can include password hashes. Defaults to false.
                 type: boolean
             required:
             - databaseName

@@ -38,10 +38,10 @@ spec:
             description: Desired state, written by the hub. It contains no secrets.
             properties:
               decision:
-                description: The hub's latest decision.
+                description: The hub's latest choice of the writable Database and of the link's phase.
                 properties:
                   epoch:
-                    description: Sequence number of the decision. It never decreases.
+                    description: Version of the link's writer and phase assignment. It never decreases.
                     format: int64
                     minimum: 0.0
                     type: integer
@@ -57,12 +57,12 @@ spec:
                     - Ended
                     type: string
                   startTime:
-                    description: Time at which the hub made the decision.
+                    description: Time at which the hub assigned this writer and phase.
                     format: date-time
                     maxLength: 40
                     type: string
                   writer:
-                    description: The side whose data is authoritative.
+                    description: The linked Database, Source or Target, whose data is authoritative.
                     enum:
                     - Source
                     - Target
@@ -90,7 +90,7 @@ spec:
                 maxLength: 64
                 type: string
               peer:
-                description: The Database on the other side. Immutable.
+                description: The other Database of the replication link. Immutable.
                 properties:
                   name:
                     description: Name of the Database.
@@ -103,7 +103,7 @@ spec:
                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                     type: string
                   site:
-                    description: Name of the site, as listed by `kubectl get fleetsites`.
+                    description: Name of the site (a Kubernetes cluster registered with the hub), as listed by `kubectl get fleetsites`.
                     maxLength: 63
                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                     type: string
@@ -120,7 +120,7 @@ spec:
                 maxItems: 9
                 type: array
               peerIdentity:
-                description: Identity of the peer. The operator pins the first value and ignores later changes.
+                description: Identity of the peer (the other linked Database). The operator pins the first value and ignores later changes.
                 nullable: true
                 properties:
                   clusterUid:
@@ -136,13 +136,13 @@ spec:
                 - publicKey
                 type: object
               side:
-                description: The side of the link that the local Database is on. Immutable.
+                description: Whether the local Database is the source or the target of the link. Immutable.
                 enum:
                 - Source
                 - Target
                 type: string
               token:
-                description: Final replication position of the fenced peer during a switchover.
+                description: Final replication position of the other linked Database, after its writes were blocked for a switchover.
                 maxLength: 200
                 nullable: true
                 type: string
@@ -223,14 +223,14 @@ spec:
                 x-kubernetes-list-type: map
               confirmed:
                 default: false
-                description: Whether every member has applied the role.
+                description: Whether every member has applied the replication role in `role`.
                 type: boolean
               consistent:
                 default: false
                 description: Whether the Database holds a complete, possibly outdated copy of the data. A forced failover requires this.
                 type: boolean
               epoch:
-                description: The epoch to which `role`, `confirmed`, `token`, `reached`, `replicationState` and `lag` refer.
+                description: The version of the link's configuration (`spec.decision.epoch`) to which `role`, `confirmed`, `token`, `reached`, `replicationState` and `lag` refer.
                 format: int64
                 minimum: 0.0
                 nullable: true
@@ -283,7 +283,7 @@ spec:
                 description: Whether log archiving is behind. This blocks a switchover, because a writer discards unarchived log segments when it becomes a mirror.
                 type: boolean
               mechanism:
-                description: Engine and replication mechanism. Both sides must report the same value.
+                description: Engine and replication mechanism. Both linked Databases must report the same value.
                 nullable: true
                 type: string
               observedGeneration:
@@ -293,7 +293,7 @@ spec:
                 nullable: true
                 type: integer
               reached:
-                description: The value of `spec.token`, once this Database has received all data up to that position.
+                description: The replication position from `spec.token`, once this Database has received all data up to that position.
                 nullable: true
                 type: string
               replicationState:
@@ -311,7 +311,7 @@ spec:
                 description: Whether the LinkGrant allows both sending and receiving, as a switchover requires.
                 type: boolean
               role:
-                description: The link role assigned to the members.
+                description: The replication role, such as Mirror, assigned to the members.
                 enum:
                 - Writer
                 - Fenced
@@ -322,7 +322,7 @@ spec:
                 nullable: true
                 type: string
               token:
-                description: Final replication position of this Database while it is fenced. Set only when all data members report the same position.
+                description: Final replication position of this Database while its writes are blocked. Set only when all data members report the same position.
                 nullable: true
                 type: string
             type: object

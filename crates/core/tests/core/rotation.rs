@@ -202,7 +202,9 @@ fn cutover_rotation_requires_zero_overlap() {
     fixture.world.edit(json!({"rotation": {"requestId": "1"}}));
     fixture.run();
     assert!(
-        fixture.message().contains("(only with overlap: 0s)"),
+        fixture
+            .message()
+            .contains("(can be rotated only with overlap: 0s)"),
         "{}",
         fixture.message()
     );
@@ -230,7 +232,7 @@ fn member_added_during_rotation_gets_both_keys() {
     fixture.late = None;
     fixture.run();
     assert!(
-        fixture.message().starts_with("replaced"),
+        fixture.message().starts_with("credentials replaced"),
         "{}",
         fixture.message()
     );

@@ -202,12 +202,12 @@ fn only_a_list_that_can_be_trusted_proves_that_a_member_left() {
             (
                 listed(&[]),
                 "ScaleDownBlocked: cannot remove orders-2: the engine's member list cannot be read (orders-0 \
-                 does not list itself)",
+                 does not list itself as a member of the cluster)",
             ),
             (
                 listed(&others[1..]),
                 "ScaleDownBlocked: cannot remove orders-2: the engine's member list cannot be read (orders-0 \
-                 does not list itself)",
+                 does not list itself as a member of the cluster)",
             ),
             (
                 Observed::Unknown("timeout".into()),

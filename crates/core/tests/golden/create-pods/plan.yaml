@@ -58,7 +58,7 @@ objects:
       containers:
       - command:
         - /backlot/agent/backlot-agent
-        - keeper
+        - supervisor
         env:
         - name: BACKLOT_MEMBER
           value: orders-0
@@ -274,7 +274,7 @@ objects:
       containers:
       - command:
         - /backlot/agent/backlot-agent
-        - keeper
+        - supervisor
         env:
         - name: BACKLOT_MEMBER
           value: orders-1
@@ -490,7 +490,7 @@ objects:
       containers:
       - command:
         - /backlot/agent/backlot-agent
-        - keeper
+        - supervisor
         env:
         - name: BACKLOT_MEMBER
           value: orders-2

@@ -5,7 +5,7 @@ records:
 - orders-2 joining incarnation - engineId -
 - 'Join orders-1: executor orders-1, operation join/orders-1/inc-1'
 activities:
-- 'Working Joining: orders-1 is joining'
+- 'Working Joining: orders-1 is joining the database cluster'
 view:
 - 'data-0: bootstrapped true, bootstrap member orders-0, leader orders-0, 1 of 3, joining ["orders-1", "orders-2"], leaving []'
 - orders-0 joined at `10.0.0.0` incarnation `inc-0`

@@ -8,7 +8,7 @@ activities:
 writes:
 - apply Secret orders-binding
 - 'patch Claim orders-2 (uid uid-orders-2): {"metadata":{"annotations":{"backlot.dev/left":"true"}}}'
-- 'delete Pod orders-2 (uid uid-orders-2): the member left'
+- 'delete Pod orders-2 (uid uid-orders-2): the member left the database cluster'
 view:
 - 'data-0: bootstrapped true, bootstrap member orders-0, leader orders-0, 2 of 2, joining [], leaving []'
 - orders-0 joined at `10.0.0.0` incarnation `inc-0`
