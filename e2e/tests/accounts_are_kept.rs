@@ -95,7 +95,7 @@ fn revoke(fixture: &Fixture, reader: &Database, read: &Grant) -> Result<()> {
         "reader",
         &json!({"spec": {"grants": [elsewhere]}}),
     )?;
-    wait_for_account(reader, "reader", "can connect")?;
+    wait_for_account(reader, "reader", "can connect to the database")?;
     client.expect_refusal(
         Refusal::Authorization,
         client.client(&["verify", "21", "40"]),
@@ -110,7 +110,7 @@ fn account(fixture: &Fixture, database: &Database, name: &str, grant: &Grant) ->
     );
     let object = json!({"apiVersion": "backlot.dev/v1beta1", "kind": "DatabaseAccount", "metadata": {"name": name}, "spec": spec});
     fixture.kubectl.apply(&object.to_string())?;
-    wait_for_account(database, name, "can connect")?;
+    wait_for_account(database, name, "can connect to the database")?;
     println!(
         "{:<14} {name} was ready after {:.1} s",
         database.name,
@@ -142,7 +142,7 @@ fn rotate(writer: &Database, probe: &WriteProbe<'_>) -> Result<()> {
             .once("/tmp/kept")
             .context("the old password does not overlap")?;
         writer.refresh_binding()?;
-        wait_for_account(writer, "writer", "can connect")
+        wait_for_account(writer, "writer", "can connect to the database")
     })?;
     probe.expect_refusal(Refusal::Authentication, "/tmp/kept")?;
     Ok(())
@@ -182,7 +182,7 @@ fn check_cross_namespace_binding(
     other.make_namespace()?;
     let asks = json!({ACCOUNT: "visitor", ACCOUNT_NAMESPACE: home.namespace});
     secret(&other, "visitor-account", asks, json!({}))?;
-    wait_for_account(database, "visitor", "can connect")?;
+    wait_for_account(database, "visitor", "can connect to the database")?;
 
     let application =
         Database::new(&other, &database.name, &database.profile).with_binding("visitor-account");

@@ -37,7 +37,7 @@ fn tls_changes_cause_no_restart_or_failed_write() -> Result<()> {
             edit(json!({"rotation": {"requestId": "1", "overlap": "20s"}}))?;
             wait_for_tls_message(database, "a new CA")?;
             database.refresh_binding()?;
-            wait_for_tls_message(database, "refused$")
+            wait_for_tls_message(database, "connections are rejected$")
         })?;
         probe.expect_refusal(Refusal::Certificate, "/tmp/kept")?;
         probe.without_failed_writes("two renewals", || {

@@ -45,7 +45,12 @@ fn grants_follow(load: &Load, declared: &ObjectCase) -> Result<()> {
             "DatabaseObject",
             json!({"databaseName": database, "type": "database", "name": name, "deletionPolicy": "Delete"}),
         )?;
-        kubectl.wait_for_message("databaseaccount", "it", "can connect", LIMIT / 10)?;
+        kubectl.wait_for_message(
+            "databaseaccount",
+            "it",
+            "can connect to the database",
+            LIMIT / 10,
+        )?;
         kubectl.run(&["delete", "databaseobject", "it", "--timeout=120s"])?;
         kubectl.wait_for_message("databaseaccount", "it", "there is no", LIMIT / 10)?;
     }

@@ -73,9 +73,12 @@ fn grants_are_enforced(fixture: &Fixture, database: &Database) -> Result<()> {
             "spec": {"databaseName": database.name, "grants": [grant]},
         });
         fixture.kubectl.apply(&account.to_string())?;
-        fixture
-            .kubectl
-            .wait_for_message("databaseaccount", name, "can connect", LIMIT)?;
+        fixture.kubectl.wait_for_message(
+            "databaseaccount",
+            name,
+            "can connect to the database",
+            LIMIT,
+        )?;
         let application = database.with_binding(&format!("{name}-account"));
         application.start_client(&fixture.image("client")?)?;
         anyhow::Ok(application)

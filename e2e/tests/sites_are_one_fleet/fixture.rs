@@ -67,7 +67,10 @@ impl Fleet {
             self.east.kubectl(namespace).remove_namespace()?;
         }
         // Restore the class for other tests.
-        let patch = r#"[{"op": "remove", "path": "/spec/versions/1"}]"#;
+        let patch = r#"[
+            {"op": "remove", "path": "/spec/defaultVersion"},
+            {"op": "remove", "path": "/spec/versions/1"}
+        ]"#;
         self.east
             .kubectl(HUB)
             .run(&[

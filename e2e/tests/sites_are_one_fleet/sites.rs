@@ -69,12 +69,13 @@ pub fn hub_can_only_edit(fleet: &Fleet) -> Result<()> {
     for harm in [
         json!({"spec": {"deletionPolicy": "Delete"}}),
         json!({"spec": {"backup": null}}),
-        json!({"metadata": {"annotations": {"another.example/prune": "true"}}}),
         json!({"spec": {"exposure": {"type": "NodePort"}}}),
         json!({"metadata": {"ownerReferences": [{"apiVersion": "v1", "kind": "Pod", "name": "gone", "uid": "0"}]}}),
     ] {
         fails_with(patch(harm), "A hub may set only")?;
     }
+    let annotation = json!({"metadata": {"annotations": {"another.example/prune": "true"}}});
+    fails_with(patch(annotation), "only Backlot's own annotations")?;
     let manifest = fleet.databases[1].manifest(1).to_string();
     let create = ["create", "--dry-run=server", &account, "-f", "-"];
     kubectl.run_with(&create, &manifest)?;
