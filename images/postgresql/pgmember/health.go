@@ -14,6 +14,7 @@ const healthSQL = `select ` + isStreamingSQL + ` as streaming,
   (select string_agg(application_name, ' ') from pg_stat_replication where state = 'streaming')
     as standbys,
   (select max(age(datfrozenxid)) from pg_database where datconnlimit <> -2) as xid_age,
+  (select rolpassword from pg_authid where rolname = 'app') as app_password,
   ` + checksumFailuresSQL + ` as checksum_failures,
   (select string_agg(slot_name, ', ' order by slot_name) from pg_replication_slots
     where wal_status = 'lost' and not %s) as invalidated_slots`
@@ -68,6 +69,9 @@ func health(req request) (result, error) {
 	done := result{Output: report, Warnings: seen.warnings()}
 	if !seen.standby {
 		addUnreplicatedState(&done, len(req.peers) > 0)
+	}
+	if !seen.standby && seen.probeErr == nil {
+		done.Warnings = append(done.Warnings, bindingWarnings(req, seen.status["app_password"])...)
 	}
 	if seen.follows && seen.hasChecksumFailures() {
 		// The agent calls follow on a follower that is not ready, and follow asks for a clone.

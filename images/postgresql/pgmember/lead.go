@@ -166,15 +166,9 @@ func linkFollow(req request) (done result, err error) {
 }
 
 // followPeer withholds the password until link-status has verified the peer's WAL (ADR 46).
-func followPeer(req request) (err error) {
+func followPeer(req request) error {
 	config := leadsMarker + readOptional(inRunDir("peer.conf"))
-	isVerified := config == readOptional(inRunDir(upstreamFile)) && exists(inRunDir(passFile))
-	if isVerified || exists(onVolume("db.seeded")) {
-		err = replaceFile(inRunDir(passFile), req.passfileLine(linkUser, "link/password"))
-	} else {
-		err = removeAll(inRunDir(passFile))
-	}
-	if err != nil {
+	if err := removeAll(inRunDir(passFile)); err != nil {
 		return err
 	}
 	if err := setUpstream(config); err != nil {

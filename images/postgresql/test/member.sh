@@ -94,9 +94,12 @@ start_source() {
   printf '%s\n' 'host replication all all scram-sha-256' 'local all all trust' \
     > /data/source/pg_hba.conf
   echo 'wal_keep_size = 1GB' > /data/source/postgresql.conf
-  pg_ctl start -s -D /data/source -l /tmp/source.log -o '-h 127.2.0.1 -p 7446 -k /tmp -N 20'
+  resume_source
   slot=$(sed -n 's/^primary_slot_name = //p' /run/db/peer.conf)
   on_source "select from pg_create_physical_replication_slot('$slot', true)"
+}
+resume_source() {
+  pg_ctl start -s -D /data/source -l /tmp/source.log -o '-h 127.2.0.1 -p 7446 -k /tmp -N 20'
 }
 on_source() { psql -XAtq -h /tmp -p 7446 app -c "$1"; }
 remove_source() { pg_ctl stop -s -m immediate -D /data/source && rm -r /data/source; }

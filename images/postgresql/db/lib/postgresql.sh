@@ -84,7 +84,8 @@ case $DB_TLS in
 esac
 # The tunnel has its own TLS. With a member's application_name, the mirror would count as a
 # synchronous standby of the source.
-TUNNEL="host=127.2.0.1 port=7446 user=$LINK_USER application_name=$LINK_SLOT sslmode=disable \
+TUNNEL_HOST=127.2.0.1
+TUNNEL="host=$TUNNEL_HOST port=7446 user=$LINK_USER application_name=$LINK_SLOT sslmode=disable \
 gssencmode=disable connect_timeout=5"
 # from_peer: prints upstream.conf for a mirror's leader. Its queries do not delay the source's
 # vacuum.

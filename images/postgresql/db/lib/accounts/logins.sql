@@ -13,7 +13,7 @@ select format('create role %I', it) from unnest(array[:'name', :'a', :'b']) it
 comment on role :"name" is 'backlot account';
 select format('comment on role %I is %L', it, 'backlot login'),
     format('grant %I to %I', :'name', it), format('alter role %I set role = %L', it, :'name'),
-    format('alter role %I %s password %L', it,
+    format('alter role %I %s password %L valid until ''infinity''', it,
       case password when '' then 'nologin' else 'login' end, nullif(password, ''))
   from (values (:'a', :'password_a'), (:'b', :'password_b')) logins (it, password) \gexec
 commit;

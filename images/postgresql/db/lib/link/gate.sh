@@ -2,12 +2,14 @@
 # Decides whether a mirror's WAL receiver may log in to the source (ADR 46). Used by link-status.
 #
 # A source that returns from older volumes can reuse its timeline. The receiver would overwrite the
-# mirror's current segment with different WAL, and the mirror could not start again.
+# mirror's current segment with different WAL, and the mirror could not start again. The receiver
+# therefore gets the password only for the few seconds after each verification.
 
 # Longer than a failover of the source, and shorter than a restore of its volumes.
 OUTAGE_SECONDS=10
+# How often a source that was rolled back is compared again. Each comparison downloads a segment.
+RECHECK_SECONDS=30
 
-is_gate_open() { [ -e /run/db/passfile ]; }
 leads_mirror() { grep -qs '^# leads' /run/db/upstream.conf; }
 close_gate() { ! leads_mirror || rm -f /run/db/passfile; }
 open_gate() {
@@ -15,18 +17,36 @@ open_gate() {
   (umask 077 && link_password > passfile) && mv passfile /run/db/passfile
 }
 
+# The process title shows this even when the server accepts no SQL.
+has_received_wal() { grep -qsa '^postgres: .*walreceiver.* streaming' /proc/[0-9]*/cmdline; }
+is_streaming() { [ "$(echo "select $SENDER = '$TUNNEL_HOST'" | sql)" = t ]; }
+
+# connect_receiver CHECK: verifies the source, then lets the receiver log in. Waits about three
+# seconds for CHECK to succeed.
+connect_receiver() {
+  verify_source
+  open_gate
+  for _ in 1 2 3 4 5 6 7 8 9 10; do
+    sleep 0.3
+    ! $1 || break
+  done
+  # The receiver may log in a second time when it reaches the end of its timeline.
+  [ "$timeline" = "$their_timeline" ] || sleep 1
+  close_gate
+}
+
 record_outage() {
   [ -e /run/db/link.outage ] || date +%s > /run/db/link.outage
   [ $(($(date +%s) - $(cat /run/db/link.outage))) -ge $OUTAGE_SECONDS ] || return 0
-  close_gate
   rm -f /run/db/link.rolled-back # The source may return with the right volumes.
 }
 
+was_rolled_back() { grep -qsxF "$timeline:$wal_end" /run/db/link.rolled-back; }
+report_data_loss() { diverged "the source has lost data that this mirror has"; }
 report_rollback() {
-  close_gate
   pgmember stop-receiver || :
   echo "$timeline:$wal_end" > /run/db/link.rolled-back
-  diverged "the source has lost data that this mirror has"
+  report_data_loss
 }
 
 bytes() { echo $((0x${1%/*} << 32 | 0x${1#*/})); }
@@ -34,7 +54,6 @@ bytes() { echo $((0x${1%/*} << 32 | 0x${1#*/})); }
 # Reads the mirror's position from its files, without SQL. Ends the verb if that fails.
 read_wal_end() {
   if ! pgmember wal-end > own 2> errors; then
-    close_gate
     flow Connecting "cannot read the mirror's WAL position: $(head -n 1 errors)"
   fi
   read -r system timeline wal_end segment min_recovery_point < own
@@ -91,7 +110,11 @@ has_same_wal() {
 
 # Compares the last segment, up to wal_end, with the source's. Ends the verb if it differs.
 verify_source() {
-  ! grep -qsxF "$timeline:$wal_end" /run/db/link.rolled-back || report_rollback
+  if was_rolled_back; then
+    age=$(($(date +%s) - $(date +%s -r /run/db/link.rolled-back)))
+    # Equal WAL proves nothing about data files that are ahead of the WAL.
+    [ $age -ge $RECHECK_SECONDS ] && [ "$min_recovery_point" -le "$wal_end" ] || report_data_loss
+  fi
   last=$((wal_end - 1)) copy=/data/link.verify code=0
   name=$(segment_name $last) length=$((last % segment + 1))
   last=$(printf %X/%X $((last >> 32)) $((last % (1 << 32))))
@@ -101,7 +124,9 @@ verify_source() {
   rm -rf $copy
   case $code:$(cat errors) in
     differs:*) report_rollback ;;
-    0:* | *'has already been removed'*) ;; # Removed WAL overwrites nothing.
+    0:*) rm -f /run/db/link.rolled-back ;;
+    # Removed WAL overwrites nothing, but it does not refute an earlier mismatch either.
+    *'has already been removed'*) ! was_rolled_back || report_rollback ;;
     124:*) flow Connecting "cannot verify the source's WAL: one segment took over 100 seconds" ;;
     *) flow Connecting "cannot verify the source's WAL: $(head -n 1 errors)" ;;
   esac
