@@ -151,3 +151,10 @@ def on_page_markdown(markdown, page, **_):
         page.meta["search"] = {"exclude": True}
     # MkDocs takes the title from the first element, so remove a comment that precedes it.
     return re.sub(r"\A<!--.*?-->\s*", "", markdown, flags=re.DOTALL)
+
+
+def on_post_build(config):
+    """Adds query normalization to the theme's search worker, which has no setting for it."""
+    (worker,) = Path(config.site_dir).glob("assets/javascripts/workers/search.*.min.js")
+    with worker.open("a", encoding="utf-8") as file:
+        file.write("\n" + Path(__file__).with_name("search.js").read_text(encoding="utf-8"))

@@ -16,7 +16,6 @@
 pub mod args;
 pub mod cgroup;
 pub mod clock;
-pub mod hex;
 pub mod install;
 pub mod launch;
 pub mod log;
@@ -25,6 +24,7 @@ pub mod paths;
 pub mod probe;
 pub mod process;
 pub mod protocol;
+pub mod random;
 pub mod runtime;
 pub mod supervisor;
 pub mod verb_process;

@@ -17,7 +17,6 @@ use ring::digest::{SHA256, digest};
 use serde_json::{Map, Value, json};
 
 use crate::args::CallArguments;
-use crate::hex;
 use crate::paths::Paths;
 use crate::runtime::api::tls;
 use crate::runtime::disk;
@@ -35,7 +34,7 @@ enum ManualCallError {
     UnknownVerb(String),
     #[error(transparent)]
     Image(#[from] image::ImageError),
-    #[error("the image has no verb {}: that command is unsupported by this image", .verb.name())]
+    #[error("the image does not implement the `{}` command", .verb.name())]
     Unsupported { verb: Verb },
     #[error(
         "{} modifies state and may overlap with a call by the agent: add --changing to confirm",
@@ -168,7 +167,7 @@ fn make_request(
         election: session
             .as_ref()
             .filter(|_| elects)
-            .map(|session| &session.under),
+            .map(|session| &session.current_order),
         last_good: &last_good,
         member: &member.id,
         address: &member.address,

@@ -118,8 +118,8 @@ pub struct Revision {
     /// CPU request in millicores. 0 means equal to the limit.
     #[serde(skip_serializing_if = "is_zero")]
     pub cpu_request_millis: u64,
-    /// Volume size in bytes that requires a new pod because the storage driver cannot expand a
-    /// mounted file system. 0 if no such expansion was needed.
+    /// Target size in bytes of the last offline volume expansion, or 0 if there was none. Changing
+    /// it replaces the pods.
     #[serde(skip_serializing_if = "is_zero")]
     pub volume_bytes: u64,
     /// Time of the last rolling restart request that pods of this revision already satisfy.

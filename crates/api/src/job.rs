@@ -211,7 +211,7 @@ pub struct Listed {
     pub engine: String,
     /// Version of the engine.
     pub version: String,
-    /// UID of the source cluster.
+    /// UID of the database cluster that was backed up.
     pub cluster_uid: String,
     /// End of the archived log that follows the backup.
     pub log_until: Option<Timestamp>,

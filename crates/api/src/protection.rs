@@ -32,7 +32,8 @@ pub struct BackupPolicy {
     #[schemars(length(min = 1, max = 64))]
     pub time_zone: Option<String>,
     /// Retention policy. Backups that it no longer covers are permanently deleted after each new
-    /// backup. Defaults to 7 daily and 5 weekly backups.
+    /// backup. If `retention` is omitted, 7 daily and 5 weekly backups are kept. If it is set, even
+    /// to `{}`, its omitted fields are 0: setting only `monthly` keeps no daily or weekly backups.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retention: Option<Retention>,
     /// Archives the engine's log every minute for point-in-time recovery. Enabling it causes a
@@ -83,10 +84,12 @@ pub struct Retention {
     /// Number of most recent backups to retain. Defaults to 0.
     #[schemars(range(max = 72))]
     pub last: u32,
-    /// Number of daily backups to retain. The latest backup of each UTC day is kept. Defaults to 0.
+    /// Number of daily backups to retain. The latest backup of each UTC day is kept. Defaults to 0
+    /// if `retention` is set, and to 7 if `retention` is omitted.
     #[schemars(range(max = 62))]
     pub daily: u32,
-    /// Number of weekly backups to retain. The latest backup of each week is kept. Defaults to 0.
+    /// Number of weekly backups to retain. The latest backup of each week is kept. Defaults to 0 if
+    /// `retention` is set, and to 5 if `retention` is omitted.
     #[schemars(range(max = 53))]
     pub weekly: u32,
     /// Number of monthly backups to retain. The latest backup of each month is kept. Defaults to 0.

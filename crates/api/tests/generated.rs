@@ -64,26 +64,51 @@ fn constraints(schema: &Value, is_required: bool) -> String {
     parts.join(" ")
 }
 
-/// Appends a table row for each field. Conditions and internal fields are not expanded.
-fn append_field_rows(prefix: &str, schema: &Value, lines: &mut Vec<String>) {
-    let properties = schema["properties"].as_object().into_iter().flatten();
-    for (name, field) in properties {
-        let path = format!("{prefix}{name}");
+/// Returns the table rows of each field of `schema`, by field path. A field's own row is followed
+/// by those of its nested fields. Conditions and internal fields are not expanded.
+fn rows_by_field(prefix: &str, schema: &Value) -> Vec<(String, Vec<String>)> {
+    let mut fields = vec![];
+    for (name, field) in schema["properties"].as_object().into_iter().flatten() {
+        let path = format!("{prefix}.{name}");
         let description = field["description"].as_str().unwrap_or_default();
         let is_required = schema["required"]
             .as_array()
             .is_some_and(|it| it.contains(&json!(name)));
-        lines.push(format!(
+        let mut rows = vec![format!(
             "| `{path}` | {} | {} | {} |",
             type_name(field),
             description.replace('\n', " ").replace('|', "\\|"),
             constraints(field, is_required)
-        ));
+        )];
         if name != "conditions" && !description.starts_with("Internal") {
-            append_field_rows(&format!("{path}."), field, lines);
-            append_field_rows(&format!("{path}[]."), &field["items"], lines);
-            append_field_rows(&format!("{path}.*."), &field["additionalProperties"], lines);
+            let nested = [
+                rows_by_field(&path, field),
+                rows_by_field(&format!("{path}[]"), &field["items"]),
+                rows_by_field(&format!("{path}.*"), &field["additionalProperties"]),
+            ];
+            rows.extend(nested.into_iter().flatten().flat_map(|(_, rows)| rows));
         }
+        fields.push((path, rows));
+    }
+    fields
+}
+
+/// Appends the section for `spec` or `status`: a table of the simple fields, then a heading and a
+/// table for each field that has nested fields.
+fn append_section(name: &str, schema: &Value, lines: &mut Vec<String>) {
+    const TABLE_HEADER: &str = "\n| Field | Type | Description | Constraints |\n|---|---|---|---|";
+
+    let (simple, objects): (Vec<_>, Vec<_>) = rows_by_field(name, schema)
+        .into_iter()
+        .partition(|(_, rows)| rows.len() == 1);
+    lines.push(format!("\n## {name}"));
+    if !simple.is_empty() {
+        lines.push(TABLE_HEADER.to_owned());
+        lines.extend(simple.into_iter().flat_map(|(_, rows)| rows));
+    }
+    for (path, rows) in objects {
+        lines.push(format!("\n### {path}\n{TABLE_HEADER}"));
+        lines.extend(rows);
     }
 }
 
@@ -104,10 +129,7 @@ fn the_api_reference_is_current() {
             definition.spec.scope
         )];
         for (name, part) in schema["properties"].as_object().unwrap() {
-            lines.push(format!(
-                "\n## {name}\n\n| Field | Type | Description | Constraints |\n|---|---|---|---|"
-            ));
-            append_field_rows(&format!("{name}."), part, &mut lines);
+            append_section(name, part, &mut lines);
         }
         check(
             &format!("docs/reference/{file}"),

@@ -56,9 +56,15 @@ impl Class {
             .find(|it| Some(&*it.version) == version)
             .and_then(image_name_of);
         let image = image.with_context(|| {
-        let (name, offered) = (&self.class, offered.join(", "));
-        format!("--version: {name} has {offered}. To see which versions are usable, run: kubectl get databaseclass {name}")
-    })?;
+            let name = &self.class;
+            format!(
+                "version {} of DatabaseClass {name} is not offered, or its image has not been \
+                 inspected yet. Offered versions: {}. To see which are usable, run: \
+                 kubectl get databaseclass {name}",
+                version.unwrap_or("(default)"),
+                offered.join(", ")
+            )
+        })?;
         Ok(Api::<DatabaseImage>::all(client)
             .get(&image)
             .await?

@@ -336,10 +336,7 @@ fn run_check(kit: &mut Kit, check: &Check, results: &mut Results) {
         return report_outcome(results, outcome(Verdict::NotTested, reason));
     }
     if let Some(stage) = kit.broken_stage.filter(|stage| *stage <= check.stage) {
-        let reason = format!(
-            "the check was not set up: a Database {} failed to start earlier",
-            stage.describe()
-        );
+        let reason = format!("check not run: {} failed to start", stage.describe());
         return report_outcome(results, outcome(Verdict::NotTested, reason));
     }
     let is_new = !kit.has_database();

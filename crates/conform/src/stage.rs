@@ -14,13 +14,13 @@ pub enum Stage {
 }
 
 impl Stage {
-    /// Returns a phrase that follows "a Database" in messages.
+    /// Describes the Database to name in a message if this stage fails to start.
     pub fn describe(self) -> &'static str {
         match self {
-            Self::One => "of the smallest size",
-            Self::Three => "with three members",
-            Self::Unlinked => "in an unlinked pair",
-            Self::Linked => "with a link",
+            Self::One => "the test Database with the minimum number of members",
+            Self::Three => "the test Database with three or more members",
+            Self::Unlinked => "one of the two Databases for the replication tests",
+            Self::Linked => "one of the two Databases with a replication link",
         }
     }
 }

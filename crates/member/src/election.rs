@@ -132,7 +132,7 @@ pub enum Action {
 pub fn next_action(facts: &Facts<'_>) -> Action {
     let Facts {
         order,
-        current_order: under,
+        current_order,
         ..
     } = facts;
     if !facts.alive {
@@ -143,9 +143,9 @@ pub fn next_action(facts: &Facts<'_>) -> Action {
             Action::Wait
         };
     }
-    let same_term = lead_same_term(order, under);
+    let same_term = lead_same_term(order, current_order);
     let (leads, should_write) = (
-        matches!(under, Order::Lead { .. }),
+        matches!(current_order, Order::Lead { .. }),
         facts.desired_mode == LeaderMode::Writing,
     );
     let may_take_writes =
@@ -167,12 +167,12 @@ pub fn next_action(facts: &Facts<'_>) -> Action {
     let was_deposed = leads
         && (facts.current_mode != facts.desired_mode
             || should_write && facts.writable == Some(false));
-    if !must_send(order, under, facts.desired_mode) && facts.is_done && !was_deposed {
+    if !must_send(order, current_order, facts.desired_mode) && facts.is_done && !was_deposed {
         return Action::Done;
     }
     match order {
         Order::Fence => revoke(Verb::Fence, facts.can_fence),
-        Order::Lead { .. } if matches!(under, Order::Follow { .. }) => {
+        Order::Lead { .. } if matches!(current_order, Order::Follow { .. }) => {
             revoke(Verb::Fence, facts.can_fence)
         }
         Order::Follow { .. } if facts.needs_copy => Action::Stop,
@@ -183,14 +183,18 @@ pub fn next_action(facts: &Facts<'_>) -> Action {
     }
 }
 
-fn lead_same_term(order: &Order, under: &Order) -> bool {
-    matches!((order, under), (Order::Lead { term, .. }, Order::Lead { term: current, .. }) if term == current)
+fn lead_same_term(order: &Order, current_order: &Order) -> bool {
+    matches!(
+        (order, current_order),
+        (Order::Lead { term, .. }, Order::Lead { term: current, .. }) if term == current
+    )
 }
 
-/// Whether the desired role `order` must be sent to an engine whose current role is `under`. A
+/// Whether the desired role `order` must be sent to an engine that has `current_order`. A
 /// read-only leader skips changes to the required acknowledgements until it is promoted.
-pub fn must_send(order: &Order, under: &Order, lead: LeaderMode) -> bool {
-    order != under && (lead == LeaderMode::Writing || !lead_same_term(order, under))
+pub fn must_send(order: &Order, current_order: &Order, desired_mode: LeaderMode) -> bool {
+    order != current_order
+        && (desired_mode == LeaderMode::Writing || !lead_same_term(order, current_order))
 }
 
 /// Returns the initial role of an engine whose desired role is `order`. A follower replicates
@@ -245,30 +249,30 @@ mod tests {
         running: bool,
         writable: bool,
         follows: Option<MemberId>,
-        under: Order,
+        current_order: Order,
         is_done: bool,
     }
 
     impl Engine {
         fn start(order: &Order) -> Self {
-            let under = order_at_start(order);
+            let current_order = order_at_start(order);
             Self {
                 alive: true,
                 running: false,
                 writable: false,
-                follows: match &under {
+                follows: match &current_order {
                     Order::Follow { leader, .. } => Some(*leader),
                     _ => None,
                 },
-                is_done: under == Order::Fence,
-                under,
+                is_done: current_order == Order::Fence,
+                current_order,
             }
         }
 
         fn next(&self, order: &Order, verbs: bool) -> Action {
             next_action(&Facts {
                 order,
-                current_order: &self.under,
+                current_order: &self.current_order,
                 desired_mode: LeaderMode::Writing,
                 current_mode: LeaderMode::Writing,
                 is_done: self.is_done,
@@ -290,11 +294,11 @@ mod tests {
                 Action::Call(Verb::Demote | Verb::Fence) => {
                     (self.writable, self.follows) = (false, None);
                     if !lost {
-                        (self.under, self.is_done) = (Order::Fence, true);
+                        (self.current_order, self.is_done) = (Order::Fence, true);
                     }
                 }
                 Action::Call(verb) => {
-                    (self.under, self.is_done) = (order.clone(), !lost);
+                    (self.current_order, self.is_done) = (order.clone(), !lost);
                     self.writable = verb == Verb::Promote;
                     self.follows = match order {
                         Order::Follow { leader, .. } => Some(*leader),
@@ -374,7 +378,7 @@ mod tests {
         let (leading, fence) = (&orders[4], &Order::Fence);
         let [follow, promote, cut] =
             [Verb::LinkFollow, Verb::Promote, Verb::Fence].map(Action::Call);
-        for (under, led, writable, order, lead, action) in [
+        for (current_order, led, writable, order, lead, action) in [
             // The promotion may have taken effect, whatever the engine last reported.
             (leading, Writing, false, leading, Fenced, Action::Stop),
             (leading, Mirroring, true, leading, Mirroring, Action::Stop),
@@ -388,7 +392,7 @@ mod tests {
         ] {
             let facts = Facts {
                 order,
-                current_order: under,
+                current_order,
                 desired_mode: lead,
                 current_mode: led,
                 is_done: true,

@@ -238,11 +238,11 @@ fn bootstrap_step(facts: &Facts<'_>) -> Option<Step> {
             "{} cannot bootstrap the database: the bootstrap member is {chosen}",
             member.id
         );
-        return Some(refuse(BlockReason::NotFounder, message));
+        return Some(refuse(BlockReason::NotBootstrapMember, message));
     }
     if group.founded && !facts.found_done && facts.found_needs.is_some() {
         return Some(refuse(
-            BlockReason::AlreadyFounded,
+            BlockReason::AlreadyBootstrapped,
             "cannot bootstrap the database: it was already bootstrapped with a different volume"
                 .to_owned(),
         ));
@@ -354,7 +354,7 @@ fn step_for_data(data: DataState, facts: &Facts<'_>, member: &Member, group: &Gr
             Step::Start { bootstrapping: false }
         }
         DataState::Fresh | DataState::Incomplete if !group.founded => {
-            blocked(BlockReason::WaitingForFounding, bootstrap_wait_message(member, group))
+            blocked(BlockReason::WaitingForBootstrap, bootstrap_wait_message(member, group))
         }
         DataState::Fresh | DataState::Incomplete | DataState::Stale
             if member.state == MemberState::New =>

@@ -218,11 +218,11 @@ fn the_data_state_determines_the_start() {
     for bootstrap_member in [None, Some("m-0"), Some("m-1")] {
         assert_eq!(
             expect(DataState::Fresh, false, bootstrap_member, true),
-            all("blocked WaitingForFounding")
+            all("blocked WaitingForBootstrap")
         );
         assert_eq!(
             expect(DataState::Incomplete, false, bootstrap_member, true),
-            all("blocked WaitingForFounding")
+            all("blocked WaitingForBootstrap")
         );
     }
     let (missing, waits) = ("blocked DataMissing", "blocked WaitingForAdmission");
@@ -305,7 +305,7 @@ fn bootstrap_requires_the_order_and_the_record() {
                 group: Some(&other.group),
                 ..base.clone()
             },
-            "refuse NotFounder",
+            "refuse NotBootstrapMember",
         ),
         (
             "no bootstrap member",
@@ -313,7 +313,7 @@ fn bootstrap_requires_the_order_and_the_record() {
                 group: Some(&unassigned.group),
                 ..base.clone()
             },
-            "refuse NotFounder",
+            "refuse NotBootstrapMember",
         ),
         (
             "bootstrapped with an earlier volume",
@@ -321,7 +321,7 @@ fn bootstrap_requires_the_order_and_the_record() {
                 group: Some(&founded.group),
                 ..base.clone()
             },
-            "refuse AlreadyFounded",
+            "refuse AlreadyBootstrapped",
         ),
         ("volume unknown", base.clone(), "prepare"),
         ("fresh", fresh.clone(), "found"),

@@ -48,18 +48,19 @@ pub(crate) fn stream(
     })
 }
 
-/// Takes a backup, unless the store already has one for this request.
+/// Takes a backup, unless the store already has one for this request. `upload` streams the data
+/// into the repository.
 pub(crate) fn take(
     site: &Site,
     order: &Order,
-    draft: impl Fn(&Repository) -> Result<Uploaded>,
+    upload: impl Fn(&Repository) -> Result<Uploaded>,
     now: impl Fn() -> Timestamp,
 ) -> Result<Outcome> {
     let repository = Repository::open_or_create(site)?;
     let is_requested = |snapshot: &&Snapshot| snapshot.record.id == order.id;
     let mut all = repository.snapshots()?;
     if !all.iter().any(|snapshot| is_requested(&snapshot)) {
-        if let Err(error) = write(site, &repository, order, draft, &now) {
+        if let Err(error) = write(site, &repository, order, upload, &now) {
             if error.is::<WriteFailed>()
                 && let Err(error) = free_space(site, order, error.is::<QuotaExhausted>(), now())
             {
@@ -105,22 +106,25 @@ fn write(
     site: &Site,
     repository: &Repository,
     order: &Order,
-    draft: impl Fn(&Repository) -> Result<Uploaded>,
+    upload: impl Fn(&Repository) -> Result<Uploaded>,
     now: impl Fn() -> Timestamp,
 ) -> Result<()> {
     let log = Log::of(site, &site.uid)?;
     let started = Timestamp::from_second(now().as_second())?;
     let Uploaded {
         draft,
-        member: name,
+        member,
         output,
-    } = draft(repository)?;
+    } = upload(repository)?;
     // Round up, because this backup cannot restore a time before its completion.
     let finished = Timestamp::from_second(now().as_second() + 1)?;
-    ensure!(draft.bytes > 0, "{name} returned an empty backup");
+    ensure!(draft.bytes > 0, "{member} returned an empty backup");
     let output: BackupOutput = serde_json::from_value(output)?;
     let is_valid_name = output.log_from.as_deref().is_none_or(is_segment_name);
-    ensure!(is_valid_name, "{name} returned an invalid log segment name");
+    ensure!(
+        is_valid_name,
+        "{member} returned an invalid log segment name"
+    );
     ensure!(
         Log::of(site, &site.uid)?.generation == log.generation,
         "the history of the database forked during the backup, for example in a forced \
@@ -151,7 +155,7 @@ fn write(
         log_generation: log.generation,
         taken: BackupResult {
             snapshot: String::new(),
-            member: name,
+            member,
             start_time: started.into(),
             completion_time: finished.into(),
             bytes: draft.bytes,

@@ -110,11 +110,11 @@ pub trait Surroundings: Sync {
 pub fn back_up(cluster: &Cluster, order: &Order, environment: &impl Surroundings) -> Outcome {
     let sources = set::ShareSources::default();
     retry_on_members(cluster, environment, |site, member| {
-        let draft = |repository: &Repository| match order.method.scope {
+        let upload = |repository: &Repository| match order.method.scope {
             Scope::Cluster => backup::stream(repository, member, order),
-            Scope::Member => sources.draft(repository, &site.members, order),
+            Scope::Member => sources.upload(repository, &site.members, order),
         };
-        backup::take(site, order, draft, || environment.now())
+        backup::take(site, order, upload, || environment.now())
     })
 }
 

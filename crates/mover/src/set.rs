@@ -32,7 +32,7 @@ pub(crate) struct ShareSources {
 
 impl ShareSources {
     /// Uploads all streams of a multi-member backup.
-    pub(crate) fn draft(
+    pub(crate) fn upload(
         &self,
         repository: &Repository,
         all: &[Arc<dyn Member>],
@@ -44,7 +44,7 @@ impl ShareSources {
             members = all.to_vec();
         }
         members.truncate(MAX_SHARES);
-        draft(repository, &members, order).inspect_err(|error| {
+        upload_shares(repository, &members, order).inspect_err(|error| {
             // The first stream is that of `begin`.
             let broken = error
                 .downcast_ref()
@@ -55,7 +55,11 @@ impl ShareSources {
     }
 }
 
-fn draft(repository: &Repository, members: &[Arc<dyn Member>], order: &Order) -> Result<Uploaded> {
+fn upload_shares(
+    repository: &Repository,
+    members: &[Arc<dyn Member>],
+    order: &Order,
+) -> Result<Uploaded> {
     let (first, method) = (&members[0], &order.method.name);
 
     let (head, SetOutput { shares, set }) =

@@ -12,7 +12,7 @@ pub enum BlockReason {
     /// The member has not received its configuration from the operator.
     WaitingForView,
     /// The member is waiting for the first member to bootstrap the database.
-    WaitingForFounding,
+    WaitingForBootstrap,
     /// The member is waiting for its turn to join, because the engine requires new members to start
     /// one at a time.
     WaitingForAdmission,
@@ -51,9 +51,9 @@ pub enum BlockReason {
     /// The agent cannot use the manifest of the image.
     ManifestInvalid,
     /// A bootstrap was requested from a member that was not chosen for it.
-    NotFounder,
+    NotBootstrapMember,
     /// A bootstrap was requested for a database that is already initialized.
-    AlreadyFounded,
+    AlreadyBootstrapped,
     /// A bootstrap was requested, but the volume already contains data.
     DataNotFresh,
 }
@@ -64,7 +64,7 @@ impl BlockReason {
         matches!(
             self,
             Self::WaitingForView
-                | Self::WaitingForFounding
+                | Self::WaitingForBootstrap
                 | Self::WaitingForAdmission
                 | Self::WaitingForRebuild
         )

@@ -42,7 +42,9 @@ pub struct MemberStatus {
     /// Digest of the configuration (cluster view) last accepted from the operator, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub view_digest: Option<String>,
-    /// Highest operator epoch that the agent has seen. Requests with a lower epoch are rejected.
+    /// Highest fencing token (epoch) that the agent has received from an operator. The agent
+    /// rejects requests with a lower epoch, because they come from an operator instance that was
+    /// replaced.
     #[serde(default)]
     pub seen_epoch: u64,
     /// The state of the engine's process.

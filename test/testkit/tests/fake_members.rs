@@ -250,7 +250,7 @@ fn only_the_bootstrap_member_bootstraps_and_only_on_request() {
     fixture.publish();
     assert_eq!(
         fixture.status("x-0").blocked.unwrap().reason,
-        "WaitingForFounding"
+        "WaitingForBootstrap"
     );
     let refused = fixture.run("x-1", Verb::Found, "found");
     assert_eq!(

@@ -11,8 +11,8 @@ use backlot_member::volume::{Stamp, Volume};
 use backlot_standard::layout;
 use backlot_standard::manifest::Manifest;
 
-use crate::hex;
 use crate::paths::Paths;
+use crate::random::random_name;
 use crate::runtime::{MemberName, disk, snapshot_source};
 
 const STAMP: &str = "identity.json";
@@ -89,7 +89,7 @@ fn read_or_create(state: &Path, name: &MemberName) -> io::Result<Volume> {
             return Ok(Volume::unstamped(&name.display().to_string()));
         }
     }
-    let incarnation = hex::random_name()?;
+    let incarnation = random_name()?;
     let stamp = Stamp {
         cluster_uid: cluster_uid.to_owned(),
         member: member.to_owned(),

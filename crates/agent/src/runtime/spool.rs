@@ -118,8 +118,8 @@ pub async fn make(runtime: &Runtime) -> bool {
     true
 }
 
-/// Resets the archiving progress before the data is replaced, which leaves a gap in the log. The
-/// next start tracks progress anew and keeps the existing segments.
+/// Resets the archiving progress before the data is replaced, which leaves a gap in the log.
+/// Progress tracking restarts at the next engine start. Existing segments are kept.
 pub async fn interrupt(runtime: &Runtime) {
     if let Some(directory) = directory(runtime) {
         // The file usually does not exist.

@@ -16,7 +16,6 @@ use backlot_standard::status::{AgentBuild, ConfigStatus, EngineStatus, MemberSta
 
 use ring::digest::{Context, SHA256};
 
-use crate::hex;
 use crate::runtime::Runtime;
 use crate::runtime::spool;
 use crate::runtime::state::fresh;
@@ -106,7 +105,7 @@ impl Runtime {
                     role.term = state.register.as_ref().map(|known| known.term);
                 }
                 // The engine of a mirror's leader reports itself as a follower.
-                if state.has_taken_lead() && state.session.lead != LeaderMode::Writing {
+                if state.has_taken_lead() && state.session.current_mode != LeaderMode::Writing {
                     role.role = Role::Leader;
                 }
                 Some(role)

@@ -27,10 +27,10 @@ use nix::unistd::{Pid, getpid};
 
 use crate::args::Settings;
 use crate::clock::now_ms;
-use crate::hex;
 use crate::log::{self, Level};
 use crate::process;
 use crate::protocol::{Ended, Hello, ToRuntime, ToSupervisor};
+use crate::random::random_name;
 use engine::{Engine, Output};
 use runtime_process::RuntimeProcess;
 
@@ -97,7 +97,7 @@ impl<'a> Supervisor<'a> {
         let signals = SignalFd::with_flags(&mask, SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC)?;
         // PID 1 adopts orphans anyway. This call is needed outside a container, as in tests.
         nix::sys::prctl::set_child_subreaper(true)?;
-        let boot_id = hex::random_name().map_err(|_| Errno::EIO)?;
+        let boot_id = random_name().map_err(|_| Errno::EIO)?;
         Ok(Self {
             settings,
             signals,

@@ -33,7 +33,7 @@ fn a_group_is_bootstrapped_once_and_only_on_request() {
     member.start();
     member.wait_blocked("WaitingForView");
     member.send_view(&view(1, false));
-    member.wait_blocked("WaitingForFounding");
+    member.wait_blocked("WaitingForBootstrap");
     assert!(member.calls("found").is_empty());
     let report = member.operate(&operation("db/found-1", OperationAction::Verb(Verb::Found)));
     assert_eq!(report["state"], "done", "{report}");

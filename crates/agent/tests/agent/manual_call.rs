@@ -123,7 +123,10 @@ fn invalid_manual_calls_are_rejected_with_a_reason() {
     member.bootstrap();
     for (words, reason) in [
         (&["jion"][..], "unknown verb `jion`"),
-        (&["leave"], "the image has no verb leave"),
+        (
+            &["leave"],
+            "the image does not implement the `leave` command",
+        ),
         (
             &["join"],
             "join modifies state and may overlap with a call by the agent: add --changing",

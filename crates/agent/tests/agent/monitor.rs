@@ -32,7 +32,7 @@ fn only_the_monitor_reads_metrics_and_it_reads_nothing_else() {
     let (monitor, mut view) = (client(own(), member.port + 1), view(3, true));
     assert!(monitor.get("/metrics").is_err());
     let digest = ring::digest::digest(&ring::digest::SHA256, &der(&certificate));
-    view.monitor = Some(backlot_agent::hex::encode(digest.as_ref()));
+    view.monitor = Some(hex::encode(digest.as_ref()));
     member.send_view(&view);
     member.wait("metrics", || {
         monitor

@@ -82,7 +82,7 @@ fn a_restore_completes_only_after_an_uninterrupted_last_part() {
     member.start();
     member.send_view(&view(1, false));
     // `prepare` holds the volume until then, and a restore would be answered with Busy.
-    member.wait_blocked("WaitingForFounding");
+    member.wait_blocked("WaitingForBootstrap");
     member.behave(
         "restore",
         "echo $$ >$DB_ROOT/pid; cat >$DB_ROOT/got; : >$DB_ROOT/saw-an-end",

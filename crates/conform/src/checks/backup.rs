@@ -68,8 +68,9 @@ pub fn killed(kit: &mut Kit) -> Result<()> {
     drop(last);
     sleep(DETECTION_DELAY);
     kit.wait_ready(three(&kit.claims))?;
-    read_all_streams(kit, &*member)
-        .context("a backup failed after the member was killed in a backup")?;
+    read_all_streams(kit, &*member).context(
+        "the test killed a member during a backup, and the next backup from that member failed",
+    )?;
     complete_backup(kit, &backup)?;
     kit.write_more()
 }

@@ -93,9 +93,13 @@ pub fn effects(kit: &mut Kit) -> Result<()> {
                 fault = without_effect(key, setting, &with_room, observe_with_large_volumes)?;
                 observe(json!({}), json!({}))?;
             }
-            faults.extend(
-                fault.map(|fault| format!("{key} has no effect on {}: {fault}", verb.name())),
-            );
+            if let Some(fault) = fault {
+                faults.push(format!(
+                    "changing setting {key} does not change the result of the image's `{}` \
+                     command: {fault}",
+                    verb.name()
+                ));
+            }
         }
     }
     ensure!(faults.is_empty(), "{}", faults.join("; "));

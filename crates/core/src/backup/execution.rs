@@ -203,9 +203,11 @@ fn start_mover(
         .store(status.store_name.as_deref().ok_or_else(unnamed)?)?;
     let members = sources(subject, method);
     let run = mover::run(facts, &job(backup));
-    let why = if members.is_empty() {
-        "no member is ready to provide the backup data".to_owned()
-    } else if run.is_none() && is_busy(facts, store) {
+    if members.is_empty() {
+        let why = "no member is ready to provide the backup data".to_owned();
+        return wait_or_time_out(facts, backup, why);
+    }
+    if run.is_none() && is_busy(facts, store) {
         // The start timeout does not apply while the backup waits for a slot.
         let why = format!(
             "waiting for a slot: BackupStore {} allows {} concurrent backups",
@@ -213,48 +215,42 @@ fn start_mover(
             store.spec.max_concurrent_backups
         );
         return Ok(State::Open(Reason::Waiting, why));
-    } else if backup
+    }
+    let starting = State::Open(Reason::Starting, "the backup pod is starting".to_owned());
+    // The store is recorded in the status before any data is written to it.
+    let is_store_recorded = backup
         .status
         .as_ref()
-        .is_none_or(|known| known.store_name != status.store_name)
-    {
-        // The store is recorded in the status before any data is written to it.
-        return Ok(State::Open(
-            Reason::Starting,
-            "the backup pod is starting".to_owned(),
-        ));
-    } else {
-        let names = members.iter().map(|member| &member.member);
-        let cluster = mover::cluster(
-            subject.database(),
-            names,
-            &subject.snapshot.operator.cluster_domain,
-        );
-        let task = Task::Backup(
-            cluster,
-            Box::new(backup_request(facts, subject, backup, method, store)),
-        );
-        mover::request_job(
-            facts,
-            subject,
-            &job(backup),
-            (store, Work::Task(task)),
-            step,
-        );
-        match (run, facts.mover_start_error) {
-            (Some(JobState::Waiting(Some(why))), _) => why,
-            (_, Some(why)) => why.to_owned(),
-            _ => {
-                return Ok(State::Open(
-                    Reason::Starting,
-                    "the backup pod is starting".to_owned(),
-                ));
-            }
-        }
+        .is_some_and(|saved| saved.store_name == status.store_name);
+    if !is_store_recorded {
+        return Ok(starting);
+    }
+
+    // Reserve the pod for this backup, even if the start times out in this step.
+    step.job = Some(job(backup));
+    let state = match (run, facts.mover_start_error) {
+        (Some(JobState::Waiting(Some(why))), _) => wait_or_time_out(facts, backup, why)?,
+        (_, Some(why)) => wait_or_time_out(facts, backup, why.to_owned())?,
+        _ => starting,
     };
+    let cluster = mover::cluster(
+        subject.database(),
+        members.iter().map(|member| &member.member),
+        &subject.snapshot.operator.cluster_domain,
+    );
+    let request = backup_request(facts, subject, backup, method, store);
+    let work = Work::Task(Task::Backup(cluster, Box::new(request)));
+    mover::request_job(facts, subject, &job(backup), (store, work), step);
+    Ok(state)
+}
+
+/// Returns the state of a backup that cannot start yet. Fails once the start timeout has expired.
+fn wait_or_time_out(
+    facts: &Facts<'_>,
+    backup: &DatabaseBackup,
+    why: String,
+) -> Result<State, Refusal> {
     if seconds_between(creation_time(backup), facts.now) > START_TIMEOUT_SECONDS {
-        step.actions
-            .retain(|action| !matches!(action, BackupAction::StartMover(_)));
         return Err(refuse(
             Reason::BackupFailed,
             format!("the backup did not start within an hour: {why}"),

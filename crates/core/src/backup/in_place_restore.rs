@@ -153,7 +153,7 @@ fn settled(facts: &Facts<'_>, operation: &DatabaseOperation) -> Option<Operation
     }
     (seconds_between(operation.creation_timestamp()?.0, facts.now) > START_TIMEOUT).then(|| {
         let last = operation.find_condition("Complete");
-        let why = last.map_or("the operator was not running", |it| &it.message);
+        let why = last.map_or("no progress was recorded", |it| &it.message);
         Refused(
             Reason::RestoreRefused,
             format!("the restore was not started within {START_TIMEOUT} seconds: {why}"),

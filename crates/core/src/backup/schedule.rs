@@ -46,7 +46,30 @@ pub(super) fn next(
     })
 }
 
-/// Whether a backup should be created now. Also deletes old failed DatabaseBackups.
+fn scheduled_backups<'a>(own: &[&'a Shared<DatabaseBackup>]) -> Vec<&'a Shared<DatabaseBackup>> {
+    let mut scheduled = own.to_vec();
+    scheduled.retain(|backup| label(*backup, labels::SCHEDULED).is_some());
+    scheduled
+}
+
+fn is_failed(backup: &DatabaseBackup) -> bool {
+    !is_unfinished(backup) && backup_result(backup).is_none()
+}
+
+/// Returns the actions that delete failed scheduled DatabaseBackups, except for the most recent.
+///
+/// `own` lists the existing backups, oldest first.
+pub(super) fn prune_failed_backups(own: &[&Shared<DatabaseBackup>]) -> Vec<BackupAction> {
+    scheduled_backups(own)
+        .into_iter()
+        .rev()
+        .filter(|backup| is_failed(backup))
+        .skip(FAILURES_KEPT)
+        .map(|backup| BackupAction::DeleteBackupResource(backup.clone()))
+        .collect()
+}
+
+/// Whether a backup should be created now.
 ///
 /// `own` lists the existing backups, oldest first. `is_needed` requests a backup ahead of schedule.
 pub(super) fn is_due(
@@ -55,17 +78,8 @@ pub(super) fn is_due(
     own: &[&Shared<DatabaseBackup>],
     schedule: &str,
     is_needed: bool,
-    step: &mut Step,
 ) -> bool {
-    let mut scheduled = own.to_vec();
-    scheduled.retain(|backup| label(*backup, labels::SCHEDULED).is_some());
-    let is_failed = |backup: &&&Shared<DatabaseBackup>| {
-        !is_unfinished(backup) && backup_result(backup).is_none()
-    };
-    let old = scheduled.iter().rev().filter(is_failed).skip(FAILURES_KEPT);
-    step.actions
-        .extend(old.map(|backup| BackupAction::DeleteBackupResource((*backup).clone())));
-
+    let scheduled = scheduled_backups(own);
     let last = scheduled
         .iter()
         .rfind(|backup| backup_result(backup).is_some());
@@ -73,7 +87,11 @@ pub(super) fn is_due(
     let is_time = last.is_none_or(|last| {
         next(subject, schedule, creation_time(last)).is_ok_and(|next| next <= facts.now)
     });
-    let failures: Vec<_> = scheduled.iter().rev().take_while(is_failed).collect();
+    let failures: Vec<_> = scheduled
+        .iter()
+        .rev()
+        .take_while(|backup| is_failed(backup))
+        .collect();
     let failed = failures
         .first()
         .and_then(|backup| find(conditions_of(backup), "Failed"));
@@ -91,17 +109,18 @@ pub(super) fn advance(facts: &Facts<'_>, subject: Subject<'_>, step: &mut Step) 
     let Some(settings) = subject.settings else {
         return;
     };
+    let own = subject.own_backups(facts);
+    step.actions.extend(prune_failed_backups(&own));
     let is_time = is_due(
         facts,
         subject,
-        &subject.own_backups(facts),
+        &own,
         &settings.policy.schedule,
         lacks_base(facts, subject)
             || has_other_data(facts, subject)
             || needs_repair(facts, subject)
             || super::presence::is_damaged(facts, subject)
             || super::preflight::is_log_too_long(facts, subject),
-        step,
     );
     let is_possible =
         method(subject).is_ok() && facts.store_access.store(&settings.store_name).is_ok();
@@ -110,12 +129,7 @@ pub(super) fn advance(facts: &Facts<'_>, subject: Subject<'_>, step: &mut Step) 
     }
     step.requeue_after = Some(REQUEUE_BUSY);
     // While a new database adds members, the frequent changes would interrupt a backup.
-    if subject.is_ready()
-        || subject
-            .own_backups(facts)
-            .iter()
-            .any(|it| backup_result(it).is_some())
-    {
+    if subject.is_ready() || own.iter().any(|it| backup_result(it).is_some()) {
         create_backup(facts, subject, None, step);
     }
 }

@@ -143,12 +143,11 @@ pub(super) fn update_stopped_status(
     let Some(stop) = status.stop.clone().filter(|_| has_log) else {
         return;
     };
-    if stop.log_archived {
-        status
-            .backup
-            .get_or_insert_default()
-            .latest_restore_time
-            .get_or_insert(stop.request_time);
+    let backup = status.backup.get_or_insert_default();
+    if backup.latest_restore_time.is_none() {
+        // Without the final archive, only the last backup is known to be in the store.
+        let archived_until = stop.log_archived.then_some(stop.request_time);
+        backup.latest_restore_time = archived_until.or(backup.last_backup_time.clone());
     }
     if !stop.log_archived || stop.final_archive_failed {
         subject.set_condition(

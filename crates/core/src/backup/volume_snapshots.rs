@@ -116,7 +116,8 @@ pub(super) fn advance(facts: &Facts<'_>, subject: Subject<'_>, step: &mut Step) 
         backups: &scheduled,
         ..*facts
     };
-    if schedule::is_due(&of_schedule, subject, &own, &settings.schedule, false, step)
+    step.actions.extend(schedule::prune_failed_backups(&own));
+    if schedule::is_due(&of_schedule, subject, &own, &settings.schedule, false)
         && may_begin
         && is_offered
     {
@@ -204,7 +205,7 @@ fn advance_backup(
 /// Returns the message of a DatabaseBackup's `Complete` condition.
 fn last_message(backup: &DatabaseBackup) -> String {
     let complete = find(conditions_of(backup), "Complete");
-    complete.map_or("the operator was not running".to_owned(), |it| {
+    complete.map_or("no progress was recorded".to_owned(), |it| {
         it.message.clone()
     })
 }

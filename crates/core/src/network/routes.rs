@@ -114,8 +114,8 @@ fn current_route(live: Option<&EndpointSlice>) -> String {
     route.unwrap_or("0.0").to_owned()
 }
 
-/// Parses the `<lineage>.<term>` version of an EndpointSlice. The lineage counts volume rollbacks,
-/// and the term identifies the leader's election.
+/// Parses the routing version of an EndpointSlice, `<lineage>.<term>`. `lineage` is the number of
+/// times that the database's volumes were rolled back. `term` is the election term of the leader.
 fn parse_route(route: &str) -> (u64, u64) {
     let (lineage, term) = route.split_once('.').unwrap_or_default();
     (lineage.parse().unwrap_or(0), term.parse().unwrap_or(0))

@@ -273,7 +273,7 @@ fn start_failure_is_reported_before_the_member_has_joined() {
             message: message.into(),
         })
     };
-    report(&mut snapshot, "orders-1").blocked = blocked("WaitingForFounding", "its turn comes");
+    report(&mut snapshot, "orders-1").blocked = blocked("WaitingForBootstrap", "its turn comes");
     assert!(condition_text(&snapshot, "Degraded").starts_with("False"));
     report(&mut snapshot, "orders-0").blocked = blocked("StartFailed", "no greeting");
     let why = "orders-0 (StartFailed: no greeting)";

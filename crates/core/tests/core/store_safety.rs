@@ -123,6 +123,15 @@ fn a_stop_or_a_deletion_waits_for_the_archiver_but_not_forever() {
                     "False FinalLogNotArchived"
                 },
             );
+            let backup = fixture
+                .world
+                .database
+                .status
+                .as_ref()
+                .unwrap()
+                .backup
+                .as_ref();
+            assert!(backup.unwrap().latest_restore_time.is_some());
         }
     }
 }

@@ -144,7 +144,7 @@ impl Manifest {
             if count.max == 0 || count.min > count.default || count.default > count.max {
                 errors.add(
                     format!("{field}.members"),
-                    "needs min ≤ default ≤ max, and max at least 1",
+                    "`default` must be between `min` and `max`, and `max` must be at least 1",
                 );
             }
             let is_even = |number: u32| number.is_multiple_of(2) && number > 0;

@@ -47,7 +47,8 @@ fn monitor(runtime: &Runtime) -> Option<String> {
     runtime.state.borrow().view.as_ref()?.view.monitor.clone()
 }
 
-/// Serves metrics once a configuration from the operator names a monitoring certificate.
+/// Runs the metrics endpoint. The port stays closed until the operator has configured the client
+/// certificate that may scrape it.
 pub async fn serve(runtime: Rc<Runtime>) {
     let mut changed = runtime.changed.subscribe();
     while monitor(&runtime).is_none() {
@@ -198,7 +199,7 @@ impl ClientCertVerifier for Pinned {
         _: UnixTime,
     ) -> Result<ClientCertVerified, rustls::Error> {
         let digest = ring::digest::digest(&ring::digest::SHA256, own);
-        let is_known = crate::hex::encode(digest.as_ref()) == self.fingerprint;
+        let is_known = hex::encode(digest.as_ref()) == self.fingerprint;
         is_known
             .then(ClientCertVerified::assertion)
             .ok_or(CertificateError::UnknownIssuer.into())

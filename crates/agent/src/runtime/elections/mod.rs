@@ -422,12 +422,15 @@ impl Elector {
     /// expires. Without a lease, the last deadline stays active until the engine is known to reject
     /// writes.
     fn update_deadline(&mut self) {
+        const NO_LEASE: Millis = 0;
+        const UNLIMITED_LEASE: Millis = Millis::MAX;
+
         let (number, order) = self.participant.order();
         let is_fenced = *order == Order::Fence && self.engine.order == number;
         let deadline = match self.participant.writable_until() {
             _ if is_fenced => None,
-            0 => self.deadline,
-            Millis::MAX => None,
+            NO_LEASE => self.deadline,
+            UNLIMITED_LEASE => None,
             until => Some(until),
         };
         if deadline != self.deadline {

@@ -66,9 +66,9 @@ fn next(runtime: &Runtime, image: &Image) -> Action {
     };
     next_action(&Facts {
         order,
-        current_order: &state.session.under,
-        desired_mode: state.lead(),
-        current_mode: state.session.lead,
+        current_order: &state.session.current_order,
+        desired_mode: state.desired_mode(),
+        current_mode: state.session.current_mode,
         is_done: state.session.is_done,
         alive: is_alive(runtime, &state),
         running: state.is_running(),
@@ -152,18 +152,18 @@ async fn execute(
         return Ok(());
     }
     let starts = runtime.state.borrow().session.starts;
-    let lead = runtime.state.borrow().lead();
+    let desired_mode = runtime.state.borrow().desired_mode();
     let assigns_role = matches!(verb, Verb::Follow | Verb::Promote | Verb::LinkFollow);
     let (keeps_role, was_done) = {
         let state = runtime.state.borrow();
         let (session, role) = (&state.session, &state.role);
-        let keeps_role =
-            discriminant(&session.under) == discriminant(order) && session.lead == lead;
+        let keeps_role = discriminant(&session.current_order) == discriminant(order)
+            && session.current_mode == desired_mode;
         let takes_writes = role.as_ref().is_none_or(|role| role.value.writable);
         (keeps_role, session.is_done && takes_writes)
     };
     if assigns_role
-        && !runtime.store_session(|session| session.begin(order, lead))
+        && !runtime.store_session(|session| session.begin(order, desired_mode))
         && verb == Verb::Promote
     {
         // A restarted runtime would wrongly assume that the engine is fenced.
@@ -233,7 +233,10 @@ async fn call_with_retries(
     order: &Order,
     verb: Verb,
 ) -> Outcome {
-    let may_write = matches!(runtime.state.borrow().session.under, Order::Lead { .. });
+    let may_write = matches!(
+        runtime.state.borrow().session.current_order,
+        Order::Lead { .. }
+    );
     let end = Instant::now() + FENCE_RETRY_TIMEOUT;
     let mut outcome = call_for_order(runtime, image, order, verb).await;
     while Instant::now() < end {
@@ -262,7 +265,7 @@ async fn call_for_order(
                 rule
             } else {
                 if verb == Verb::Promote && image.has(Verb::Acks) {
-                    let outcome = call_under(runtime, order, Verb::Acks, &rule).await;
+                    let outcome = call_until_superseded(runtime, order, Verb::Acks, &rule).await;
                     if outcome.exit != Exit::Done {
                         return outcome;
                     }
@@ -273,7 +276,7 @@ async fn call_for_order(
         Order::Follow { rebuild, .. } if verb == Verb::Follow => json!({ "mayDiscard": rebuild }),
         _ => json!({}),
     };
-    call_under(runtime, order, verb, &params).await
+    call_until_superseded(runtime, order, verb, &params).await
 }
 
 fn names(runtime: &Runtime, acks: &Acks) -> Vec<String> {
@@ -287,7 +290,12 @@ fn names(runtime: &Runtime, acks: &Acks) -> Vec<String> {
 
 /// Calls a verb, and cancels it if leader election assigns the engine a different role in the
 /// meantime.
-async fn call_under(runtime: &Runtime, order: &Order, verb: Verb, params: &Value) -> Outcome {
+async fn call_until_superseded(
+    runtime: &Runtime,
+    order: &Order,
+    verb: Verb,
+    params: &Value,
+) -> Outcome {
     let mut call = Call::own(verb, &runtime.session_name(), 1, CallReason::Restart);
     call.params = params.as_object().cloned().unwrap_or_default();
     let called = runtime.call(&call);

@@ -258,7 +258,7 @@ impl Runtime {
             // The rendered configuration would follow the previous leader.
             return Ok(());
         }
-        let under = order_at_start(&election.unwrap_or_default());
+        let current_order = order_at_start(&election.unwrap_or_default());
         // Save the session first, so that it survives a runtime crash right after the start.
         let starts = self.state.borrow().engine.starts + 1;
         self.update_session(|session| {
@@ -273,8 +273,8 @@ impl Runtime {
                 listeners,
                 applied_generation: generation,
                 members,
-                is_done: under == Order::Fence,
-                under,
+                is_done: current_order == Order::Fence,
+                current_order,
                 ..Session::default()
             };
         });

@@ -76,7 +76,7 @@ impl State {
 
     /// Returns whether an elected leader must accept writes, replicate from a linked database or do
     /// neither.
-    pub fn lead(&self) -> LeaderMode {
+    pub fn desired_mode(&self) -> LeaderMode {
         LeaderMode::of(self.link_view().map(|it| it.link.role))
     }
 
@@ -84,7 +84,7 @@ impl State {
     pub fn has_taken_lead(&self) -> bool {
         self.is_running()
             && self.session.has_led
-            && matches!(self.session.under, Order::Lead { .. })
+            && matches!(self.session.current_order, Order::Lead { .. })
     }
 
     /// Returns the state needed to configure the replication link and read its status. `None` while
@@ -92,8 +92,8 @@ impl State {
     /// link requires.
     pub fn link_inputs(&self) -> Option<LinkInputs> {
         let (link, session) = (&self.link_view()?.link, &self.session);
-        let leads = matches!(session.under, Order::Lead { .. });
-        let is_settled = !leads || session.has_led && session.lead == self.lead();
+        let leads = matches!(session.current_order, Order::Lead { .. });
+        let is_settled = !leads || session.has_led && session.current_mode == self.desired_mode();
         (self.is_running() && is_settled).then(|| LinkInputs {
             link: link.clone(),
             starts: session.starts,

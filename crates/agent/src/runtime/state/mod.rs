@@ -285,12 +285,12 @@ pub struct Session {
     /// The leader that the engine was last configured to follow.
     pub followed: Option<String>,
     /// The elected role that was last sent to the engine. It may be only partly applied.
-    pub under: ElectionOrder,
-    /// Whether the engine has fully applied the role that was last sent to it (`under`).
+    pub current_order: ElectionOrder,
+    /// Whether the engine has fully applied `current_order`.
     pub is_done: bool,
     /// The leader mode (writing, mirroring or fenced) that was last sent to the engine.
-    pub lead: LeaderMode,
-    /// Whether the engine has finished becoming the leader in the mode that the field `lead` names.
+    pub current_mode: LeaderMode,
+    /// Whether the engine has finished becoming the leader in `current_mode`.
     /// A later change of the required write acknowledgements may still be pending.
     pub has_led: bool,
     /// Set to the leader's election term if the engine cannot replicate from that leader with its
@@ -331,15 +331,16 @@ impl Session {
             // An image without the verb `clone` replaced the data just now.
             self.too_far_behind = None;
         } else if !self.has_led {
-            self.under = ElectionOrder::Fence;
+            self.current_order = ElectionOrder::Fence;
         }
     }
 
     /// Records that a role change has begun, so the engine may have the new role from now on.
-    pub fn begin(&mut self, order: &ElectionOrder, lead: LeaderMode) {
-        self.has_led &= self.lead == lead && matches!(self.under, ElectionOrder::Lead { .. });
-        self.lead = lead;
-        (self.under, self.is_done) = (order.clone(), false);
+    pub fn begin(&mut self, order: &ElectionOrder, mode: LeaderMode) {
+        self.has_led &=
+            self.current_mode == mode && matches!(self.current_order, ElectionOrder::Lead { .. });
+        self.current_mode = mode;
+        (self.current_order, self.is_done) = (order.clone(), false);
     }
 }
 
@@ -444,7 +445,9 @@ impl State {
     pub fn is_changing_role(&self) -> bool {
         let (session, order) = (&self.session, self.election.as_ref());
         let is_due = !session.is_done
-            || order.is_some_and(|order| election::must_send(order, &session.under, self.lead()));
+            || order.is_some_and(|order| {
+                election::must_send(order, &session.current_order, self.desired_mode())
+            });
         let is_new = self.ordered_at.is_some_and(|at| at.elapsed() < NEXT_ORDER);
         is_new || self.is_electing() && is_due
     }

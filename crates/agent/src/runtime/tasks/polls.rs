@@ -205,7 +205,11 @@ async fn poll(runtime: &Runtime, image: &Image, starts: u32) -> Result<(), CallE
 pub async fn poll_role(runtime: &Runtime, starts: u32) -> Result<(), CallError> {
     let role_state = |state: &State| {
         let session = &state.session;
-        (session.under.clone(), session.is_done, state.role_set_at)
+        (
+            session.current_order.clone(),
+            session.is_done,
+            state.role_set_at,
+        )
     };
     let before = role_state(&runtime.state.borrow());
     let call = Call::own(Verb::Role, "poll", 1, CallReason::Poll);
@@ -274,7 +278,8 @@ fn record_health(
         let hung = hung && !state.is_busy();
         let is_unready = health.as_ref().is_some_and(|health| !health.ready);
         take(&mut state.health, health, state.engine.silent_polls);
-        let follows = state.session.is_done && matches!(state.session.under, Order::Follow { .. });
+        let follows =
+            state.session.is_done && matches!(state.session.current_order, Order::Follow { .. });
         state.engine.unready_polls = if is_unready && follows {
             state.engine.unready_polls + 1
         } else {

@@ -28,7 +28,8 @@ impl Runtime {
         self.call_with(call, None).await
     }
 
-    /// Like [`Self::call`], with a pipe for the verb's data. Dropping the future cancels the verb.
+    /// Runs an image command (verb), optionally streaming backup or restore data through a pipe.
+    /// Dropping the future cancels the command.
     pub async fn call_with(&self, call: &Call, data: Option<(Stream, OwnedFd)>) -> Outcome {
         let Ok(image) = &self.image else {
             return Outcome::failed(

@@ -196,7 +196,8 @@ fn add_targets(context: &Context<'_>, status: &mut DatabaseRolloutStatus) -> Res
     }
     if status.targets.len() + targets.len() > MAX_TARGETS {
         let message = format!(
-            "spec.selector matches more than {MAX_TARGETS} Databases. Skip a site or a namespace, and create a separate DatabaseRollout for it"
+            "spec.selector matches more than {MAX_TARGETS} Databases, the limit for one rollout. \
+             Add sites or namespaces to spec.skip, and create a separate DatabaseRollout for them"
         );
         return Err(stuck(Reason::InvalidRollout, message));
     }

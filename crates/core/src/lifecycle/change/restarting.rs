@@ -240,12 +240,20 @@ struct RestartContext<'a> {
 const REASONS_TO_WAIT: &[fn(&RestartContext<'_>) -> Option<Activity>] = &[
     settings_were_refused,
     window_is_closed,
-    |context| upgrading::why_halted(context.group).filter(|_| context.is_update),
+    upgrade_is_halted,
     settings_are_being_applied,
     claim_is_terminating,
     credential_is_missing,
-    |context| another_member_is_unhealthy(context).filter(|_| !is_idle_stretch_member(context)),
+    another_member_must_recover_first,
 ];
+
+fn upgrade_is_halted(context: &RestartContext<'_>) -> Option<Activity> {
+    upgrading::why_halted(context.group).filter(|_| context.is_update)
+}
+
+fn another_member_must_recover_first(context: &RestartContext<'_>) -> Option<Activity> {
+    another_member_is_unhealthy(context).filter(|_| !is_idle_stretch_member(context))
+}
 
 /// Checks that nothing blocks the member's restart and that the engine allows it.
 fn check_restart_allowed(context: &RestartContext<'_>) -> Result<(), Obstacle> {

@@ -43,8 +43,8 @@ fn would_promote(end: &LinkedDatabase, spec: &LocalDatabaseLinkSpec) -> bool {
         || is_held_by_decision && !is_confirmed
 }
 
-/// Returns the status message that explains how to confirm the promotion that deleting a
-/// LocalDatabaseLink requires.
+/// Returns the status message for a LocalDatabaseLink whose deletion awaits confirmation. The
+/// message warns of data loss and includes the command that confirms the promotion.
 pub(super) fn instructions(facts: &Facts<'_>) -> String {
     format!(
         "deleting the LocalDatabaseLink requires promoting the Database to an independent \

@@ -154,7 +154,8 @@ pub(crate) fn outdated(snapshot: &Snapshot) -> Option<Activity> {
         let (name, database) = (secret.name_any(), snapshot.database.name_any());
         let message = format!(
             "Secret {name} is an outdated copy, whose keys or passwords have since changed. \
-             Restore the newest copy of the Secret, or run kubectl backlot adopt {database}"
+             Restore the newest copy of the Secret. If its volumes are retained, you can instead \
+             run kubectl backlot adopt {database}"
         );
         stuck(Reason::SecretOutdated, message)
     })

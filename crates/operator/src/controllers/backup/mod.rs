@@ -411,12 +411,16 @@ async fn apply_action<A>(operator: &Operator<A>, act: &BackupAction) -> Result<(
             .await
         }
         BackupAction::MarkVolumeSnapshotCut(snapshot, time) => {
-            let patch = serde_json::json!({"metadata": {"uid": snapshot.uid(), "annotations": {labels::CUT_BY: time}}});
-            let (api, name) = (api(operator, &**snapshot), snapshot.name_any());
-            Ok(api
-                .patch(&name, &PatchParams::default(), &Patch::Merge(patch))
-                .await
-                .map(drop)?)
+            let patch = Patch::Merge(serde_json::json!({
+                "metadata": {
+                    "uid": snapshot.uid(),
+                    "annotations": {labels::CUT_BY: time},
+                },
+            }));
+            api(operator, &**snapshot)
+                .patch(&snapshot.name_any(), &PatchParams::default(), &patch)
+                .await?;
+            Ok(())
         }
         BackupAction::DeleteVolumeSnapshot(snapshot) => delete(operator, &**snapshot).await,
         BackupAction::CreateBackup(backup) => {

@@ -1,18 +1,6 @@
-//! Hexadecimal text: digests and random names.
-
-use std::fmt::Write;
+//! Random identifiers.
 
 use ring::rand::{SecureRandom, SystemRandom};
-
-/// `bytes` in lower case hex.
-pub fn encode(bytes: &[u8]) -> String {
-    bytes
-        .iter()
-        .fold(String::with_capacity(bytes.len() * 2), |mut text, byte| {
-            let _ = write!(text, "{byte:02x}");
-            text
-        })
-}
 
 /// Generates a random name of 16 hexadecimal digits.
 ///
@@ -24,14 +12,14 @@ pub fn random_name() -> std::io::Result<String> {
     SystemRandom::new()
         .fill(&mut bytes)
         .map_err(|_| std::io::Error::other("the system's random number generator failed"))?;
-    Ok(encode(&bytes))
+    Ok(hex::encode(bytes))
 }
 
 #[cfg(test)]
 mod tests {
     #[test]
-    fn bytes_become_two_digits_each() {
-        assert_eq!(super::encode(&[0, 9, 255]), "0009ff");
+    fn names_have_16_digits_and_differ() {
+        assert_eq!(super::random_name().unwrap().len(), 16);
         assert_ne!(super::random_name().unwrap(), super::random_name().unwrap());
     }
 }
