@@ -97,12 +97,12 @@ spec:
                     description: Archives the engine's log every minute for point-in-time recovery. Enabling it causes a rolling restart. Defaults to false.
                     type: boolean
                   retention:
-                    description: Retention policy. Backups that it no longer covers are permanently deleted after each new backup. Defaults to 7 daily and 5 weekly backups.
+                    description: 'Retention policy. Backups that it no longer covers are permanently deleted after each new backup. If `retention` is omitted, 7 daily and 5 weekly backups are kept. If it is set, even to `{}`, its omitted fields are 0: setting only `monthly` keeps no daily or weekly backups.'
                     nullable: true
                     properties:
                       daily:
                         default: 0
-                        description: Number of daily backups to retain. The latest backup of each UTC day is kept. Defaults to 0.
+                        description: Number of daily backups to retain. The latest backup of each UTC day is kept. Defaults to 0 if `retention` is set, and to 7 if `retention` is omitted.
                         format: int32
                         maximum: 62.0
                         minimum: 0.0
@@ -123,7 +123,7 @@ spec:
                         type: integer
                       weekly:
                         default: 0
-                        description: Number of weekly backups to retain. The latest backup of each week is kept. Defaults to 0.
+                        description: Number of weekly backups to retain. The latest backup of each week is kept. Defaults to 0 if `retention` is set, and to 5 if `retention` is omitted.
                         format: int32
                         maximum: 53.0
                         minimum: 0.0

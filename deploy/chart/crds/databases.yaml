@@ -56,12 +56,12 @@ spec:
                     description: Archives the engine's log every minute for point-in-time recovery. Enabling it causes a rolling restart. Defaults to false.
                     type: boolean
                   retention:
-                    description: Retention policy. Backups that it no longer covers are permanently deleted after each new backup. Defaults to 7 daily and 5 weekly backups.
+                    description: 'Retention policy. Backups that it no longer covers are permanently deleted after each new backup. If `retention` is omitted, 7 daily and 5 weekly backups are kept. If it is set, even to `{}`, its omitted fields are 0: setting only `monthly` keeps no daily or weekly backups.'
                     nullable: true
                     properties:
                       daily:
                         default: 0
-                        description: Number of daily backups to retain. The latest backup of each UTC day is kept. Defaults to 0.
+                        description: Number of daily backups to retain. The latest backup of each UTC day is kept. Defaults to 0 if `retention` is set, and to 7 if `retention` is omitted.
                         format: int32
                         maximum: 62.0
                         minimum: 0.0
@@ -82,7 +82,7 @@ spec:
                         type: integer
                       weekly:
                         default: 0
-                        description: Number of weekly backups to retain. The latest backup of each week is kept. Defaults to 0.
+                        description: Number of weekly backups to retain. The latest backup of each week is kept. Defaults to 0 if `retention` is set, and to 5 if `retention` is omitted.
                         format: int32
                         maximum: 53.0
                         minimum: 0.0
@@ -809,12 +809,12 @@ spec:
                         description: Archives the engine's log every minute for point-in-time recovery. Enabling it causes a rolling restart. Defaults to false.
                         type: boolean
                       retention:
-                        description: Retention policy. Backups that it no longer covers are permanently deleted after each new backup. Defaults to 7 daily and 5 weekly backups.
+                        description: 'Retention policy. Backups that it no longer covers are permanently deleted after each new backup. If `retention` is omitted, 7 daily and 5 weekly backups are kept. If it is set, even to `{}`, its omitted fields are 0: setting only `monthly` keeps no daily or weekly backups.'
                         nullable: true
                         properties:
                           daily:
                             default: 0
-                            description: Number of daily backups to retain. The latest backup of each UTC day is kept. Defaults to 0.
+                            description: Number of daily backups to retain. The latest backup of each UTC day is kept. Defaults to 0 if `retention` is set, and to 7 if `retention` is omitted.
                             format: int32
                             maximum: 62.0
                             minimum: 0.0
@@ -835,7 +835,7 @@ spec:
                             type: integer
                           weekly:
                             default: 0
-                            description: Number of weekly backups to retain. The latest backup of each week is kept. Defaults to 0.
+                            description: Number of weekly backups to retain. The latest backup of each week is kept. Defaults to 0 if `retention` is set, and to 5 if `retention` is omitted.
                             format: int32
                             maximum: 53.0
                             minimum: 0.0
@@ -1378,7 +1378,7 @@ spec:
                             description: Engine version of the image.
                             type: string
                           volumeBytes:
-                            description: Volume size in bytes that requires a new pod because the storage driver cannot expand a mounted file system. 0 if no such expansion was needed.
+                            description: Target size in bytes of the last offline volume expansion, or 0 if there was none. Changing it replaces the pods.
                             format: int64
                             minimum: 0.0
                             type: integer
