@@ -40,6 +40,28 @@ LINES
   echo '200 GET /' | shop
   within 120 expect '.exit=="done"' "$b" account params.generation="${view}2"
   echo '401 GET /' | shop
+
+  change_app_password '' '!Zq8'
+  within 60 warns_about_binding true "$@"
+  change_app_password '!Zq8' ''
+  within 60 warns_about_binding false "$@"
+}
+
+# change_app_password OLD NEW: both are suffixes of the password in the binding.
+change_app_password() {
+  on "$b" python3 -c "import sys
+sys.path.insert(0, '/db/lib')
+from member import call
+old, new = (open('/run/db/secrets/app/current').read().strip() + it for it in sys.argv[1:])
+body = {'current_password': old, 'password': new}
+call('/_plugins/_security/api/account', 'PUT', body, seconds=40, login='app:' + old)" "$@"
+}
+
+# warns_about_binding true|false MEMBER…
+warns_about_binding() {
+  expected=$1 && shift
+  for each; do call "$each" health; done |
+    jq -se "any(.[].result.warnings[]?; test(\"binding\")) == $expected"
 }
 
 test_engine_settings() { :; }

@@ -6,7 +6,7 @@ from binascii import b2a_base64
 from socket import create_connection
 
 import engine
-from sdk import done, env, members, memory, report, settings, table
+from sdk import done, env, members, memory, report, settings, table, warn
 
 CONFIG, TEMPLATES = "/run/db/config", "/db/lib/config"
 PORT = 9201  # the server listens on loopback; the proxy listens on 9200
@@ -98,6 +98,19 @@ def role():
     done(output={**response, "term": term, "position": {"offset": state["version"]}})
 
 
+def check_binding():
+    """Warns if `app` has changed its own password, which OpenSearch allows every user to do."""
+    if login_of("app", "next") or login_of("app", "previous"):
+        return  # A rotation is in progress.
+    try:
+        call("/", login=login_of("app", "current"), seconds=1)
+    except Denied:
+        remedy = "To issue a new one, set spec.rotation.requestId with overlap: 0s."
+        warn(f"The server rejects the password in the binding Secret. {remedy}")
+    except (OSError, Refused):
+        pass  # Other failures prove nothing about the password.
+
+
 def health():
     try:
         state = observe()
@@ -122,6 +135,8 @@ def health():
         report(
             "unknown", "NoRelay", f"the client proxy is down or at its connection limit: {error}"
         )
+    if state["nodes"][state[LEADER_NODE]]["name"] == env["DB_SELF_ID"]:
+        check_binding()
     unassigned = f"{response['unassigned_shards']} shard copies are unassigned"
     is_red = response["status"] == "red"
     lost = f"{response['unassigned_shards']} shards are unassigned, including a primary"
