@@ -1,0 +1,49 @@
+"""Tests that `leave` keeps a member that may hold a shard, with a simulated server."""
+
+import os
+import runpy
+import sys
+from collections import defaultdict
+from unittest.mock import Mock
+
+sys.path.insert(0, sys.argv[1])
+sys.modules["bcrypt"] = Mock()  # only the image has it
+import sdk
+
+sdk.env = defaultdict(str, os.environ, DB_SELF_ID="db-2")
+sdk.request, sdk.run = lambda: {"members": []}, lambda *_, **__: None
+sdk.done, sdk.pending = lambda *_: sys.exit("done"), lambda *_: sys.exit("pending")
+verbs = runpy.run_path(f"{sys.argv[1]}/cluster")["leave"].__globals__
+
+
+def leave(*observations):
+    """Returns the result of `leave` if successive reads of the cluster state show these shards."""
+    remaining = list(observations)
+
+    class Server(verbs["State"]):
+        set = adapt = exclude_voter = Mock()
+
+        def __init__(self):
+            self.shards, self.members, self.reach = remaining.pop(0), {"db-2": "node-2"}, {}
+
+    real = verbs["State"]
+    verbs.update(State=Server, connect=lambda _: Server())
+    try:
+        verbs["leave"]()
+    except SystemExit as end:
+        return end.code
+    finally:
+        verbs["State"] = real
+
+
+def shard(state, node=None, source="EXISTING_STORE"):
+    fields = {"index": "logs", "shard": 0, "primary": True, "recovery_source": {"type": source}}
+    return [{**fields, "state": state, "node": node}]
+
+
+moved, offline = shard("STARTED", "node-1"), shard("UNASSIGNED")
+never_allocated = shard("UNASSIGNED", source="EMPTY_STORE")
+assert leave(moved, moved) == "done"
+assert leave(offline, offline) == "pending", "the leader has not located the shards yet"
+assert leave(moved, offline) == "pending", "the leader restarted during the call"
+assert leave(never_allocated, never_allocated) == "done", "an index without data blocks nothing"
