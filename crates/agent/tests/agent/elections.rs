@@ -341,12 +341,15 @@ fn a_member_without_the_clone_verb_replaces_its_data_with_permission() {
     );
     member.behave(
         "follow",
-        r#"[ "$DB_PARAM_MAY_DISCARD" != true ] || : >"$DB_ROOT/copied"; [ -e "$DB_ROOT/copied" ] || exit 22"#,
+        r#"if [ "$DB_PARAM_MAY_DISCARD" = true ]; then : >"$DB_ROOT/copied"
+        elif [ -e "$DB_ROOT/copied" ]; then : >"$DB_ROOT/permission-withdrawn"
+        else exit 22; fi"#,
     );
     member.kill();
     member.start();
+    // The agent calls `follow` once more when the leader withdraws its permission.
     member.wait("the member follows with new data", || {
-        member.path("copied").exists()
+        member.path("permission-withdrawn").exists()
             && follows(member)
             && member.status().role.is_some_and(|role| !role.writable)
     });
