@@ -69,10 +69,7 @@ fn the_old_members_serve_until_the_restored_data_is_verified() -> Result<()> {
         wait_for("the same client reads again", LIMIT, || {
             database.verify(1, 10).map(Some)
         })?;
-        ensure!(
-            database.client(&["verify", "11", "11"]).is_err(),
-            "nothing was restored"
-        );
+        database.verify_missing(11)?;
         database.write(11, 12)?;
         wait_for("the staging Database is deleted", LIMIT, || {
             Ok(kubectl
