@@ -8,7 +8,7 @@ rules:
     verbs: [create, update, patch, delete, deletecollection]
     resources:
       - group: backlot.dev
-        resources: [databaseaccounts, databasebackups, backupstores, databaseclasses, databaselinks, databaseobjects, databases, databases/scale, linkgrants, localdatabaselinks, databaseoperations]
+        resources: [databaseaccounts, databasebackups, backupstores, databaseclasses, databaselinks, databaseobjects, databasequotas, databaserollouts, databases, databases/scale, linkgrants, localdatabaselinks, databaseoperations]
   # Log access to Secrets and pods, without content. Nodes routinely read Secrets for their pods.
   - level: None
     userGroups: [system:nodes]

@@ -153,6 +153,13 @@ def on_page_markdown(markdown, page, **_):
     return re.sub(r"\A<!--.*?-->\s*", "", markdown, flags=re.DOTALL)
 
 
+def on_page_content(html, **_):
+    """Lets a field path in a table's first column wrap after each dot."""
+    return re.sub(
+        r"(?<=<tr>\n<td><code>)(spec|status)\.[^<]*", lambda it: it[0].replace(".", ".<wbr>"), html
+    )
+
+
 def on_post_build(config):
     """Adds query normalization to the theme's search worker, which has no setting for it."""
     (worker,) = Path(config.site_dir).glob("assets/javascripts/workers/search.*.min.js")

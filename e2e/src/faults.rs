@@ -5,6 +5,7 @@ use std::io::Read as _;
 use std::process::{Command, Stdio};
 
 use anyhow::{Context as _, Result, ensure};
+use backlot_standard::log_event::LogEvent;
 
 use crate::database::{Database, LIMIT};
 use crate::kubectl::{Kubectl, wait_for};
@@ -27,7 +28,10 @@ pub fn restart_by(database: &Database, member: &str, action: &str) -> Result<()>
         let restarts = database
             .kubectl
             .run(&["get", "pod", member, "-o", restarts])?;
-        Ok((restarts, log.matches("the engine was started").count()))
+        Ok((
+            restarts,
+            log.matches(&LogEvent::EngineStarted.pattern()).count(),
+        ))
     };
     let before = starts()?;
     let script = format!("{FIND_ENGINE}; {action}");

@@ -160,7 +160,8 @@ impl Site {
         self.wait_for_site(self.name, "Connected")
     }
 
-    /// Joins a hub by dialling in, with a new token.
+    /// Registers this site at `hub` with a new token, and waits until the site has opened its
+    /// outbound connection to the hub.
     ///
     /// # Errors
     ///

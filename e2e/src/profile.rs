@@ -49,7 +49,8 @@ pub struct Profile {
     /// types that repair this automatically.
     #[serde(default)]
     pub damage: Option<String>,
-    /// A mask that leaves the records 1 to 10 only, where the type applies masks.
+    /// Data masking statements (`maskStatements`) that delete all test records except 1 to 10. Set
+    /// only for database types that support such statements.
     #[serde(default)]
     pub mask: Option<String>,
     /// Two versions of the engine, the older first; one of them is the image's own. Without them an
@@ -149,14 +150,14 @@ pub struct ObjectCase {
     pub seen: [String; 2],
 }
 
-/// A setting that is refused.
+/// An invalid database setting, and the validation error that it must cause.
 #[derive(Clone, Debug, Deserialize)]
 pub struct Refused {
-    /// Key.
+    /// Name of the setting.
     pub key: String,
-    /// Value.
+    /// The value that must be rejected.
     pub value: String,
-    /// Part of the message.
+    /// A substring of the expected error message.
     pub message: String,
 }
 
@@ -164,7 +165,7 @@ pub struct Refused {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum DemoStep {
-    /// Grow to `grown`.
+    /// Scale out to [`Profile::grown`] members.
     Grow,
     /// Change the live and the restart settings.
     Configure,

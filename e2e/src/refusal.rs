@@ -36,7 +36,8 @@ pub fn expect_missing<T>(record: u32, read: Result<T>) -> Result<()> {
 }
 
 impl Database {
-    /// Fails unless a client's `outcome` is this refusal.
+    /// Checks that the database rejected a client for the `expected` reason, such as failed
+    /// authentication. `outcome` is the client's result.
     ///
     /// # Errors
     ///

@@ -202,7 +202,8 @@ fn all_nodes_rebooted(fixture: &Fixture, loads: &mut [Load]) -> Result<()> {
     })
 }
 
-/// The member waits for its node, and the others take writes meanwhile.
+/// Cordons a node and deletes each Database's pod on it. The replacement pod must stay pending
+/// while the other members accept writes.
 fn cordon_and_delete(fixture: &Fixture, loads: &mut [Load]) -> Result<()> {
     fixture.kubectl.run(&["cordon", NODES[0]])?;
     let outcome = each(loads, |load| {
@@ -235,7 +236,8 @@ fn rolling_reboot(fixture: &Fixture, loads: &mut [Load]) -> Result<()> {
     Ok(())
 }
 
-/// Uses one edit, or two if the image forbids new members during an upgrade.
+/// Changes the version, member count and settings in one edit, and kills the operator during the
+/// rolling update. Reverts the member count if the image forbids new members during an upgrade.
 fn everything_at_once(_: &Fixture, loads: &mut [Load]) -> Result<()> {
     let is_forbidden = |load: &Load| {
         load.database

@@ -75,7 +75,8 @@ fn an_account_has_its_rights_and_is_rotated_without_a_failed_write() -> Result<(
     Ok(())
 }
 
-/// The client uses a copy of the binding, because the new grant may point the original elsewhere.
+/// Checks that an account loses read access when its grant is replaced. The client uses a copy of
+/// the binding Secret, because the new grant may change the database named in the original.
 fn revoke(fixture: &Fixture, reader: &Database, read: &Grant) -> Result<()> {
     let binding = fixture
         .kubectl
@@ -129,7 +130,8 @@ fn wait_for_account(database: &Database, name: &str, words: &str) -> Result<()> 
     wait.with_context(|| database.diagnostics())
 }
 
-/// The old password works for the overlap, and no longer.
+/// Rotates an account's password. The old password must work during the overlap period and be
+/// rejected afterwards.
 fn rotate(writer: &Database, probe: &WriteProbe<'_>) -> Result<()> {
     probe.keep()?;
     probe.without_failed_writes("a new password", || {

@@ -103,8 +103,9 @@ fn is_verified(source: &Database) -> Result<()> {
     })
 }
 
-/// Makes the backup `by-hand` with the records up to 100, while far later ones are written.
-/// Returns the last of those that was acknowledged before the backup began.
+/// Writes records 51 to 100, then takes the backup `by-hand` while a background client writes
+/// records from [`CONCURRENT`] on. Returns a record of that client that was acknowledged just
+/// before the backup began.
 fn back_up_under_writes(source: &Database) -> Result<u32> {
     source.start_writing(CONCURRENT)?;
     source.write(51, 100)?;

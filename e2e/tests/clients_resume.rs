@@ -85,7 +85,8 @@ fn resume_after(database: &Database, what: &str, fault: impl Fn(&str) -> Result<
     Ok(())
 }
 
-/// The lost node closes no connection, so this depends on the connection reaper.
+/// Checks that clients reconnect after the leader's node loses power. A lost node does not close
+/// its TCP connections, so the test depends on the connection reaper to end them.
 fn resume_after_node_loss(fixture: &Fixture, database: &Database) -> Result<()> {
     let leader_node = || database.node_of(&wait_for("a leader", LIMIT, || database.leader())?);
     if !database.has_client_away_from(&leader_node()?) {

@@ -182,7 +182,8 @@ fn enforce_policies(fixture: &Fixture, ca_bundle: &str) -> Result<()> {
     Ok(())
 }
 
-/// Attempts every step, even if an earlier one fails.
+/// Removes the test's admission policies, labels and taints. Attempts every step, even if an
+/// earlier one fails.
 fn remove_policies(fixture: &Fixture) -> Result<()> {
     let system = Kubectl::new(SYSTEM);
     let delete = |manifest| system.run_with(&["delete", "--ignore-not-found", "-f", "-"], manifest);
@@ -202,7 +203,8 @@ fn remove_policies(fixture: &Fixture) -> Result<()> {
     results.into_iter().try_for_each(|result| result.map(drop))
 }
 
-/// Submits the operator, hub and site pods as dry runs. Without the values each must be rejected.
+/// Submits the chart's operator, hub and site pods as dry runs. The admission policies must accept
+/// each pod with the Helm values in [`VALUES`], and reject it without them.
 fn chart_pods_are_admitted(fixture: &Fixture) -> Result<()> {
     let template =
         "template deploy/chart --set hub.enabled=true,site.access=View,site.dialSecret=hub";

@@ -68,8 +68,9 @@ fn rotate(load: &Load, request: &str, overlap: &str) -> Result<()> {
     database.edit(&json!({"rotation": {"requestId": request, "overlap": overlap}}))?;
     database.wait_ready(load.members)?;
     let message = wait_for("the rotation's end", LIMIT, || {
-        let message = database.get()?["status"]["rotation"]["message"].to_string();
-        Ok((message.contains("replaced:") || message.contains("works until")).then_some(message))
+        let status = &database.get()?["status"]["rotation"];
+        let has_ended = matches!(status["phase"].as_str(), Some("Overlap" | "Complete"));
+        Ok(has_ended.then(|| status["message"].to_string()))
     })?;
     println!(
         "{:<14} {:>3} s  {message}",

@@ -11,7 +11,7 @@ use backlot_e2e::markdown::blocks;
 use backlot_e2e::workstation::{COSIGN_VERSION, Workstation, with_workstation};
 use serde_json::{Value, json};
 
-/// Cordoned until the backup, so that the mover has to pull its image there.
+/// A node that stays cordoned until the backup, so that the backup pod has to pull its image.
 const NEW_NODE: &str = "node-3";
 
 #[test]

@@ -58,7 +58,8 @@ const FAULTS: &[(&str, Fault)] = &[
     }),
 ];
 
-/// Seconds from the fault until the next ten records are written.
+/// Injects `fault` into the leader and checks that no acknowledged record is lost. Returns the
+/// seconds from the fault until ten more records are written.
 fn lose_leader(fixture: &Fixture, database: &Database, written: u32, fault: Fault) -> Result<f64> {
     let leader = database.leader()?.context("the database has no leader")?;
     let node = database.node_of(&leader)?;

@@ -9,6 +9,7 @@ use backlot_e2e::cluster::{Fixture, fixture, profiles};
 use backlot_e2e::database::{Database, LIMIT};
 use backlot_e2e::kubectl::wait_for;
 use backlot_e2e::profile::Profile;
+use backlot_standard::log_event::LogEvent;
 use serde_json::{Value, json};
 
 #[test]
@@ -119,7 +120,11 @@ fn starts(database: &Database) -> Result<Vec<usize>> {
     database
         .members()?
         .iter()
-        .map(|member| Ok(log(member)?.matches("the engine was started").count()))
+        .map(|member| {
+            Ok(log(member)?
+                .matches(&LogEvent::EngineStarted.pattern())
+                .count())
+        })
         .collect()
 }
 

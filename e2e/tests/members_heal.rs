@@ -89,7 +89,8 @@ fn kill(_: &Fixture, database: &Database, _: &Records<'_>) -> Result<()> {
     restart_by(database, &victim(database)?, "kill -KILL $engine")
 }
 
-/// The kernel kills the engine, or the whole container.
+/// Exhausts a member's memory until the OOM killer ends the engine or the whole container, and
+/// waits for the engine to restart.
 fn fill_memory(_: &Fixture, database: &Database, _: &Records<'_>) -> Result<()> {
     // The kernel chooses the largest process, so many small ones take the memory, each until the
     // engine is gone.

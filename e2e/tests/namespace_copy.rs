@@ -7,6 +7,7 @@ use anyhow::{Context as _, Result, ensure};
 use backlot_e2e::cluster::{Fixture, fixture, profiles};
 use backlot_e2e::database::Database;
 use backlot_e2e::kubectl::{Kubectl, wait_for};
+use backlot_standard::log_event::LogEvent;
 use serde_json::{Value, json};
 
 const SELECTOR: &str = "backlot.dev/database=db";
@@ -46,7 +47,7 @@ fn restore_and_check(original: &Database, copy: &Database, target: &Fixture) -> 
             let log = copy.kubectl.run(&["logs", &member, "-c", "engine"])?;
             Ok((log.contains("WaitingForView") || log.contains("ForeignVolume")).then_some(log))
         })?;
-        ensure!(!log.contains("the engine was started"), "{log}");
+        ensure!(!log.contains(&LogEvent::EngineStarted.pattern()), "{log}");
         is_refused |= log.contains("ForeignVolume");
     }
     copy.create()?;
@@ -63,14 +64,11 @@ fn restore_and_check(original: &Database, copy: &Database, target: &Fixture) -> 
         copy.start_client(&target.image("client")?)?;
         copy.write(101, 110)?;
         copy.verify(1, 20)?;
-        ensure!(
-            copy.client(&["verify", "21", "21"]).is_err(),
-            "the copy replicates from the original"
-        );
-        ensure!(
-            original.client(&["verify", "101", "101"]).is_err(),
-            "the copy's client wrote to the original"
-        );
+        copy.verify_missing(21)
+            .context("the copy replicates from the original")?;
+        original
+            .verify_missing(101)
+            .context("the copy's client wrote to the original")?;
         copy.client(&["verify", "101", "101"])?;
     }
     ensure!(term()? == term_before, "the original held an election");

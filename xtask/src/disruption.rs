@@ -22,7 +22,8 @@ pub struct Target<'a> {
     pub database: &'a Database,
     /// The member.
     pub member: String,
-    /// Why a scale-in must be refused, if it must.
+    /// Text that the status must contain if the operator is expected to refuse a scale-in. `None`
+    /// if a scale-in must succeed.
     pub scale_in_refusal: Option<&'a str>,
     node: String,
 }
@@ -30,11 +31,11 @@ pub struct Target<'a> {
 /// One operation or fault.
 #[derive(Clone, Copy)]
 pub struct Disruption {
-    /// Its name on the command line.
+    /// Name of the disruption on the command line.
     pub name: &'static str,
-    /// Whether an engine supports it.
+    /// Whether the disruption applies to a database type.
     pub applies: fn(&Profile) -> bool,
-    /// Performs it.
+    /// Runs the operation or injects the fault.
     pub run: fn(&Target<'_>) -> Result<()>,
 }
 
@@ -52,7 +53,8 @@ impl Disruption {
     }
 }
 
-/// The quotes in the pattern keep the script from matching itself.
+/// A shell script that suspends the agent's runtime process. The quotes in the pattern keep the
+/// script from matching itself.
 const STOP_RUNTIME: &str = "for of in /proc/[0-9]*; do
     case $(tr '\\0' ' ' <$of/cmdline) in *exe' runtime '*) kill -STOP ${of#/proc/} ;; esac
 done 2>/dev/null";
@@ -134,8 +136,8 @@ pub const OTHERS: &[Disruption] = &[
 ];
 
 impl<'a> Target<'a> {
-    /// Aims at the leader, or else at the first member. Moves the client pod off that member's
-    /// node.
+    /// Selects the leader as the member to disrupt, or the first member if there is no leader.
+    /// Moves the client pod off that member's node.
     ///
     /// # Errors
     ///
@@ -363,10 +365,10 @@ fn rotate_credentials(target: &Target<'_>) -> Result<()> {
     let request = now_milliseconds()?.to_string();
     database.edit(&json!({"rotation": {"requestId": request, "overlap": "1h"}}))?;
     wait_for("new credentials", RECOVERY_TIMEOUT, || {
-        let message = database.get()?["status"]["rotation"]["message"].to_string();
+        let status = &database.get()?["status"]["rotation"];
         ensure!(
-            message.contains("works until") || message.contains("replaced:"),
-            "{message}"
+            matches!(status["phase"].as_str(), Some("Overlap" | "Complete")),
+            "{status}"
         );
         Ok(Some(()))
     })?;

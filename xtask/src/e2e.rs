@@ -24,13 +24,13 @@ pub struct Arguments {
     scenarios: Vec<String>,
 }
 
-/// How a scenario takes part in the qualification.
+/// How the release test suite (`cargo xtask qualify`) runs an end-to-end scenario.
 pub enum Scope {
-    /// It runs once for each engine that has the tested capability.
+    /// The scenario runs once for each engine that has the tested capability.
     PerEngine(fn(&Profile) -> bool),
-    /// It tests the operator, so one engine is enough.
+    /// The scenario tests the operator, so it runs with only one engine.
     Once,
-    /// Like `Once`, but it creates its own cluster and installs Backlot itself.
+    /// Like `Once`, but the scenario creates its own cluster and installs Backlot itself.
     OwnCluster,
 }
 

@@ -42,7 +42,7 @@ pub struct Types {
 }
 
 impl Types {
-    /// These types.
+    /// Selects the database types of `profiles`.
     pub fn of(profiles: &[Profile]) -> Self {
         Self {
             types: profiles

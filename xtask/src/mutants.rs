@@ -9,7 +9,7 @@ use serde::Deserialize;
 
 const CRATE: &str = "crates/election";
 
-/// A rule, and the text that breaks it.
+/// A mutation test case: a text replacement in a source file that breaks one election rule.
 #[derive(Deserialize)]
 struct Mutant {
     name: String,

@@ -251,7 +251,8 @@ fn no_engine_is_named_outside_its_image() {
     );
 }
 
-/// This file, for its list, and the linter's list of proper names.
+/// Whether the file `name` may mention database engines because it lists their names: this test and
+/// the Clippy configuration.
 fn names_engines_on_purpose(name: &str) -> bool {
     name == "xtask/tests/tidy.rs" || name == "clippy.toml"
 }

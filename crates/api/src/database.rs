@@ -20,7 +20,7 @@ pub use crate::group::{
 use crate::metadata::{InheritedMetadata, Metadata};
 pub use crate::placement::{Placement, Spread};
 use crate::protection::{BackupSettings, ProtectionStatus, RestoreFrom};
-pub use crate::tls::{IssuerRef, Rotation, RotationStatus, Tls, TlsMode, TlsStatus};
+pub use crate::tls::{IssuerRef, Rotation, RotationPhase, RotationStatus, Tls, TlsMode, TlsStatus};
 pub use crate::warning::Warning;
 
 /// Desired state of a database cluster.
@@ -76,7 +76,7 @@ pub struct DatabaseSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 63))]
     pub version: Option<String>,
-    /// Number of members (replicas) per shard, for every component that the engine requires. The
+    /// Number of members (replicas) of every component that the engine requires. The
     /// database image defines the default and the allowed values.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 99))]
@@ -287,7 +287,7 @@ pub struct ComponentOverride {
     /// Name of a component that the database image defines.
     #[schemars(length(min = 1, max = 63))]
     pub name: String,
-    /// Number of members in each shard of the component. Only optional components accept 0.
+    /// Number of members (replicas) of the component. Only optional components accept 0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(max = 99))]
     pub members: Option<u32>,

@@ -47,7 +47,7 @@ pub struct Job {
 #[serde(rename_all = "camelCase")]
 pub enum Task {
     /// Takes a backup, then deletes expired backups.
-    Backup(Cluster, Box<Order>),
+    Backup(Cluster, Box<BackupRequest>),
     /// Restores a backup to the first member of a new cluster, or to all members of a running
     /// cluster.
     Restore(Cluster, Box<Choice>),
@@ -118,7 +118,7 @@ pub struct Member {
 /// A request to take a backup.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Order {
+pub struct BackupRequest {
     /// UID of the DatabaseBackup, used as an idempotency key.
     pub id: String,
     /// Name of the DatabaseBackup.

@@ -106,6 +106,10 @@ impl Rotation {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RotationStatus {
+    /// Current phase. Keys: the keys of the operator and the agents are being replaced. Passwords:
+    /// built-in passwords are being replaced. Overlap: the binding has a new password, and the old
+    /// one still works. Complete: only the new credentials work.
+    pub phase: RotationPhase,
     /// Human-readable progress or result of the rotation.
     pub message: String,
     /// Time at which the last rotation completed.
@@ -116,6 +120,19 @@ pub struct RotationStatus {
     /// Internal. Number of rotation steps applied to the cluster Secret. A Secret with fewer steps
     /// is an outdated copy.
     pub steps: u32,
+}
+
+/// Phase of a credential rotation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum RotationPhase {
+    /// The keys of the operator and the agents are being replaced.
+    Keys,
+    /// Built-in passwords are being replaced.
+    Passwords,
+    /// The binding has a new password, and the old one still works.
+    Overlap,
+    /// Only the new credentials work.
+    Complete,
 }
 
 /// Observed TLS state of the members.

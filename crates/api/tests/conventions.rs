@@ -179,7 +179,7 @@ fn examples_use_only_known_fields() {
         });
     let schemas = schemas();
     let mut unknown = vec![];
-    let mut count = 0;
+    let mut without_example: Vec<_> = schemas.keys().cloned().collect();
     for file in files {
         let name = file.strip_prefix(&root).unwrap().display();
         for manifest in manifests(&fs::read_to_string(&file).unwrap()) {
@@ -200,9 +200,16 @@ fn examples_use_only_known_fields() {
                 &schemas[kind],
                 &mut unknown,
             );
-            count += 1;
+            if file.starts_with(root.join("examples")) {
+                without_example.retain(|it| it != kind);
+            }
         }
     }
-    assert!(count >= 20, "found only {count} examples");
+    without_example.sort();
+    assert_eq!(
+        without_example,
+        ["DatabaseImage", "LocalDatabaseLink"],
+        "only kinds that Backlot creates may lack an example"
+    );
     assert!(unknown.is_empty(), "{unknown:#?}");
 }

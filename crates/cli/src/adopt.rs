@@ -76,7 +76,7 @@ impl Retained {
             choices.join(", ")
         );
         let (cluster_uid, escrow) = newest.pop_first().with_context(|| {
-            format!("no retained volume of namespace {namespace} has a copy of this Database's Secret. Check the name with kubectl get pv --show-labels")
+            format!("cannot adopt: found no retained PersistentVolume of this Database in namespace {namespace} that has a saved copy of its credentials. Check the Database name and the namespace with kubectl get pv --show-labels")
         })?;
         // A claim name is used again when a member is replaced.
         all.sort_by_key(PersistentVolume::creation_timestamp);
@@ -138,7 +138,8 @@ impl Adoption {
             existing
                 .as_ref()
                 .is_none_or(|it| belongs_to(it, &self.retained.cluster_uid)),
-            "Secret {name} belongs to another cluster. If Database {database} was recreated empty, delete it with its claims and that Secret first"
+            "Secret {name} belongs to a different database than the retained volumes. If Database \
+             {database} was recreated empty, delete it with its claims and that Secret first"
         );
         for (claim, volume) in &self.retained.volumes {
             self.bind(claim, volume).await?;

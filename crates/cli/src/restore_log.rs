@@ -8,7 +8,7 @@ use anyhow::{Context as _, Result, bail};
 use backlot_api::BackupStore;
 use backlot_api::backup_store::{PASSWORD, StoreLocation, password_of};
 use backlot_mover::store::{Store, credential};
-use backlot_mover::{Site, format_error, search};
+use backlot_mover::{ClusterAccess, format_error, search};
 use clap::Args;
 
 /// Exit code for errors. Engines treat lower codes as the end of the log, and would open with
@@ -78,13 +78,13 @@ fn download(arguments: &Arguments) -> Result<bool> {
         }
     };
     let password = credential(secret, PASSWORD).context("--secret")?;
-    let site = Site {
+    let access = ClusterAccess {
         uid: String::new(),
         members: vec![],
         store: root.below(database),
         password: password_of(database, password.as_bytes()),
     };
-    let Some(content) = search::read_segment(&site, backup, segment)? else {
+    let Some(content) = search::read_segment(&access, backup, segment)? else {
         return Ok(false);
     };
     fs::write(destination, content)

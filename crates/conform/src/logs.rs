@@ -5,6 +5,7 @@ use std::fs;
 
 use anyhow::{Context as _, Result};
 use backlot_api::Database;
+use backlot_standard::log_event::LogEvent;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Event;
 use serde_json::Value;
@@ -116,9 +117,12 @@ impl Kit {
 
 /// Counts unplanned engine exits after both `since` and the last time the engine was up.
 fn consecutive_exits(log: &str, since: Timestamp) -> usize {
-    let last = log.rsplit("the engine is up").next().unwrap_or_default();
+    let last = log
+        .rsplit(&LogEvent::EngineUp.pattern())
+        .next()
+        .unwrap_or_default();
     let is_exit = |line: &&str| {
-        let is_relevant = line.contains("the engine ended");
+        let is_relevant = line.contains(&LogEvent::EngineExited.pattern());
         let line = is_relevant.then(|| serde_json::from_str::<Value>(line).ok());
         line.flatten().is_some_and(|line| {
             let time = line["time"].as_str().and_then(|time| time.parse().ok());
@@ -155,7 +159,7 @@ pub fn parse_warning(line: &str) -> Option<String> {
 mod tests {
     use super::*;
 
-    const EXIT_LINE: &str = r#"{"level":"warn","time":"2026-12-24T12:00:00.5Z","message":"the engine ended","code":"1","signal":"-","planned":"false","output":"no such file:  a.conf"}"#;
+    const EXIT_LINE: &str = r#"{"level":"warn","time":"2026-12-24T12:00:00.5Z","message":"the engine ended","event":"EngineExited","code":"1","signal":"-","planned":"false","output":"no such file:  a.conf"}"#;
 
     #[test]
     fn engine_exit_includes_its_last_output() {
@@ -170,7 +174,7 @@ mod tests {
     #[test]
     fn exits_are_counted_since_the_engine_was_last_up() {
         let planned = EXIT_LINE.replace("false", "true");
-        let up = r#"{"message":"the engine is up"}"#;
+        let up = r#"{"event":"EngineUp"}"#;
         let since = "2026-12-24T12:00:00Z".parse().unwrap();
         let count = |lines: &[&str]| consecutive_exits(&lines.join("\n"), since);
         assert_eq!(count(&[]), 0);

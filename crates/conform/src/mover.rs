@@ -11,7 +11,7 @@ use backlot_api::job::{self, Cluster, Job, Keyring, Outcome, Task};
 use backlot_api::labels::JOB;
 use backlot_mover::member::{Agent, Member};
 use backlot_mover::store::Store;
-use backlot_mover::{Site, Surroundings};
+use backlot_mover::{ClusterAccess, Surroundings};
 use backlot_standard::layout::AGENT_PORT;
 use jiff::Timestamp;
 use k8s_openapi::ByteString;
@@ -119,7 +119,7 @@ impl Mover<'_> {
     /// Fails if the job has no cluster, keys or members.
     pub fn member(&self) -> Result<Arc<dyn Member>> {
         let cluster = self.task.clusters().first().context("no cluster")?;
-        let first = self.site(cluster)?.members.into_iter().next();
+        let first = self.connect(cluster)?.members.into_iter().next();
         first.context("the backup or restore job lists no database members")
     }
 
@@ -155,7 +155,7 @@ impl Mover<'_> {
 }
 
 impl Surroundings for Mover<'_> {
-    fn site(&self, cluster: &Cluster) -> Result<Site> {
+    fn connect(&self, cluster: &Cluster) -> Result<ClusterAccess> {
         let world = &self.kit.world;
         let keys = self
             .keys
@@ -168,7 +168,7 @@ impl Surroundings for Mover<'_> {
         }
         let folder = world.machine(|machine| machine.volume(STORE));
         fs::create_dir_all(&folder)?;
-        Ok(Site {
+        Ok(ClusterAccess {
             members: Agent::all(world.runtime()?, &cluster, keys)?,
             store: Store::directory(world.runtime()?, &folder)?.below(&cluster.repository),
             password: keys.password.clone(),

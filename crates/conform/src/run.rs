@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail};
-use backlot_standard::result::Exit;
+use backlot_standard::log_event::LogEvent;
 use backlot_testkit::api_server::ApiServer;
 
 use crate::checks::{self, ALL, Check, InspectedImage, PLANNED, PlannedCheck};
@@ -371,15 +371,6 @@ fn run_check(kit: &mut Kit, check: &Check, results: &mut Results) {
     }
 }
 
-/// Extracts a verb's exit code from an agent log line.
-fn exit_code(line: &str) -> Option<i32> {
-    let (_, code) = line.split_once("ended with exit code ")?;
-    code.split(|c: char| !c.is_ascii_digit())
-        .next()?
-        .parse()
-        .ok()
-}
-
 /// Checks the agent logs for verb results that violate the standard (SPEC §7.2).
 fn check_verb_results(kit: &Kit, level: u8) -> Result<()> {
     for member in pair::NAMES
@@ -394,15 +385,11 @@ fn check_verb_results(kit: &Kit, level: u8) -> Result<()> {
         {
             bail!("{member} logged: {warning}");
         }
-        let has_unknown_exit_code = |line: &&str| {
-            exit_code(line)
-                .is_some_and(|code| code != 31 && Exit::from_code(Some(code)) == Exit::Unknown)
-        };
         // Above level 1 the kit kills the agent's calls, so a verb may exit with any code.
         if level == 1
             && let Some(warning) = log
                 .lines()
-                .filter(has_unknown_exit_code)
+                .filter(|line| line.contains(&LogEvent::UndefinedExitCode.pattern()))
                 .find_map(parse_warning)
         {
             bail!("{member} logged: {warning} (exit code not defined in SPEC 7.1)");

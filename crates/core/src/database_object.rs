@@ -169,7 +169,7 @@ impl Facts<'_> {
             (ObjectAction::Read, why) => (
                 None,
                 Err(drifted(why.unwrap_or(
-                    "was re-created outside of this resource".to_owned(),
+                    "was re-created in the engine, not by this DatabaseObject".to_owned(),
                 ))),
             ),
         };

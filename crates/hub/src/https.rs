@@ -88,6 +88,6 @@ async fn serve_http(stream: TlsStream<TcpStream>, app: Router) {
         .max_buf_size(64 << 10);
     let connection = http.serve_connection(TokioIo::new(stream), TowerToHyperService::new(app));
     if let Err(error) = connection.with_upgrades().await {
-        tracing::debug!(%error, "connection ended");
+        tracing::debug!(%error, "an HTTPS connection to the hub ended with an error");
     }
 }

@@ -158,8 +158,8 @@ pub enum FirstList {
     /// The initial list request has not completed yet.
     #[default]
     Pending,
-    /// The API server rejected the initial list request. Deleting a namespace also removes
-    /// permission to read it.
+    /// The API server rejected the initial list request. This also happens when a watched namespace
+    /// is deleted, because the permission to read it is deleted with it.
     Refused,
     /// The initial list request is complete.
     Complete,

@@ -5,7 +5,7 @@
 use std::io::{self, Read};
 
 use anyhow::{Context as _, Result, bail};
-use backlot_mover::Site;
+use backlot_mover::ClusterAccess;
 use backlot_mover::member::Stream;
 use backlot_mover::repository::Repository;
 use backlot_mover::store::Store;
@@ -30,7 +30,7 @@ fn main() -> Result<()> {
         bail!("usage: throughput backup|restore DIRECTORY")
     };
     let runtime = tokio::runtime::Runtime::new()?;
-    let repository = Repository::open_or_create(&Site {
+    let repository = Repository::open_or_create(&ClusterAccess {
         uid: String::new(),
         members: vec![],
         store: Store::directory(runtime.handle(), directory.as_ref())?,

@@ -22,7 +22,7 @@ use crate::audit::Audit;
 use crate::fork::{End, differs, newest_segment};
 use crate::log::{Log, Mark};
 use crate::member::Member;
-use crate::{Site, Surroundings, format_error};
+use crate::{ClusterAccess, Surroundings, format_error};
 
 /// Time between archiving rounds, which bounds the age of unarchived writes.
 const ROUND_INTERVAL: Duration = Duration::from_mins(1);
@@ -66,25 +66,25 @@ pub fn run(clusters: &[Cluster], environment: &'static impl Surroundings) -> any
 pub fn archive_cluster(cluster: &Cluster, environment: &impl Surroundings) -> anyhow::Error {
     let (mut state, mut failures) = (None, 0);
     loop {
-        let result = environment.site(cluster).and_then(|mut site| {
+        let result = environment.connect(cluster).and_then(|mut access| {
             let due = environment.now() + ROUND_INTERVAL;
             // Every member must receive the announcement of a shutdown.
             if !cluster.is_stopping {
-                omit_unreachable_members(&mut site);
+                omit_unreachable_members(&mut access);
             }
             let (audit, last) = if let Some(state) = &mut state {
                 state
             } else {
                 // Opening the repository prevents archiving with a wrong password.
-                let audit = with_memory_permit(|| Audit::new(&site))?;
-                state.insert((audit, Log::of(&site, &site.uid)?.marks(0)?.pop()))
+                let audit = with_memory_permit(|| Audit::new(&access))?;
+                state.insert((audit, Log::of(&access, &access.uid)?.marks(0)?.pop()))
             };
-            let mark = round(&site, last.as_ref(), || environment.now()).inspect_err(|_| {
+            let mark = round(&access, last.as_ref(), || environment.now()).inspect_err(|_| {
                 if cluster.is_stopping {
                     // The engines may have stopped under an earlier archiver. A round empties the
                     // spools even then.
                     if let Err(error) =
-                        Log::of(&site, &site.uid).and_then(|log| mark_tail(&log, None, 0))
+                        Log::of(&access, &access.uid).and_then(|log| mark_tail(&log, None, 0))
                     {
                         tracing::warn!(
                             error = format_error(&error),
@@ -94,15 +94,16 @@ pub fn archive_cluster(cluster: &Cluster, environment: &impl Surroundings) -> an
                 }
             })?;
             *last = Some(mark);
-            let report = with_memory_permit(|| audit.check(&site, environment.now()))?;
+            let report = with_memory_permit(|| audit.check(&access, environment.now()))?;
             if cluster.is_stopping {
-                announce_shutdown(&site, report, environment);
+                announce_shutdown(&access, report, environment);
             } else {
                 // An unreachable member receives the next report.
-                site.members
+                access
+                    .members
                     .iter()
                     .for_each(|member| drop(member.report(&report)));
-                wait_for_segments(&site, due, environment);
+                wait_for_segments(&access, due, environment);
             }
             Ok(())
         });
@@ -132,9 +133,9 @@ pub fn archive_cluster(cluster: &Cluster, environment: &impl Surroundings) -> an
 
 /// Excludes unreachable members from this round of log archiving. All members are probed in
 /// parallel, so that an unreachable member causes only one timeout.
-fn omit_unreachable_members(site: &mut Site) {
+fn omit_unreachable_members(access: &mut ClusterAccess) {
     let responsive: Vec<_> = std::thread::scope(|scope| {
-        let members = site.members.iter();
+        let members = access.members.iter();
         let probes: Vec<_> = members
             .map(|it| scope.spawn(|| it.segments().map(|_| it.clone())))
             .collect();
@@ -148,15 +149,15 @@ fn omit_unreachable_members(site: &mut Site) {
         results.filter_map(|it| it.inspect_err(log).ok()).collect()
     });
     if !responsive.is_empty() {
-        site.members = responsive;
+        access.members = responsive;
     }
 }
 
 /// Waits until the next archiving round is due, or a member has a backlog of log segments.
-fn wait_for_segments(site: &Site, due: Timestamp, environment: &impl Surroundings) {
+fn wait_for_segments(access: &ClusterAccess, due: Timestamp, environment: &impl Surroundings) {
     loop {
         environment.pause(RETRY_DELAY);
-        let spool = site
+        let spool = access
             .members
             .iter()
             .find_map(|member| member.segments().ok());
@@ -168,11 +169,16 @@ fn wait_for_segments(site: &Site, due: Timestamp, environment: &impl Surrounding
 
 /// Reports repeatedly to the members of a stopping database that their log is archived, so that the
 /// operator can delete their pods.
-fn announce_shutdown(site: &Site, mut report: ArchiveReport, environment: &impl Surroundings) {
+fn announce_shutdown(
+    access: &ClusterAccess,
+    mut report: ArchiveReport,
+    environment: &impl Surroundings,
+) {
     report.draining = true;
     let until = environment.now() + SHUTDOWN_INTERVAL;
     while environment.now() < until {
-        site.members
+        access
+            .members
             .iter()
             .for_each(|member| drop(member.report(&report)));
         environment.pause(RETRY_DELAY);
@@ -195,11 +201,11 @@ fn watch_member(cluster: &Cluster, index: usize, environment: &impl Surroundings
     let mut last_error = None;
     loop {
         // The archiving loop reports this error.
-        let Ok(site) = environment.site(cluster) else {
+        let Ok(access) = environment.connect(cluster) else {
             environment.pause(RETRY_DELAY);
             continue;
         };
-        let member = &*site.members[index];
+        let member = &*access.members[index];
         // A new client must resolve a name that may be gone, so the first failures keep this one.
         let mut failures = 0;
         while failures < MAX_FAILURES {
@@ -233,8 +239,8 @@ pub fn store_tail(
     let Some(tail) = member.wait_for_tail()? else {
         return Ok(());
     };
-    let site = environment.site(cluster)?;
-    let log = Log::of(&site, &site.uid)?;
+    let access = environment.connect(cluster)?;
+    let log = Log::of(&access, &access.uid)?;
     let last = log
         .marks(0)?
         .pop()
@@ -260,7 +266,7 @@ pub fn store_tail(
         && with_memory_permit(|| differs(&log, member, name))?
     {
         drain(
-            &log.start_next(&site)?,
+            &log.start_next(&access)?,
             member,
             OnConflict::StoreSpare,
             || environment.now(),
@@ -301,22 +307,26 @@ fn mark_tail(log: &Log, spooled: Option<&String>, time: i64) -> Result<()> {
 ///
 /// # Errors
 /// Fails unless exactly one member acts as the leader and its segments and the mark can be stored.
-pub fn round(site: &Site, last: Option<&Mark>, now: impl Fn() -> Timestamp) -> Result<Mark> {
-    let mut log = Log::of(site, &site.uid)?;
+pub fn round(
+    access: &ClusterAccess,
+    last: Option<&Mark>,
+    now: impl Fn() -> Timestamp,
+) -> Result<Mark> {
+    let mut log = Log::of(access, &access.uid)?;
     let time = now().as_second();
     let mut store = |force: bool| -> Result<_> {
         let mut end = End::read(&log, last)?;
-        let (leader, rotated) = rotate(site, force, &end.lineages)
-            .inspect_err(|_| drain_followers(site, &log, None, &now))?;
+        let (leader, rotated) = rotate(access, force, &end.lineages)
+            .inspect_err(|_| drain_followers(access, &log, None, &now))?;
         if !force && end.is_after(&rotated.segment) {
             return Ok(None);
         }
         if with_memory_permit(|| end.is_abandoned(&log, leader, &rotated))? {
-            (log, end.mark) = (log.start_next(site)?, None);
+            (log, end.mark) = (log.start_next(access)?, None);
         }
         let marked = end.mark.as_ref().map_or("", |it| &it.segment);
         drain(&log, leader, OnConflict::ReplaceAfter(marked), &now)?;
-        drain_followers(site, &log, Some(leader.name()), &now);
+        drain_followers(access, &log, Some(leader.name()), &now);
         let stored = log.segments(&rotated.segment)?;
         Ok(stored.contains_key(&rotated.segment).then_some(rotated))
     };
@@ -336,7 +346,7 @@ pub fn round(site: &Site, last: Option<&Mark>, now: impl Fn() -> Timestamp) -> R
         // The new mark supersedes the old one. A store that forbids deletion keeps both.
         let _ = log.unmark(last);
     }
-    for member in &site.members {
+    for member in &access.members {
         // An unreachable member receives a later confirmation.
         let _ = member.confirm(time);
     }
@@ -345,13 +355,13 @@ pub fn round(site: &Site, last: Option<&Mark>, now: impl Fn() -> Timestamp) -> R
 
 /// Closes the current log segment. Returns the leader and the output of its `rotate-log` verb.
 fn rotate<'a>(
-    site: &'a Site,
+    access: &'a ClusterAccess,
     force: bool,
     lineages: &[String],
 ) -> Result<(&'a dyn Member, RotateLogOutput)> {
     let params = json!({"force": force, "lineages": lineages.join(" ")});
     let (mut leaders, mut refusals) = (vec![], vec![]);
-    for member in &site.members {
+    for member in &access.members {
         match member.call(Verb::RotateLog, &params, None) {
             Ok(output) => leaders.push((&**member, output)),
             Err(error) => refusals.push(format_error(&error)),
@@ -378,9 +388,14 @@ fn rotate<'a>(
 
 /// Archives log segments left on followers, such as a former leader. A failure does not block the
 /// rest of the archiving round.
-fn drain_followers(site: &Site, log: &Log, leader: Option<&str>, now: impl Fn() -> Timestamp) {
+fn drain_followers(
+    access: &ClusterAccess,
+    log: &Log,
+    leader: Option<&str>,
+    now: impl Fn() -> Timestamp,
+) {
     let conflict = leader.map_or(OnConflict::LeaveInSpool, |_| OnConflict::StoreSpare);
-    for member in site.members.iter().filter(|it| Some(it.name()) != leader) {
+    for member in access.members.iter().filter(|it| Some(it.name()) != leader) {
         if let Err(error) = drain(log, &**member, conflict, &now) {
             tracing::warn!(
                 member = member.name(),

@@ -7,7 +7,7 @@ use backlot_api::job::Outcome;
 use backlot_standard::backup::{ArchiveProblem, ArchiveReport};
 use jiff::Timestamp;
 
-use crate::Site;
+use crate::ClusterAccess;
 use crate::continuity::{describe_fork, first_gap, list_after};
 use crate::log::{Log, Segments, restored_bytes};
 use crate::repository::{Depth, Record, Repository, Snapshot};
@@ -26,9 +26,9 @@ const SIZE_STEP: u64 = 16 << 20;
 ///
 /// # Errors
 /// Fails if the store cannot be read or the password is wrong.
-pub fn check_presence(site: &Site, snapshot_id: &str) -> Result<Outcome> {
+pub fn check_presence(access: &ClusterAccess, snapshot_id: &str) -> Result<Outcome> {
     let missing = format!("the newest backup (snapshot {snapshot_id}) is missing from the store");
-    let Some(repository) = Repository::open(site)? else {
+    let Some(repository) = Repository::open(access)? else {
         return Ok(Outcome::Damaged(missing));
     };
     let mut snapshots = repository.snapshots()?.into_iter();
@@ -58,9 +58,9 @@ impl Audit {
     ///
     /// # Errors
     /// Fails if the repository does not exist or cannot be opened.
-    pub fn new(site: &Site) -> Result<Self> {
+    pub fn new(access: &ClusterAccess) -> Result<Self> {
         Ok(Self {
-            repository: Repository::open(site)?.context(
+            repository: Repository::open(access)?.context(
                 "cannot check the log archive: the first backup has not started, so the backup \
                  repository does not exist",
             )?,
@@ -78,13 +78,13 @@ impl Audit {
     ///
     /// # Errors
     /// Fails if the store cannot be read. Damage is returned in the report.
-    pub fn check(&mut self, site: &Site, now: Timestamp) -> Result<ArchiveReport> {
-        let files = site.store.below("snapshots").list()?;
+    pub fn check(&mut self, access: &ClusterAccess, now: Timestamp) -> Result<ArchiveReport> {
+        let files = access.store.below("snapshots").list()?;
         let is_current = self.last_full_check.as_ref().is_some_and(|(time, known)| {
             now.as_second() - time < FULL_CHECK_INTERVAL && *known == files
         });
         if !is_current || self.newest_damage.is_some() {
-            self.check_backups(site)?;
+            self.check_backups(access)?;
             self.last_full_check = Some((now.as_second(), files));
         }
         let checked_at = self.last_full_check.as_ref().map(|it| it.0);
@@ -95,11 +95,11 @@ impl Audit {
                 ..ArchiveReport::default()
             });
         };
-        let log = Log::after(site, &newest)?;
+        let log = Log::after(access, &newest)?;
         let (marks, mut segments) = list_after(&log, &newest)?;
         self.sample(&log, &segments)?;
         segments.retain(|_, object| !self.corrupt.contains(object));
-        let end = if log.generation < Log::of(site, &site.uid)?.generation {
+        let end = if log.generation < Log::of(access, &access.uid)?.generation {
             Some(describe_fork(&log, &newest)?)
         } else {
             first_gap(&newest, &marks, &segments).map(|gap| {
@@ -126,11 +126,11 @@ impl Audit {
         })
     }
 
-    fn check_backups(&mut self, site: &Site) -> Result<()> {
-        let repository = self.repository.reopen(site)?;
+    fn check_backups(&mut self, access: &ClusterAccess) -> Result<()> {
+        let repository = self.repository.reopen(access)?;
         let mut backups = repository.snapshots()?;
         backups
-            .retain(|it| it.record.cluster_uid == site.uid && it.record.taken.log_from.is_some());
+            .retain(|it| it.record.cluster_uid == access.uid && it.record.taken.log_from.is_some());
         self.newest = backups.last().map(|it| it.record.clone());
         let generation = self.newest.as_ref().map(|it| it.log_generation);
         backups.retain(|it| Some(it.record.log_generation) == generation);
@@ -144,7 +144,7 @@ impl Audit {
         }
         self.newest_damage = reader.damage(newest, Depth::Presence)?;
         let (mut marks, mut segments) =
-            list_after(&Log::after(site, &oldest.record)?, &oldest.record)?;
+            list_after(&Log::after(access, &oldest.record)?, &oldest.record)?;
         segments.retain(|_, object| !self.corrupt.contains(object));
         // A later gap limits the end of the recoverable range, not its start.
         let finished = |backup: &Snapshot| backup.record.taken.completion_time.0.as_second();

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
 use backlot_api::backup::BackupResult;
-use backlot_api::job::{Order, Outcome};
+use backlot_api::job::{BackupRequest, Outcome};
 use backlot_standard::backup::{BackupOutput, is_segment_name};
 use backlot_standard::segment_names::SegmentNames;
 use jiff::Timestamp;
@@ -19,7 +19,7 @@ use crate::log::Log;
 use crate::member::Member;
 use crate::repository::{Depth, Draft, Record, Repository, Snapshot};
 use crate::store::{QuotaExhausted, WriteFailed};
-use crate::{Site, format_error};
+use crate::{ClusterAccess, format_error};
 
 /// Maximum number of snapshot IDs that fit into the pod's termination message.
 const MAX_REPORTED_IDS: usize = 230;
@@ -37,10 +37,13 @@ pub(crate) struct Uploaded {
 pub(crate) fn stream(
     repository: &Repository,
     member: &Arc<dyn Member>,
-    order: &Order,
+    request: &BackupRequest,
 ) -> Result<Uploaded> {
-    let (params, source) = (json!({"method": order.method.name}), Arc::clone(member));
-    let draft = repository.draft(vec![Box::new(move || source.backup(&params))], &order.about)?;
+    let (params, source) = (json!({"method": request.method.name}), Arc::clone(member));
+    let draft = repository.draft(
+        vec![Box::new(move || source.backup(&params))],
+        &request.about,
+    )?;
     Ok(Uploaded {
         member: member.name().to_owned(),
         output: draft.parts[0].output.clone(),
@@ -51,18 +54,18 @@ pub(crate) fn stream(
 /// Takes a backup, unless the store already has one for this request. `upload` streams the data
 /// into the repository.
 pub(crate) fn take(
-    site: &Site,
-    order: &Order,
+    access: &ClusterAccess,
+    request: &BackupRequest,
     upload: impl Fn(&Repository) -> Result<Uploaded>,
     now: impl Fn() -> Timestamp,
 ) -> Result<Outcome> {
-    let repository = Repository::open_or_create(site)?;
-    let is_requested = |snapshot: &&Snapshot| snapshot.record.id == order.id;
+    let repository = Repository::open_or_create(access)?;
+    let is_requested = |snapshot: &&Snapshot| snapshot.record.id == request.id;
     let mut all = repository.snapshots()?;
     if !all.iter().any(|snapshot| is_requested(&snapshot)) {
-        if let Err(error) = write(site, &repository, order, upload, &now) {
+        if let Err(error) = write(access, &repository, request, upload, &now) {
             if error.is::<WriteFailed>()
-                && let Err(error) = free_space(site, order, error.is::<QuotaExhausted>(), now())
+                && let Err(error) = free_space(access, request, error.is::<QuotaExhausted>(), now())
             {
                 tracing::warn!(
                     error = format_error(&error),
@@ -73,13 +76,13 @@ pub(crate) fn take(
         }
         all = repository.snapshots()?;
     }
-    all.retain(|snapshot| snapshot.record.cluster_uid == site.uid);
+    all.retain(|snapshot| snapshot.record.cluster_uid == access.uid);
     let own = all
         .iter()
         .find(is_requested)
         .context("the backup is missing from the store after it was written")?;
     // The backup is valid even if nothing can be deleted, as in a store with object lock.
-    let maintained = maintain(site, &repository, order, now())
+    let maintained = maintain(access, &repository, request, now())
         .context("cannot apply the backup retention policy: old backups were not deleted");
     let warnings = [report_damage(&repository), maintained];
     let warnings: Vec<_> = warnings
@@ -92,7 +95,7 @@ pub(crate) fn take(
     let remaining = repository.snapshots().ok().map(|remaining| {
         let own = remaining
             .into_iter()
-            .filter(|it| it.record.cluster_uid == site.uid);
+            .filter(|it| it.record.cluster_uid == access.uid);
         own.map(|it| it.record.taken.snapshot).collect::<Vec<_>>()
     });
     Ok(Outcome::Taken {
@@ -103,13 +106,13 @@ pub(crate) fn take(
 }
 
 fn write(
-    site: &Site,
+    access: &ClusterAccess,
     repository: &Repository,
-    order: &Order,
+    request: &BackupRequest,
     upload: impl Fn(&Repository) -> Result<Uploaded>,
     now: impl Fn() -> Timestamp,
 ) -> Result<()> {
-    let log = Log::of(site, &site.uid)?;
+    let log = Log::of(access, &access.uid)?;
     let started = Timestamp::from_second(now().as_second())?;
     let Uploaded {
         draft,
@@ -126,7 +129,7 @@ fn write(
         "{member} returned an invalid log segment name"
     );
     ensure!(
-        Log::of(site, &site.uid)?.generation == log.generation,
+        Log::of(access, &access.uid)?.generation == log.generation,
         "the history of the database forked during the backup, for example in a forced \
          recovery; take another backup"
     );
@@ -134,21 +137,21 @@ fn write(
         log.add_backup(first, lineage, finished)?;
     }
     let record = Record {
-        id: order.id.clone(),
-        name: order.name.clone(),
-        is_scheduled: order.is_scheduled,
-        cluster_uid: site.uid.clone(),
-        engine: order.engine.clone(),
-        version: order.version.clone(),
-        method: order.method.name.clone(),
+        id: request.id.clone(),
+        name: request.name.clone(),
+        is_scheduled: request.is_scheduled,
+        cluster_uid: access.uid.clone(),
+        engine: request.engine.clone(),
+        version: request.version.clone(),
+        method: request.method.name.clone(),
         sha256: draft.parts[0].sha256.clone(),
         shares: draft.parts[1..]
             .iter()
             .map(|it| it.sha256.clone())
             .collect(),
-        namespace_uid: order.namespace_uid.clone(),
-        is_restored: order.is_restored,
-        segment_names: order.segment_names.clone().map(|names| SegmentNames {
+        namespace_uid: request.namespace_uid.clone(),
+        is_restored: request.is_restored,
+        segment_names: request.segment_names.clone().map(|names| SegmentNames {
             rollover: output.segment_rollover.or(names.rollover),
             ..names
         }),
@@ -160,7 +163,7 @@ fn write(
             completion_time: finished.into(),
             bytes: draft.bytes,
             stored_bytes: draft.stored_bytes,
-            consistency: order.method.consistency,
+            consistency: request.method.consistency,
             position: (output.position).map(|text| {
                 text.chars()
                     .filter(|it| it.is_ascii_graphic() || *it == ' ')

@@ -3,36 +3,36 @@
 //! Invariant: nothing within the store's minimum retention is deleted.
 
 use anyhow::{Context as _, Result, ensure};
-use backlot_api::job::Order;
+use backlot_api::job::BackupRequest;
 use jiff::Timestamp;
 
 use crate::log::Log;
 use crate::repository::{Depth, Repository, Snapshot};
-use crate::{Site, retention};
+use crate::{ClusterAccess, retention};
 
 /// Repairs the repository and applies retention after a successful backup.
 pub(crate) fn maintain(
-    site: &Site,
+    access: &ClusterAccess,
     repository: &Repository,
-    order: &Order,
+    request: &BackupRequest,
     now: Timestamp,
 ) -> Result<()> {
     repository.repair()?;
-    if order.keep.is_none() {
+    if request.keep.is_none() {
         return Ok(());
     }
     // The log is cut first, so that it outlives its backup by one cycle and a running restore can
     // finish.
-    cut_log(site, repository)?;
+    cut_log(access, repository)?;
     repository.forget(&expired(
-        &own_backups(site, repository, order)?,
-        order,
+        &own_backups(access, repository, request)?,
+        request,
         false,
         now,
     ))?;
     repository.prune()?;
     ensure!(
-        !has_foreign_backups(site, repository, order)?,
+        !has_foreign_backups(access, repository, request)?,
         "some backups belong to an earlier namespace with the same name, and prevent the \
          deletion of all later log segments. Ask an administrator to add the namespace as both \
          `fromNamespace` and `toNamespace` to spec.restoreGrants of the BackupStore"
@@ -42,19 +42,19 @@ pub(crate) fn maintain(
 
 /// Applies retention without a grace period, and deletes what failed backups have uploaded.
 pub(crate) fn free_space(
-    site: &Site,
-    order: &Order,
+    access: &ClusterAccess,
+    request: &BackupRequest,
     is_over_quota: bool,
     now: Timestamp,
 ) -> Result<()> {
     // A new handle, because threads of the failed upload may still report errors to the old one.
-    let repository = Repository::open(site)?.context("the backup repository is missing")?;
-    let own = own_backups(site, &repository, order)?;
-    if let Some(newest) = own.last().filter(|_| order.keep.is_some()) {
-        let expired = expired(&own, order, is_over_quota, now);
+    let repository = Repository::open(access)?.context("the backup repository is missing")?;
+    let own = own_backups(access, &repository, request)?;
+    if let Some(newest) = own.last().filter(|_| request.keep.is_some()) {
+        let expired = expired(&own, request, is_over_quota, now);
         let discards_log = is_over_quota
-            && order.log_archive == Some(false)
-            && !has_foreign_backups(site, &repository, order)?;
+            && request.log_archive == Some(false)
+            && !has_foreign_backups(access, &repository, request)?;
         if (discards_log || !expired.is_empty())
             && repository
                 .reader()?
@@ -63,40 +63,49 @@ pub(crate) fn free_space(
         {
             repository.forget(&expired)?;
             if discards_log {
-                discard_log(site, &own, order, now)?;
+                discard_log(access, &own, request, now)?;
             }
         }
-        cut_log(site, &repository)?;
+        cut_log(access, &repository)?;
     }
     repository.prune_now()
 }
 
-fn may_expire(backup: &Snapshot, order: &Order) -> bool {
-    order.inherits_backups || backup.record.belongs_to(order.namespace_uid.as_deref())
+fn may_expire(backup: &Snapshot, request: &BackupRequest) -> bool {
+    request.inherits_backups || backup.record.belongs_to(request.namespace_uid.as_deref())
 }
 
-fn own_backups(site: &Site, repository: &Repository, order: &Order) -> Result<Vec<Snapshot>> {
+fn own_backups(
+    access: &ClusterAccess,
+    repository: &Repository,
+    request: &BackupRequest,
+) -> Result<Vec<Snapshot>> {
     let mut own = repository.snapshots()?;
-    own.retain(|it| it.record.cluster_uid == site.uid && may_expire(it, order));
+    own.retain(|it| it.record.cluster_uid == access.uid && may_expire(it, request));
     Ok(own)
 }
 
-fn has_foreign_backups(site: &Site, repository: &Repository, order: &Order) -> Result<bool> {
-    let is_foreign = |it: &Snapshot| it.record.cluster_uid == site.uid && !may_expire(it, order);
+fn has_foreign_backups(
+    access: &ClusterAccess,
+    repository: &Repository,
+    request: &BackupRequest,
+) -> Result<bool> {
+    let is_foreign =
+        |it: &Snapshot| it.record.cluster_uid == access.uid && !may_expire(it, request);
     Ok(repository.snapshots()?.iter().any(is_foreign))
 }
 
 /// Deletes the archived log segments that cannot be replayed on any remaining backup of the
 /// database.
-fn cut_log(site: &Site, repository: &Repository) -> Result<()> {
+fn cut_log(access: &ClusterAccess, repository: &Repository) -> Result<()> {
     let backups = repository.snapshots()?;
-    let current = Log::of(site, &site.uid)?.generation;
+    let current = Log::of(access, &access.uid)?.generation;
     for generation in 0..=current {
-        let log = Log::open(site, &site.uid, generation)?;
+        let log = Log::open(access, &access.uid, generation)?;
         let starts = backups
             .iter()
             .filter(|it| {
-                it.record.cluster_uid == site.uid && it.record.log_generation == generation
+                it.record.cluster_uid == access.uid && it.record.log_generation == generation
             })
             .filter_map(|it| it.record.taken.log_from.as_ref());
         if let Some(first) = starts.min() {
@@ -113,10 +122,17 @@ fn cut_log(site: &Site, repository: &Repository) -> Result<()> {
 
 /// Deletes the archived logs of these backups, except logs that extend into the store's minimum
 /// retention period.
-fn discard_log(site: &Site, backups: &[Snapshot], order: &Order, now: Timestamp) -> Result<()> {
+fn discard_log(
+    access: &ClusterAccess,
+    backups: &[Snapshot],
+    request: &BackupRequest,
+    now: Timestamp,
+) -> Result<()> {
     for backup in backups {
-        let log = Log::after(site, &backup.record)?;
-        if order.minimum_retention_days == 0 || log.marks(retention_start(order, now))?.is_empty() {
+        let log = Log::after(access, &backup.record)?;
+        if request.minimum_retention_days == 0
+            || log.marks(retention_start(request, now))?.is_empty()
+        {
             log.clear()?;
         }
     }
@@ -125,18 +141,18 @@ fn discard_log(site: &Site, backups: &[Snapshot], order: &Order, now: Timestamp)
 
 /// Returns the time, in Unix seconds, after which backups are protected from deletion by the
 /// store's minimum retention period.
-fn retention_start(order: &Order, now: Timestamp) -> i64 {
-    now.as_second() - i64::from(order.minimum_retention_days) * 86_400
+fn retention_start(request: &BackupRequest, now: Timestamp) -> i64 {
+    now.as_second() - i64::from(request.minimum_retention_days) * 86_400
 }
 
 /// Returns the backups that neither `keep` nor the store's minimum retention covers.
 fn expired<'a>(
     all: &'a [Snapshot],
-    order: &Order,
+    request: &BackupRequest,
     is_over_quota: bool,
     now: Timestamp,
 ) -> Vec<&'a Snapshot> {
-    let Some(keep) = order.keep else {
+    let Some(keep) = request.keep else {
         return vec![];
     };
     // The first backup of a log generation is the only base for the times until the second, so it
@@ -157,8 +173,8 @@ fn expired<'a>(
     let ages: Vec<_> = all.iter().map(age).chain([(now, false)]).collect();
     let stays = retention::kept(&ages, keep);
     // Recovery to the start of the period needs the last backup before it.
-    let period_start = retention_start(order, now);
-    let deletable = match order.minimum_retention_days {
+    let period_start = retention_start(request, now);
+    let deletable = match request.minimum_retention_days {
         0 => all.len(),
         _ => all
             .iter()

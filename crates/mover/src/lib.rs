@@ -62,7 +62,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Result;
-use backlot_api::job::{Choice, Cluster, Order, Outcome};
+use backlot_api::job::{BackupRequest, Choice, Cluster, Outcome};
 use backlot_standard::backup::Scope;
 use backlot_standard::result::Exit;
 use backlot_standard::verb::Verb;
@@ -81,7 +81,7 @@ const ARCHIVE_DELAY: i64 = 180;
 
 /// The clients that a backup or restore job uses to reach one database's members and its backup
 /// store.
-pub struct Site {
+pub struct ClusterAccess {
     /// UID of the cluster.
     pub uid: String,
     /// The members, in order of preference for the task.
@@ -98,7 +98,7 @@ pub trait Surroundings: Sync {
     ///
     /// # Errors
     /// Fails if the cluster's keys or the store's credentials are missing or invalid.
-    fn site(&self, cluster: &Cluster) -> Result<Site>;
+    fn connect(&self, cluster: &Cluster) -> Result<ClusterAccess>;
     /// Returns the current time.
     fn now(&self) -> Timestamp;
     /// Sleeps for the given duration.
@@ -107,14 +107,18 @@ pub trait Surroundings: Sync {
 
 /// Takes a backup. With `Scope::Cluster`, tries members until one succeeds. With `Scope::Member`,
 /// combines data from all available members.
-pub fn back_up(cluster: &Cluster, order: &Order, environment: &impl Surroundings) -> Outcome {
+pub fn back_up(
+    cluster: &Cluster,
+    request: &BackupRequest,
+    environment: &impl Surroundings,
+) -> Outcome {
     let sources = set::ShareSources::default();
-    retry_on_members(cluster, environment, |site, member| {
-        let upload = |repository: &Repository| match order.method.scope {
-            Scope::Cluster => backup::stream(repository, member, order),
-            Scope::Member => sources.upload(repository, &site.members, order),
+    retry_on_members(cluster, environment, |access, member| {
+        let upload = |repository: &Repository| match request.method.scope {
+            Scope::Cluster => backup::stream(repository, member, request),
+            Scope::Member => sources.upload(repository, &access.members, request),
         };
-        backup::take(site, order, upload, || environment.now())
+        backup::take(access, request, upload, || environment.now())
     })
 }
 
@@ -122,9 +126,9 @@ pub fn back_up(cluster: &Cluster, order: &Order, environment: &impl Surroundings
 pub fn restore(cluster: &Cluster, choice: &Choice, environment: &impl Surroundings) -> Outcome {
     // Damage is rare, so only a retry downloads the data an extra time to locate it.
     let depth = Cell::new(Depth::Presence);
-    retry_on_members(cluster, environment, |site, member| {
+    retry_on_members(cluster, environment, |access, member| {
         let depth = depth.replace(Depth::Content);
-        let found = find_when_archived(site, choice, depth, environment);
+        let found = find_when_archived(access, choice, depth, environment);
         let is_final = |error: &anyhow::Error| {
             let exit = error.downcast_ref().map(|it: &VerbFailed| it.0.exit);
             matches!(
@@ -132,7 +136,7 @@ pub fn restore(cluster: &Cluster, choice: &Choice, environment: &impl Surroundin
                 Some(Exit::Invalid | Exit::Unsupported | Exit::Unsafe | Exit::Conflict)
             ) || depth == Depth::Content && error.is::<Refused>()
         };
-        match found.and_then(|found| restore::send_backup(site, &**member, choice, found)) {
+        match found.and_then(|found| restore::send_backup(access, &**member, choice, found)) {
             Err(error) if is_final(&error) => Ok(Outcome::Refused(format_error(&error))),
             restored => restored.map(Outcome::Restored),
         }
@@ -142,7 +146,7 @@ pub fn restore(cluster: &Cluster, choice: &Choice, environment: &impl Surroundin
 /// Finds the backup and log to restore. Waits for the archiver if the requested time is very
 /// recent.
 fn find_when_archived(
-    site: &Site,
+    access: &ClusterAccess,
     choice: &Choice,
     depth: Depth,
     environment: &impl Surroundings,
@@ -151,7 +155,7 @@ fn find_when_archived(
         (environment.now().as_second() - it.time.as_second()).abs() < ARCHIVE_DELAY
     };
     loop {
-        match restore::find(site, choice, depth) {
+        match restore::find(access, choice, depth) {
             Err(error) if error.downcast_ref().is_some_and(is_recent) => {
                 environment.pause(Duration::from_secs(15));
             }
@@ -179,24 +183,24 @@ pub fn verify(cluster: &Cluster, is_masked: bool, environment: &impl Surrounding
 fn retry_on_members(
     cluster: &Cluster,
     environment: &impl Surroundings,
-    work: impl Fn(&Site, &Arc<dyn Member>) -> Result<Outcome>,
+    work: impl Fn(&ClusterAccess, &Arc<dyn Member>) -> Result<Outcome>,
 ) -> Outcome {
-    let site = match environment.site(cluster) {
-        Ok(site) => site,
+    let access = match environment.connect(cluster) {
+        Ok(access) => access,
         Err(error) => return Outcome::Failed(format_error(&error)),
     };
     let mut first_error = None;
-    for member in site.members.iter().cycle().take(MAX_ATTEMPTS) {
+    for member in access.members.iter().cycle().take(MAX_ATTEMPTS) {
         if first_error.is_some() {
             environment.pause(Duration::from_secs(5));
         }
-        match work(&site, member) {
+        match work(&access, member) {
             Ok(outcome) => return outcome,
             Err(error) => {
                 tracing::warn!(
                     member = member.name(),
                     error = format_error(&error),
-                    "attempt failed"
+                    "the backup or restore attempt failed on this member"
                 );
                 first_error.get_or_insert(error);
             }

@@ -9,7 +9,7 @@ use crate::continuity::{first_gap, list_after};
 use crate::log::{Log, Mark};
 use crate::repository::{Record, Repository};
 use crate::store::Store;
-use crate::{Site, format_error};
+use crate::{ClusterAccess, format_error};
 
 /// Calls `visit` for each backup of one namespace, or of all namespaces.
 ///
@@ -28,17 +28,17 @@ pub fn each(
     for namespace in namespaces.iter().filter(|name| *name != "lost+found") {
         for name in root.below(namespace).directories()? {
             let database = format!("{namespace}/{name}");
-            let site = Site {
+            let access = ClusterAccess {
                 uid: String::new(),
                 members: vec![],
                 store: root.below(&database),
                 password: password_of(&database, store_password.as_bytes()),
             };
-            let opened = Repository::open(&site);
+            let opened = Repository::open(&access);
             let found = opened.and_then(|it| it.map_or(Ok(vec![]), |it| it.snapshots()));
             errors.extend(found.as_ref().err().map(format_error));
             for record in found.into_iter().flatten().map(|it| it.record) {
-                let log_until = log_until(&site, &record);
+                let log_until = log_until(&access, &record);
                 errors.extend(log_until.as_ref().err().map(format_error));
                 visit(Listed {
                     log_until: log_until.unwrap_or_default(),
@@ -56,8 +56,8 @@ pub fn each(
     Ok(())
 }
 
-fn log_until(site: &Site, record: &Record) -> Result<Option<Timestamp>> {
-    let (marks, segments) = list_after(&Log::after(site, record)?, record)?;
+fn log_until(access: &ClusterAccess, record: &Record) -> Result<Option<Timestamp>> {
+    let (marks, segments) = list_after(&Log::after(access, record)?, record)?;
     let gap = first_gap(record, &marks, &segments);
     Ok(gap.map_or(marks.last().map(Mark::timestamp), |gap| gap.reachable))
 }

@@ -21,7 +21,7 @@ use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundK
 use ring::hmac;
 use ring::rand::{SecureRandom as _, SystemRandom};
 
-use crate::Site;
+use crate::ClusterAccess;
 use crate::repository::Record;
 use crate::store::Store;
 
@@ -60,42 +60,42 @@ impl Log {
     ///
     /// # Errors
     /// Fails if the store cannot be listed.
-    pub fn of(site: &Site, uid: &str) -> Result<Self> {
+    pub fn of(access: &ClusterAccess, uid: &str) -> Result<Self> {
         let number = |name: &String| name.strip_prefix(uid)?.strip_prefix('.')?.parse().ok();
-        let directories = site.store.below("log").directories()?;
+        let directories = access.store.below("log").directories()?;
         Self::open(
-            site,
+            access,
             uid,
             directories.iter().filter_map(number).max().unwrap_or(0),
         )
     }
 
     /// Opens the archived log that can be replayed on top of `backup`.
-    pub(crate) fn after(site: &Site, backup: &Record) -> Result<Self> {
-        Self::open(site, &backup.cluster_uid, backup.log_generation)
+    pub(crate) fn after(access: &ClusterAccess, backup: &Record) -> Result<Self> {
+        Self::open(access, &backup.cluster_uid, backup.log_generation)
     }
 
     /// Starts and returns a separate log archive, because the database's history has diverged from
     /// the current one, for example in a forced recovery.
-    pub(crate) fn start_next(&self, site: &Site) -> Result<Self> {
-        let next = Self::open(site, &site.uid, self.generation.saturating_add(1))?;
+    pub(crate) fn start_next(&self, access: &ClusterAccess) -> Result<Self> {
+        let next = Self::open(access, &access.uid, self.generation.saturating_add(1))?;
         next.write("start", &[])?;
         tracing::warn!(log = %next.store, "the database's history has forked, for example in a forced recovery; log archiving \
              needs a new backup");
         Ok(next)
     }
 
-    pub(crate) fn open(site: &Site, uid: &str, generation: u32) -> Result<Self> {
+    pub(crate) fn open(access: &ClusterAccess, uid: &str, generation: u32) -> Result<Self> {
         let directory = match generation {
             0 => uid.to_owned(),
             _ => format!("{uid}.{generation}"),
         };
-        let password = hmac::Key::new(hmac::HMAC_SHA256, site.password.as_bytes());
+        let password = hmac::Key::new(hmac::HMAC_SHA256, access.password.as_bytes());
         let key = hmac::sign(&password, format!("log/{uid}").as_bytes());
         let key = UnboundKey::new(&CHACHA20_POLY1305, key.as_ref())
             .map_err(|_| anyhow!("cannot derive the log encryption key"))?;
         Ok(Self {
-            store: site.store.below("log").below(&directory),
+            store: access.store.below("log").below(&directory),
             directory,
             generation,
             key: LessSafeKey::new(key),

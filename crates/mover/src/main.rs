@@ -12,7 +12,9 @@ use backlot_api::backup_store::{PASSWORD, StoreLocation};
 use backlot_api::job::{self, Cluster, Job, Keyring, Outcome, Task};
 use backlot_mover::member::Agent;
 use backlot_mover::store::{Quota, Store, credential};
-use backlot_mover::{Site, Surroundings, archive, back_up, format_error, list, restore, verify};
+use backlot_mover::{
+    ClusterAccess, Surroundings, archive, back_up, format_error, list, restore, verify,
+};
 use jiff::Timestamp;
 use serde::de::DeserializeOwned;
 use tokio::runtime::Runtime;
@@ -30,7 +32,7 @@ impl Pod {
 }
 
 impl Surroundings for Pod {
-    fn site(&self, cluster: &Cluster) -> Result<Site> {
+    fn connect(&self, cluster: &Cluster) -> Result<ClusterAccess> {
         let keyring: Keyring = read(job::KEYS)?;
         let keys = keyring
             .get(&cluster.uid)
@@ -38,7 +40,7 @@ impl Surroundings for Pod {
         let store = self
             .store()?
             .with_quota(cluster.directory(), self.quota.clone());
-        Ok(Site {
+        Ok(ClusterAccess {
             uid: cluster.uid.clone(),
             members: Agent::all(self.runtime.handle(), cluster, keys)?,
             store: store.below(&cluster.repository),
@@ -89,7 +91,7 @@ fn run_job() -> Result<Outcome> {
         }
         Task::Verify(cluster, is_masked) => Ok(verify(cluster, *is_masked, pod)),
         Task::CheckPresence(cluster, snapshot) => {
-            backlot_mover::audit::check_presence(&pod.site(cluster)?, snapshot)
+            backlot_mover::audit::check_presence(&pod.connect(cluster)?, snapshot)
         }
         Task::Archive(clusters) => Err(archive::run(clusters, pod)),
         Task::List(namespace) => {

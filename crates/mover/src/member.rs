@@ -115,7 +115,8 @@ pub trait Member: Send + Sync {
     fn acknowledge_tail(&self) -> Result<()>;
 }
 
-/// A failure that the verb itself reported, as opposed to a transport error.
+/// A failure reported by a command of the database image (a verb, such as `backup`), as opposed to
+/// a network error between this pod and the member's agent.
 #[derive(Debug, thiserror::Error)]
 #[error("{}", .0.message)]
 pub struct VerbFailed(pub Report);

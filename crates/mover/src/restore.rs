@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use crate::log::{Log, Mark, restored_bytes};
 use crate::member::{Input, Member};
 use crate::repository::{Depth, Reader, Repository, Snapshot};
-use crate::{Site, search};
+use crate::{ClusterAccess, search};
 
 /// Maximum number of streams of a multi-member backup that are restored concurrently.
 const MAX_CONCURRENT_SHARES: usize = 4;
@@ -38,14 +38,14 @@ pub struct Found {
 /// # Errors
 /// Fails if the store cannot be read, no permitted and intact backup reaches the target, or the
 /// data does not fit on the volume.
-pub fn find(site: &Site, choice: &Choice, depth: Depth) -> Result<Found> {
+pub fn find(access: &ClusterAccess, choice: &Choice, depth: Depth) -> Result<Found> {
     if let Some(volume) = &choice.volume {
-        return after_volume(site, volume, choice);
+        return after_volume(access, volume, choice);
     }
-    let (repository, all) = search::permitted(site, choice)?;
-    let (snapshot, end) = search::select(site, (&repository, &all), choice, depth)?;
+    let (repository, all) = search::permitted(access, choice)?;
+    let (snapshot, end) = search::select(access, (&repository, &all), choice, depth)?;
     let (record, taken) = (&snapshot.record, &snapshot.record.taken);
-    let log = Log::after(site, record)?;
+    let log = Log::after(access, record)?;
     let time = match &end {
         Some(end) => choice.time.unwrap_or(end.timestamp()),
         // A backup may lack writes that were made while it ran.
@@ -80,8 +80,8 @@ pub fn find(site: &Site, choice: &Choice, depth: Depth) -> Result<Found> {
     })
 }
 
-fn after_volume(site: &Site, volume: &Volume, choice: &Choice) -> Result<Found> {
-    let (log, end) = search::end_after_volume(site, volume, choice)?;
+fn after_volume(access: &ClusterAccess, volume: &Volume, choice: &Choice) -> Result<Found> {
+    let (log, end) = search::end_after_volume(access, volume, choice)?;
     Ok(Found {
         restored: Restored {
             backup: volume.name.clone(),
@@ -100,7 +100,7 @@ fn after_volume(site: &Site, volume: &Volume, choice: &Choice) -> Result<Found> 
 /// # Errors
 /// Fails if the data cannot be read or a call of the `restore` verb fails.
 pub fn send_backup(
-    site: &Site,
+    access: &ClusterAccess,
     first: &dyn Member,
     choice: &Choice,
     found: Found,
@@ -109,7 +109,7 @@ pub fn send_backup(
         let reader = repository.reader()?;
         let mut write = |into: &mut dyn Write| reader.read(snapshot, None, into);
         found.call(first, json!({"part": "backup"}), &mut write)?;
-        found.send_shares(site, &reader, snapshot)?;
+        found.send_shares(access, &reader, snapshot)?;
         snapshot.record.taken.log_from.clone()
     } else {
         // The agent fills in the directory.
@@ -153,10 +153,15 @@ impl Found {
 
     /// Sends the data streams of a multi-member backup, one at a time per member. No call is still
     /// running when this returns.
-    fn send_shares(&self, site: &Site, reader: &Reader<'_>, snapshot: &Snapshot) -> Result<()> {
+    fn send_shares(
+        &self,
+        access: &ClusterAccess,
+        reader: &Reader<'_>,
+        snapshot: &Snapshot,
+    ) -> Result<()> {
         let shares = snapshot.record.shares.len();
-        let all: Vec<_> = (0..shares).zip(site.members.iter().cycle()).collect();
-        for round in all.chunks(site.members.len().clamp(1, MAX_CONCURRENT_SHARES)) {
+        let all: Vec<_> = (0..shares).zip(access.members.iter().cycle()).collect();
+        for round in all.chunks(access.members.len().clamp(1, MAX_CONCURRENT_SHARES)) {
             std::thread::scope(|scope| {
                 let mut calls = vec![];
                 for &(share, member) in round {

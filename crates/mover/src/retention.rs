@@ -67,7 +67,7 @@ mod tests {
 
     use super::*;
 
-    /// Hours after a Monday's midnight.
+    /// Returns the time `hours` hours after 00:00 UTC on a fixed Monday.
     fn at(hours: i64) -> Timestamp {
         "2026-11-02T00:00:00Z".parse::<Timestamp>().unwrap()
             + jiff::SignedDuration::from_hours(hours)

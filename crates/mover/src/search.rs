@@ -7,7 +7,7 @@ use backlot_api::job::Choice;
 use backlot_api::protection::Volume;
 use jiff::Timestamp;
 
-use crate::Site;
+use crate::ClusterAccess;
 use crate::continuity::{Gap, describe_fork, first_gap, list_after};
 use crate::log::{Log, Mark};
 use crate::repository::{Depth, Reader, Record, Repository, Snapshot};
@@ -30,14 +30,17 @@ pub(crate) struct NotArchivedYet {
 }
 
 /// Opens the repository and lists the backups that the restoring namespace may read, oldest first.
-pub(crate) fn permitted(site: &Site, choice: &Choice) -> Result<(Repository, Vec<Snapshot>)> {
+pub(crate) fn permitted(
+    access: &ClusterAccess,
+    choice: &Choice,
+) -> Result<(Repository, Vec<Snapshot>)> {
     let none = || {
         Refused(format!(
             "the store has no backup of {}; check spec.restoreFrom.databaseName",
-            site.store
+            access.store
         ))
     };
-    let repository = Repository::open(site)?.ok_or_else(none)?;
+    let repository = Repository::open(access)?.ok_or_else(none)?;
     let all = repository.snapshots()?;
     ensure!(!all.is_empty(), none());
     let (own, foreign): (Vec<_>, Vec<_>) = all
@@ -54,21 +57,21 @@ pub(crate) fn permitted(site: &Site, choice: &Choice) -> Result<(Repository, Vec
          administrator adds the namespace as both `fromNamespace` and `toNamespace` to \
          spec.restoreGrants of the BackupStore. To restore a backup of the current namespace, \
          set `backupName` or `targetTime`",
-        site.store
+        access.store
     );
     Ok((repository, own))
 }
 
 /// Returns the backup to restore, and the recovery point up to which the log is replayed.
 pub(crate) fn select<'a>(
-    site: &Site,
+    access: &ClusterAccess,
     (repository, all): (&Repository, &'a [Snapshot]),
     choice: &Choice,
     depth: Depth,
 ) -> Result<(&'a Snapshot, Option<Mark>)> {
     let chosen = choose(all, choice)?;
     let Record { name, taken, .. } = &chosen.record;
-    let log = log_for(site, &chosen.record, choice)?;
+    let log = log_for(access, &chosen.record, choice)?;
     let reader = repository.reader()?;
     let earlier = all.iter().rev().filter(|it| {
         it.record.cluster_uid == chosen.record.cluster_uid
@@ -136,9 +139,9 @@ pub(crate) fn select<'a>(
 
 /// Returns the archived log to replay after a backup, unless the database's history diverged from
 /// that log before the requested state.
-fn log_for(site: &Site, backup: &Record, choice: &Choice) -> Result<Log> {
-    let log = Log::after(site, backup)?;
-    if log.generation < Log::of(site, &backup.cluster_uid)?.generation {
+fn log_for(access: &ClusterAccess, backup: &Record, choice: &Choice) -> Result<Log> {
+    let log = Log::after(access, backup)?;
+    if log.generation < Log::of(access, &backup.cluster_uid)?.generation {
         let (reachable, fork) = describe_fork(&log, backup)?;
         let is_before = choice.time.map_or(choice.backup.is_some(), |time| {
             time <= reachable || backup.taken.log_from.is_none()
@@ -190,15 +193,15 @@ fn suggest_earlier<'a>(
 /// for missing log segments first, because the engine would notice them only after it has modified
 /// the volume.
 pub(crate) fn end_after_volume(
-    site: &Site,
+    access: &ClusterAccess,
     volume: &Volume,
     choice: &Choice,
 ) -> Result<(Log, Option<Mark>)> {
     if choice.time.is_none() {
         // No segment is read, so the generation is irrelevant.
-        return Ok((Log::open(site, &volume.cluster_uid, 0)?, None));
+        return Ok((Log::open(access, &volume.cluster_uid, 0)?, None));
     }
-    let (_, all) = permitted(site, choice)?;
+    let (_, all) = permitted(access, choice)?;
     let name = &volume.name;
     let base = all.iter().map(|it| &it.record).rfind(|it| {
         it.cluster_uid == volume.cluster_uid
@@ -208,10 +211,10 @@ pub(crate) fn end_after_volume(
     let base = base.ok_or_else(|| {
         Refused(format!(
             "spec.restoreFrom.targetTime: the archived log does not reach back to volume snapshot \
-             {name}; remove the field"
+             {name}; remove `targetTime`"
         ))
     })?;
-    let log = log_for(site, base, choice)?;
+    let log = log_for(access, base, choice)?;
     let end = end_of_log(&log, name, volume.time, choice.time)?;
     if let Some(end) = &end
         && let Some(gap) = gap_before(&log, base, end, Depth::Content)?
@@ -353,21 +356,21 @@ fn gap_before(log: &Log, backup: &Record, end: &Mark, depth: Depth) -> Result<Op
 /// # Errors
 /// Fails if `backup` does not identify exactly one backup, the segment is lost or damaged, or the
 /// store cannot be read.
-pub fn read_segment(site: &Site, backup: &str, name: &str) -> Result<Option<Vec<u8>>> {
+pub fn read_segment(access: &ClusterAccess, backup: &str, name: &str) -> Result<Option<Vec<u8>>> {
     let choice = Choice {
         backup: Some(backup.to_owned()),
         ..Choice::default()
     };
-    let (_, mut all) = permitted(site, &choice)?;
+    let (_, mut all) = permitted(access, &choice)?;
     all.retain(|it| fits(&it.record, &choice));
     let [Snapshot { record, .. }] = &all[..] else {
         bail!(
             "{} has {} backups named {backup}; use an id from `restic snapshots`",
-            site.store,
+            access.store,
             all.len()
         );
     };
-    let log = Log::after(site, record)?;
+    let log = Log::after(access, record)?;
     if let Some(object) = log.segments(name)?.get(name) {
         return log.read(object).map(Some);
     }

@@ -10,7 +10,7 @@ use std::io::{self, Cursor, Read};
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
-use backlot_api::job::Order;
+use backlot_api::job::BackupRequest;
 use backlot_standard::backup::{MAX_SHARES, SetOutput};
 use serde_json::{Value, json};
 
@@ -36,7 +36,7 @@ impl ShareSources {
         &self,
         repository: &Repository,
         all: &[Arc<dyn Member>],
-        order: &Order,
+        request: &BackupRequest,
     ) -> Result<Uploaded> {
         let mut members = all.to_vec();
         members.retain(|member| !self.failed.borrow().contains(member.name()));
@@ -44,7 +44,7 @@ impl ShareSources {
             members = all.to_vec();
         }
         members.truncate(MAX_SHARES);
-        upload_shares(repository, &members, order).inspect_err(|error| {
+        upload_shares(repository, &members, request).inspect_err(|error| {
             // The first stream is that of `begin`.
             let broken = error
                 .downcast_ref()
@@ -58,9 +58,9 @@ impl ShareSources {
 fn upload_shares(
     repository: &Repository,
     members: &[Arc<dyn Member>],
-    order: &Order,
+    request: &BackupRequest,
 ) -> Result<Uploaded> {
-    let (first, method) = (&members[0], &order.method.name);
+    let (first, method) = (&members[0], &request.method.name);
 
     let (head, SetOutput { shares, set }) =
         begin(&**first, method, members.len()).context(StreamFailed(0))?;
@@ -70,7 +70,7 @@ fn upload_shares(
         let params = json!({"method": method, "part": "share", "set": set, "share": share, "shares": shares});
         streams.push(Box::new(move || member.backup(&params)));
     }
-    let draft = repository.draft(streams, &order.about)?;
+    let draft = repository.draft(streams, &request.about)?;
     for (share, part) in draft.parts[1..].iter().enumerate() {
         if part.output["share"] != share {
             let error = anyhow!(

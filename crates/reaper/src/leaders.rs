@@ -15,7 +15,7 @@ use crate::sockets::Activity;
 
 /// Time within which the Service proxy, such as kube-proxy, is expected to route to a new leader.
 const PROXY_DELAY: Duration = Duration::from_secs(3);
-/// Time that a connection gets to prove that its peer is alive.
+/// Minimum time without data from a former leader before a connection to it is aborted.
 const SILENCE: Duration = Duration::from_secs(1);
 /// How long a former leader's IP address stays associated with it after its removal from the
 /// Service. After this time, the address may belong to an unrelated pod.

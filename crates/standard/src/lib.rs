@@ -24,6 +24,7 @@ pub mod config;
 pub mod environment;
 pub mod layout;
 pub mod link;
+pub mod log_event;
 pub mod manifest;
 pub mod metrics;
 pub mod objects;

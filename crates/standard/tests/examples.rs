@@ -28,7 +28,8 @@ fn read_manifest(path: &Path) -> Manifest {
     serde_norway::from_str(&text).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
-/// `image` is the folder that becomes the image's `/db`.
+/// Checks the manifest and the commands (verbs) of a database image. `image` is the directory that
+/// becomes the image's `/db`.
 fn assert_complete(image: &Path) {
     let manifest = read_manifest(&image.join("manifest.yaml"));
     assert_eq!(manifest.check(), vec![], "{}", image.display());

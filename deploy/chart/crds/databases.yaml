@@ -206,7 +206,7 @@ spec:
                       - message: setting names must have at most 64 characters
                         rule: self.all(key, key.size() <= 64)
                     members:
-                      description: Number of members in each shard of the component. Only optional components accept 0.
+                      description: Number of members (replicas) of the component. Only optional components accept 0.
                       format: int32
                       maximum: 99.0
                       minimum: 0.0
@@ -387,7 +387,7 @@ spec:
                     type: object
                 type: object
               members:
-                description: Number of members (replicas) per shard, for every component that the engine requires. The database image defines the default and the allowed values.
+                description: Number of members (replicas) of every component that the engine requires. The database image defines the default and the allowed values.
                 format: int32
                 maximum: 99.0
                 minimum: 1.0
@@ -1587,6 +1587,14 @@ spec:
                   message:
                     description: Human-readable progress or result of the rotation.
                     type: string
+                  phase:
+                    description: 'Current phase. Keys: the keys of the operator and the agents are being replaced. Passwords: built-in passwords are being replaced. Overlap: the binding has a new password, and the old one still works. Complete: only the new credentials work.'
+                    enum:
+                    - Keys
+                    - Passwords
+                    - Overlap
+                    - Complete
+                    type: string
                   steps:
                     description: Internal. Number of rotation steps applied to the cluster Secret. A Secret with fewer steps is an outdated copy.
                     format: int32
@@ -1596,6 +1604,7 @@ spec:
                 required:
                 - keys
                 - message
+                - phase
                 - steps
                 type: object
               secretSerial:

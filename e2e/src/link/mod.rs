@@ -50,7 +50,7 @@ pub struct Link<'a> {
     hub: &'a Site,
     sites: [&'a Site; 2],
     ends: [Database; 2],
-    /// The records from 1 to this one were acknowledged.
+    /// Number of the last acknowledged test record. All earlier records were acknowledged too.
     last: Cell<u32>,
     /// Number of record ranges that [`Self::unused`] has allocated.
     ranges: Cell<u32>,

@@ -8,7 +8,8 @@ use backlot_standard::link::Topology;
 use crate::ends::{release, unlink};
 use crate::fixture::{while_sites_partitioned, while_source_isolated};
 
-/// Both sides must detect the partition themselves.
+/// Checks that the source Database stays writable during a network partition between the sites, and
+/// that replication resumes afterwards. Both sides must detect the partition themselves.
 pub fn source_outlasts_a_cut(link: &Link<'_>) -> Result<()> {
     while_sites_partitioned(link, || {
         link.kubectl().run(&[

@@ -51,7 +51,7 @@ class Backup {
    * backup set, which is the schema version.
    */
   String write(String part, String begun, int share, int shares) throws Exception {
-    if (Site.isClosed()) throw new Backlot.Refusal(11, "the guest data center is still rebuilding");
+    if (Site.isClosed()) throw new Backlot.Refusal(11, "the link's initial copy is still running");
     awaitSchema(false);
     set = begun.isEmpty() ? Schema.instance.getVersion().toString() : begun;
     checkSchema();

@@ -16,7 +16,7 @@ import org.apache.cassandra.utils.FBUtilities;
  * disconnection since the repair started.
  */
 class Guest {
-  static final String TOO_OLD = "the guest has been out of sync for 10 days and would resurrect"
+  static final String TOO_OLD = "the target has been out of sync for 10 days and would resurrect"
       + " deleted rows. Delete the link, and create a new one to an empty Database";
   static final String PARTING = "Schema changes are blocked until all members have applied the"
       + " link's removal. Recover or replace the members that are down. If that is refused and"

@@ -119,7 +119,8 @@ public class Link {
       Uninterruptibles.sleepUninterruptibly(1, TimeUnit.SECONDS); // cards lag slightly
     if (isGuest() && !(isInTouch() && hasTheirSchema()))
       throw new InvalidRequestException(
-          "Keyspace changes on a guest need all source members to be up and in schema agreement");
+          "Cannot change keyspaces on the target of a DatabaseLink until all members of the"
+              + " source Database are up and in schema agreement");
   }
 
   /** Whether all remote members are reachable and exchange writes with this member. */
@@ -253,7 +254,7 @@ public class Link {
   static String refusal() {
     if (isGuest()) return Guest.isTooOld() ? Guest.TOO_OLD : "";
     if (wanted.role.equals("Guest"))
-      return "a guest member's volume was not seeded by this link. Replace the member";
+      return "a target member's volume holds data that is not from this link. Replace the member";
     if (Site.PORT == Site.port(wanted.id))
       return "both data centers were assigned the same storage port. Recreate the link";
     if (Site.isClosed()) return "the source is still removing its previous link";

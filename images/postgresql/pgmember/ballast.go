@@ -99,7 +99,7 @@ func releaseBallast(req request) error {
 	if free, err := freeBytes(); err != nil || free >= reserveSize() {
 		return err
 	}
-	logf("the volume is full, using the reserve; delete data or raise spec.storage.size")
+	logf("the volume is full, releasing reserved space; delete data or raise spec.storage.size")
 	return removeForSpace(append(supersededSegments(req), ballastPath()))
 }
 

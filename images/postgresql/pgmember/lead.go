@@ -82,7 +82,7 @@ func recordEpoch(epoch uint64) error {
 	case err != nil && !errors.Is(err, fs.ErrNotExist):
 		return err
 	case epoch < seen:
-		return failure(exitConflict, "OldEpoch", "epoch %d is older than epoch %d", epoch, seen)
+		return failure(exitConflict, "OldEpoch", "leader epoch %d is older than epoch %d", epoch, seen)
 	case epoch > seen:
 		return replaceFile(path, fmt.Sprintln(epoch))
 	}
@@ -149,7 +149,7 @@ func linkFollow(req request) (done result, err error) {
 		return done, failure(exitInvalid, "NotLeader", "%s was not elected", req.self.id)
 	}
 	if !liveData().isStandby() {
-		return done, failure(exitEngineState, "Writable", "%s must be stopped first", req.self.id)
+		return done, failure(exitEngineState, "Writable", "%s is a primary; stop it first", req.self.id)
 	}
 	before := readOptional(inRunDir(upstreamFile))
 	if req.link.role == "Mirror" {

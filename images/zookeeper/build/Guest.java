@@ -162,10 +162,12 @@ final class Guest extends Member {
 
   private String checkSource(long own) throws IOException {
     if (source.hasExtendedTypes() != EphemeralType.extendedEphemeralTypesEnabled()) {
-      return "flow=Stalled\nmessage=re-create the target with the source's extendedTypesEnabled";
+      return "flow=Stalled\nmessage=extendedTypesEnabled differs between source and target."
+          + " Re-create the target with the source's extendedTypesEnabled";
     }
     if (source.maxBuffer() > BinaryInputArchive.maxBuffer) {
-      return "flow=Stalled\nmessage=set the target's jute.maxbuffer to " + source.maxBuffer();
+      return "flow=Stalled\nmessage=jute.maxbuffer is lower on the target than on the source."
+          + " Set the target's jute.maxbuffer to " + source.maxBuffer();
     }
     if (source.zxid() < own || !History.sourceContains(getZkDb().getDataTree(), socket)) {
       return "flow=Diverged\nmessage=the source lacks transactions that this observer has."

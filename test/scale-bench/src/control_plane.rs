@@ -25,7 +25,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::{NAMESPACE, log_progress, nodes, volumes};
 
-/// An address that no pod gets.
+/// The API server's advertised IP address, which is never assigned to a pod.
 const API_SERVER: &str = "198.19.255.254";
 /// Timeout for each startup step.
 const START_TIMEOUT: Duration = Duration::from_mins(2);

@@ -17,7 +17,7 @@ use tokio::time::{Instant, timeout};
 use crate::control_plane::ControlPlane;
 use crate::log_progress;
 
-/// Everything seen so far.
+/// The states of pods and Databases that the watches have reported so far.
 #[derive(Default)]
 pub struct Seen {
     pods: HashMap<String, Milestones>,

@@ -43,7 +43,8 @@ fn file(folder: &Path) -> PathBuf {
     folder.join("pattern.json")
 }
 
-/// Keeps the objects of the Database `name` for a run of the writer.
+/// Saves the objects of the Database `name` as templates for the baseline run, which creates the
+/// same objects without the operator.
 ///
 /// # Errors
 ///

@@ -186,7 +186,8 @@ pub fn lose_leaders_node(cluster: &str, database: &Database, first: u32) -> Resu
     measure_round(&fixture, database, &NODE_LOSS, first, false, false)
 }
 
-/// One fault under writes. Fails if an acknowledged record is lost.
+/// Injects `fault` once while a client writes, and measures the write downtime and recovery time.
+/// Fails if an acknowledged record is lost.
 fn measure_round(
     fixture: &Fixture,
     database: &Database,

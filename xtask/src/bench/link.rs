@@ -77,7 +77,8 @@ pub fn run(arguments: &Arguments) -> Result<()> {
     Ok(())
 }
 
-/// Fails when a confirmed record is lost.
+/// Measures write downtime during `rounds` planned switchovers in each direction, and returns the
+/// table cells. Fails if an acknowledged record is lost.
 fn planned(link: &Link<'_>, rounds: u8) -> Result<String> {
     let sides = [Target, Source].repeat(rounds.into());
     let writes = link.under_writes(|| {
@@ -97,7 +98,8 @@ fn planned(link: &Link<'_>, rounds: u8) -> Result<String> {
     ))
 }
 
-/// The same records are written again and again, so that they fit into any member.
+/// Measures write throughput and replication lag, and returns the table cells. The load overwrites
+/// the same records, so that the data fits into a member of any size.
 fn lag(link: &Link<'_>) -> Result<String> {
     let (source, first, started) = (link.end(Source), link.unused(), Instant::now());
     let (mut records, mut lags) = (0, vec![]);
@@ -131,7 +133,8 @@ fn lag(link: &Link<'_>) -> Result<String> {
     ))
 }
 
-/// From the forced failover until the target confirms a write, with the source cut off.
+/// Disconnects the source site, and measures the time from a forced failover until the target
+/// Database acknowledges a write.
 fn forced(link: &Link<'_>) -> Result<Duration> {
     link.wait_for_replication(Source)?;
     cut(&link.hub().cluster, &link.site(Source).cluster)?;

@@ -178,7 +178,8 @@ fn requests(operator: &Kubectl) -> Result<BTreeMap<String, u64>> {
     Ok(counts)
 }
 
-/// Requests of this method since `before`; a replica that restarted in between begins at 0.
+/// Returns the increase in the request count for the HTTP `method` from `before` to `after`. The
+/// result is too low if an operator replica restarted in between, which resets its counters.
 fn gained(after: &BTreeMap<String, u64>, before: &BTreeMap<String, u64>, method: &str) -> u64 {
     after
         .get(method)

@@ -6,18 +6,18 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 use serde_json::Value;
 
-/// What was measured with one number of databases.
+/// The benchmark results for one number of databases.
 #[derive(Serialize)]
 pub struct Run {
     /// Number of databases.
     pub databases: u32,
-    /// With the operator.
+    /// Results of the run in which the operator creates the databases' objects.
     pub operator: Value,
-    /// With the bare writer.
+    /// Results of the baseline run, in which a plain client creates the same objects.
     pub writer: Value,
 }
 
-/// Name, goal, and how to read it from a run.
+/// A table row: the metric's name, its target, and a function that formats its measured value.
 type Row = (&'static str, &'static str, fn(&Run) -> String);
 
 const ROWS: &[Row] = &[

@@ -109,7 +109,7 @@ fn simultaneous_matches<T>(mut all: Vec<T>, mut holds: impl FnMut(&T) -> bool) -
     all
 }
 
-/// A member's container, by its first process.
+/// A member's running container, identified by the host PID of its init process.
 struct Container {
     member: String,
     pid: String,

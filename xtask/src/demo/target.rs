@@ -31,7 +31,7 @@ pub struct Target {
     pub connect_command: String,
     /// How to remove what the demo created.
     pub removal: String,
-    /// Keeps the file that `kubectl` uses.
+    /// Keeps the temporary kubeconfig file of `kubectl` from being deleted while the demo runs.
     pub _kubeconfig: Option<Kubeconfig>,
 }
 

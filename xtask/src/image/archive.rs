@@ -65,7 +65,8 @@ pub fn path(store: &Store, name: &str, hash: &str) -> PathBuf {
     store.path(format!("{name}-{hash}.tar"))
 }
 
-/// The record of an archive, if it is complete.
+/// Reads the build metadata of a cached image archive. Returns `None` if the archive is missing or
+/// incomplete.
 pub fn read(store: &Store, name: &str, hash: &str) -> Option<Built> {
     let archive = path(store, name, hash);
     let record = fs::read(archive.with_extension("json")).ok()?;

@@ -17,8 +17,8 @@ use super::store::Store;
 /// The name in `FROM`. With registry access, it resolves to the official Debian image.
 pub const NAME: &str = "docker.io/library/debian:bookworm-slim";
 const SUITE: &str = "bookworm";
-/// As the vendor's slim image: merged `/usr`, no documentation but the licences, no translations,
-/// no package lists.
+/// Options for `mmdebstrap` that mimic the official Debian slim image: merged `/usr`, no
+/// documentation except licenses, no translations and no package lists.
 const RECIPE: &[&str] = &[
     "--variant=minbase",
     "--hook-dir=/usr/share/mmdebstrap/hooks/merged-usr",

@@ -23,7 +23,8 @@ const VERSION_LABEL: &str = "{{ index .Labels \"dev.backlot.version\" }}";
 /// store.
 pub const LOCAL_CA_DIRECTORY: &str = "/usr/local/share/ca-certificates";
 
-/// Shared by builds, and exclusive while old layers are removed.
+/// Name of the lock on image layers. Builds hold it shared, and the removal of old layers holds it
+/// exclusively.
 const LAYERS_LOCK: &str = "layers";
 
 /// Builds every image of the checkout.

@@ -49,8 +49,8 @@ const fn conformant(kind: &'static str, lines: &'static str, check: &'static str
     }
 }
 
-/// A rule that the fake engine breaks by itself, see
-/// `test/testkit/src/bin/fake-engine/breaks.rs`.
+/// Returns a test case for a violation that is built into the fake engine and needs no extra
+/// Containerfile lines. See `test/testkit/src/bin/fake-engine/breaks.rs`.
 const fn by_itself(rule: &'static str, check: &'static str) -> Case {
     by_lines(rule, "", check)
 }
@@ -76,7 +76,7 @@ fn by_edits(store: &Store) -> Result<Vec<Case>> {
     Ok(cases)
 }
 
-/// Gives the fake image backups.
+/// Containerfile lines that add backup and restore support to the fake database image.
 const BACKS_UP: &str = "LABEL dev.backlot.standard=0.3\n\
     RUN for verb in backup restore; do ln /db/fake-engine /db/verbs/$verb; done \
     && sed -i 's/^standard:.*/standard: \"0.3\"/' /db/manifest.yaml \
@@ -324,7 +324,8 @@ fn make(engine: &Engine, base: &Built, folder: &Path, case: &Case) -> Result<Str
     Ok(reference)
 }
 
-/// Whether the check failed, by the results that the kit wrote.
+/// Reads the conformance kit's `results.json` and describes whether `check` caught or missed the
+/// violation.
 fn read_verdict(results: &Path, check: &str) -> Result<String> {
     let found: Value = serde_json::from_slice(&fs::read(results.join("results.json"))?)?;
     let mut outcomes = found["outcomes"].as_array().into_iter().flatten();

@@ -35,7 +35,7 @@ const REGISTRIES_CONF: &str =
 /// Nothing is signed, because nothing is fetched: images are built here.
 const POLICY_JSON: &str = r#"{"default": [{"type": "insecureAcceptAnything"}]}"#;
 
-/// The engine, ready for commands.
+/// The container engine (Podman), configured to use the project's own image store.
 pub struct Engine {
     wrapper: PathBuf,
     policy: PathBuf,

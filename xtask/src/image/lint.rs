@@ -35,7 +35,7 @@ pub fn lint(store: &Store, fix: bool) -> Result<()> {
     all.context("scripts are not as `cargo xtask image lint --fix` formats them, or cannot be read")
 }
 
-/// The formatter, from the cache.
+/// Returns the path of the Python formatter `ruff`, and installs it into the cache if needed.
 fn ruff(store: &Store) -> Result<PathBuf> {
     let folder = store.path(format!("ruff-{RUFF}"));
     let program = folder.join("bin/ruff");

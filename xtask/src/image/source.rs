@@ -131,7 +131,8 @@ impl Source {
         self.folder.join(STAND_IN).is_dir()
     }
 
-    /// The image as it is tested: with its stand-in, where it has one.
+    /// Returns the variant of the image to test. If the engine comes from a vendor repository, that
+    /// variant contains a simulated server instead of the real engine.
     pub fn for_tests(&self) -> Self {
         let mut source = self.clone();
         if self.needs_vendor() {

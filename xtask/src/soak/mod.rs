@@ -72,7 +72,7 @@ impl Event {
         }
     }
 
-    /// Whether it also hits other databases on the cluster.
+    /// Whether the event also disrupts other databases on the cluster.
     fn affects_nodes(self) -> bool {
         matches!(self, Self::PowerLoss) || self.name().starts_with("node-")
     }
@@ -176,14 +176,14 @@ fn run_workload(
     Ok(failed)
 }
 
-/// The combinations that run on one database.
+/// A soak test of one database under one workload, to which a series of events is applied.
 struct Run {
     subject: Subject,
-    /// Engine and workload.
+    /// Names of the engine and the workload, which prefix each reported result.
     prefix: String,
 }
 
-/// A combination that passes if its backup can be restored.
+/// An event that the database has survived, but whose restore check has not run yet.
 struct Pending {
     event: Event,
     duration: Duration,
@@ -195,8 +195,8 @@ impl Run {
     /// Most restores that run at the same time.
     const PARALLEL_RESTORES: usize = 2;
 
-    /// Takes events until one fails. Restores run beside later events. Returns the number of
-    /// failures.
+    /// Applies events to the database until one fails. Restore checks run concurrently with later
+    /// events. Returns the number of failures.
     fn until_failure(&self, events: impl Iterator<Item = (Event, Duration)>) -> Result<usize> {
         let (mut pending, mut failed) = (Vec::new(), 0);
         for (event, delay) in events {
@@ -222,7 +222,8 @@ impl Run {
         Ok(failed)
     }
 
-    /// Returns `None` after it has reported a failure.
+    /// Applies one event and returns its pending restore check. If the event fails, reports the
+    /// failure and returns `None`.
     fn test(&self, event: Event, delay: Duration) -> Result<Option<Pending>> {
         let started = Instant::now();
         eprintln!(
@@ -242,7 +243,8 @@ impl Run {
         }
     }
 
-    /// Runs the restores and reports their combinations. Returns the number of failures.
+    /// Runs the pending restore checks and reports the result of each event. Returns the number of
+    /// failures.
     fn finish(&self, batch: &[Pending]) -> Result<usize> {
         let failures = parallel::map(batch, |it: &Pending| {
             if let Err(error) = self.subject.check_restore(&it.restore) {

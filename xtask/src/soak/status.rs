@@ -73,7 +73,8 @@ pub fn check(samples: &[Sample], acknowledgements: &[u64]) -> Result<()> {
 mod tests {
     use super::*;
 
-    /// Checks 100 seconds in which status and writes stop at the given seconds.
+    /// Runs [`check`] on a 100-second history in which `Available` turns false at second
+    /// `available_until` and writes stop at second `writes_until`. Returns the error, or `true`.
     fn verdict(available_until: u64, writes_until: u64) -> String {
         let samples: Vec<_> = (0..100)
             .map(|it| (it * 1000, Some(it < available_until)))

@@ -29,7 +29,7 @@ pub struct Subject {
     database: Database,
     workload: String,
     client_image: String,
-    /// The records from 1 to this one were acknowledged.
+    /// Number of the last acknowledged test record. All earlier records were acknowledged too.
     last_record: AtomicU32,
     /// Records that the in-place restore may have discarded. Their numbers are never reused,
     /// because a surviving record would hide a lost write.
@@ -84,8 +84,8 @@ impl Subject {
         })
     }
 
-    /// Runs one event under the workload and checks the result. Returns the longest write gap, and
-    /// the check that remains.
+    /// Runs one event under the workload and checks the result. Returns the longest gap between
+    /// acknowledged writes, and a restore check for the caller to run later.
     ///
     /// # Errors
     ///
@@ -199,9 +199,9 @@ impl Subject {
         application.start(self.last_record.load(Ordering::Relaxed) + 1, &workloads)
     }
 
-    /// Requires the database and the application to recover from `event` under load, with a true
-    /// status. Stops the application and returns its acknowledgements, including those that `event`
-    /// returns because it has restarted the application.
+    /// Checks that the database and the application recover from `event` under load, and that the
+    /// `Available` condition stays accurate. Stops the application and returns its acknowledged
+    /// writes, including those that `event` returns because it has restarted the application.
     fn observe(&self, event: impl FnOnce() -> Result<Vec<(u64, u32)>>) -> Result<Vec<(u64, u32)>> {
         let mut written = Vec::new();
         let samples = status::sample_during(&self.database, || {
@@ -247,8 +247,8 @@ impl Subject {
         Ok(name)
     }
 
-    /// With a log archive, the copy replays the event on top of the backup that was taken under
-    /// load.
+    /// Returns a check that the current data can be restored. With log archiving, the check uses
+    /// point-in-time recovery from the backup taken before the event. Otherwise takes a new backup.
     fn restore_point(&self, application: &Application<'_>) -> Result<RestoreCheck> {
         let digest = application.digest()?;
         ensure!(!digest.trim().is_empty(), "the digest is empty");

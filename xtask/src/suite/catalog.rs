@@ -39,7 +39,7 @@ impl Job {
         }
     }
 
-    /// Hash of its input files as they are now, its command and the Cargo profile.
+    /// Returns a hash of the job's current input files, its command and the Cargo profile.
     ///
     /// # Errors
     ///
@@ -49,13 +49,14 @@ impl Job {
         inputs::hash(&checkout(), &self.inputs, &settings)
     }
 
-    /// Whether each part of `filter` is a part of its name: `e2e/acme` matches `e2e/smoke/acme`.
+    /// Whether each `/`-separated part of `filter` is a part of the job's name. For example,
+    /// `e2e/acme` matches `e2e/smoke/acme`.
     pub fn matches(&self, filter: &str) -> bool {
         let is_in_name = |wanted| self.name.split('/').any(|part| part == wanted);
         filter.split('/').all(is_in_name)
     }
 
-    /// Whether it runs on the cluster that a worker keeps between jobs.
+    /// Whether the job runs on the cluster that a worker keeps between jobs.
     pub fn uses_worker_cluster(&self) -> bool {
         self.command.contains("$WORKER_CLUSTER")
     }

@@ -24,7 +24,7 @@ const INTRODUCTION: &str = "\
 - **stand-in**: the image is tested against a simulated server, not the real engine.
 ";
 
-/// Writes the page.
+/// Generates the support matrix page from the recorded test results.
 ///
 /// # Errors
 ///
@@ -78,7 +78,8 @@ fn render() -> Result<String> {
 mod tests {
     use super::*;
 
-    /// Staleness is not compared: every edit of the code would fail this test.
+    /// Ignores the markers of stale results, because every code change would otherwise fail this
+    /// test.
     #[test]
     fn the_generated_matrix_matches_the_record() {
         if std::env::var_os("UPDATE_GENERATED").is_some() {

@@ -28,7 +28,7 @@ impl fmt::Display for Outcome {
     }
 }
 
-/// One line of the record.
+/// The recorded result of one job of `cargo xtask qualify`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Entry {
     /// Name of the job.

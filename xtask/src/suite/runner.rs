@@ -38,7 +38,7 @@ pub struct Limits {
 
 /// A finished run of a job.
 pub struct Attempt {
-    /// Whether it exited with code 0 within the timeout.
+    /// Whether the job exited with code 0 within the timeout.
     pub passed: bool,
     /// Its duration.
     pub seconds: u64,

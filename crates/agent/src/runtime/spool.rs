@@ -185,7 +185,7 @@ pub async fn wait_for_tail(runtime: &Runtime) -> Option<LogTail> {
     runtime.state.borrow().log_tail
 }
 
-/// Waits until the archiver has the log segments that the engine's shutdown wrote.
+/// Waits until the log archiver has stored the log segments written during the engine's shutdown.
 ///
 /// A leader cannot know whether another member outlives it, so it waits if an archiver has ever
 /// served it. It has already resigned. A follower waits only if the archiver has reported that the

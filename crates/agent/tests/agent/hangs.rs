@@ -31,7 +31,8 @@ fn report(member: &TestMember, process: &str) {
     member.behave("health", &format!("result '{output}'; exit 0"));
 }
 
-/// Opening a FIFO without a reader blocks, like a write to a frozen volume.
+/// Simulates a frozen volume by replacing the agent's volume probe file with a FIFO. Opening the
+/// FIFO for writing blocks, because it has no reader.
 fn stall_volume(member: &TestMember) {
     nix::unistd::mkfifo(&member.path("fifo"), Mode::S_IRWXU).unwrap();
     std::fs::rename(member.path("fifo"), member.path("data/.backlot/probe")).unwrap();

@@ -378,8 +378,8 @@ pub fn agent_binary() -> String {
     std::env::var("BACKLOT_AGENT").unwrap_or(env!("CARGO_BIN_EXE_backlot-agent").to_owned())
 }
 
-/// A port for one test: below the range that the kernel takes clients' ports from, and never given
-/// twice, because the agent shares its port with any other agent.
+/// Reserves a free TCP port for one test. The port is below the ephemeral range, so that the kernel
+/// does not assign it to a client connection.
 ///
 /// Tests run in separate processes, so the UDP port of the same number serves as the reservation.
 pub fn free_port() -> u16 {

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use backlot_standard::config::Apply;
+use backlot_standard::log_event::LogEvent;
 use backlot_standard::manifest::{PortPurpose, Protocol};
 use backlot_standard::refusal::Refusal;
 use backlot_standard::result::Exit;
@@ -400,7 +401,10 @@ pub fn change(kit: &Kit, key: &str, value: Option<&str>) -> Result<()> {
 ///
 /// Fails if the log cannot be read.
 pub fn engine_starts(kit: &Kit, member: &str) -> Result<usize> {
-    Ok(kit.log(member)?.matches("the engine was started").count())
+    Ok(kit
+        .log(member)?
+        .matches(&LogEvent::EngineStarted.pattern())
+        .count())
 }
 
 /// Checks that acknowledged writes survive a SIGKILL of the container.
@@ -441,7 +445,7 @@ pub fn fenced(kit: &mut Kit) -> Result<()> {
         || {
             let log = kit.log(&leader)?;
             let since = log
-                .rsplit("the engine was started")
+                .rsplit(&LogEvent::EngineStarted.pattern())
                 .next()
                 .unwrap_or_default();
             Ok(since.lines().any(is_promotion).then_some(()))
@@ -490,7 +494,7 @@ pub fn expect_timely_stop(kit: &Kit, member: &str, gracefully: bool) -> Result<(
         "the stop took {seconds:.0} s; the manifest allows {allowed:.0} s"
     );
     let log = kit.saved_log(&container)?;
-    let was_killed = code != 0 || log.contains("the engine did not stop in time");
+    let was_killed = code != 0 || log.contains(&LogEvent::EngineStopTimedOut.pattern());
     ensure!(
         !gracefully || !was_killed,
         "the engine did not exit on the signals in stop.sequence and had to be killed"

@@ -1,6 +1,7 @@
 //! Checks the rotation of the secrets that the image's manifest declares (SPEC §5.11).
 
 use anyhow::Result;
+use backlot_api::database::RotationPhase::{self, Complete, Overlap, Passwords};
 use backlot_standard::refusal::Refusal;
 use backlot_standard::rotation::Method;
 
@@ -38,36 +39,15 @@ pub fn rotate(kit: &mut Kit) -> Result<()> {
             it.spec.rotation.overlap = Some(time.to_owned());
         })
     };
-    let wait_for_message = |kit: &Kit, fragments: &[&str]| {
-        kit.wait(
-            &format!("the rotation status contains one of {fragments:?}"),
-            kit.timeout,
-            || {
-                let status = kit.database()?.status.and_then(|it| it.rotation);
-                Ok(status.filter(|it| {
-                    fragments
-                        .iter()
-                        .any(|fragments| it.message.contains(fragments))
-                }))
-            },
-        )
-    };
     let log_in = |kit: &Kit| {
         let hosts = kit.hosts(&kit.bound_members());
         kit.workload("verify", 1, &hosts, &old, REFUSAL_TIMEOUT)
     };
     overlap(kit, if overlaps { "1h" } else { "0s" })?;
-    let progress_fragments = [
-        "step Add",
-        "step Use",
-        "step Drop",
-        "works until",
-        "replaced:",
-    ];
-    wait_for_message(kit, &progress_fragments)?;
+    wait_for_phase(kit, &[Passwords, Overlap, Complete])?;
     kit.kill(&kit.last()?)?;
     if overlaps {
-        wait_for_message(kit, &["works until"])?;
+        wait_for_phase(kit, &[Overlap])?;
         kit.wait_ready(members)?;
         kit.write_more()?;
         log_in(kit).map_err(|it| {
@@ -78,7 +58,7 @@ pub fn rotate(kit: &mut Kit) -> Result<()> {
         })?;
         overlap(kit, "0s")?;
     }
-    wait_for_message(kit, &["replaced:"])?;
+    wait_for_phase(kit, &[Complete])?;
     kit.wait_ready(members)?;
     if method.is_some() {
         kit.expect_refusal(Refusal::Authentication, "the old password", log_in(kit))?;
@@ -94,4 +74,12 @@ pub fn rotate(kit: &mut Kit) -> Result<()> {
     })?;
     kit.wait_ready(members)?;
     kit.write_more()
+}
+
+fn wait_for_phase(kit: &Kit, phases: &[RotationPhase]) -> Result<()> {
+    let expectation = format!("status.rotation.phase is one of {phases:?}");
+    kit.wait(&expectation, kit.timeout, || {
+        let status = kit.database()?.status.and_then(|it| it.rotation);
+        Ok(status.filter(|it| phases.contains(&it.phase)).map(drop))
+    })
 }

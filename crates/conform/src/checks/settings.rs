@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context as _, Result, ensure};
 use backlot_standard::config::{Apply, Setting, SettingType};
+use backlot_standard::log_event::LogEvent;
 use backlot_standard::verb::Verb;
 use serde_json::{Value, json};
 
@@ -278,7 +279,7 @@ fn restart(kit: &Kit) -> Result<()> {
     let member = kit.last()?;
     kit.delete_pods(std::slice::from_ref(&member), None)?;
     kit.wait("the engine is up in a new pod", kit.timeout, || {
-        let is_up = |log: String| log.contains("the engine is up");
+        let is_up = |log: String| log.contains(&LogEvent::EngineUp.pattern());
         Ok(kit.log(&member).is_ok_and(is_up).then_some(()))
     })
 }

@@ -117,8 +117,8 @@ pub(crate) fn plan(snapshot: &Snapshot, restore: &InPlace) -> Plan {
         Phase::TransferStatus(_) => working(Reason::Restoring, "the restored members are starting"),
         Phase::Abandon => working(
             Reason::Restoring,
-            "the in-place restore was abandoned because the restored cluster was deleted; the \
-             old members start again",
+            "the in-place restore was abandoned because the temporary Database with the restored \
+             data was deleted or is no longer usable; the old members start again",
         ),
         Phase::Interrupted => stuck(
             Reason::RestoreInterrupted,

@@ -4,7 +4,7 @@
 
 use backlot_api::Reason;
 use backlot_api::backup::BackupResult;
-use backlot_api::job::{Order, Outcome, Task};
+use backlot_api::job::{BackupRequest, Outcome, Task};
 use backlot_api::protection::{BackupSettings, Retention};
 use backlot_api::{BackupStore, DatabaseBackup, DatabaseBackupStatus, Shared, labels};
 use backlot_standard::backup::{Method, Source};
@@ -300,7 +300,7 @@ fn backup_request(
     backup: &DatabaseBackup,
     method: &Method,
     store: &BackupStore,
-) -> Order {
+) -> BackupRequest {
     let (database, manifest) = (subject.database(), &subject.desired.manifest);
     // Retention is suspended during a verification, and after a failed verification.
     let is_unverified = |settings: &BackupSettings| {
@@ -313,7 +313,7 @@ fn backup_request(
         it.store_name == store.name_any() && !is_unverified(it) && !staging::is_announced(database)
     });
     let groups = database.status.as_ref().map(|status| &status.groups);
-    Order {
+    BackupRequest {
         id: backup.uid().unwrap_or_default(),
         name: backup.name_any(),
         is_scheduled: label(backup, labels::SCHEDULED).is_some(),

@@ -139,7 +139,7 @@ fn settled(facts: &Facts<'_>, operation: &DatabaseOperation) -> Option<Operation
         } else {
             Waits(
                 Reason::Restoring,
-                format!("switching to the restored cluster: {}", summary(database)),
+                format!("switching to the restored data: {}", summary(database)),
             )
         });
     }
@@ -314,7 +314,7 @@ fn track_staging(
     });
     Ok(Waits(
         Reason::Restoring,
-        "switching to the restored cluster".to_owned(),
+        "switching to the restored data".to_owned(),
     ))
 }
 

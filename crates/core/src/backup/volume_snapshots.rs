@@ -205,7 +205,7 @@ fn advance_backup(
 /// Returns the message of a DatabaseBackup's `Complete` condition.
 fn last_message(backup: &DatabaseBackup) -> String {
     let complete = find(conditions_of(backup), "Complete");
-    complete.map_or("no progress was recorded".to_owned(), |it| {
+    complete.map_or("the DatabaseBackup has no status yet".to_owned(), |it| {
         it.message.clone()
     })
 }

@@ -56,8 +56,8 @@ pub(crate) fn identity(snapshot: &Snapshot) -> Result<Identity, Refusal> {
             return Err(refuse(
                 Reason::SecretIdentityMismatch,
                 format!(
-                    "Secret {secret_name} does not belong to this cluster ({uid}). Restore the \
-                     correct Secret from a backup"
+                    "Secret {secret_name} does not belong to this Database (status.clusterUid \
+                     {uid}). Restore the correct Secret from a backup"
                 ),
             ));
         }
@@ -74,9 +74,9 @@ pub(crate) fn identity(snapshot: &Snapshot) -> Result<Identity, Refusal> {
         return Err(refuse(
             Reason::VolumeIdentityMismatch,
             format!(
-                "claim {claim} holds data of another cluster, and its Secret {secret_name} is missing \
-                 or belongs to a different database. To keep the data, run kubectl backlot adopt {name}; \
-                 otherwise delete the claim"
+                "claim {claim} holds data of an earlier Database, and its Secret {secret_name} is \
+                 missing or belongs to a different database. To keep the data, run kubectl \
+                 backlot adopt {name}; otherwise delete the claim"
             ),
         ));
     }
@@ -140,8 +140,8 @@ fn retained_cluster(snapshot: &Snapshot) -> Result<String, Refusal> {
         refuse(
             Reason::SecretIdentityMismatch,
             format!(
-                "Secret {secret_name} has no label {}, so its cluster is unknown. Restore the \
-                 correct Secret from a backup, or delete it",
+                "Secret {secret_name} has no label {}, so it cannot be matched to the Database's \
+                 volumes. Restore the correct Secret from a backup, or delete it",
                 labels::CLUSTER_UID
             ),
         )
@@ -184,9 +184,9 @@ pub(crate) fn check_adopted(
             refuse(
                 Reason::RetainedVolumesMissing,
                 format!(
-                    "Secret {secret} records a bootstrapped cluster, but none of its volumes \
-                     exists. Restore the claims {database}-*, or delete the Secret to start \
-                     with an empty database"
+                    "Secret {secret} belongs to a database that was already initialized, but none \
+                     of its volumes exists. Restore the claims {database}-*, or delete the Secret \
+                     to start with an empty database"
                 ),
             )
         })

@@ -122,13 +122,13 @@ pub(crate) fn unreadable(secret: Option<&Secret>) -> Option<Activity> {
     let key = key.or(is_bad::<LinkRecord>(secret, LinkRecord::ENTRY).then_some(LinkRecord::ENTRY));
     let key = key.or(is_bad::<Record>(secret, Record::ENTRY).then_some(Record::ENTRY))?;
     let then = if key == LinkRecord::ENTRY {
-        "abandon the link"
+        "abandon the replication link"
     } else {
         "regenerate it"
     };
     let name = secret.name_any();
     let message = format!(
-        "{key} of Secret {name} cannot be read, so members receive no updates. Restore the \
+        "entry {key} of Secret {name} cannot be read, so members receive no updates. Restore the \
          entry, or remove it to {then}"
     );
     Some(stuck(Reason::SecretUnreadable, message))
@@ -280,7 +280,7 @@ fn claims(group: &Group<'_>, next: &GroupStatus, member: &MemberRecord, plan: &m
             plan.activities.push(stuck(
                 Reason::NameConflict,
                 format!(
-                    "claim {name} exists and does not belong to this cluster. Delete it, or \
+                    "claim {name} exists and does not belong to this Database. Delete it, or \
                      rename the Database"
                 ),
             ));
@@ -318,8 +318,8 @@ fn pod(group: &Group<'_>, next: &GroupStatus, member: &MemberRecord, plan: &mut 
         plan.activities.push(stuck(
             Reason::NameConflict,
             format!(
-                "pod {name} exists and does not belong to this cluster. Delete it, or rename \
-                 the Database"
+                "pod {name} exists and does not belong to this Database. Delete it, or rename the \
+                 Database"
             ),
         ));
     } else if pods::has_ended(pod) && may_delete_pod {

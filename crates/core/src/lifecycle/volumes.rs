@@ -281,8 +281,8 @@ pub(crate) fn why_unbound(group: &Group<'_>, member: &str, scheduler: &str) -> O
              provision one. See kubectl describe pvc {name}"
         ),
         None => format!(
-            ". Claim {name} names no StorageClass, and the cluster has no default. Set a \
-             default StorageClass"
+            ". Claim {name} names no StorageClass, and the Kubernetes cluster has no default. Set \
+             a default StorageClass"
         ),
     })
 }

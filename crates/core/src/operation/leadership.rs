@@ -319,8 +319,8 @@ fn surviving_members<'a>(
         let no_survivors = || {
             Waits(
                 Reason::NoMemberHasData,
-                "no reachable member can vote in a leader election. To make one member the \
-                 leader without an election, see spec.recoverQuorum.member"
+                "no reachable member can vote in a leader election. To make one member the leader \
+                 without an election, create a DatabaseOperation with spec.recoverQuorum.member"
                     .to_owned(),
             )
         };

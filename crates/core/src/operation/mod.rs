@@ -46,7 +46,7 @@ pub struct Step {
     /// The Database's status, updated to request the operation. It is written only if the Database
     /// has not changed since it was read.
     pub database_status: Option<DatabaseStatus>,
-    /// Requests for members to run commands of the database image.
+    /// The commands of the database image (verbs) that the operator must ask members to run.
     pub requests: Vec<Request>,
 }
 

@@ -28,7 +28,9 @@ pub(super) fn request_rebuild(
     let Some((group, record)) = group.zip(record).filter(|(_, record)| record.bootstrapped) else {
         return Refused(
             Reason::MemberNotFound,
-            format!("spec.rebuild.member: {name} is not a member of a bootstrapped cluster"),
+            format!(
+                "spec.rebuild.member: {name} is not a member of this Database, or the Database is still being created. Choose a member from status.groups"
+            ),
         );
     };
     if !group.is_healthy(name) && record.members.len() == 1 {

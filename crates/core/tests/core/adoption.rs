@@ -164,9 +164,9 @@ fn bootstrapped_cluster_without_volumes_is_rejected() {
         assert_eq!(
             world.refusals(),
             [
-                "RetainedVolumesMissing: Secret orders-cluster records a bootstrapped cluster, but \
-                 none of its volumes exists. Restore the claims orders-*, or delete the Secret \
-                 to start with an empty database"
+                "RetainedVolumesMissing: Secret orders-cluster belongs to a database that was \
+                 already initialized, but none of its volumes exists. Restore the claims \
+                 orders-*, or delete the Secret to start with an empty database"
             ]
         );
         world.objects.secret = None;
@@ -183,9 +183,9 @@ fn volumes_without_their_secret_are_not_touched() {
     assert_eq!(
         world.refusals(),
         [
-            "VolumeIdentityMismatch: claim orders-0 holds data of another cluster, and its \
-             Secret orders-cluster is missing or belongs to a different database. To keep the data, run \
-             kubectl backlot adopt orders; otherwise delete the claim"
+            "VolumeIdentityMismatch: claim orders-0 holds data of an earlier Database, and its \
+             Secret orders-cluster is missing or belongs to a different database. To keep the \
+             data, run kubectl backlot adopt orders; otherwise delete the claim"
         ]
     );
 }

@@ -40,7 +40,8 @@ pub struct Fixture {
     pub other_movers: Vec<Shared<Pod>>,
     /// A member that reports a restored backup regardless of the other members.
     pub restored_member: Option<&'static str>,
-    /// If set, presence checks complete immediately with this outcome.
+    /// If set, a pod that checks whether a backup still exists in the backup store completes
+    /// immediately with this outcome.
     pub presence: Option<Value>,
 }
 

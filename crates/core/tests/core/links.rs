@@ -16,7 +16,8 @@ use serde_json::{Value, json};
 use crate::fixture::Fixture;
 use crate::world::{NAME, Shape, World, from};
 
-/// The writer and phase of each epoch, from 1. The Database is the target.
+/// The writable side and the phase of the replication link in each epoch, starting at epoch 1. The
+/// Database under test is the link's target.
 const EPOCHS: [(&str, &str); 6] = [
     ("Source", "Proposed"),
     ("Source", "Seeding"),

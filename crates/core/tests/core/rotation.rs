@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use backlot_api::database::{RotationPhase, RotationStatus};
 use backlot_standard::rotation::{Method, digest};
 use jiff::SignedDuration;
 use k8s_openapi::ByteString;
@@ -47,6 +48,11 @@ impl Fixture {
             .data
             .clone()
             .unwrap()
+    }
+
+    fn status(&self) -> RotationStatus {
+        let status = self.world.database.status.clone();
+        status.unwrap().rotation.unwrap()
     }
 
     fn message(&self) -> String {
@@ -154,6 +160,7 @@ fn rotation_proceeds_in_steps_and_the_old_password_expires_after_the_overlap() {
             .condition("Ready")
             .starts_with("False RotationRequested")
     );
+    assert_eq!(fixture.status().phase, RotationPhase::Keys);
     assert_eq!(fixture.secret()["ca.key"], before["ca.key"]);
 
     fixture.late = None;
@@ -163,10 +170,12 @@ fn rotation_proceeds_in_steps_and_the_old_password_expires_after_the_overlap() {
         "{}",
         fixture.message()
     );
+    assert_eq!(fixture.status().phase, RotationPhase::Overlap);
     assert!(fixture.world.condition("Ready").starts_with("True"));
     assert_ne!(fixture.world.bound("password"), password);
     fixture.world.now += SignedDuration::from_hours(1);
     fixture.run();
+    assert_eq!(fixture.status().phase, RotationPhase::Complete);
     assert!(
         fixture
             .message()

@@ -27,7 +27,8 @@ pub struct Database {
     pub process: u32,
     pub mode: Mode,
     pub log: Vec<u64>,
-    /// Number of the applied order, or 0 if there is none.
+    /// Sequence number of the last applied [`Order`] (fence, follow or lead), or 0 if there is
+    /// none.
     pub order: u64,
     /// Log length at which a rebuilt copy is complete.
     pub complete_at: usize,

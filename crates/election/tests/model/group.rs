@@ -109,7 +109,8 @@ fn voters(count: u16) -> Voters {
 }
 
 impl Group {
-    /// Returns a stable group of `begin` voters led by member 0, with a view that requests `end`.
+    /// Returns a stable election group with `begin` voters and member 0 as the leader. The operator
+    /// has just requested scaling the group to `end` voters.
     pub fn settled(begin: u16, end: u16) -> Self {
         let count = usize::from(begin.max(end));
         let member = |ordinal| {

@@ -21,7 +21,7 @@ fn voters(count: u16) -> Voters {
     (0..count).map(id).collect()
 }
 
-/// Member 0 leads `voters` in epoch 5.
+/// Returns the consensus state of a group of `voters` in which member 0 is the leader in epoch 5.
 fn register(voters: Voters) -> Register {
     Register {
         epoch: 5,
@@ -100,7 +100,7 @@ impl Member {
     }
 }
 
-/// The operator's next view.
+/// Returns the input that delivers the operator's next configuration (generation 2) to a member.
 fn view_input(voters: Voters, durability: Durability) -> Input {
     Input::View(View {
         lease: None,
@@ -112,7 +112,8 @@ fn view_input(voters: Voters, durability: Durability) -> Input {
     })
 }
 
-/// Member 1's vote for epoch 6. It has a position unless `given_up` is set.
+/// Returns a vote for epoch 6. With `given_up`, the voter is still copying the leader's data, and
+/// reports the replication position of its discarded data instead of a current position.
 fn vote(voters: Voters, given_up: Option<Position>) -> Message {
     let position = Chain::default().extended(5, 0).position(10);
     Message::Promise(Promise {

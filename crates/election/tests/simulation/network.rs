@@ -27,8 +27,9 @@ impl World {
         }
     }
 
-    /// The member that a connection reaches. If a copy has the same identity, that depends on the
-    /// sender.
+    /// Returns the index of the member that a connection from `from` to `to` reaches. If two
+    /// members have the ID `to`, even-numbered senders reach the first and odd-numbered senders the
+    /// second.
     fn route(&self, from: usize, to: MemberId) -> Option<usize> {
         let mut matching = (0..self.members.len()).filter(|index| self.members[*index].id == to);
         if from.is_multiple_of(2) {

@@ -219,9 +219,12 @@ async fn forward(
     request: Request<Incoming>,
 ) -> Result<http::Response<Body>, BoxError> {
     let (head, body) = request.into_parts();
-    let mut forwarded = Request::builder()
-        .method(head.method)
-        .uri(head.uri.path_and_query().ok_or("no path")?.as_str());
+    let mut forwarded = Request::builder().method(head.method).uri(
+        head.uri
+            .path_and_query()
+            .ok_or("the tunneled request has no URL path")?
+            .as_str(),
+    );
     for (name, value) in head
         .headers
         .iter()

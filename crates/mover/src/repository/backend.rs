@@ -66,7 +66,7 @@ impl Backend {
     pub(super) fn explain(&self, error: &RusticError) -> anyhow::Error {
         self.take_failure().unwrap_or_else(|| {
             let error = error.display_log();
-            tracing::warn!(error, "repository error");
+            tracing::warn!(error, "backup repository error");
             let first = error.split(['.', '\n']).next().unwrap_or_default();
             anyhow!("{}", first.trim_start_matches("Error: "))
         })
@@ -113,7 +113,7 @@ impl Backend {
         }
         let is_intact = self.intact_copy(kind, id)?.is_some();
         if !is_intact {
-            tracing::warn!(path, "damaged object");
+            tracing::warn!(path, "damaged object in the backup repository");
         }
         lock(&self.checked).insert(path, is_intact);
         Ok(is_intact)

@@ -25,7 +25,7 @@ use rustic_core::{
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::Site;
+use crate::ClusterAccess;
 pub use crate::drafting::Part;
 use crate::drafting::{Files, StreamResults};
 use crate::member::Opener;
@@ -118,9 +118,9 @@ impl Repository {
     ///
     /// # Errors
     /// Fails if the store cannot be read or the password is wrong.
-    pub fn open(site: &Site) -> Result<Option<Self>> {
-        let exists = Backend::new(&site.store)?.config()?.is_some();
-        exists.then(|| Self::connect(site, false)).transpose()
+    pub fn open(access: &ClusterAccess) -> Result<Option<Self>> {
+        let exists = Backend::new(&access.store)?.config()?.is_some();
+        exists.then(|| Self::connect(access, false)).transpose()
     }
 
     /// Opens a cluster's repository, and creates it if necessary.
@@ -128,28 +128,28 @@ impl Repository {
     /// # Errors
     /// Fails if the store is unavailable, the password is wrong, or snapshots exist without
     /// `config`.
-    pub fn open_or_create(site: &Site) -> Result<Self> {
-        if let Some(repository) = Self::open(site)? {
+    pub fn open_or_create(access: &ClusterAccess) -> Result<Self> {
+        if let Some(repository) = Self::open(access)? {
             return Ok(repository);
         }
-        let is_empty = site.store.below("snapshots").list()?.is_empty();
+        let is_empty = access.store.below("snapshots").list()?.is_empty();
         ensure!(
             is_empty,
             "the restic repository {} has snapshots, but its file `config` is missing",
-            site.store
+            access.store
         );
         // Delete keys left by a mover that died before writing `config`. They could prevent the new
         // key from being tried.
-        let keys = site.store.below("keys");
+        let keys = access.store.below("keys");
         keys.list()?
             .iter()
             .try_for_each(|(name, _)| keys.remove(name))?;
-        Self::connect(site, true)
+        Self::connect(access, true)
     }
 
-    fn connect(site: &Site, is_new: bool) -> Result<Self> {
-        let backend = Backend::new(&site.store)?;
-        let password = Credentials::password(&site.password);
+    fn connect(access: &ClusterAccess, is_new: bool) -> Result<Self> {
+        let backend = Backend::new(&access.store)?;
+        let password = Credentials::password(&access.password);
         let closed = backend.closed()?;
         let open = if is_new {
             // Use a fixed pack size. Packs are held in memory, and by default grow with the
@@ -167,7 +167,7 @@ impl Repository {
             .with_context(|| {
                 format!(
                     "the repository {} cannot be opened with the store's password",
-                    site.store
+                    access.store
                 )
             })?;
         Ok(Self {
@@ -178,8 +178,8 @@ impl Repository {
     }
 
     /// Opens the repository with the current store credentials, without the slow key derivation.
-    pub(crate) fn reopen(&self, site: &Site) -> Result<Self> {
-        let backend = Backend::new(&site.store)?;
+    pub(crate) fn reopen(&self, access: &ClusterAccess) -> Result<Self> {
+        let backend = Backend::new(&access.store)?;
         let open = backend.closed()?.open(&self.credentials);
         Ok(Self {
             open: open.map_err(|error| backend.explain(&error))?,

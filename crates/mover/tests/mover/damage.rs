@@ -172,7 +172,8 @@ fn a_restore_falls_back_to_an_older_backup_only_if_the_log_reaches_the_target() 
 #[test]
 fn the_presence_check_finds_a_missing_repository_snapshot_or_pack() {
     let fixture = Fixture::new();
-    let check = |id: &str| check_presence(&fixture.site(&fixture.cluster()).unwrap(), id).unwrap();
+    let check =
+        |id: &str| check_presence(&fixture.connect(&fixture.cluster()).unwrap(), id).unwrap();
     assert!(matches!(check("00000000"), Outcome::Damaged(_)));
     fixture.set_data(&noise(1, 9000));
     let id = fixture.back_up("only", 5).unwrap().snapshot;

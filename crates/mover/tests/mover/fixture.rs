@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use backlot_api::backup::BackupResult;
-use backlot_api::job::{Choice, Cluster, Order, Outcome};
+use backlot_api::job::{BackupRequest, Choice, Cluster, Outcome};
 use backlot_mover::member::{Input, Member, Stream};
 use backlot_mover::store::Store;
-use backlot_mover::{Site, Surroundings};
+use backlot_mover::{ClusterAccess, Surroundings};
 use backlot_standard::backup::{ArchiveReport, LogTail};
 use backlot_standard::verb::Verb;
 use bytes::Bytes;
@@ -41,17 +41,19 @@ pub struct MemberState {
     pub data: Vec<u8>,
     /// Truncates the stream to this many bytes, with an IO error (`true`) or a clean end (`false`).
     pub breaks: Option<(usize, bool)>,
-    /// The member returns share 0 whichever share is requested.
+    /// Whether the member always returns the first data stream of a multi-member backup, regardless
+    /// of which stream is requested.
     pub sends_wrong_share: bool,
-    /// The member refuses to commit a backup set.
+    /// Whether the member refuses to commit a multi-member backup.
     pub has_changed: bool,
     pub is_leader: bool,
     pub is_unreachable: bool,
     /// Number of requests sent to the member.
     pub requests: usize,
-    /// The last segment that was ended.
+    /// Name of the most recently closed log segment.
     pub last: Option<String>,
-    /// Lineages in the member's history. The member reports the last one.
+    /// Positions in the member's replication history, used to detect divergence from the archived
+    /// log. The member reports the last one.
     pub history: Vec<&'static str>,
     pub rollover: Option<u64>,
     pub spool: BTreeMap<String, Vec<u8>>,
@@ -385,7 +387,7 @@ impl Fixture {
             .as_object_mut()
             .unwrap()
             .extend(self.options.as_object().unwrap().clone());
-        let order: Order = serde_json::from_value(order).unwrap();
+        let order: BackupRequest = serde_json::from_value(order).unwrap();
         let outcome = backlot_mover::back_up(&self.cluster(), &order, self);
         self.pause(Duration::from_secs(2));
         outcome
@@ -433,9 +435,9 @@ impl Fixture {
 }
 
 impl Surroundings for Fixture {
-    fn site(&self, cluster: &Cluster) -> Result<Site> {
+    fn connect(&self, cluster: &Cluster) -> Result<ClusterAccess> {
         let boxed = |member: &FakeMember| Arc::new(member.clone()) as Arc<dyn Member>;
-        Ok(Site {
+        Ok(ClusterAccess {
             uid: cluster.uid.clone(),
             members: self.members.iter().map(boxed).collect(),
             store: self.store.below(&cluster.repository),

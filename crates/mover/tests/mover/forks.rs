@@ -12,8 +12,8 @@ use crate::damage::files;
 use crate::fixture::Fixture;
 use crate::logs::{round, with_leader};
 
-/// All members get this history and spool these segments. Their data and the segments contain
-/// `content`.
+/// Gives every member the replication history `history` and the unarchived log segments `names`.
+/// The members' data and the segments contain `content`.
 fn advance(fixture: &Fixture, history: &[&'static str], content: &str, names: &[&str]) {
     fixture.set_data(content.as_bytes());
     for member in &fixture.members {
@@ -26,7 +26,8 @@ fn advance(fixture: &Fixture, history: &[&'static str], content: &str, names: &[
     }
 }
 
-/// A backup at segment 5 of timeline 3, and the time of a mark at segment 6.
+/// Takes a backup at log segment 5 of timeline 3, then archives segment 6. Returns the fixture and
+/// a time for point-in-time recovery that requires segment 6.
 fn archived() -> (Fixture, Timestamp) {
     let mut fixture = with_leader();
     fixture.options = json!({"segmentNames": {"segment": "@#"}});
@@ -48,10 +49,10 @@ fn restored(fixture: &Fixture, choice: Value) -> String {
 }
 
 fn problem(fixture: &Fixture) -> Option<ArchiveProblem> {
-    let site = fixture.site(&fixture.cluster()).unwrap();
-    Audit::new(&site)
+    let access = fixture.connect(&fixture.cluster()).unwrap();
+    Audit::new(&access)
         .unwrap()
-        .check(&site, fixture.now())
+        .check(&access, fixture.now())
         .unwrap()
         .problem
 }

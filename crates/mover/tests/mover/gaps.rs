@@ -11,8 +11,8 @@ use crate::damage::{corrupt, delete, files};
 use crate::fixture::{Fault, Fixture};
 use crate::logs::{log, round, with_leader, write};
 
-/// Takes a backup at segment `10-E` and archives `later`. Returns the time of a mark between the
-/// two.
+/// Takes a backup at log segment `10-E`, then archives the segments `later`. Returns the fixture
+/// and the time of a recovery point after the backup but before those segments.
 fn archived(later: &[&str]) -> (Fixture, Timestamp) {
     let mut fixture = with_leader();
     fixture.options = json!({"segmentNames": {"segment": "@#-#", "history": "@.history"}});
@@ -68,10 +68,10 @@ fn continuity_follows_timelines() {
         (&["2.history", "20-F", "21-1"], Some("21-0")),
     ] {
         let (fixture, _) = archived(later);
-        let site = fixture.site(&fixture.cluster()).unwrap();
-        let problem = Audit::new(&site)
+        let access = fixture.connect(&fixture.cluster()).unwrap();
+        let problem = Audit::new(&access)
             .unwrap()
-            .check(&site, fixture.now())
+            .check(&access, fixture.now())
             .unwrap()
             .problem;
         assert_eq!(
@@ -84,9 +84,9 @@ fn continuity_follows_timelines() {
 #[test]
 fn the_audit_reports_damage_until_a_new_backup_follows() {
     let (fixture, before) = archived(&["10-F", "11-0"]);
-    let site = fixture.site(&fixture.cluster()).unwrap();
-    let mut audit = Audit::new(&site).unwrap();
-    let mut check = || audit.check(&site, fixture.now()).unwrap();
+    let access = fixture.connect(&fixture.cluster()).unwrap();
+    let mut audit = Audit::new(&access).unwrap();
+    let mut check = || audit.check(&access, fixture.now()).unwrap();
     assert_eq!(check().problem, None);
     corrupt(&fixture.store, &object(&fixture, "10-F"));
     assert_eq!(
@@ -113,7 +113,7 @@ fn the_audit_reports_damage_until_a_new_backup_follows() {
 #[test]
 fn a_standalone_recovery_can_tell_a_gap_from_the_end() {
     let (fixture, _) = archived(&["11-0"]);
-    let read = |name| read_segment(&fixture.site(&fixture.cluster()).unwrap(), "first", name);
+    let read = |name| read_segment(&fixture.connect(&fixture.cluster()).unwrap(), "first", name);
     assert_eq!(read("10-E").unwrap().unwrap(), b"10-E");
     assert_eq!(read("11-1").unwrap(), None);
     assert!(
@@ -181,19 +181,19 @@ fn the_log_counts_towards_the_size_of_a_restore_without_its_padding() {
     fixture
         .restore(json!({"maxBytes": 1000, "time": before}))
         .unwrap();
-    let site = fixture.site(&fixture.cluster()).unwrap();
-    let report = Audit::new(&site).unwrap().check(&site, fixture.now());
+    let access = fixture.connect(&fixture.cluster()).unwrap();
+    let report = Audit::new(&access).unwrap().check(&access, fixture.now());
     assert_eq!(report.unwrap().log_bytes, 16 << 20);
 }
 
 #[test]
 fn the_audit_reports_that_no_backup_is_left() {
     let (fixture, _) = archived(&[]);
-    let site = fixture.site(&fixture.cluster()).unwrap();
-    let mut audit = Audit::new(&site).unwrap();
+    let access = fixture.connect(&fixture.cluster()).unwrap();
+    let mut audit = Audit::new(&access).unwrap();
     assert!(
         audit
-            .check(&site, fixture.now())
+            .check(&access, fixture.now())
             .unwrap()
             .newest_backup
             .is_some()
@@ -201,7 +201,7 @@ fn the_audit_reports_that_no_backup_is_left() {
     for directory in ["snapshots", "spare/snapshots"] {
         delete(&fixture.store, &files(&fixture, directory)[0]);
     }
-    let report = audit.check(&site, fixture.now()).unwrap();
+    let report = audit.check(&access, fixture.now()).unwrap();
     assert_eq!(report.newest_backup, None);
     assert_eq!(report.checked_at, Some(fixture.now().as_second()));
 }

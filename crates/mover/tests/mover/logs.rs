@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::Result;
 use backlot_api::job::Cluster;
 use backlot_mover::log::{Log, Mark};
-use backlot_mover::{Site, Surroundings, archive};
+use backlot_mover::{ClusterAccess, Surroundings, archive};
 use serde_json::{Value, json};
 
 use crate::fixture::{Fault, Fixture};
@@ -18,7 +18,7 @@ pub fn with_leader() -> Fixture {
     fixture
 }
 
-/// All members spool a segment.
+/// Adds the unarchived log segment `name` to every member.
 pub fn write(fixture: &Fixture, name: &str) {
     for member in &fixture.members {
         let mut state = member.state();
@@ -29,11 +29,13 @@ pub fn write(fixture: &Fixture, name: &str) {
 
 pub fn round(fixture: &Fixture, last: Option<&Mark>) -> Result<Mark> {
     fixture.pause(Duration::from_mins(1));
-    archive::round(&fixture.site(&fixture.cluster())?, last, || fixture.now())
+    archive::round(&fixture.connect(&fixture.cluster())?, last, || {
+        fixture.now()
+    })
 }
 
 pub fn log(fixture: &Fixture) -> Log {
-    Log::of(&fixture.site(&fixture.cluster()).unwrap(), &fixture.uid).unwrap()
+    Log::of(&fixture.connect(&fixture.cluster()).unwrap(), &fixture.uid).unwrap()
 }
 
 fn stored(fixture: &Fixture) -> Vec<String> {
@@ -231,9 +233,9 @@ fn wrong_password_prevents_archiving() {
 struct OneRound(Fixture, AtomicBool);
 
 impl Surroundings for OneRound {
-    fn site(&self, cluster: &Cluster) -> Result<Site> {
+    fn connect(&self, cluster: &Cluster) -> Result<ClusterAccess> {
         anyhow::ensure!(!self.1.swap(true, Ordering::SeqCst), "the test is over");
-        self.0.site(cluster)
+        self.0.connect(cluster)
     }
 
     fn now(&self) -> jiff::Timestamp {

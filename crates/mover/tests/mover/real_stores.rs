@@ -138,7 +138,7 @@ fn exercise_store(fixture: &Fixture) {
             .spool
             .insert(name.into(), name.into());
         fixture.back_up(name, 1).unwrap();
-        archive::round(&fixture.site(&fixture.cluster()).unwrap(), None, || {
+        archive::round(&fixture.connect(&fixture.cluster()).unwrap(), None, || {
             fixture.now()
         })
         .unwrap();

@@ -103,7 +103,7 @@ fn volume_restore_replays_from_the_segment_that_the_image_reports() {
         state.spool.insert(name.into(), name.into());
         drop(state);
         fixture.pause(std::time::Duration::from_mins(1));
-        archive::round(&fixture.site(&fixture.cluster()).unwrap(), None, || {
+        archive::round(&fixture.connect(&fixture.cluster()).unwrap(), None, || {
             fixture.now()
         })
         .unwrap();

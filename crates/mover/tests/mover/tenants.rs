@@ -140,7 +140,8 @@ fn backups_from_before_an_adoption_expire_with_a_restore_grant() {
     assert!(!log(&fixture).segments("").unwrap().contains_key("01"));
 }
 
-/// One backup and a log that leaves no room for a second backup of the present data.
+/// Returns a fixture with one backup, whose archived log uses so much of the storage quota that a
+/// second backup does not fit.
 fn filled_by_the_log() -> Fixture {
     let mut fixture = with_leader();
     fixture.store = fixture

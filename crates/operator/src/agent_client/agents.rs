@@ -380,7 +380,7 @@ async fn watch(
                 put(Observed::Known(strip_output(report)));
             })
             .await;
-        tracing::debug!(database = %key, peer = %peer.name, %error, "watch ended");
+        tracing::debug!(database = %key, peer = %peer.name, %error, "the member's status stream ended; reconnecting");
         put(Observed::Unknown(error.to_string()));
         tokio::time::sleep(backoff).await;
         backoff = (backoff * 2).min(MAX_BACKOFF);

@@ -382,7 +382,7 @@ impl Peer {
 /// Why an agent's status stream cannot be read.
 #[derive(Debug, thiserror::Error)]
 enum WatchError {
-    #[error("status {0}")]
+    #[error("the member's agent refused the status stream request: {0}")]
     Status(String),
     #[error(transparent)]
     Io(std::io::Error),

@@ -56,7 +56,7 @@ pub enum ClassError {
     #[error(transparent)]
     Pki(#[from] pki::PkiError),
     /// The generated JSON is not a valid pod.
-    #[error("pod: {0}")]
+    #[error("cannot build the image inspection pod: {0}")]
     Object(#[from] serde_json::Error),
     /// The Secret with the TLS keys for image inspection pods is unusable.
     #[error("Secret {IDENTITY}: {0}. Delete the Secret so that the operator recreates it")]

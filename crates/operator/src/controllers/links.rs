@@ -106,7 +106,7 @@ impl<A: Agents> LinkController<A> {
                 if let Some(secret) = secret {
                     store(&secrets, secret, &record).await?;
                 }
-                tracing::info!(database = %key, link = record.spec.link_name, epoch = record.view.link.epoch, role = ?record.role(), "link recorded");
+                tracing::info!(database = %key, link = record.spec.link_name, epoch = record.view.link.epoch, role = ?record.role(), "saved the replication link's state in the cluster Secret");
             }
             // Recreate a missing LocalDatabaseLink. Its absence does not end the link, and users
             // need the resource to unlink the Database.

@@ -37,7 +37,7 @@ pub enum PkiError {
     #[error("certificate: {0}")]
     Certificate(#[from] rcgen::Error),
     /// An entry of the Secret is missing or unreadable.
-    #[error("entry {0} of the cluster's Secret is missing or unreadable")]
+    #[error("entry {0} of the Database's cluster Secret is missing or unreadable")]
     Entry(String),
 }
 

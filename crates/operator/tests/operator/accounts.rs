@@ -22,7 +22,7 @@ use crate::world::{NAME, NAMESPACE, World, database, from};
 
 struct Fixture {
     world: World,
-    /// Every password that the ledger has had.
+    /// Every password that the operator has recorded for the account during the test.
     generated: BTreeSet<String>,
     /// Number of writes by the account controller so far. `fault` selects the write that fails.
     writes: u64,

@@ -23,7 +23,7 @@ use serde_json::{Value, json};
 
 use crate::world::{NAME, NAMESPACE, World, database, fill, from};
 
-/// Differs from the name of the Database.
+/// Name of the LinkGrant. It deliberately differs from the name of the Database.
 const GRANT: &str = "to-west";
 
 struct Site {

@@ -17,7 +17,8 @@ pub fn check() -> Result<String> {
     capture(preflight.arg("cluster").env("CLUSTER", "local"))
 }
 
-/// The second and third columns of the rows of `dev/prerequisites.txt` that have this purpose.
+/// Returns the entries that `dev/prerequisites.txt` lists for `purpose`. For `cluster` and
+/// `images`, each entry is a program and the Debian package that provides it.
 pub fn listed(purpose: &str) -> Vec<(&'static str, &'static str)> {
     let rows = include_str!("../../../prerequisites.txt").lines();
     rows.filter_map(|row| match row.split_whitespace().collect::<Vec<_>>()[..] {

@@ -16,7 +16,8 @@ const FOLDER: &str = "/run/backlot";
 /// Number of /30 subnets in the documentation range 198.51.100.0/24.
 const SLOTS: u8 = 64;
 
-/// The number of a cluster.
+/// A number that is unique among the local clusters on this host. It determines the cluster's
+/// host-facing /30 subnet and network device.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Slot(u8);
 

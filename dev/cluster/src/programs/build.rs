@@ -33,7 +33,8 @@ pub struct Build {
     compiler_flags: &'static str,
 }
 
-/// For programs that are mostly idle. Builds with the same flags share compiled dependencies.
+/// Go compiler flags that disable optimization, for programs that are mostly idle. Builds with the
+/// same flags share compiled dependencies.
 const UNOPTIMIZED: &str = "-gcflags=all=-N -l -dwarf=false";
 const OPTIMIZED: &str = "-gcflags=all=-dwarf=false";
 

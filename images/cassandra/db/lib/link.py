@@ -9,7 +9,7 @@ from sdk import done, env, later, members, request
 DATA = "/data/cassandra"
 ID = env.get("DB_LINK_ID")
 UNSEEDED = (
-    "the volume was not seeded by the link. Replace the member, or recreate Database and link"
+    "this volume's data is not from the link. Replace the member, or recreate Database and link"
 )
 
 
@@ -65,7 +65,7 @@ def learn_site():
     if rows:
         write(f"{DATA}/guest", rows[0].data_center.partition("-")[2])
     elif ID:  # an unlinked Database does not wait for this
-        hint = ". If the guests are waiting for this lost volume, recreate the Database and link"
+        hint = ". If the initial copy needs this lost volume, recreate the Database and link"
         is_guest = env["DB_LINK_ROLE"] == "Guest"
         later(
             f"no other member is available to report the data center{hint if is_guest else ''}", 5

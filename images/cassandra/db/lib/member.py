@@ -90,7 +90,7 @@ def health():
         report("unknown", "NotSeeded", link.UNSEEDED, ready=False)
     if link.note("closed"):
         why = (
-            "waiting for all guest members to stream their data."
+            "waiting for all members of the link's target to stream their data from the source."
             " If this persists after the link is deleted, recreate the Database"
         )
         report("unknown", "WaitingForData", why, ready=False)
@@ -234,7 +234,7 @@ def settle(hosts, size):
     A replica is added only after the previous one is repaired, and removed only after the others
     are. Every quorum therefore contains every write that a quorum acknowledged."""
     if link.note("closed"):
-        later("the guest data center is still rebuilding", 10)
+        later("the link's initial copy is still running", 10)
     wanted, is_left, altered = min(3, size), size < len(hosts), []
     made = ask("madeKeyspaces")  # created for accounts or DatabaseObjects
     # system_auth grows last and shrinks first, so only a user sets a factor below its factor.

@@ -76,4 +76,4 @@ def refuse_copy(key_file):
     for address in sorted(stored)[:PROBED_MEMBERS]:
         if has_peer_key(address, key_file):
             reason = f"is a copy, and the original ring still runs at {address}"
-            refuse(("the volume", reason, "stop the original, or restore a Backup instead"))
+            refuse(("the volume", reason, "stop the original, or use spec.restoreFrom instead"))

@@ -161,7 +161,7 @@ def status():
         uuid, tasks = ask_peer("/pools")["uuid"], ask_peer("/pools/default/tasks")
         theirs = collections(ask_peer(f"{BUCKET}/scopes"))
     except (OSError, Refused) as error:
-        report("Connecting", f"the link's peer is not responding: {error}")
+        report("Connecting", f"the linked Database is not responding: {error}")
     try:
         if is_first:
             begin(uuid)
@@ -170,9 +170,9 @@ def status():
     inbound = f"{call('GET', '/pools')['uuid']}/app/app"
     lag = next((it.get("changesLeft", -1) for it in tasks if it.get("id") == inbound), -1)
     if lag < 0:
-        report("Connecting", "the peer has not started replicating yet")
+        report("Connecting", "the linked Database has not started replicating yet")
     # XDCR skips documents in collections that the peer lacks, and counts them as processed.
     if missing := sorted(collections(call("GET", f"{BUCKET}/scopes")) - theirs):
         names = ", ".join(missing)[:300]
-        report("Stalled", f"create these collections at the peer to replicate them: {names}", lag)
+        report("Stalled", f"create these missing collections in the linked Database: {names}", lag)
     report(*sending(uuid), lag)

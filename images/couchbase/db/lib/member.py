@@ -135,7 +135,7 @@ def health():
 def prepare():
     if os.path.exists("/opt/couchbase/var/lib/couchbase/config/config.dat"):
         holds("existing")
-    holds("unreadable" if env["DB_VOLUME_STARTED"] == "true" else "fresh", "there is no data")
+    holds("unreadable" if env["DB_VOLUME_STARTED"] == "true" else "fresh", "config.dat is missing")
 
 
 def quotas():

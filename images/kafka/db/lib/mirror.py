@@ -161,7 +161,7 @@ class Worker:
             self.peer = self.peer or Cluster(self.link, dial("127.2.0.1"), dial)
             self.peer.refresh()
             if self.peer.journal not in self.peer.topics:
-                raise Refused("the link's journal topic does not exist there")
+                raise Refused("it has not created the link's internal topic yet")
             self.peer.read()
             self.reached_at = monotonic()
             waiting_for = "a partition"

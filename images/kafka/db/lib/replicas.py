@@ -93,7 +93,7 @@ def reassign(client, brokers):
     # A broker's metadata can still list the extra replicas of a move that has just ended.
     before = {key: len(now[key][: factors.get(key[0])]) for key in steps}
     if resized := {key[0] for key, it in steps.items() if len(it["replicas"]) != before[key]}:
-        warn(f"The replication factor of {list_topics(resized)} follows the number of brokers.")
+        warn(f"Adjusting the replication factor of {list_topics(resized)} to the broker count.")
     free = max(0, 20 - len(moving.keys() - steps.keys()))  # limits concurrent reassignments
     topics = [{"name": key[0], "partitions": [step]} for key, step in steps.items()][:free]
     if topics:

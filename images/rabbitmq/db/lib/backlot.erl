@@ -51,7 +51,7 @@ verb(Verb, RequestFile, ResultFile, Scratch) ->
 %% Takes a lock, because work continues in the VM after the calling verb is killed.
 alone() ->
     try register(backlot_change, self())
-    catch error:badarg -> throw(fail(12, 'Busy', "an earlier call is still in progress"))
+    catch error:badarg -> throw(fail(12, 'Busy', "RabbitMQ is still applying an earlier change"))
     end.
 
 done(Changed) -> done(Changed, null).

@@ -16,16 +16,18 @@ read(Pattern, Serves) ->
     Lengths = [{Exchange, N} || {Exchange, _, #{num_messages := N}} <- All, Exchange =/= ?LINK],
     Links = links(),
     Problems =
-        [{'Stalled', "messages for the peer were lost to queue overflow or expiry. To "
-                     "accept the loss, purge the queue " ?NAME ".lost"} || holds(?LOST)] ++
-        [{'Stalled', "a memory or disk alarm is blocking messages from the peer"}
+        [{'Stalled', "messages for the linked Database were lost to queue overflow or expiry. "
+                     "To accept the loss, purge the queue " ?NAME ".lost"} || holds(?LOST)] ++
+        [{'Stalled', "a memory or disk alarm is blocking messages from the linked Database"}
          || rabbit_alarm:get_alarms() =/= []] ++
-        [{'Connecting', "no heartbeat from the peer"} || not (Serves andalso holds(?LINK))] ++
+        [{'Connecting', "no heartbeat from the linked Database"}
+         || not (Serves andalso holds(?LINK))] ++
         [Problem || X = #exchange{name = ?EXCHANGE(Name), internal = false}
                         <- rabbit_exchange:list(?HOST),
                     re:run(Name, Pattern) =/= nomatch, Problem <- inbound(X, Links)] ++
         lists:flatmap(fun outbound/1, Outboxes) ++
-        [{'Stalled', ["the peer is lagging on exchange ", Name, ". Check it for full queues"]}
+        [{'Stalled', ["the linked Database is lagging on exchange ", Name,
+                      ". Check it for full queues"]}
          || Name <- stuck(Lengths)],
     Lag = lists:sum([N || {_, N} <- Lengths]),
     case Problems of
@@ -71,7 +73,7 @@ inbound(X = #exchange{name = ?EXCHANGE(Name)}, Links) ->
             backlot_bindings:remove_invalid(X#exchange.name),
             % No member takes over a federation link when two members stop at once.
             Its =:= [] andalso (catch rabbit_federation_exchange_link_sup_sup:start_child(X)),
-            [{'Connecting', ["exchange ", Name, " is not connected to the peer"
+            [{'Connecting', ["exchange ", Name, " is not connected to the linked Database"
                              | [io_lib:format(": ~0P", [Why, 40]) || #{error := Why} <- Its]]}];
         _ -> []
     end.
@@ -82,7 +84,8 @@ outbound({Exchange, Q, #{num_consumers := Consumers, config := Config}}) ->
               rabbit_policy:get(<<"dead-letter-exchange">>, Q) =/= undefined},
     case {rabbit_policy:name(Q), rabbit_policy:get(<<"expires">>, Q)} of
         {<<?NAME, _/binary>>, undefined} when {Most, IsTraced} =:= Wanted ->
-            [{'Connecting', ["the peer is not consuming exchange ", Exchange]} || Consumers =:= 0];
+            [{'Connecting', ["the linked Database is not consuming exchange ", Exchange]}
+             || Consumers =:= 0];
         {Name, undefined} when Name =:= none; binary_part(Name, 0, byte_size(?LINK)) =:= ?LINK ->
             rabbit_quorum_queue:policy_changed(Q),  % a leaderless queue misses policy changes
             [{'Connecting', [backlot:name(Q), " has no length limit yet"]}];

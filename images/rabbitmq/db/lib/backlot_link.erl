@@ -50,7 +50,7 @@ locked(Work) ->
 %% A member with an outdated view must not tear down a newer link.
 check_current(#{<<"id">> := Id}) ->
     lists:member(Id, noted(?ENDED)) andalso not lists:member(noted(?ID), [[], Id]) andalso
-        backlot:later("the other members have a newer link").
+        backlot:later("this member's link configuration is older than that of the other members").
 noted(Key) -> case mnesia:dirty_read(?PARAMETERS, Key) of [{_, _, It}] -> It; [] -> [] end.
 note(Key, Value) ->
     Row = #runtime_parameters{key = Key, value = Value},

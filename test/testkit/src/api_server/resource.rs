@@ -33,9 +33,9 @@ pub(crate) struct ResourceType {
     pub(crate) returns_deleted: bool,
     /// Field selectors in addition to `metadata.name` and `metadata.namespace`.
     pub(crate) selectable: Vec<String>,
-    /// How objects merge.
+    /// The merge strategies of the resource's fields, for server-side apply.
     pub(crate) schema: Node,
-    /// Custom resources only.
+    /// Schema and subresources from the `CustomResourceDefinition`. `None` for built-in resources.
     pub(crate) custom: Option<CustomType>,
 }
 

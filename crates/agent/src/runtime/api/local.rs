@@ -19,7 +19,7 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 /// Interval over which CPU usage is measured.
 const SAMPLE: Duration = Duration::from_millis(300);
 
-/// Prints the report as JSON.
+/// Prints the member's status and its current CPU and memory usage as JSON.
 pub fn print(paths: &Paths) -> ExitCode {
     match query_status(paths) {
         Ok(report) => {

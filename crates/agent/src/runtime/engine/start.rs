@@ -7,6 +7,7 @@ use backlot_member::config::{self, Values};
 use backlot_member::election::order_at_start;
 use backlot_member::last_good::LastGood;
 use backlot_member::volume::Volume;
+use backlot_standard::log_event::LogEvent;
 use backlot_standard::request::CallReason;
 use backlot_standard::result::{DataState, Exit, PrepareOutput, RenderOutput};
 use backlot_standard::verb::{Lane, Verb};
@@ -283,7 +284,11 @@ impl Runtime {
         log::event(
             Level::Info,
             "the engine was started",
-            &[("pid", &running.pid), ("bootstrapping", &bootstrapping)],
+            &[
+                ("event", &LogEvent::EngineStarted),
+                ("pid", &running.pid),
+                ("bootstrapping", &bootstrapping),
+            ],
         );
         Ok(())
     }
@@ -432,7 +437,7 @@ impl Runtime {
             log::event(
                 Level::Warn,
                 "the engine did not stop in time, killing it",
-                &[],
+                &[("event", &LogEvent::EngineStopTimedOut)],
             );
             self.supervisor.send(ToSupervisor::KillEngine);
             self.has_ended(Duration::from_secs(KILL_SECONDS)).await;

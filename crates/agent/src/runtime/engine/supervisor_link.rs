@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 use backlot_member::back_off;
 use backlot_member::last_good::LastGood;
 use backlot_standard::block_reason::BlockReason;
+use backlot_standard::log_event::LogEvent;
 use backlot_standard::status::{Blocked, EngineExit};
 use backlot_standard::verb::Lane;
 use nix::unistd::{Pid, getpid, getppid};
@@ -258,7 +259,8 @@ fn log_end(exit: &EngineExit, planned: bool) {
     let or_none = |number: Option<i32>| number.map_or_else(|| "-".to_owned(), |it| it.to_string());
     let last = exit.output_tail.lines().last().unwrap_or_default();
     let last_line: String = last.chars().take(LAST_LINE_CHARS).collect();
-    let fields: [(&str, &dyn std::fmt::Display); 4] = [
+    let fields: [(&str, &dyn std::fmt::Display); 5] = [
+        ("event", &LogEvent::EngineExited),
         ("code", &or_none(exit.code)),
         ("signal", &or_none(exit.signal)),
         ("planned", &planned),

@@ -88,7 +88,7 @@ pub async fn accept(
             &mut report,
             Exit::Failed,
             "JournalUnwritable",
-            format!("the operation cannot be journaled: {error}"),
+            format!("cannot record the operation on the volume: {error}"),
         );
         return Ok(report);
     }

@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use backlot_election::Order;
+use backlot_standard::log_event::LogEvent;
 use backlot_standard::manifest::Elections;
 use backlot_standard::request::CallReason;
 use backlot_standard::result::{ClusterHealth, HealthOutput, ProcessHealth, RoleOutput};
@@ -186,7 +187,11 @@ async fn poll(runtime: &Runtime, image: &Image, starts: u32) -> Result<(), CallE
             .engine
             .since
             .map_or(0, |since| since.elapsed().as_millis());
-        log::event(Level::Info, "the engine is up", &[("startMillis", &took)]);
+        log::event(
+            Level::Info,
+            "the engine is up",
+            &[("event", &LogEvent::EngineUp), ("startMillis", &took)],
+        );
     }
     let mut answered = polled.map(drop);
     let known_up = runtime.state.borrow().session.up;

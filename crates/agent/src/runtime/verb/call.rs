@@ -71,7 +71,7 @@ impl Runtime {
                 ("error", &outcome.message()),
                 ("milliseconds", &took),
             ];
-            log::event(Level::Warn, "verb failed", &fields);
+            log::event(Level::Warn, "the image's command failed", &fields);
         } else if !routine {
             let fields: [(&str, &dyn std::fmt::Display); 4] = [
                 ("verb", &verb),

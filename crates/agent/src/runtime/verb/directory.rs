@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use backlot_standard::environment;
+use backlot_standard::log_event::LogEvent;
 use backlot_standard::request::Request;
 use backlot_standard::result::{Blocker, Exit, VerbError, VerbResult};
 use backlot_standard::verb::{EngineState, Lane, Verb, VerbRule};
@@ -295,6 +296,7 @@ fn read_outcome(verb: Verb, timeout: u32, end: Option<CallEnd>, result_file: &Pa
     let has_no_reason = result.error.is_none() && result.blockers.is_empty();
     let is_over = !matches!(exit, Exit::Done | Exit::Pending | Exit::Later | Exit::Busy);
     if has_no_reason && is_over {
+        log_undefined_exit_code(verb, end.code);
         let how = process::describe_end((end.code, end.signal));
         let message = format!("{verb} ended with {how}: {}", end.tail);
         result.error = Some(VerbError {
@@ -306,6 +308,23 @@ fn read_outcome(verb: Verb, timeout: u32, end: Option<CallEnd>, result_file: &Pa
         exit,
         result,
         scratch: None,
+    }
+}
+
+fn log_undefined_exit_code(verb: &str, code: Option<i32>) {
+    const UNKNOWN: i32 = 31;
+    let is_undefined =
+        |code: &i32| *code != UNKNOWN && Exit::from_code(Some(*code)) == Exit::Unknown;
+    if let Some(code) = code.filter(is_undefined) {
+        log::event(
+            Level::Warn,
+            "the image's command returned an undefined result",
+            &[
+                ("event", &LogEvent::UndefinedExitCode),
+                ("verb", &verb),
+                ("code", &code),
+            ],
+        );
     }
 }
 

@@ -290,8 +290,9 @@ pub(super) fn progressing(current_activities: Activities<'_>) -> Verdict {
     }
 }
 
-/// `Degraded` for a Database that should serve clients and does not. `None` while it is being
-/// created, or if a restore or a link keeps clients out on purpose.
+/// Returns the `Degraded` condition for a Database that is unexpectedly unavailable. Returns `None`
+/// while the Database is being created, or if a restore or a replication link intentionally blocks
+/// client access.
 pub(super) fn outage(snapshot: &Snapshot, plan: &Plan, available: &Verdict) -> Option<Verdict> {
     let Verdict {
         reason, message, ..

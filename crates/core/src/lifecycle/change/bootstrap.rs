@@ -117,10 +117,11 @@ fn choose(
         return Err(stuck(
             Reason::UnexpectedData,
             format!(
-                "cannot bootstrap {title}: the volume of {} already holds data, but the \
-                 operator has no record of initializing this database. The data is unchanged; \
-                 move it away or restore the Secret of its cluster",
-                member.name
+                "cannot bootstrap {title}: the volume of {} already holds data, but the operator \
+                 has no record of initializing this database. The data is unchanged; restore the \
+                 original Secret {}, or move the data off the volume",
+                member.name,
+                names::cluster_secret(&group.desired.name)
             ),
         ));
     }
@@ -156,7 +157,7 @@ pub(super) fn unexplained_data(
     };
     let mut to_remove = to_remove.iter().filter(|_| !group.record.bootstrapped);
     let member = to_remove.find(may_hold_data)?;
-    let why = "the member's volume may hold data of an unknown cluster".to_owned();
+    let why = "the member's volume may hold data of an earlier Database".to_owned();
     Some((member.name.clone(), why))
 }
 

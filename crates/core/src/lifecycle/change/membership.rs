@@ -11,8 +11,8 @@ use super::joining::is_in_progress;
 use crate::model::snapshot::{Observed, Question};
 use crate::planning::cluster::Group;
 
-/// Number of members that are asked for the engine's member list, if any member can provide it.
-/// Their lists are compared.
+/// Number of members to query for the engine's member list, so that their lists can be compared.
+/// Applies only if the list need not come from a specific member.
 const WITNESSES: usize = 2;
 
 /// The reason why the member list is not available.

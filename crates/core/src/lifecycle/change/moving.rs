@@ -70,8 +70,8 @@ pub(crate) fn group_move_blocker(group: &Group<'_>) -> Option<String> {
     let are_voters = declared.members.min == 0 && group.desired.root(name) == name;
     let why = || {
         format!(
-            "the other members may depend on the host names of {name}, because they know only \
-             the host names that they were started with"
+            "a move renames members, and the other members may depend on the host names of \
+             {name}, which they learn only at startup"
         )
     };
     are_voters.then(why).or_else(|| move_blocker(group))

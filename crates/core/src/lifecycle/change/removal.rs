@@ -352,8 +352,8 @@ fn next_step(group: &Group<'_>, member: &MemberRecord) -> Step {
         // A peer with stale state added the member back. Remove it again with a new operation ID.
         (true, Some(_)) if round < MAX_ROUNDS => Step::Call(verb, round + 1),
         (true, Some(_)) => stays(&format!(
-            "the member was removed {} times, and the engine still lists it as part of the \
-             cluster. See the engine's own log",
+            "the engine still lists the member as part of the database cluster after {} attempts \
+             to remove it. See the engine's own log",
             round + 1
         )),
     }

@@ -429,7 +429,10 @@ fn credential_is_missing(context: &RestartContext<'_>) -> Option<Activity> {
     let has = |name: &str| data.is_some_and(|data| data.contains_key(&build::password_key(name)));
     let mut secrets = group.desired.manifest.secrets.iter();
     let missing = secrets.find(|secret| !has(&secret.name))?;
-    let why = format!("the cluster's Secret lacks the credential {}", missing.name);
+    let why = format!(
+        "the Database's cluster Secret lacks the credential {}",
+        missing.name
+    );
     Some(restart_pending(context, &why))
 }
 

@@ -33,8 +33,8 @@ pub(super) fn is_unchanged(draft: &Draft<'_>) -> Vec<Refusal> {
     vec![refuse(
         Reason::InvalidMemberCount,
         format!(
-            "spec.components[{name}].members: {members} refused: {name} cannot be added to or \
-             removed from a cluster after it is created. Use {instead}"
+            "spec.components[{name}].members: {members} refused: component {name} cannot be added \
+             to or removed from an existing Database. Use {instead}"
         ),
     )]
 }

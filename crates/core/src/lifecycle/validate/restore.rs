@@ -43,9 +43,8 @@ pub(super) fn is_possible(draft: &Draft<'_>) -> Vec<Refusal> {
              volume snapshots"
         )
     } else if !bootstrap_member::bootstraps(draft, draft.image.manifest.bound_component()) {
-        "spec.restoreFrom: a backup can be restored only if the data members bootstrap the \
-         cluster; remove the separate voters (members that store no data) from \
-         spec.components"
+        "spec.restoreFrom: a backup cannot be restored into a Database with these components; \
+         remove the separate voters (members that store no data) from spec.components"
             .to_owned()
     } else if from.target_position.is_some()
         && (from.backup_name.is_none() || from.target_time.is_some())

@@ -82,8 +82,8 @@ impl<'a> Context<'a> {
                 Err(self.blocker(
                     side,
                     Reason::EpochMismatch,
-                    "the LocalDatabaseLink has an epoch (configuration version) that the hub \
-                     cannot have issued",
+                    "the LocalDatabaseLink has an epoch (configuration version) that is too far \
+                     ahead of the DatabaseLink's, so the hub ignores it",
                 ))
             }
             Observed::Known(local_link)
@@ -195,7 +195,8 @@ impl<'a> Context<'a> {
         let [source, target] = [self.applied(Side::Source)?, self.applied(Side::Target)?]
             .map(|it| it.mechanism.as_deref().unwrap_or_default());
         let message = format!(
-            "the target uses {target}, but the source uses {source}. Use the same type and version"
+            "the target Database uses {target}, but the source Database uses {source}. Use the \
+             same engine and version for both"
         );
         if source == target {
             Ok(())

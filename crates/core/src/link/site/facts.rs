@@ -144,7 +144,8 @@ impl LinkedDatabase {
             Some("the Database is still being created")
         } else if elects && groups.iter().all(|it| it.lease_milliseconds.is_none()) {
             Some(
-                "the Database was bootstrapped without leader election. Restore a backup into a new Database",
+                "the Database was created without leader elections, which a replication link \
+                 requires. Restore a backup into a new Database",
             )
         } else {
             (desired.paused || desired.stopped).then_some(

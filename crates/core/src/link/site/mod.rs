@@ -97,7 +97,8 @@ fn new_record(facts: &Facts<'_>) -> Result<LinkRecord, Refusal> {
     if record.is_some_and(|it| it.spec.link_uid == spec.link_uid) {
         return refuse(
             Reason::Released,
-            "the LocalDatabaseLink was deleted, so the Database has left the link and accepts writes. Delete the link",
+            "the LocalDatabaseLink was deleted, so the Database has left the link and accepts \
+             writes. Delete the DatabaseLink",
         );
     }
     facts.check_grant(spec)?;

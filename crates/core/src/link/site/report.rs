@@ -163,7 +163,8 @@ fn check_spec(facts: &Facts<'_>, end: &LinkedDatabase, record: &LinkRecord) -> R
         return Err((
             Reason::WorkerMissing,
             format!(
-                "set spec.components[{worker}].members of the Database to 1: that member performs the replication"
+                "the Database has no member that performs the replication. Set \
+                 spec.components[{worker}].members of the Database to 1"
             ),
         ));
     }

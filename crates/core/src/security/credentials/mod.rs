@@ -11,7 +11,7 @@ mod record;
 use std::collections::BTreeMap;
 
 use backlot_api::Reason;
-use backlot_api::database::{GroupStatus, MemberRecord, RotationStatus};
+use backlot_api::database::{GroupStatus, MemberRecord, RotationPhase, RotationStatus};
 use backlot_api::labels;
 use backlot_standard::request::MemberState;
 use backlot_standard::rotation::{Method, RotationView};
@@ -65,7 +65,15 @@ pub(crate) fn advance(snapshot: &Snapshot, desired: &Desired, groups: &[GroupSta
     let before = snapshot.database.status.as_ref();
     let before = before.and_then(|it| it.rotation.as_ref()?.last_rotation_time.clone());
     let finished = Some(&rotation.record).filter(|it| it.phase.is_none());
+    let is_working = !plan.activities.is_empty();
+    let phase = match rotation.record.phase {
+        None if !is_working => RotationPhase::Complete,
+        None | Some(Phase::Trust | Phase::Switch | Phase::Retire) => RotationPhase::Keys,
+        _ if rotation.overlap_end().is_some() => RotationPhase::Overlap,
+        Some(Phase::Add | Phase::Use | Phase::Overlap | Phase::Drop) => RotationPhase::Passwords,
+    };
     plan.rotation = message.map(|message| RotationStatus {
+        phase,
         message,
         steps: rotation.record.steps,
         last_rotation_time: finished.and_then(|it| it.since).map(Time).or(before),
@@ -220,6 +228,13 @@ impl Rotation<'_> {
         format!("credentials replaced: the agents' keys{replaced}{kept}{request}")
     }
 
+    /// When the old password stops working, if both passwords currently work.
+    fn overlap_end(&self) -> Option<Timestamp> {
+        let since = self.record.since.unwrap_or(self.snapshot.now);
+        let end = after(since, self.desired.rotation.overlap);
+        (self.record.phase == Some(Phase::Overlap) && end > self.snapshot.now).then_some(end)
+    }
+
     fn continue_phase(&self, phase: Phase, plan: &mut Plan) -> String {
         let progress = match phase {
             Phase::Trust | Phase::Switch | Phase::Retire => "the agents' keys".to_owned(),
@@ -230,26 +245,21 @@ impl Rotation<'_> {
             self.generate_credentials(phase, plan);
             return self.report_progress(progress, plan);
         };
-        if phase == Phase::Overlap {
-            let since = self.record.since.unwrap_or(self.snapshot.now);
-            let end = after(since, self.desired.rotation.overlap);
-            if end > self.snapshot.now {
-                plan.due = Some(end);
-                let message = format!(
-                    "the binding Secret has a new password, and the old one works until {end}"
-                );
-                if self
-                    .desired
-                    .rotation
-                    .is_requested(self.record.request_id.as_ref())
-                {
-                    self.report_progress(
+        if let Some(end) = self.overlap_end() {
+            plan.due = Some(end);
+            let message =
+                format!("the binding Secret has a new password, and the old one works until {end}");
+            if self
+                .desired
+                .rotation
+                .is_requested(self.record.request_id.as_ref())
+            {
+                self.report_progress(
                         format!("the requested rotation is pending: {message}. To start sooner, shorten spec.rotation.overlap"),
                         plan,
                     );
-                }
-                return message;
             }
+            return message;
         }
         let blocker = self
             .unconfirmed(&view, plan)

@@ -47,8 +47,8 @@ impl KeyGenerator for Names {
     }
 }
 
-/// The Secret patch that executes a keyring order. Issuers sign for 30 days and use a new CA each
-/// year. The issuer `broken` never signs.
+/// Returns the Secret patch for a certificate renewal or CA rotation step. Simulated issuers sign
+/// certificates for 30 days and use a new CA each year. The issuer `broken` never signs.
 pub fn keyring(order: &KeyringUpdate) -> Value {
     if order.signer().is_some_and(|it| it.name == "broken") {
         return json!({});

@@ -4,7 +4,7 @@ records:
 - orders-1 new incarnation - engineId -
 - orders-2 new incarnation - engineId -
 activities:
-- 'Stuck UnexpectedData: cannot bootstrap the cluster: the volume of orders-1 already holds data, but the operator has no record of initializing this database. The data is unchanged; move it away or restore the Secret of its cluster'
+- 'Stuck UnexpectedData: cannot bootstrap the cluster: the volume of orders-1 already holds data, but the operator has no record of initializing this database. The data is unchanged; restore the original Secret orders-cluster, or move the data off the volume'
 writes:
 - apply Secret orders-binding
 - create Claim orders-2

@@ -228,8 +228,9 @@ impl<A: Agents> Controller for BackupController<A> {
     }
 }
 
-/// Whether a failed action skips the remaining ones. A result must be recorded before the backup
-/// pod that reported it is deleted, but a rejected cleanup or verification must not block backups.
+/// Whether the failure of a backup-related API write skips the remaining writes of this reconcile.
+/// A result must be recorded before the backup pod that reported it is deleted, but a rejected
+/// cleanup or verification must not block backups.
 fn ends_step(act: &BackupAction, error: &anyhow::Error) -> bool {
     match act {
         BackupAction::UpdateDatabaseStatus(_)

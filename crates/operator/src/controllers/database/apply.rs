@@ -71,7 +71,7 @@ pub enum ApplyError {
     #[error(transparent)]
     Pki(#[from] PkiError),
     /// An object could not be converted to or from JSON.
-    #[error("object: {0}")]
+    #[error("cannot convert a Kubernetes object to or from JSON: {0}")]
     Object(#[from] serde_json::Error),
 }
 

@@ -45,13 +45,13 @@ const SYNC_RETRY_DELAY: Duration = Duration::from_secs(1);
 #[derive(Debug, thiserror::Error)]
 pub enum ReconcileError {
     /// Status could not be written.
-    #[error("status: {0}")]
+    #[error("cannot update the Database's status: {0}")]
     Status(#[from] Box<kube::Error>),
     /// A write to the Kubernetes API failed.
     #[error(transparent)]
     Apply(#[from] ApplyError),
     /// The members' configuration could not be signed.
-    #[error("view: {0}")]
+    #[error("cannot sign the configuration for the members: {0}")]
     Sign(#[from] PkiError),
 }
 
@@ -302,7 +302,7 @@ async fn write<A: Agents>(
             if error.is_terminating() {
                 return (outcome, Ok(()));
             }
-            tracing::warn!(database = %key, %error, "write failed");
+            tracing::warn!(database = %key, %error, "failed to write a Kubernetes object of the Database");
             slow.add_failure(write, started.elapsed());
             first_error.get_or_insert(error);
         }

@@ -81,7 +81,8 @@ pub struct World {
     pub epoch: u64,
     /// The operator sees the API server's objects as they were one step ago.
     pub has_stale_caches: bool,
-    /// The operator's own watches fill its caches, not the world.
+    /// Whether the operator fills its caches through its own watches. Otherwise the test fills
+    /// them.
     is_watching: bool,
     /// Joined members that may be down at the same time.
     pub max_down: usize,

@@ -26,7 +26,7 @@ fn marks<K: Resource>(object: &K) -> String {
 }
 
 impl World {
-    /// The whole state, line by line.
+    /// Describes the state of the simulated cluster as lines of text.
     pub fn summary(&self) -> Vec<String> {
         let mut lines = vec![];
         for database in self.server.list::<Database>(NAMESPACE) {

@@ -23,7 +23,8 @@ use crate::api_server::resource::ResourceType;
 
 type Pass = fn(&Value) -> Result<Value, serde_json::Error>;
 
-/// Passes a built-in object through its type.
+/// Normalizes an object of a built-in kind by deserializing it into its `k8s_openapi` type and
+/// serializing it again.
 pub(super) fn normalise(resource: &ResourceType, object: &mut Value) -> Result<(), ApiError> {
     let Some(pass) = pass(resource) else {
         return Ok(());

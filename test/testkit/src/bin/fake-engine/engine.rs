@@ -16,33 +16,11 @@ use std::time::Instant;
 use serde_json::json;
 
 use super::breaks::{self, breaks};
-use super::files::{self, Cluster, Config, Peer};
+use super::files::{self, Cluster, Config};
 use super::misbehave::{self, NextStep};
 use super::peers;
 use super::records::{Record, Records};
-
-/// A running engine.
-pub struct Engine {
-    pub config: Config,
-    pub secret: String,
-    pub shared: Mutex<State>,
-    /// Serializes writes.
-    writing: Mutex<()>,
-}
-
-/// The mutable state of a running engine.
-pub struct State {
-    pub cluster: Cluster,
-    pub records: Records,
-    pub settings: std::collections::BTreeMap<String, String>,
-    pub leads: bool,
-    pub leader: Option<String>,
-    /// When the election timer was last reset.
-    pub last_contact: Instant,
-    /// The member's ordinal, used to stagger election timeouts.
-    pub ordinal: u32,
-    data: std::path::PathBuf,
-}
+use super::state::{Engine, State};
 
 /// Runs the engine with the configuration that `render` made.
 pub fn serve(config: &Path) -> ExitCode {
@@ -369,59 +347,5 @@ impl Engine {
             "settings": state.settings, "started": self.config.settings,
         })
         .to_string()
-    }
-}
-
-impl State {
-    /// Whether this member is part of a cluster.
-    pub fn is_member(&self) -> bool {
-        !self.cluster.retired && self.cluster.id_of(&self.cluster.member).is_some()
-    }
-
-    /// Persists the cluster state.
-    pub fn save(&self) -> io::Result<()> {
-        files::write_json(&Cluster::path(&self.data), &self.cluster)
-    }
-
-    /// Becomes a follower in the newer term `term`.
-    pub fn step_down(&mut self, term: u64) {
-        self.cluster.term = term;
-        self.cluster.voted_for = None;
-        self.leads = false;
-        self.leader = None;
-    }
-
-    fn add(&mut self, member: &str, address: &str) -> String {
-        self.cluster.version += 1;
-        let id = format!("e{}", self.cluster.version);
-        self.cluster.members.insert(
-            id.clone(),
-            Peer {
-                member: member.to_owned(),
-                address: address.to_owned(),
-            },
-        );
-        id
-    }
-
-    fn move_to(&mut self, id: &str, address: &str) {
-        self.cluster.version += 1;
-        if let Some(peer) = self.cluster.members.get_mut(id) {
-            address.clone_into(&mut peer.address);
-        }
-    }
-
-    fn role(&self) -> String {
-        let role = match (self.leads, &self.leader) {
-            (true, _) => "leader",
-            (false, Some(_)) => "follower",
-            (false, None) => "unknown",
-        };
-        format!(
-            "{role} {} {} {}",
-            self.cluster.term,
-            self.records.offset(),
-            self.leads
-        )
     }
 }

@@ -10,12 +10,14 @@
 mod backup;
 mod breaks;
 mod client;
+mod dispatch;
 mod engine;
 mod files;
 mod membership;
 mod misbehave;
 mod peers;
 mod records;
+mod state;
 mod verbs;
 mod workload;
 
@@ -34,7 +36,7 @@ fn main() -> ExitCode {
         .unwrap_or_default()
         .to_owned();
     if let Some(verb) = Verb::from_name(&name) {
-        return verbs::run(verb, &root(Path::new(&called)));
+        return dispatch::run(verb, &root(Path::new(&called)));
     }
     let arguments: Vec<String> = arguments.collect();
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();

@@ -2,15 +2,15 @@
 //!
 //! Invariant: the state lock is never held during a request to a peer.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
 use super::client;
-use super::engine::{Engine, State};
 use super::files::Peer;
 use super::records::Record;
+use super::state::{Engine, State};
 
 /// Time between two heartbeats of a leader.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(200);
@@ -315,11 +315,4 @@ pub fn vote(state: &mut State, message: &Value) -> std::io::Result<String> {
     state.last_contact = Instant::now();
     state.save()?;
     Ok("YES".to_owned())
-}
-
-impl Engine {
-    /// Locks the state, ignoring mutex poisoning.
-    pub fn state(&self) -> std::sync::MutexGuard<'_, State> {
-        self.shared.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }

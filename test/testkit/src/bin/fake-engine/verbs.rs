@@ -5,7 +5,6 @@
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 
 use backlot_standard::manifest::{Elections, Manifest};
 use backlot_standard::request::{Member, Request};
@@ -20,7 +19,6 @@ use serde_json::{Value, json};
 use super::breaks;
 use super::client;
 use super::files::{self, Cluster, Config};
-use super::misbehave::{self, NextStep};
 
 /// A verb's outcome: exit code and result.
 pub type Outcome = (u8, VerbResult);
@@ -33,49 +31,8 @@ pub struct Call {
     pub data: PathBuf,
 }
 
-/// Runs a verb as the agent calls it.
-pub fn run(verb: Verb, root: &Path) -> ExitCode {
-    let (code, result) = match open(root) {
-        Ok(call) => {
-            let requested = call
-                .request
-                .config
-                .get("misbehave")
-                .map_or("", String::as_str);
-            let requested = if breaks::breaks("answers-nonsense") {
-                "join:garbage:1"
-            } else {
-                requested
-            };
-            let file = result_file();
-            call.record(verb);
-            match misbehave::misbehave(verb.name(), &call.data, requested, file.as_deref()) {
-                NextStep::End(code) => return ExitCode::from(code),
-                NextStep::Continue => breaks::run(&call, verb),
-            }
-        }
-        Err(error) => refused(20, "RequestUnreadable", &error.to_string()),
-    };
-    if let Some(file) = result_file()
-        && let Err(error) = fs::write(file, serde_json::to_vec(&result).unwrap_or_default())
-    {
-        eprintln!("cannot write the result: {error}");
-        return ExitCode::from(31);
-    }
-    ExitCode::from(
-        if code == 0 && verb == Verb::Found && breaks::exits_with_unknown_code(root) {
-            1
-        } else {
-            code
-        },
-    )
-}
-
-fn result_file() -> Option<PathBuf> {
-    std::env::var_os("DB_RESULT").map(PathBuf::from)
-}
-
-fn open(root: &Path) -> io::Result<Call> {
+/// Reads the request and the manifest for a call.
+pub fn open(root: &Path) -> io::Result<Call> {
     let path =
         std::env::var_os("DB_REQUEST").ok_or_else(|| io::Error::other("DB_REQUEST is not set"))?;
     let request = serde_json::from_slice(&fs::read(path)?)?;
@@ -115,7 +72,7 @@ pub fn done<T: Serialize>(changed: bool, output: &T) -> Outcome {
 }
 
 impl Call {
-    fn record(&self, verb: Verb) {
+    pub fn record(&self, verb: Verb) {
         let request = &self.request;
         let line = json!({
             "verb": verb.name(), "operation": request.operation_id, "attempt": request.attempt,
