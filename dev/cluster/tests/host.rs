@@ -122,6 +122,16 @@ fn preflight_reports_all_failures_together_with_remedies() {
 }
 
 #[test]
+fn preflight_does_not_ask_again_for_the_space_that_the_first_run_used() {
+    let host = Host::suitable();
+    host.program("df", "echo; echo disk 0 0 6291456");
+    assert_mentions(&host.run("dev/preflight").1, &["needs 10 GiB"]);
+    host.file(".cache/backlot/programs/etcd", "");
+    let (passed, output) = host.run("dev/preflight");
+    assert!(passed, "{output}");
+}
+
+#[test]
 fn preflight_lists_changes_without_making_them() {
     let host = Host::suitable();
     host.program("apt-get", "echo APT WAS CALLED");
