@@ -164,12 +164,23 @@ fn needs_repair(facts: &Facts<'_>, subject: Subject<'_>) -> bool {
     problem.is_some_and(|it| it.backup_finished <= facts.now.as_second() - REPAIR_PAUSE)
 }
 
-/// Whether replication from a linked Database has replaced the data since the newest backup began.
+/// Whether a restore of the newest backup would return data that the Database no longer has.
+///
+/// That is the case after a link has seeded the Database. It is also the case after a return to
+/// the volumes from before an in-place restore, if the abandoned data was backed up last.
 pub(super) fn has_other_data(facts: &Facts<'_>, subject: Subject<'_>) -> bool {
     let status = subject.database().status.as_ref();
     let seeded = status.and_then(|it| it.link.as_ref()?.last_seed_time.as_ref());
+    let of_other_clusters = facts.backups.iter().filter(|backup| {
+        let owner = backup
+            .status
+            .as_ref()
+            .and_then(|it| it.cluster_uid.as_ref());
+        owner.is_some_and(|it| *it != subject.desired.cluster_uid)
+    });
+    let superseded = of_other_clusters.filter_map(|it| Some(&backup_result(it)?.start_time));
     let own = subject.own_backups(facts);
-    seeded.is_some_and(|at| {
+    superseded.chain(seeded).max().is_some_and(|at| {
         own.iter()
             .filter_map(|it| backup_result(it))
             .all(|it| it.start_time < *at)

@@ -42,6 +42,27 @@ fn backups_run_immediately_then_on_schedule_and_objects_mirror_the_store() {
     );
 }
 
+/// The user returns to the old volumes after an in-place restore whose data was backed up.
+#[test]
+fn newer_backup_of_an_abandoned_cluster_causes_a_new_backup() {
+    let mut fixture = Fixture::new(json!({"members": 1, "backup": {"storeName": "vault"}}));
+    fixture.settle();
+    fixture.complete("a", &["a"]);
+    fixture.pass(10);
+    let mut abandoned = json!(fixture.backups[0]);
+    abandoned["metadata"]["name"] = json!("abandoned");
+    abandoned["status"]["clusterUid"] = json!("restored");
+    abandoned["status"]["result"]["startTime"] = json!(fixture.now);
+    fixture
+        .backups
+        .push(read::<DatabaseBackup>(abandoned).into());
+    fixture.pass(1);
+    fixture.assert("Protected", "False NoBackupYet");
+    fixture.complete("b", &["a", "b"]);
+    fixture.assert("Protected", "True");
+    assert_eq!(fixture.task(), None);
+}
+
 #[test]
 fn failed_backup_is_reported_and_retried_with_limited_history() {
     let mut fixture = Fixture::new(json!({"members": 1, "backup": {"storeName": "vault"}}));
