@@ -8,7 +8,7 @@ use backlot_standard::backup::{ArchiveProblem, ArchiveReport};
 use jiff::Timestamp;
 
 use crate::ClusterAccess;
-use crate::continuity::{describe_fork, first_gap, list_after};
+use crate::continuity::{describe_fork, describe_unmarked, first_gap, list_after};
 use crate::log::{Log, Segments, restored_bytes};
 use crate::repository::{Depth, Record, Repository, Snapshot};
 
@@ -22,7 +22,8 @@ const SAMPLED_SEGMENTS: usize = 4;
 /// idle database rarely changes.
 const SIZE_STEP: u64 = 16 << 20;
 
-/// Returns [`Outcome::Done`] if all objects of a backup exist, and otherwise [`Outcome::Damaged`].
+/// Returns [`Outcome::Done`] if all objects of a backup and its later log exist, and otherwise
+/// [`Outcome::Damaged`].
 ///
 /// # Errors
 /// Fails if the store cannot be read or the password is wrong.
@@ -33,10 +34,21 @@ pub fn check_presence(access: &ClusterAccess, snapshot_id: &str) -> Result<Outco
     };
     let mut snapshots = repository.snapshots()?.into_iter();
     let damage = match snapshots.find(|it| it.record.taken.snapshot == snapshot_id) {
-        Some(snapshot) => repository.reader()?.damage(&snapshot, Depth::Presence)?,
+        Some(snapshot) => {
+            let damage = repository.reader()?.damage(&snapshot, Depth::Presence)?;
+            damage.or(log_damage(access, &snapshot.record)?)
+        }
         None => Some(missing),
     };
     Ok(damage.map_or(Outcome::Done, Outcome::Damaged))
+}
+
+/// Describes the first missing object in the log after a backup. This covers a stopped database,
+/// which has no archiver to run an [`Audit`].
+fn log_damage(access: &ClusterAccess, backup: &Record) -> Result<Option<String>> {
+    let (marks, segments) = list_after(&Log::after(access, backup)?, backup)?;
+    let gap = first_gap(backup, &marks, &segments).map(|gap| gap.describe(&backup.name));
+    Ok(gap.or_else(|| describe_unmarked(backup, &marks, &segments)))
 }
 
 /// State that is kept between the periodic checks that a database's backups and archived log are

@@ -6,7 +6,8 @@ use anyhow::Result;
 use backlot_standard::segment_names::SegmentNames;
 use jiff::Timestamp;
 
-use crate::log::{Log, Mark, Segments};
+use crate::ARCHIVE_DELAY;
+use crate::log::{Log, Mark, Segments, stored_at};
 use crate::repository::Record;
 
 /// The first missing or unreadable log segment, which limits point-in-time recovery.
@@ -57,6 +58,28 @@ pub(crate) fn describe_fork(log: &Log, backup: &Record) -> Result<(Timestamp, St
         backup.name
     );
     Ok((reachable, message))
+}
+
+/// Returns a message if the log continues long after its last recovery point. Recovery points were
+/// then lost or never written, and a restore to the last one would silently omit later writes.
+pub(crate) fn describe_unmarked(
+    backup: &Record,
+    marks: &[Mark],
+    segments: &Segments,
+) -> Option<String> {
+    let last = marks.last();
+    let end = last.map_or(backup.taken.completion_time.0, Mark::timestamp);
+    let (name, _) = segments.iter().find(|(name, object)| {
+        last.is_none_or(|mark| **name > mark.segment)
+            && stored_at(object).is_some_and(|time| time > end.as_second() + ARCHIVE_DELAY)
+    })?;
+    let remedy = last.map_or(format!("backupName to {}", backup.name), |_| {
+        format!("targetTime to {end}")
+    });
+    Some(format!(
+        "the log archive has no recovery point after {end}, although segment {name} was stored \
+         later. To restore without the later writes, set spec.restoreFrom.{remedy}"
+    ))
 }
 
 /// Lists the recovery points (marks) and log segments archived after a backup.

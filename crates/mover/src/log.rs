@@ -320,6 +320,12 @@ fn sparse_size(content: &[u8]) -> usize {
         .sum()
 }
 
+/// Returns the time at which a log segment was stored, in Unix seconds, from its object name.
+pub(crate) fn stored_at(object: &str) -> Option<i64> {
+    let milliseconds: i64 = object.split_once('=')?.1.split_once('-')?.0.parse().ok()?;
+    Some(milliseconds / 1000)
+}
+
 /// Returns the disk space needed to restore these archived log segments. The sizes are parsed from
 /// the object names.
 pub(crate) fn restored_bytes<'a>(objects: impl Iterator<Item = &'a String>) -> u64 {

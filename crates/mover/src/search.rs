@@ -8,7 +8,7 @@ use backlot_api::protection::Volume;
 use jiff::Timestamp;
 
 use crate::ClusterAccess;
-use crate::continuity::{Gap, describe_fork, first_gap, list_after};
+use crate::continuity::{Gap, describe_fork, describe_unmarked, first_gap, list_after};
 use crate::log::{Log, Mark};
 use crate::repository::{Depth, Reader, Record, Repository, Snapshot};
 
@@ -72,6 +72,13 @@ pub(crate) fn select<'a>(
     let chosen = choose(all, choice)?;
     let Record { name, taken, .. } = &chosen.record;
     let log = log_for(access, &chosen.record, choice)?;
+    if !is_explicit(choice) && choice.position.is_none() {
+        let (marks, segments) = list_after(&log, &chosen.record)?;
+        if let Some(problem) = describe_unmarked(&chosen.record, &marks, &segments) {
+            // Not permanent: an archiver that is catching up writes the next recovery point.
+            bail!(problem);
+        }
+    }
     let reader = repository.reader()?;
     let earlier = all.iter().rev().filter(|it| {
         it.record.cluster_uid == chosen.record.cluster_uid

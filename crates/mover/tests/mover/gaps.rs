@@ -1,6 +1,6 @@
 //! Gaps in the log are found before a restore begins, and by the archiver.
 
-use backlot_mover::audit::Audit;
+use backlot_mover::audit::{Audit, check_presence};
 use backlot_mover::search::read_segment;
 use backlot_mover::{Surroundings as _, archive};
 use backlot_standard::backup::LogTail;
@@ -47,6 +47,40 @@ fn a_restore_names_the_lost_segment_and_the_last_reachable_time() {
         assert!(why.contains(&before.to_string()), "{why}");
         fixture.restore(json!({"time": before})).unwrap();
     }
+}
+
+#[test]
+fn lost_recovery_points_do_not_silently_shorten_a_restore() {
+    for marks_kept in [0, 1] {
+        let (fixture, _) = archived(&[]);
+        let kept = files(&fixture, "log/uid-1/marks");
+        fixture.pause(std::time::Duration::from_mins(10));
+        write(&fixture, "10-F");
+        round(&fixture, None).unwrap();
+        for mark in files(&fixture, "log/uid-1/marks") {
+            if marks_kept == 0 || !kept.contains(&mark) {
+                delete(&fixture.store, &mark);
+            }
+        }
+        let why = fixture.refusal(json!({}));
+        assert!(why.contains("although segment 10-F was stored"), "{why}");
+        fixture.restore(json!({"backup": "first"})).unwrap();
+    }
+}
+
+#[test]
+fn the_check_of_a_stopped_database_covers_the_log() {
+    let (fixture, _) = archived(&[]);
+    let backup = fixture.back_up("second", 5).unwrap();
+    for name in ["10-F", "11-0"] {
+        write(&fixture, name);
+    }
+    round(&fixture, None).unwrap();
+    let access = fixture.connect(&fixture.cluster()).unwrap();
+    let check = || format!("{:?}", check_presence(&access, &backup.snapshot).unwrap());
+    assert_eq!(check(), "Done");
+    delete(&fixture.store, &object(&fixture, "11-0"));
+    assert!(check().contains("segment 11-0 is missing"), "{}", check());
 }
 
 #[test]
