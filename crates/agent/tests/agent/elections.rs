@@ -6,6 +6,7 @@ use std::sync::Arc;
 use backlot_agent::process::is_alive;
 use backlot_agent::runtime::elections::file::StateFile;
 use backlot_election::{Durability, Stored};
+use backlot_standard::layout::names;
 use backlot_standard::manifest::DurabilityLevel;
 use backlot_standard::operation::OperationAction;
 use backlot_standard::request::MemberState;
@@ -14,8 +15,8 @@ use backlot_standard::view::ClusterView;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::client::TestCa;
-use crate::support::{TestMember, free_port, member, operation, view};
+use crate::client::{Client, TestCa};
+use crate::support::{TestMember, UID, free_port, member, operation, view};
 
 const VERBS: &[&str] = &[
     "render", "prepare", "found", "clone", "health", "role", "promote", "demote", "follow", "fence",
@@ -56,6 +57,10 @@ impl Group {
         let mut members: Vec<TestMember> = (0..count).map(of).collect();
         for member in &mut members {
             member.edit_manifest("version: 1.0.0", "version: 1.0.0\nelections: agent");
+            if verbs.contains(&"backup") {
+                let backup = "backup: {methods: [{name: all, consistency: exact}]}";
+                member.edit_manifest("standard: \"0.1\"", &format!("standard: \"0.4\"\n{backup}"));
+            }
             member.behave("role", ROLE);
             member.start();
         }
@@ -408,9 +413,10 @@ fn a_leader_that_lost_its_election_state_is_blocked_and_replaced() {
 }
 
 /// The leader may have discarded the log retained for this follower. Only the follower notices.
+/// The repeated call does not cancel a running backup.
 #[test]
 fn follow_is_repeated_when_a_follower_loses_its_stream() {
-    let group = Group::start();
+    let group = Group::start_of(&[VERBS, &["backup", "restore"]].concat(), 3);
     let first = group.wait_for_leader(None);
     let member = &group.members[(first + 1) % 3];
     let before = member.calls("follow").len();
@@ -419,8 +425,19 @@ fn follow_is_repeated_when_a_follower_loses_its_stream() {
         r#"[ ! -e "$DB_ROOT/cut" ] || { result '{"output": {"process": "up", "ready": false}}'; exit 0; }"#,
     );
     member.behave("follow", r#"rm -f "$DB_ROOT/cut""#);
-    std::fs::write(member.path("cut"), "").unwrap();
-    member.wait("follow is called", || !member.path("cut").exists());
+    member.behave(
+        "backup",
+        r#": >"$DB_ROOT/cut"; while [ -e "$DB_ROOT/cut" ]; do sleep 0.1; done; sleep 1; echo last row"#,
+    );
+    let identity = member.ca.issue(&names::mover(UID), false);
+    let mover =
+        Client::new(&member.ca, Some(identity), member.port).towards(&member.name, &member.host);
+    let backup = mover.request("POST", "/v1/data/backup", "te: trailers\r\n", b"");
+    assert!(
+        backup.unwrap().body.contains("last row"),
+        "{}",
+        member.log()
+    );
     assert_eq!(member.calls("follow").len(), before + 1);
 }
 

@@ -151,6 +151,9 @@ async fn execute(
     if runtime.state.borrow().election.as_ref() != Some(order) || next(runtime, image) != action {
         return Ok(());
     }
+    if !repeats_role(&runtime.state.borrow(), order) {
+        runtime.lanes.cancel(Lane::Data);
+    }
     let starts = runtime.state.borrow().session.starts;
     let desired_mode = runtime.state.borrow().desired_mode();
     let assigns_role = matches!(verb, Verb::Follow | Verb::Promote | Verb::LinkFollow);
@@ -209,6 +212,17 @@ async fn execute(
         runtime.poll_now.notify_one();
     }
     answered.map_err(RoleChangeError::Poll)
+}
+
+/// Whether `order` keeps the engine's leader, term and data, so that a backup can continue. Examples
+/// are a follower that reconnects, and a leader whose required acknowledgements change.
+fn repeats_role(state: &State, order: &Order) -> bool {
+    let is_same = match (order, &state.session.current_order) {
+        (Order::Lead { term, .. }, Order::Lead { term: current, .. }) => term == current,
+        (Order::Follow { rebuild: false, .. }, current) => order == current,
+        _ => false,
+    };
+    is_same && state.session.current_mode == state.desired_mode()
 }
 
 /// Updates the engine's observed role from the output of the verb that changed the role. Falls back

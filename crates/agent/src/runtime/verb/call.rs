@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use backlot_standard::layout;
 use backlot_standard::request::Request;
 use backlot_standard::result::Exit;
-use backlot_standard::verb::{Verb, VerbRule};
+use backlot_standard::verb::{Lane, Verb, VerbRule};
 
 use crate::args::Stream;
 use crate::log::{self, Level};
@@ -39,6 +39,10 @@ impl Runtime {
             );
         };
         let rule = image.manifest.rule(call.verb);
+        // With agent elections, `orders` cancels data verbs, and only if the role changes.
+        if rule.lane == Lane::Election && self.state.borrow().election.is_none() {
+            self.lanes.cancel(Lane::Data);
+        }
         let _lane = self.lanes.enter(rule.lane).await;
         let started = Instant::now();
         let outcome = match self.prepare_call(call, rule.timeout_seconds) {

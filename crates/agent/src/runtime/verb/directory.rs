@@ -266,7 +266,9 @@ fn read_outcome(verb: Verb, timeout: u32, end: Option<CallEnd>, result_file: &Pa
             return Outcome::failed(
                 Exit::Unknown,
                 CANCELLED,
-                format!("the image's command {verb} was cancelled, for example by a shutdown"),
+                format!(
+                    "the image's command {verb} was cancelled, for example by a leader change or a shutdown"
+                ),
             );
         }
         Some(Killed::ResultTooLarge) => {

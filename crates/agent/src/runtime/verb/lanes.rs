@@ -22,12 +22,8 @@ struct LaneState {
 }
 
 impl Lanes {
-    /// Acquires the lock that lets only one verb of the class `lane` run at a time. A leader change
-    /// cancels any long-running data verb, such as a backup.
+    /// Acquires the lock that lets only one verb of the class `lane` run at a time.
     pub async fn enter(&self, lane: Lane) -> MutexGuard<'_, ()> {
-        if lane == Lane::Election {
-            self.cancel(Lane::Data);
-        }
         self.state(lane).occupied.lock().await
     }
 
