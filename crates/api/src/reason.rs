@@ -129,7 +129,7 @@ pub enum Reason {
     SettingImmutable,
     /// A CPU, memory or storage quantity is invalid.
     InvalidQuantity,
-    /// The memory limit is below the minimum of the engine.
+    /// The memory limit is below the minimum of the engine, or too low for the current data.
     MemoryTooSmall,
     /// A leader lease is configured for an engine that runs its own elections.
     InvalidLease,

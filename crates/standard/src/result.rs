@@ -323,6 +323,10 @@ pub struct HealthOutput {
     /// the image knows them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stuck_seconds: Option<u32>,
+    /// The lowest memory limit, in bytes, at which the engine could keep its current data and still
+    /// accept writes. Only an engine that holds its data in memory reports it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub minimum_memory_bytes: Option<u64>,
 }
 
 /// Health of the engine's process.

@@ -35,6 +35,29 @@ fn a_plan_shows_only_the_risks_that_it_triggers() {
 }
 
 #[test]
+fn memory_is_not_lowered_below_what_the_data_needs() {
+    let limit = |memory| json!({"resources": {"limits": {"memory": memory}}});
+    let mut world = World::ready(Shape::Elected, limit("4Gi"));
+    world.engine.minimum_memory_bytes = Some(3 << 30);
+    world.edit(limit("2Gi"));
+    // The refusal also stands while no member reports its need.
+    for reported in [Some(3 << 30), None] {
+        world.engine.minimum_memory_bytes = reported;
+        world.settle();
+        let ready = world.condition("Ready");
+        assert!(ready.starts_with("False MemoryTooSmall"), "{ready}");
+        assert_eq!(
+            ready.contains("at least 3Gi"),
+            reported.is_some(),
+            "{ready}"
+        );
+    }
+    world.engine.minimum_memory_bytes = Some(2 << 30);
+    world.settle();
+    assert!(world.condition("Ready").starts_with("True"));
+}
+
+#[test]
 fn shared_memory_grows_with_the_memory_limit() {
     let mut image = Shape::Leaderless.image();
     image.manifest.security.shared_memory_bytes = 1 << 20;

@@ -161,6 +161,7 @@ impl Member {
                 reasons: vec![],
                 message: String::new(),
                 stuck_seconds: None,
+                minimum_memory_bytes: None,
             }),
             config: ConfigStatus {
                 applied_generation: Some(1),

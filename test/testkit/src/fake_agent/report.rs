@@ -61,6 +61,7 @@ impl State {
             reasons,
             message: String::new(),
             stuck_seconds: None,
+            minimum_memory_bytes: None,
         })
     }
 

@@ -98,6 +98,7 @@ impl State {
                 reasons: vec![stall.reason],
                 message: stall.message,
                 stuck_seconds: None,
+                minimum_memory_bytes: None,
             });
         }
         let mut health = answer?.clone();

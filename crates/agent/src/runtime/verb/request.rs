@@ -104,9 +104,11 @@ pub fn build(call: &Call, deadline_seconds: u32, context: &RequestContext<'_>) -
     }
     let desired = config::desired_settings(view, context.member, context.manifest);
     let mut resources = component.unwrap_or_default().resources;
-    let limits = [resources.memory_bytes, context.memory_limit];
-    let limits = limits.into_iter().filter(|limit| *limit > 0);
-    resources.memory_bytes = limits.min().unwrap_or(0);
+    // The view has the limit of the member's next pod. Applying a lower one early would shrink, and
+    // could evict data from, members that a halted rolling update has not reached.
+    if context.memory_limit > 0 {
+        resources.memory_bytes = context.memory_limit;
+    }
     let (settings, _) = context.last_good.choose(desired, view.generation);
     Some(Request {
         standard: backlot_standard::STANDARD.to_owned(),

@@ -305,11 +305,11 @@ fn a_member_missing_from_the_view_gets_no_request() {
 }
 
 #[test]
-fn memory_is_capped_at_the_container_limit() {
+fn memory_is_the_container_limit_if_that_is_known() {
     let (view, manifest) = (view(None, true), manifest("engine"));
     let last_good = LastGood::default();
     // The view specifies 5 bytes.
-    for (memory_limit, expected) in [(0, 5), (3, 3), (8, 5)] {
+    for (memory_limit, expected) in [(0, 5), (3, 3), (8, 8)] {
         let context = RequestContext {
             started: None,
             view: &view,

@@ -43,6 +43,7 @@ const RULES: &[fn(&Draft<'_>) -> Vec<Refusal>] = &[
     settings::immutable_are_unchanged,
     sizes::are_quantities,
     sizes::memory_is_enough,
+    sizes::lower_memory_holds_the_data,
     sizes::memory_request_equals_limit,
     sizes::cpu_request_is_in_range,
     bootstrap_member::is_unchanged,

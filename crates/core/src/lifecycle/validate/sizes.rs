@@ -2,10 +2,12 @@
 
 use backlot_api::DatabaseSpec;
 use backlot_api::Reason;
+use backlot_api::database::DatabaseStatus;
 
 use super::draft::{self, Draft, FieldValue, Quantity};
 use crate::model::quantity::{self, format_bytes};
 use crate::model::reason::{Refusal, refuse};
+use crate::planning::cluster;
 use crate::planning::desired::Growth;
 
 /// Minimum volume size.
@@ -115,6 +117,47 @@ pub(super) fn memory_is_enough(draft: &Draft<'_>) -> Vec<Refusal> {
         )
     };
     parts.map(refusal).collect()
+}
+
+/// Refuses to lower a memory limit below what the members need for their data (SPEC §5.3).
+pub(super) fn lower_memory_holds_the_data(draft: &Draft<'_>) -> Vec<Refusal> {
+    let generation = draft.snapshot.database.metadata.generation;
+    let was_refused = |status: &DatabaseStatus| {
+        let mut conditions = status.conditions.iter();
+        conditions
+            .any(|it| it.reason == Reason::MemoryTooSmall && it.observed_generation == generation)
+    };
+    let refusal = |part: &draft::ComponentDraft<'_>| {
+        let status = draft.snapshot.database.status.as_ref()?;
+        let accepted = draft::part(status.accepted_spec.as_ref()?, part.component);
+        let desired = part.memory.value.parsed?;
+        // `memory_is_enough` reports a limit below the engine's own minimum.
+        if !(part.component.minimum_memory_bytes..accepted.memory.value.parsed?).contains(&desired)
+        {
+            return None;
+        }
+        let groups = status.groups.iter();
+        let groups = groups.filter(|it| it.component == part.component.name);
+        let reported = groups.flat_map(|it| &it.members).filter_map(|member| {
+            let health = cluster::member_status(draft.snapshot, member)?
+                .health
+                .as_ref();
+            health?.minimum_memory_bytes
+        });
+        let needed = match reported.max() {
+            Some(bytes) if bytes > desired => format!("at least {}", format_bytes(bytes)),
+            // Members that are restarting or unreachable do not lift an earlier refusal.
+            None if was_refused(status) => "more".to_owned(),
+            _ => return None,
+        };
+        let (field, text) = (&part.memory.field, part.memory.value.text());
+        let message = format!(
+            "{field}: {text} refused: the current data needs {needed}, or the engine would \
+             evict data or reject writes. Use a higher limit, or delete data first"
+        );
+        Some(refuse(Reason::MemoryTooSmall, message))
+    };
+    draft.parts.iter().filter_map(refusal).collect()
 }
 
 /// Whether a component's storage size is smaller than in the last accepted spec. Existing claims

@@ -24,6 +24,8 @@ pub struct Engine {
     pub retired: BTreeSet<String>,
     /// Whether the engine reports a degraded cluster for a reason that does not block restarts.
     pub alarm: bool,
+    /// The memory limit that the members report as necessary for their data.
+    pub minimum_memory_bytes: Option<u64>,
     leader: Option<String>,
     term: u64,
     /// The voters in agent elections.
@@ -276,6 +278,7 @@ impl World {
             reasons: vec![],
             message: String::new(),
             stuck_seconds: None,
+            minimum_memory_bytes: self.engine.minimum_memory_bytes,
         }
     }
 

@@ -296,6 +296,7 @@ impl Call {
                 reasons: vec!["NotListening".to_owned()],
                 message: "the engine does not answer yet".to_owned(),
                 stuck_seconds: None,
+                minimum_memory_bytes: None,
             };
             return done(false, &output);
         };
@@ -321,6 +322,7 @@ impl Call {
             reasons,
             message,
             stuck_seconds: None,
+            minimum_memory_bytes: None,
         };
         done(false, &output)
     }
