@@ -12,8 +12,6 @@ from contextlib import suppress
 from random import uniform
 from time import monotonic, sleep
 
-import bcrypt
-
 import accounts
 from member import CONFIG, Denied, Refused, call, observe
 from sdk import done, env, later, secret
@@ -32,13 +30,20 @@ MAIN_ACTION = "cluster:monitor/main"
 MULTI_INDEX = ["read/mget", "read/msearch", "read/mtv", "read/scroll*", "write/bulk"]
 
 
+def hash_password(password):
+    """Passwords are long and random, so more bcrypt rounds would only let unauthenticated clients
+    consume CPU."""
+    import bcrypt  # `render` imports this module without access to installed packages
+
+    return bcrypt.hashpw(password.encode(), bcrypt.gensalt(4)).decode()
+
+
 def write_initial_users():
-    """Writes the files that initialize a missing security index. Passwords are long and random, so
-    more bcrypt rounds would only let unauthenticated clients consume CPU."""
+    """Writes the files that initialize a missing security index."""
     with open("/db/lib/security.json", encoding="utf-8") as file:
         parts = json.load(file)
     for name in parts["roles"]:
-        hashed = bcrypt.hashpw(secret(name).encode(), bcrypt.gensalt(4)).decode()
+        hashed = hash_password(secret(name))
         parts["internal_users"][name] = {"hash": hashed, "opendistro_security_roles": [name]}
     os.makedirs(f"{CONFIG}/opensearch-security", exist_ok=True)
     for name, part in parts.items():
@@ -103,7 +108,7 @@ def patch(path, gone, entries):
     for name, it in entries.items():
         value = dict(it)
         if password := value.pop("password", None):  # few rounds; see write_initial_users
-            value["hash"] = bcrypt.hashpw(password.encode(), bcrypt.gensalt(4)).decode()
+            value["hash"] = hash_password(password)
         steps.append({"op": "add", "path": f"/{name}", "value": value})
     call(path, "PATCH", steps, seconds=15)
 

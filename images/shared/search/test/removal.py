@@ -7,7 +7,6 @@ from collections import defaultdict
 from unittest.mock import Mock
 
 sys.path.insert(0, sys.argv[1])
-sys.modules["bcrypt"] = Mock()  # only the image has it
 import sdk
 
 sdk.env = defaultdict(str, os.environ, DB_SELF_ID="db-2")

@@ -4,10 +4,8 @@ import os
 import runpy
 import sys
 from collections import defaultdict
-from unittest.mock import Mock
 
 sys.path.insert(0, sys.argv[1])
-sys.modules["bcrypt"] = Mock()  # only the image has it
 import sdk
 
 sdk.env = defaultdict(str, os.environ, DB_PLAN_TARGET="3")
