@@ -40,7 +40,8 @@ impl<'a> Application<'a> {
         self.0.kubectl.run_with(&command, input)
     }
 
-    /// Starts to write records from `first` on, and returns when every workload has work in flight.
+    /// Starts writing records from number `first`, and runs `workloads`. Returns once a write is
+    /// acknowledged and each workload has reported that it is active.
     ///
     /// # Errors
     ///
@@ -70,7 +71,8 @@ impl<'a> Application<'a> {
         self.shell(&script, "").map(drop)
     }
 
-    /// One line with a hash for each durable object. Equal data gives equal text.
+    /// Returns one line with a hash for each durable database object, so that two databases can be
+    /// compared.
     ///
     /// # Errors
     ///

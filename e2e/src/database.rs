@@ -535,7 +535,7 @@ impl Database {
         )
     }
 
-    /// Creates a DatabaseOperation with `action` as its spec.
+    /// Creates a DatabaseOperation named `name` for this Database, with `action` as its spec.
     ///
     /// # Errors
     ///

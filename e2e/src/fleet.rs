@@ -68,7 +68,7 @@ impl Site {
         xtask(&install).map(drop)
     }
 
-    /// Ensures that the hub runs at this site and that `other` is connected to it.
+    /// Ensures that the hub runs at this site and that the site `other` is connected to it.
     ///
     /// # Errors
     ///
@@ -146,7 +146,7 @@ impl Site {
         .map(drop)
     }
 
-    /// Runs the hub here, with this cluster as its first site.
+    /// Enables the hub in this cluster, and waits until the cluster is connected as its first site.
     ///
     /// # Errors
     ///

@@ -42,7 +42,8 @@ impl<'a> WriteProbe<'a> {
             .run(&["exec", self.0.client_pod(), "--", "sh", "-c", script])
     }
 
-    /// Keeps a copy of the binding in `/tmp/kept`.
+    /// Copies the current binding to `/tmp/kept` in the client pod, so that a test can use it after
+    /// the credentials change.
     ///
     /// # Errors
     ///

@@ -53,8 +53,8 @@ pub struct Profile {
     /// only for database types that support such statements.
     #[serde(default)]
     pub mask: Option<String>,
-    /// Two versions of the engine, the older first; one of them is the image's own. Without them an
-    /// upgrade is to another build of the same version.
+    /// Two engine versions for upgrade tests, the older first. One must be the image's own version.
+    /// If unset, tests upgrade to another build of the same version.
     #[serde(default)]
     pub upgrade: Option<[String; 2]>,
     /// Input for `backlot connect`, and a substring of the expected output after record 1 is
@@ -77,15 +77,15 @@ pub struct Profile {
     /// The `backup` section of the image manifest.
     #[serde(skip)]
     pub backup: Option<backlot_standard::backup::Backup>,
-    /// What the demo shows with this type; types that show nothing are left out of it.
+    /// The demo steps for this database type. If empty, the demo omits the type.
     #[serde(default)]
     pub demo: Vec<DemoStep>,
-    /// The setting that tests change while the engine runs: the first such example in the image's
-    /// manifest.
+    /// Key and value of a setting that applies without a restart, from the first such example in
+    /// the image's manifest.
     #[serde(skip)]
     pub live: Option<(String, String)>,
-    /// The setting that tests change by restarting members: the first such example in the image's
-    /// manifest.
+    /// Key and value of a setting that requires a restart, from the first such example in the
+    /// image's manifest.
     #[serde(skip)]
     pub restart: Option<(String, String)>,
 }
@@ -94,7 +94,7 @@ pub struct Profile {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct StressSettings {
-    /// CPU limit of a member.
+    /// CPU limit of a member during the stress test.
     pub cpu: Option<String>,
     /// Memory of a member in Mi, if the profile's is too small.
     pub memory: Option<String>,
@@ -132,7 +132,8 @@ pub struct Capabilities {
     pub takes_issuers: bool,
     /// Whether the image can rotate at least one of its secrets.
     pub rotates: bool,
-    /// Whether a TLS stage requires a restart. `None` if the image does not support TLS.
+    /// Whether any change of the TLS enforcement level requires a restart. `None` if the image does
+    /// not support TLS.
     pub tls_restarts: Option<bool>,
 }
 
@@ -178,9 +179,8 @@ pub enum DemoStep {
     Kill,
 }
 
-/// Root of the checkout.
-///
-/// `BACKLOT_CHECKOUT` selects another one than this program was compiled in.
+/// Returns the root of the repository checkout: `BACKLOT_CHECKOUT` if set, and otherwise the
+/// checkout in which this program was compiled.
 pub fn checkout() -> PathBuf {
     let compiled_in = || Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     std::env::var_os("BACKLOT_CHECKOUT").map_or_else(compiled_in, PathBuf::from)

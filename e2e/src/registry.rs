@@ -15,7 +15,7 @@ use crate::kubectl::{Kubectl, wait_for};
 
 /// The registry's only user.
 pub const USER: &str = "publisher";
-/// That user's password.
+/// The password of the registry user [`USER`].
 pub const PASSWORD: &str = "not-for-production";
 
 /// A running `docker-registry`, which is stopped on drop. Its files are removed with the cluster.

@@ -29,7 +29,8 @@ const AS_NOBODY: &str = r#"
     exec setpriv --reuid=nobody --regid=nogroup --clear-groups bash -euo pipefail -c "$1"
 "#;
 
-/// Completes the home folder `$1` from the checkout. Image builds trust this machine's own CAs.
+/// A shell script that populates the home directory `$1` from the checkout, and makes image builds
+/// trust this machine's CAs.
 const POPULATE_HOME: &str = r#"
     mkdir -p "$1/backlot" "$1/run" "$1/.config/containers"
     git ls-files -z --cached --others --exclude-standard |

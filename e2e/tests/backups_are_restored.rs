@@ -170,8 +170,8 @@ fn restore_a_volume_snapshot(
     Ok(message.join("\n"))
 }
 
-/// A copy has no binding or endpoints until masking succeeds. The successful mask runs the type's
-/// client, which writes one record.
+/// Checks that a restored copy gets no binding or endpoints until its masking image succeeds. The
+/// successful masking run writes one test record.
 fn mask_by_an_image(fixture: &Fixture, source: &Database, store: &str) -> Result<String> {
     let (kubectl, profile) = (&fixture.kubectl, &source.profile);
     let own = profile.client_needs_own_image().then_some(&*profile.class);
@@ -269,7 +269,8 @@ fn check_listed_after_deletion(source: &Database, store: &str) -> Result<()> {
     Ok(())
 }
 
-/// Restores to a time after a failover. Returns an earlier time, at which 150 records existed.
+/// Tests point-in-time recovery to a time after a failover. Returns a timestamp from before the
+/// failover, at which 150 records existed.
 fn restore_across_a_failover(fixture: &Fixture, source: &Database, store: &str) -> Result<String> {
     let before = moment();
     source.write(151, 160)?;
@@ -290,7 +291,8 @@ fn restore_across_a_failover(fixture: &Fixture, source: &Database, store: &str) 
     Ok(before)
 }
 
-/// Waits for a copy, which must have the records up to `last` and not the next.
+/// Waits until `copy` is restored, and checks that it has records 1 to `last` but not the next one.
+/// Returns the message of the `Restored` condition.
 fn verify_restored_records(fixture: &Fixture, copy: &Database, last: u32) -> Result<String> {
     let message = copy.wait_true("Restored")?;
     copy.start_client(&fixture.image("client")?)?;

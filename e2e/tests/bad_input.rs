@@ -144,7 +144,8 @@ fn paused_database_is_not_changed() -> Result<()> {
     fixture.clean_up()
 }
 
-/// A pod that is lost while the spec is refused comes back as it was.
+/// Deletes a member's pod while the operator rejects the Database's spec, and checks that the
+/// member becomes ready again.
 fn lose_pod(fixture: &Fixture, database: &Database) -> Result<()> {
     let member = database.members()?.pop().context("no members")?;
     fixture

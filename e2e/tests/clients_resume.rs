@@ -107,7 +107,8 @@ fn resume_after_node_loss(fixture: &Fixture, database: &Database) -> Result<()> 
     database.wait_ready(database.profile.members).map(drop)
 }
 
-/// Points the Service `late` at the current leader, and returns the leader's name.
+/// Creates or updates an extra Service named `late` that selects the current leader's pod. Returns
+/// the leader's name.
 fn move_late_service(database: &Database) -> Result<String> {
     let kubectl = &database.kubectl;
     let leader = wait_for("a leader", LIMIT, || database.leader())?;

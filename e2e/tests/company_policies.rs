@@ -26,7 +26,8 @@ use serde_json::{Value, json};
 const CLUSTER_POLICIES: &str = include_str!("../fixtures/company/cluster.yaml");
 const NAMESPACE_POLICIES: &str = include_str!("../fixtures/company/namespaced.yaml");
 const VALUES: &str = "--values e2e/fixtures/company/values.yaml";
-/// Only the operator itself can be scheduled with these values.
+/// Helm arguments that let the operator be scheduled but assign all pods that it creates to a
+/// nonexistent node pool.
 const WRONG_POOL: &str = "--set nodeSelector.pool=data,podDefaults.nodeSelector.pool=typo";
 const TIMEOUT: Duration = Duration::from_mins(4);
 
@@ -237,8 +238,8 @@ fn chart_pods_are_admitted(fixture: &Fixture) -> Result<()> {
     Ok(())
 }
 
-/// A member, an inspection pod and a mover are blocked by wrong values, and start once those are
-/// corrected.
+/// Checks that wrong Helm values block a member pod, an image inspection pod and a backup pod, and
+/// that all three start once the values are corrected.
 fn wrong_values_are_reported_and_corrected(
     database: &Database,
     store: &str,

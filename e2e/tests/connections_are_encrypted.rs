@@ -73,8 +73,8 @@ fn renewed(database: &Database, action: impl FnOnce() -> Result<()>) -> Result<(
     })
 }
 
-/// Lets the certificate expire without an operator, then kills the leader. The other members must
-/// elect a leader, and the former leader must rejoin.
+/// Lets the certificate expire while the operator is stopped, then kills the leader. The other
+/// members must elect a leader, and the former leader must rejoin.
 fn expires(load: &Load, probe: &WriteProbe<'_>) -> Result<()> {
     let (database, operator) = (&load.database, Kubectl::new("backlot-system"));
     let leader = database

@@ -10,8 +10,8 @@ use backlot_e2e::database::Database;
 use backlot_e2e::kubectl::wait_for;
 use serde_json::json;
 
-/// A size in KiB that a 768Mi volume exceeds despite file system overhead, and a 512Mi volume
-/// cannot reach.
+/// Minimum file system size, in KiB, that proves an expansion from 512Mi to 768Mi. It allows for
+/// file system overhead.
 const LEAST_KIB: u64 = 600 << 10;
 
 #[test]
@@ -72,7 +72,8 @@ fn check_applied(database: &Database, member: &str, mib: u64) -> Result<()> {
     Ok(())
 }
 
-/// A size, scheduler or node pool that does not exist is reported, and no pod is deleted.
+/// Checks that an edit that no pod could be scheduled with, such as too much memory or an unknown
+/// scheduler, is reported and deletes no pod.
 fn impossible_edits(database: &Database, mib: u64) -> Result<()> {
     let before = pods(database)?;
     let original = json!({"resources": {"limits": {"memory": format!("{mib}Mi")}}, "placement": {"schedulerName": null}});
@@ -104,8 +105,8 @@ fn impossible_edits(database: &Database, mib: u64) -> Result<()> {
     unschedulable(database)
 }
 
-/// A scheduling failure that the operator cannot foresee stops the update after one member. A
-/// revert recovers it.
+/// Checks that a rolling update stops at the first member whose new pod is unexpectedly
+/// unschedulable, and that reverting the edit recovers that member.
 fn unschedulable(database: &Database) -> Result<()> {
     let limits = json!({
         "apiVersion": "v1",

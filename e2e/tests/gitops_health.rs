@@ -178,7 +178,8 @@ fn failures(checker: &Checker, database: &Database) -> Result<()> {
     checker.wait(kubectl, "database", "db", CURRENT).map(drop)
 }
 
-/// The Database must not be healthy before every member has the new memory limit.
+/// Raises the memory limit, and checks that the Database is not reported as healthy until every
+/// member has the new limit.
 fn rolling_change(checker: &Checker, database: &Database) -> Result<()> {
     let (kubectl, memory) = (&database.kubectl, &database.profile.memory);
     let mebibytes = match memory.strip_suffix("Gi") {

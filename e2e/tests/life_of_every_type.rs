@@ -148,7 +148,8 @@ fn lose_pod(database: &Database) -> Result<()> {
     database.verify(1, 100)
 }
 
-/// For types with failover, writes must continue before the lost leader returns.
+/// Deletes the leader's pod if the database type has automatic failover, then checks that writes
+/// succeed and no record is lost.
 fn lose_leader(database: &Database) -> Result<()> {
     if database.has_failover()? {
         let leader = database.leader()?.context("the database has no leader")?;

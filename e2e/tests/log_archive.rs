@@ -204,7 +204,7 @@ fn wait_for_reason(source: &Database, reason: &str) -> Result<()> {
     })
 }
 
-/// Follows the guide for a recovery without Kubernetes, and counts the records.
+/// Follows the guide for recovery without Kubernetes, and checks that it recovers 50 test records.
 fn recover_fifty_records(fixture: &Fixture, source: &Database, toolbox: &Toolbox) -> Result<()> {
     let restic = Path::new("/usr/bin/restic");
     if !restic.exists() {

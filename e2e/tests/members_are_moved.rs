@@ -52,7 +52,7 @@ fn rebuild_one_that_is_down(load: &Load) -> Result<()> {
     Ok(())
 }
 
-/// Only the member whose volume is on the excluded node moves.
+/// Sets a node selector that excludes one member's node, and checks that only that member is moved.
 fn other_nodes(load: &Load) -> Result<()> {
     let (database, key) = (&load.database, &load.database.kubectl.namespace);
     let before = database.members()?;

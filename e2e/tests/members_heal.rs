@@ -103,7 +103,7 @@ fn fill_memory(_: &Fixture, database: &Database, _: &Records<'_>) -> Result<()> 
     restart_by(database, &victim(database)?, action)
 }
 
-/// The other members keep serving, and the full member recovers once space is freed.
+/// Fills one member's volume, checks that the other members keep serving, and then frees the space.
 fn fill_volume(_: &Fixture, database: &Database, records: &Records<'_>) -> Result<()> {
     let victim = victim(database)?;
     let ballast = fill(database, &victim)?;
@@ -121,14 +121,15 @@ fn fill_volume(_: &Fixture, database: &Database, records: &Records<'_>) -> Resul
     outcome
 }
 
-/// A drain completes without intervention, even on the leader's node.
+/// Drains the node of the leader, or of the last member if there is no leader. The drain must
+/// complete without intervention.
 fn drain(fixture: &Fixture, database: &Database, _: &Records<'_>) -> Result<()> {
     let node = database.node_of(&victim(database)?)?;
     database.start_client_away_from(&fixture.image("client")?, &node)?;
     faults::drain(&database.kubectl, &node)
 }
 
-/// The other members accept writes during the partition.
+/// Partitions one member's node from the network, and checks that the other members accept writes.
 fn cut_off(fixture: &Fixture, database: &Database, records: &Records<'_>) -> Result<()> {
     let node = database.node_of(&victim(database)?)?;
     database.start_client_away_from(&fixture.image("client")?, &node)?;
@@ -188,7 +189,7 @@ fn lose_all_power(fixture: &Fixture, database: &Database, _: &Records<'_>) -> Re
     .map(drop)
 }
 
-/// Writes continue without the operator, because clients find the new leader among the members.
+/// Deletes a member's pod while the operator is stopped, and checks that writes continue.
 fn lose_pod_without_operator(
     _: &Fixture,
     database: &Database,
@@ -219,7 +220,8 @@ fn lose_pod_without_operator(
     })
 }
 
-/// Writes continue while the Kubernetes API is unavailable.
+/// Kills a member's node while the Kubernetes API server is paused, and checks that writes
+/// continue.
 fn lose_node_without_api(
     fixture: &Fixture,
     database: &Database,

@@ -27,7 +27,8 @@ fn object_is_created_reports_drift_and_follows_its_deletion_policy() -> Result<(
     Ok(())
 }
 
-/// A DatabaseAccount is Ready only while the database in its grant exists.
+/// Checks that a DatabaseAccount is Ready only while the logical database named in its grant
+/// exists.
 fn grants_follow(load: &Load, declared: &ObjectCase) -> Result<()> {
     let (kubectl, database) = (&load.database.kubectl, &load.database.name);
     let make = |kind: &str, spec| {

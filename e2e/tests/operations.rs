@@ -68,8 +68,7 @@ fn move_leader(_: &Fixture, database: &Database) -> Result<()> {
     database.wait_ready(database.profile.members)
 }
 
-/// A switchover to a failed member must lose no acknowledged write. Another operator lost rows in
-/// this scenario.
+/// Checks that a switchover to a member on a failed node loses no acknowledged write.
 fn switch_over_to_failed_member(fixture: &Fixture, database: &Database) -> Result<()> {
     let to = follower(database)?;
     let node = database.node_of(&to)?;
@@ -88,7 +87,8 @@ fn switch_over_to_failed_member(fixture: &Fixture, database: &Database) -> Resul
     database.verify(first.1, last.1)
 }
 
-/// Two of three members are lost with their volumes.
+/// Deletes two of three members with their volumes, and checks that a `recoverQuorum` operation
+/// restores service with the existing records.
 fn recover_quorum(_: &Fixture, database: &Database) -> Result<()> {
     let members = database.members()?;
     ensure!(members.len() == 3, "this needs three members");
@@ -105,7 +105,8 @@ fn recover_quorum(_: &Fixture, database: &Database) -> Result<()> {
     database.verify(1, 50)
 }
 
-/// Two of three members lose their election state, and one of those two is chosen to lead.
+/// Erases the election state of two of three members, then uses `recoverQuorum` to make one of
+/// those two the leader.
 fn force_leader(_: &Fixture, database: &Database) -> Result<()> {
     let members = database.members()?;
     for member in &members[..2] {

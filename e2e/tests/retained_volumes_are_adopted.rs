@@ -55,7 +55,8 @@ fn a_database_outlives_its_namespace() -> Result<()> {
     Ok(())
 }
 
-/// An object as a tool for namespace backups recreates it.
+/// Fetches an object and keeps only what a namespace backup tool would restore: no status, and no
+/// metadata except the name, labels and annotations.
 fn portable(kubectl: &Kubectl, kind: &str, name: &str) -> Result<Value> {
     let mut object = kubectl.get(kind, name)?.context("not found")?;
     let old = object["metadata"].take();

@@ -113,7 +113,8 @@ fn recovery_stops_at_the_target_time(fixture: &Fixture, database: &Database) -> 
     Ok(())
 }
 
-/// The leader's node is cordoned, so its pod cannot return before another member has taken over.
+/// Deletes the leader's pod and checks that a new leader accepts writes. The node is cordoned
+/// first, so that the old leader cannot return before the failover.
 fn writes_continue_without_the_leader(fixture: &Fixture, database: &Database) -> Result<()> {
     let old_leader = database.leader()?.context("the database has no leader")?;
     let node = database.node_of(&old_leader)?;

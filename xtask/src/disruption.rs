@@ -20,7 +20,7 @@ pub struct Target<'a> {
     pub fixture: &'a Fixture,
     /// The database. Its client pod is not on `node`.
     pub database: &'a Database,
-    /// The member.
+    /// Name of the member to disrupt.
     pub member: String,
     /// Text that the status must contain if the operator is expected to refuse a scale-in. `None`
     /// if a scale-in must succeed.
@@ -107,7 +107,7 @@ pub const BUSY: Disruption = always("busy", |it| {
     Ok(())
 });
 
-/// The remaining faults and lifecycle operations.
+/// Disruptions and lifecycle operations that are not in [`FAILOVERS`].
 pub const OTHERS: &[Disruption] = &[
     always("all-engines-kill", kill_all_engines),
     always("follower-kill", |it| {
@@ -194,7 +194,7 @@ impl<'a> Target<'a> {
         self.database.kubectl.run(&command).map(drop)
     }
 
-    /// Requires writes to resume while a fault lasts.
+    /// Waits until a new write is acknowledged while the injected fault is still active.
     fn outlast(&self) -> Result<()> {
         // A leader that has not noticed the fault keeps acknowledging for a moment.
         sleep(Duration::from_secs(5));

@@ -14,14 +14,14 @@ use crate::image::{Store, build_binaries, find_source};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// Published binaries are optimized, unless `BACKLOT_PROFILE` selects a profile explicitly.
+/// Selects Cargo's release profile for later builds, unless `BACKLOT_PROFILE` is set.
 pub fn default_to_release_profile() {
     if std::env::var_os("BACKLOT_PROFILE").is_none() {
         crate::image::use_release_profile();
     }
 }
 
-/// Writes `target/dist`.
+/// Builds the release artifacts into `target/dist`.
 ///
 /// # Errors
 ///

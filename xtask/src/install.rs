@@ -17,7 +17,8 @@ use crate::{image, parallel};
 /// Namespace of the operator.
 pub const NAMESPACE: &str = "backlot-system";
 
-/// Marks a Helm revision that [`install_chart`] created. Any other upgrade replaces it.
+/// The description that marks a Helm revision as created by [`install_chart`]. A later upgrade by
+/// other means has a different description.
 pub const DESCRIPTION: &str = "Demo or development installation";
 
 /// Arguments of `install` and `demo`.
@@ -58,7 +59,7 @@ impl Types {
         !self.types.is_empty()
     }
 
-    /// Whether the user made no choice.
+    /// Whether the user selected no database types, so that the default selection applies.
     pub fn are_default(&self) -> bool {
         !self.are_named() && !self.all_types
     }
@@ -142,7 +143,7 @@ pub fn client_image() -> Result<String> {
     Ok(image::build(&image::Store::open()?, "client")?.pinned())
 }
 
-/// As [`run`], for callers that have the cluster at hand.
+/// Builds the images of `types`, loads them into `cluster` and installs the Helm chart.
 ///
 /// # Errors
 ///

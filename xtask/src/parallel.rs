@@ -5,7 +5,8 @@ use std::thread::{self, ScopedJoinHandle};
 
 use anyhow::Result;
 
-/// Limits memory use: some image builds run a compiler.
+/// Maximum number of items processed concurrently. It limits memory use, because some image builds
+/// run a compiler.
 const BATCH_SIZE: usize = 5;
 
 /// Applies `work` to several items at a time. Returns the results in order, or the first error.

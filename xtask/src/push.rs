@@ -30,7 +30,8 @@ pub struct Arguments {
     types: Types,
 }
 
-/// Requires an explicit host, since a container engine would otherwise push to Docker Hub.
+/// Validates a registry prefix such as `registry.example.com/backlot`. The host is required,
+/// because a container engine would otherwise push to Docker Hub.
 ///
 /// # Errors
 ///

@@ -15,7 +15,7 @@ use syn::{ItemMod, ItemUse, UseTree};
 type ModulePath = Vec<String>;
 /// The text of each module; that of a crate's root may be in two files.
 type Modules = BTreeMap<ModulePath, Vec<String>>;
-/// What each module of a folder imports from its neighbours.
+/// For each module in a directory, the sibling modules that it imports.
 type Imports = BTreeMap<String, BTreeSet<String>>;
 
 /// Collects the crate-internal paths that a module refers to.
@@ -77,7 +77,8 @@ impl<'ast> Visit<'ast> for Named<'_> {
     }
 }
 
-/// The modules of a crate with their text; tests and further programs left out.
+/// Collects the source text of the modules under `folder` into `found`, excluding tests and
+/// additional binaries.
 fn modules(folder: &Path, path: &[String], found: &mut Modules) {
     for entry in fs::read_dir(folder).unwrap().map(Result::unwrap) {
         let file = entry.path();

@@ -274,7 +274,7 @@ fn no_forbidden_words_or_paths() {
     );
 }
 
-/// Whether `line` holds `word` where no letter, digit or path goes before it.
+/// Whether `word` occurs in `line` at the start of a word, and not in the middle of a path.
 fn contains_at_word_start(line: &str, word: &str) -> bool {
     line.match_indices(word).any(|(at, _)| {
         let before = line[..at].chars().next_back();

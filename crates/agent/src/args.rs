@@ -65,7 +65,7 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// The settings as arguments of a child process.
+    /// Converts the agent's settings to command-line arguments for a child process.
     pub fn to_arguments(&self) -> Vec<OsString> {
         let mut arguments = vec!["--listen".into(), self.listen.to_string().into()];
         arguments.extend([
@@ -96,7 +96,8 @@ impl Default for Settings {
 /// Arguments of the process that runs the engine.
 #[derive(Debug)]
 pub struct LaunchArguments {
-    /// The volume's lock file, if the member has a volume.
+    /// Path of the lock file that prevents two containers from using the volume at once. `None` if
+    /// the member has no volume.
     pub lock: Option<PathBuf>,
     /// Program and arguments of the engine.
     pub argv: Vec<OsString>,
@@ -151,7 +152,7 @@ pub struct CallArguments {
     pub paths: Paths,
     /// Name of the verb.
     pub verb: String,
-    /// Allows verbs that modify state.
+    /// Whether the manual call may run a verb that modifies state.
     pub changing: bool,
     /// Kills the verb and its descendants after this time.
     pub kill_after: Option<Duration>,

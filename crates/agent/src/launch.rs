@@ -17,7 +17,8 @@ use signal_hook::iterator::Signals;
 use crate::args::LaunchArguments;
 use crate::{process, volume_lock};
 
-/// How far the engine's `oom_score_adj` is above the agent's.
+/// Amount by which the engine's `oom_score_adj` exceeds the agent's, so that the kernel's OOM
+/// killer prefers the engine.
 const OOM_SCORE_STEP: i32 = 10;
 /// Signals that are forwarded to the engine.
 const FORWARDED_SIGNALS: [i32; 6] = [SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2];
@@ -36,7 +37,7 @@ pub fn run(launch: &LaunchArguments) -> ExitCode {
     }
 }
 
-/// Exit code or signal of the engine's main process.
+/// Runs the database engine and returns the exit code or signal of its main process.
 fn run_engine(launch: &LaunchArguments) -> Result<process::End, Box<dyn std::error::Error>> {
     let (program, arguments) = launch
         .argv

@@ -139,10 +139,8 @@ pub fn has_active_thread(root: Pid) -> bool {
 /// Gives this process and its future children the lowest CPU priority, so that they cannot starve
 /// the agent.
 ///
-/// Priorities only rank the processes of one cgroup, so the container's share of the node is
-/// unchanged. Outside a member's container that does not hold, and nothing is changed.
-///
-/// A failure is only logged, because an engine at normal priority is better than none.
+/// Does nothing outside a member's container, where the change could also reduce the CPU share
+/// relative to unrelated processes. A failure is only logged, so that the engine still starts.
 pub fn lower_priority() {
     let init = std::fs::read_to_string("/proc/1/cmdline").unwrap_or_default();
     if init.split('\0').nth(1) == Some("supervisor")

@@ -52,7 +52,7 @@ pub enum ToSupervisor {
         #[serde(default)]
         at: Option<u64>,
     },
-    /// The engine is stopped: end the container with code 0.
+    /// Ask the supervisor to end the container with exit code 0, after the engine has stopped.
     Exit,
 }
 

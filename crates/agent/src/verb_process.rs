@@ -34,7 +34,7 @@ pub const RESULT_BYTES: u64 = 1 << 20;
 /// Maximum output logged per call (SPEC §11). Polled verbs have a lower limit.
 const LOG_BYTES: usize = 1 << 20;
 const POLLED_LOG_BYTES: usize = 64 * 1024;
-/// Bytes of log metadata that each line of verb output counts against the call's logging limit.
+/// Fixed overhead, in bytes, that each line of verb output counts against the call's logging limit.
 const RECORD_BYTES: usize = 160;
 /// Maximum length of a logged line of verb output. Longer lines are truncated.
 const LINE_BYTES: usize = 2048;

@@ -101,7 +101,8 @@ struct Adoption {
     retained: Retained,
 }
 
-/// Recreates the claims and the Secret.
+/// Runs `backlot adopt`: recreates the claims and the Secret of a deleted Database from its
+/// retained volumes.
 ///
 /// # Errors
 ///
@@ -139,7 +140,8 @@ impl Adoption {
                 .as_ref()
                 .is_none_or(|it| belongs_to(it, &self.retained.cluster_uid)),
             "Secret {name} belongs to a different database than the retained volumes. If Database \
-             {database} was recreated empty, delete it with its claims and that Secret first"
+             {database} was recreated empty, first delete that Database, its volume claims and \
+             the Secret"
         );
         for (claim, volume) in &self.retained.volumes {
             self.bind(claim, volume).await?;
@@ -175,8 +177,8 @@ impl Adoption {
         ensure!(
             claim.spec.as_ref().and_then(|it| it.volume_name.as_ref())
                 == volume.metadata.name.as_ref(),
-            "claim {name} exists and does not refer to the retained volume {}. Delete it if \
-             its data is not needed",
+            "volume claim {name} exists and does not refer to the retained volume {}. Delete the \
+             claim if its data is not needed",
             volume.name_any()
         );
         if claim_ref(volume).is_some_and(|it| it.uid != claim.uid()) {
@@ -241,8 +243,8 @@ impl Adoption {
         )
     }
 
-    /// Reads the stored configuration from the operator through the member's pod if it runs, or
-    /// else through a temporary pod.
+    /// Reads the cluster configuration stored on a member's volume. Uses the member's pod if it is
+    /// running, and a temporary pod otherwise.
     async fn read_view(
         &self,
         member: &str,

@@ -69,7 +69,7 @@ pub async fn create(client: Client, arguments: BackupArguments) -> Result<()> {
         .await
 }
 
-/// Lists the backups in a store, using a temporary pod with the same access as a mover.
+/// Lists the backups in a BackupStore, using a temporary pod with the same access as a backup pod.
 ///
 /// # Errors
 ///

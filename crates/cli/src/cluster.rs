@@ -106,7 +106,7 @@ impl ClusterOptions {
         }
     }
 
-    /// Removes and returns the timeout, which the caller must then enforce.
+    /// Removes and returns the `--timeout` value, for a command that enforces the timeout itself.
     pub fn take_timeout(&mut self) -> Duration {
         self.timeout
             .take()

@@ -64,7 +64,7 @@ pub struct Kit {
     pub records: u32,
     /// Account passwords and former passwords, for leak detection.
     pub passwords: Vec<String>,
-    /// The first test fixture that could not be set up, even with a new Database.
+    /// The first [`Stage`] whose setup failed, even after a retry with a new Database.
     pub broken_stage: Option<Stage>,
     /// Identity of the conformance run, for names and labels.
     pub run: String,

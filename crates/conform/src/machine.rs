@@ -51,7 +51,8 @@ pub struct Machine {
     pub held: Vec<String>,
     /// Completed container stops: pod name, duration in seconds and exit code.
     pub ends: Vec<(String, f64, i32)>,
-    /// The first failure of the test environment. Once it is set, every wait fails.
+    /// The first failure of the test environment itself, as opposed to the image. Once it is set,
+    /// every wait in a check fails.
     pub broken: Option<String>,
 }
 

@@ -183,8 +183,8 @@ impl Pair {
         (self.status().conditions.iter()).any(|it| it.type_ == kind && it.status == status)
     }
 
-    /// Edits the replication link's spec. `change` receives the confirmation that destructive
-    /// changes require.
+    /// Edits the DatabaseLink's spec. The second argument of `change` is the data loss confirmation
+    /// that a forced failover or a reseed requires.
     ///
     /// # Errors
     ///
@@ -320,8 +320,8 @@ impl Pair {
         arrived.map_err(|error| anyhow!("{error:#}{last}"))
     }
 
-    /// Derives a generous timeout for writing `records` records by timing the writer, so that a
-    /// slow host is not mistaken for a refusal.
+    /// Returns a timeout for writing `records` records: three times as long as the primary Database
+    /// takes, and at least [`MIN_WRITE_TIMEOUT`]. A slow host is then not mistaken for a refusal.
     ///
     /// # Errors
     ///

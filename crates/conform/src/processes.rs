@@ -99,9 +99,9 @@ fn kill_calls(markers: &[String; 2], stop: &AtomicBool, killed: &AtomicU32) {
     }
 }
 
-/// Finds a verb process, excluding the agent's wrapper, which must report the call's outcome.
-/// `candidates` holds the time until which each PID is examined, because reading every process on
-/// every scan would use a full core.
+/// Finds the process of a running image command (verb), but not the agent's wrapper around it.
+/// `candidates` maps each PID to the time until which it is examined, because reading every process
+/// on every scan would use a full core.
 fn find(markers: &[String; 2], candidates: &mut BTreeMap<i32, Instant>) -> Option<i32> {
     let now = Instant::now();
     let entries = fs::read_dir("/proc").ok()?.flatten();

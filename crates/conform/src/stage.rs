@@ -14,7 +14,7 @@ pub enum Stage {
 }
 
 impl Stage {
-    /// Describes the Database to name in a message if this stage fails to start.
+    /// Returns a description of this stage's Database for the error message about a failed setup.
     pub fn describe(self) -> &'static str {
         match self {
             Self::One => "the test Database with the minimum number of members",

@@ -305,7 +305,7 @@ pub fn images_of<I: Deref<Target = DatabaseImage>>(
 pub struct RecordedImages {
     /// Pinned references of the current and desired images of the members.
     pub images: BTreeSet<String>,
-    /// The selected version of the class.
+    /// The DatabaseClass version that the Database selected.
     pub class_version: Option<String>,
 }
 

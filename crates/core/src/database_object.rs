@@ -54,7 +54,7 @@ pub enum Step {
     UpdateStatus(DatabaseObjectStatus),
     /// Call a member, and pass the response to [`Facts::handle_response`].
     Call(ObjectCall),
-    /// The resource is being deleted and needs no cleanup.
+    /// The DatabaseObject is being deleted and needs no cleanup.
     Nothing,
 }
 
@@ -72,7 +72,7 @@ enum ResponseError<E> {
 pub struct ObjectCall {
     /// The action that the image's `object` command performs on the object.
     pub action: ObjectAction,
-    /// The request to send.
+    /// The request to send to a member's agent.
     pub request: Request,
     values: BTreeMap<String, String>,
     cluster_uid: String,
@@ -199,7 +199,7 @@ impl Facts<'_> {
         ]))
     }
 
-    /// Returns the other resources that declare the same engine object.
+    /// Returns the other DatabaseObjects that declare the same object in the database engine.
     fn duplicates(&self) -> impl Iterator<Item = &&DatabaseObject> {
         let own = self.object;
         self.others.iter().filter(move |it| {
@@ -209,8 +209,9 @@ impl Facts<'_> {
         })
     }
 
-    /// Whether deletion must drop the engine object. A remaining duplicate prevents the drop,
-    /// because users rename a resource by creating a new one and deleting the old one.
+    /// Whether deleting the DatabaseObject must also drop the object in the database engine. It
+    /// must not while another DatabaseObject declares the same object, as happens when a user
+    /// renames the resource.
     fn has_to_drop(&self) -> bool {
         self.applied().is_some()
             && self

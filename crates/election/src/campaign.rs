@@ -64,8 +64,9 @@ impl Participant {
         });
     }
 
-    /// Becomes the leader if no vote reports a higher position. Otherwise withdraws in favor of the
-    /// most up-to-date voter. Starts over if the election times out.
+    /// Counts the votes. This candidate becomes the leader unless a voter has newer data, in which
+    /// case it withdraws in favor of the most up-to-date voter. Starts over if the election times
+    /// out.
     pub(crate) fn tally_votes(&mut self, now: Millis, out: &mut Effects) {
         let (fenced, own, epoch) = (self.is_fenced(), self.promise(), self.stored.promised.epoch);
         let timed_out = now >= self.campaign_at;

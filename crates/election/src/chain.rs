@@ -9,8 +9,8 @@ use crate::Epoch;
 /// more terms is rebuilt.
 const MAX_TERMS: usize = 64;
 
-/// The end of a member's data. As in Raft, positions are ordered by term and then by offset, so the
-/// longer log of a deposed leader never wins.
+/// The replication position at which a member's data ends. As in Raft, positions are ordered by
+/// term and then by offset, so a newer term outranks a longer log.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]

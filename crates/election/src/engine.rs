@@ -19,10 +19,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Epoch, MemberId};
 
-/// The desired role of the engine (SPEC.md §5.4).
+/// The role that leader election assigns to the engine (SPEC.md §5.4).
 ///
-/// Orders are numbered. The driver moves the engine from its current state to the newest order,
-/// then reports that order's number in [`Engine::order`].
+/// Each assignment has a sequence number. The caller applies the newest assignment to the engine,
+/// then reports its number in [`Engine::order`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Order {
     /// Reject writes and replicate from no leader. An engine that is not running counts as fenced,

@@ -154,8 +154,8 @@ impl Leadership {
         next.is_some_and(|next| next.voters.have_majority(is_reachable))
     }
 
-    /// Whether a quorum of the proposed voters has every write from before the pending change. They
-    /// must reach the offset that the leader had (`written`) when the change took effect.
+    /// Whether a quorum of the proposed voters has every write from before the pending change of
+    /// voters or durability. `written` is the leader's replication offset, if known.
     pub(crate) fn next_quorum_caught_up(&mut self, leader: MemberId, written: Option<u64>) -> bool {
         self.barrier = self.barrier.or(written);
         let has_all =
@@ -180,7 +180,8 @@ impl Leadership {
         self.peers.get(&member).and_then(|peer| peer.ack.offset)
     }
 
-    /// Whether the member is in sync and has responded within one lease.
+    /// Whether the follower has caught up with the leader and has responded within the last lease
+    /// period.
     pub(crate) fn is_ready(&self, member: MemberId, register: &Register, now: Millis) -> bool {
         let peer = self.peers.get(&member);
         self.in_sync(member) && peer.is_some_and(|peer| peer.ack.sent + register.lease >= now)

@@ -77,11 +77,11 @@ impl Participant {
         committed
     }
 
-    /// Appends the leader's term to the term history before the engine accepts a write. Returns
-    /// whether the term is in the term history.
+    /// Appends the leader's term to the term history, which must happen before the engine accepts
+    /// writes. Returns whether the history now contains the term.
     ///
-    /// A quorum must accept the leader first. Otherwise the data of a failed candidate would look
-    /// newer than it is.
+    /// The term is appended only after a quorum has accepted the leader. Otherwise the data of a
+    /// failed candidate would look newer than it is.
     fn begin_term(&mut self, now: Millis, out: &mut Effects) -> bool {
         let offset = self.engine.offset.filter(|_| self.is_fenced());
         let begun = self.chain_of_term().is_some();
@@ -197,12 +197,10 @@ impl Participant {
         leadership.peers.insert(from, Peer { ack, since });
     }
 
-    /// Handles a voter that rejects the leader because it has voted in a later election, which the
-    /// candidate lost.
+    /// Handles a rejection from a voter that has voted in a later, failed election.
     ///
-    /// The leader requests an even higher epoch and keeps leading, because no data or commit rule
-    /// changes. A leader that no quorum has accepted must not do this: another member may have
-    /// newer data by now.
+    /// A leader that a quorum has accepted requests a higher election epoch and keeps leading. Any
+    /// other leader must not do so, because another member may have newer data by now.
     pub(crate) fn on_refused(
         &mut self,
         from: MemberId,
@@ -287,7 +285,8 @@ impl Participant {
         }
     }
 
-    /// Returns the ready voter with the highest offset, preferring voters that are able to serve.
+    /// Returns the voter that should become the next leader: the in-sync, responsive voter with the
+    /// most data. Voters whose engine can serve clients are preferred.
     pub(crate) fn best_successor(&self, now: Millis) -> Option<MemberId> {
         let (leadership, register) = self.leadership()?;
         let voters = register.voters.iter();

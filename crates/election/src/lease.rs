@@ -9,8 +9,8 @@ use crate::{Claim, Epoch, MemberId, Message, Millis, Register, Stored};
 
 /// Interval between lease keepalives during a disk write. See [`Participant::while_storing`].
 pub const KEEPALIVE_INTERVAL: Millis = 150;
-/// Delay before the first lease keepalive during a disk write. Short enough to precede the next
-/// voter's election timeout.
+/// Delay before the first lease keepalive while the election state is being written to disk. It is
+/// short so that the keepalive arrives before another voter starts an election.
 pub const FIRST_KEEPALIVE: Millis = 25;
 
 impl Participant {

@@ -12,8 +12,8 @@ use crate::register::CommitRule;
 use crate::{Durability, MemberId, Millis, RECOVERY_GAP, Voters};
 
 impl Participant {
-    /// Takes one step towards the desired voters and durability level. A quorum must have accepted
-    /// the current configuration.
+    /// Takes one step towards the voters and durability level that the operator requests. Call it
+    /// only after a quorum has accepted the current voters and durability level.
     pub(crate) fn change_rule(&mut self, now: Millis, out: &mut Effects) {
         let (id, generation) = (self.id, self.view.generation);
         let written = self.engine.offset.filter(|_| self.order_done());
@@ -39,8 +39,8 @@ impl Participant {
         out.store = true;
     }
 
-    /// Replaces the voters without a quorum. The protocol cannot make this safe: an administrator
-    /// must know that the other voters will never return.
+    /// Replaces the set of voters without the agreement of a quorum. This can lose committed
+    /// writes, and is safe from split brain only if the removed voters never return.
     ///
     /// Does nothing on a leader or during a lease granted to a leader or candidate, because a
     /// quorum may still exist.
@@ -96,8 +96,8 @@ impl Participant {
         }
     }
 
-    /// Returns the voters with one added or removed, or `None` if no step is needed or possible
-    /// yet.
+    /// Returns the current voters with one member added or removed to approach `desired`, or `None`
+    /// if no change is needed or possible yet.
     fn next_voters(&self, desired: &Voters, now: Millis) -> Option<Voters> {
         let (leadership, register) = self.leadership()?;
         let voters = &register.voters;
@@ -164,8 +164,8 @@ mod tests {
         MemberId { ordinal, volume: 1 }
     }
 
-    /// Returns a follower in a leaderless group of five, after a request to recover with
-    /// `ordinals`.
+    /// Returns a follower in a leaderless group of five, after a quorum recovery request that lists
+    /// the members `ordinals` as the surviving voters.
     fn survivor(ordinals: &[u16], now: Millis) -> Participant {
         let mut stored = Stored::bootstrap(id(0), Durability::Quorum, 1500);
         let register = stored.register.as_mut().unwrap();

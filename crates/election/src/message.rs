@@ -143,8 +143,8 @@ pub struct HeartbeatAck {
     pub unfit: bool,
 }
 
-/// A follower's replication state. Acknowledgements can be reordered, so the highest variant wins
-/// among those for the same heartbeat.
+/// A follower's replication state. If reordered acknowledgements of one heartbeat report different
+/// states, the leader keeps the variant that is declared last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Replica {
     /// The follower is not in sync yet.

@@ -155,8 +155,9 @@ pub enum Input {
 /// state, then send the messages, and then apply [`Participant::order`] to the engine.
 #[derive(Debug, Default)]
 pub struct Effects {
-    /// Whether [`Participant::stored`] changed. It must be on disk before the next step and before
-    /// the messages are sent. [`Participant::while_storing`] keeps leases alive meanwhile.
+    /// Whether the election state ([`Participant::stored`]) changed. It must be on disk before the
+    /// next step and before the messages are sent. [`Participant::while_storing`] keeps leases
+    /// alive meanwhile.
     ///
     /// If the write fails, the member must stop participating and must not send the messages.
     pub store: bool,
@@ -214,10 +215,10 @@ pub struct Participant {
 }
 
 impl Participant {
-    /// Starts a member from its persistent state.
+    /// Creates a member's election state machine from its persistent state.
     ///
-    /// The first order fences the engine. The exception is a sole voter, which cannot have been
-    /// replaced: it remains the leader if the first input reports a running engine.
+    /// The engine must initially reject writes. The exception is a sole voter, which no other
+    /// member can have replaced: it remains the leader if the first input reports a running engine.
     pub fn start(id: MemberId, stored: Stored, now: Millis) -> Self {
         let own = stored.promised.to == Some(id);
         // This member may have granted a lease just before it stopped.
@@ -251,9 +252,9 @@ impl Participant {
         started
     }
 
-    /// Delays this member's candidacy after a cold start until `until`. The previous leader
-    /// campaigns as soon as it knows its replication position, and so wins a tie. That preserves
-    /// data that an engine does not replicate.
+    /// Prevents this member from standing for election before `until`, so that the previous leader
+    /// is elected again after a cold start if its data is up to date. This preserves data that the
+    /// engine does not replicate.
     pub fn prefer_previous_leader(&mut self, until: Millis) {
         self.campaign_not_before = until;
         self.campaign_after(0, self.lease.until);

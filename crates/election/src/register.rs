@@ -45,7 +45,7 @@ pub struct Register {
     pub term: Epoch,
     /// The voting members.
     pub voters: Voters,
-    /// Generation of the newest cluster view that changed this configuration.
+    /// Generation of the operator's request that last changed this election configuration.
     pub generation: u64,
     /// Determines when a write is committed.
     pub durability: Durability,
@@ -199,7 +199,8 @@ impl Voters {
         self.len() / 2
     }
 
-    /// Returns the smallest number of voters that always includes one with every committed write.
+    /// Returns how many voters must be queried to be sure that at least one of them has every
+    /// committed write.
     pub fn read_quorum(&self) -> usize {
         self.len() - self.confirmations()
     }

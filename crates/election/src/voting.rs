@@ -65,7 +65,8 @@ impl Participant {
         }
     }
 
-    /// Whether this member's role and lease allow a vote for `candidate`.
+    /// Whether this member may vote for `candidate`. It must not be the leader, and any lease that
+    /// it granted to another member must have expired or been released.
     fn may_vote(&self, candidate: MemberId, claim: Claim, now: Millis) -> bool {
         let resigned = match claim {
             Claim::Succession { from, epoch } => {
@@ -322,8 +323,8 @@ impl Participant {
         final_data.then(|| (candidate, Message::Promise(self.promise())))
     }
 
-    /// Attaches the engine to the leader: fences it, compares the term histories, then orders it to
-    /// follow.
+    /// Makes the engine replicate from the leader that sent the heartbeat `latest`. First stops
+    /// writes and replication, then checks whether the data has diverged and needs a rebuild.
     fn attach(&mut self, latest: &Heartbeat, out: &mut Effects) {
         let (leader, term) = (latest.register.leader, latest.register.term);
         let stays_behind = self.is_too_far_behind(latest) && !self.stored.rebuilding;

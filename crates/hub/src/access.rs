@@ -82,7 +82,7 @@ impl Access {
         self.user.username.as_deref().unwrap_or_default()
     }
 
-    /// Whether the user may see the site's objects in the namespace.
+    /// Whether the user may see objects in `namespace` of the managed Kubernetes cluster `site`.
     ///
     /// # Errors
     ///

@@ -19,7 +19,8 @@ pub(crate) struct RequestLimiter(Mutex<HashMap<String, Weak<()>>>);
 pub(crate) type RequestPermit = Arc<()>;
 
 impl RequestLimiter {
-    /// Acquires a permit for `user`.
+    /// Acquires a permit for one request by `user`. Fails with 429 if the per-user or total limit
+    /// of concurrent requests is reached.
     ///
     /// # Errors
     ///

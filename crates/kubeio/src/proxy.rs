@@ -11,8 +11,8 @@ use http::Uri;
 use hyper_util::client::proxy::matcher::Matcher;
 use kube::Config;
 
-/// Sets the proxy: the kubeconfig's `proxy_url` if there is one, else by `HTTPS_PROXY` and
-/// `NO_PROXY`.
+/// Sets the HTTP proxy in `config`. Uses the kubeconfig's `proxy_url` if given, and otherwise
+/// `HTTPS_PROXY` and `NO_PROXY`.
 #[must_use]
 pub fn configure(mut config: Config, proxy_url: Option<&str>) -> Config {
     config.proxy_url = match proxy_url.filter(|it| !it.is_empty()) {

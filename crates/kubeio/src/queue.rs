@@ -16,13 +16,13 @@ use crate::cache::Key;
 
 /// Minimum time between two reconciles of one object, which coalesces a burst of events.
 const COALESCE: Duration = Duration::from_millis(50);
-/// Delay added before a reconcile for each key that is running or waiting for a worker, up to
-/// [`RATE_INTERVAL`]. During a backlog, more events are thus merged into one reconcile. The two
-/// highest priorities are exempt.
+/// Extra delay before a reconcile, per key that is running or waiting for a worker. The total is
+/// capped at [`RATE_INTERVAL`]. It merges more events into one reconcile during a backlog, and does
+/// not apply to the two highest priorities.
 const COALESCE_PER_KEY: Duration = Duration::from_millis(10);
-/// Interval between the reconciles that a rate-limited source can trigger.
+/// Minimum interval between rate-limited reconciles of one key, once its [`BURST`] is used up.
 const RATE_INTERVAL: Duration = Duration::from_secs(1);
-/// Number of reconciles that a rate-limited source can trigger before [`RATE_INTERVAL`] applies.
+/// Number of rate-limited reconciles of one key that may run before [`RATE_INTERVAL`] applies.
 const BURST: u32 = 10;
 /// Spacing between the lowest-priority keys of one namespace, so that a namespace with thousands of
 /// keys does not block other namespaces.
@@ -225,8 +225,8 @@ impl Queue {
         self.wakeup.notify_one();
     }
 
-    /// Enqueues `key` for a source that may send many events. After a burst of ten, the source
-    /// triggers at most one reconcile per second.
+    /// Enqueues `key` with rate limiting, for frequent events. After a burst of ten reconciles,
+    /// such events trigger at most one reconcile of the key per second.
     pub fn enqueue_rate_limited(&self, key: &Key) {
         let now = Instant::now();
         let mut state = self.lock();

@@ -109,8 +109,8 @@ pub struct Facts<'a> {
     pub can_demote: bool,
     /// Whether the image can disconnect a running engine from its leader.
     pub can_fence: bool,
-    /// Whether the data must be replaced by a copy of the leader's first, which needs the engine
-    /// stopped.
+    /// Whether the engine must be stopped and its data replaced with a copy of the leader's before
+    /// it can follow.
     pub needs_copy: bool,
 }
 
@@ -285,8 +285,8 @@ mod tests {
             })
         }
 
-        /// Performs an action as the agent does. With `lost`, it takes effect but reports no
-        /// result.
+        /// Applies `action` to the simulated engine. If `lost` is true, the action takes effect but
+        /// its result is not reported.
         fn apply(&mut self, action: Action, order: &Order, lost: bool) {
             match action {
                 Action::Done | Action::Wait => {}

@@ -39,8 +39,8 @@ struct Good {
 #[serde(rename_all = "camelCase")]
 struct Failed {
     settings: Values,
-    /// Number of failed engine starts since the suspect settings were first tried, including starts
-    /// with earlier settings.
+    /// Number of failed engine starts since the rejected settings were first tried, including
+    /// starts that fell back to earlier settings.
     starts: u32,
     /// Whether the engine started once the suspect settings were reverted, which proves that they
     /// caused the failure.
@@ -50,9 +50,8 @@ struct Failed {
 }
 
 impl LastGood {
-    /// Returns the settings for the next start and the cluster view generation that they come from.
-    /// `desired` and `generation` describe the current view. The cluster view is the configuration
-    /// that the operator sends to agents.
+    /// Returns the settings for the next engine start, either `desired` or the last working ones,
+    /// and the generation of the operator's configuration that contained them.
     pub fn choose(&self, desired: Values, generation: u64) -> (Values, u64) {
         let Some(failed) = self.failure_of(&desired) else {
             return (desired, generation);
@@ -88,8 +87,8 @@ impl LastGood {
         }
     }
 
-    /// Records a successful start with the settings `used`, which come from cluster view
-    /// `generation`. The cluster view is the configuration that the operator sends to agents.
+    /// Records a successful engine start with the settings `used`, which come from `generation` of
+    /// the operator's configuration.
     pub fn record_success(&mut self, used: &Values, generation: u64, desired: &Values) {
         self.record_desired(desired);
         match &mut self.failed {
@@ -108,8 +107,8 @@ impl LastGood {
         }
     }
 
-    /// Records a reconfiguration without a restart for cluster view `generation`. `applied` holds
-    /// the settings that are now in effect.
+    /// Records that the engine applied `generation` of the operator's configuration without a
+    /// restart. `applied` holds the settings that are now in effect.
     pub fn record_live_change(&mut self, applied: &Values, generation: u64, desired: &Values) {
         let Some(good) = &self.good else { return };
         let before = self.live.as_ref().unwrap_or(good).generation;
@@ -136,7 +135,8 @@ impl LastGood {
         self.failed = None;
     }
 
-    /// Returns the rejected settings to report while the engine runs without the `desired` values.
+    /// Returns the settings that made the engine fail to start, with the error message. `None`
+    /// unless the engine failed with `desired` and then started with its earlier settings.
     pub fn refused(&self, desired: &Values) -> Option<RefusedSettings> {
         let failed = self.failure_of(desired).filter(|failed| failed.proven)?;
         let good = &self.good.as_ref()?.settings;

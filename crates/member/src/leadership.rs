@@ -71,7 +71,8 @@ impl<'a> Leader<'a> {
     }
 }
 
-/// Whether the member that bootstraps this group still has to become writable.
+/// Whether the bootstrap member `member` still has to become writable. Always false unless the
+/// agents elect the leader and no other member is the leader.
 pub fn awaits_promotion(
     elections: Elections,
     group: Option<&GroupView>,

@@ -29,7 +29,7 @@ pub enum Order {
     Restart,
     /// Stop the engine and keep it stopped.
     Stop,
-    /// Run a verb that needs the engine stopped, then resume.
+    /// Stop the engine, run the given verb, then let the engine start again.
     Stopped(Verb),
 }
 
@@ -362,8 +362,8 @@ fn step_for_data(data: DataState, facts: &Facts<'_>, member: &Member, group: &Gr
             blocked(
                 BlockReason::WaitingForAdmission,
                 format!(
-                    "{} is waiting for the operator to add it to the database; it then starts and \
-                     joins",
+                    "{} is waiting for the operator to add it to the database cluster before it \
+                     starts its engine",
                     member.id
                 ),
             )
@@ -407,7 +407,7 @@ fn step_for_data(data: DataState, facts: &Facts<'_>, member: &Member, group: &Gr
     }
 }
 
-/// The remedy for a volume that cannot be reused. The runbook lists the commands.
+/// The advice in error messages about a volume that cannot be reused: replace the member.
 const REPLACE: &str = "replace the member (docs/how-to/databases/replace-a-lost-volume.md)";
 
 /// Returns why the operator's configuration or the volume prevents this member from running, if

@@ -40,10 +40,11 @@ pub enum Refusal {
     /// The request comes from an operator that is no longer the leader.
     #[error("rejected a request from a former operator leader: epoch {given} is older than {seen}")]
     OldEpoch {
-        /// The leadership epoch of the operator instance that sent the request.
+        /// Operator epoch in the request. It identifies the sender's term as the leading operator
+        /// replica.
         given: u64,
-        /// The highest leadership epoch that this agent has received from the operator. Lower
-        /// epochs come from a former operator leader.
+        /// Highest operator epoch received. Lower epochs come from an operator replica that is no
+        /// longer the leader.
         seen: u64,
     },
     /// The request depends on a configuration from the operator that this agent has not received

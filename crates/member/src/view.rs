@@ -49,17 +49,18 @@ pub enum Refusal {
         "rejected configuration from a former operator leader: epoch {given} is older than {seen}"
     )]
     OldEpoch {
-        /// The leadership epoch of the operator instance that sent the configuration.
+        /// Operator epoch in the received configuration. It identifies the sender's term as the
+        /// leading operator replica.
         given: u64,
-        /// The highest leadership epoch that this agent has received from the operator. Lower
-        /// epochs come from a former operator leader.
+        /// Highest operator epoch received. Lower epochs come from an operator replica that is no
+        /// longer the leader.
         seen: u64,
     },
     /// The received configuration from the operator has outdated link state. Contains the epoch of
     /// the stored link state.
     #[error(
-        "the operator's configuration has outdated replication link state, older than the \
-         stored link epoch {0}; the cluster Secret was lost or restored \
+        "the operator's configuration has outdated replication link state: this member already \
+         has the newer link epoch {0}, so the cluster Secret was lost or restored \
          (docs/concepts/cross-cluster-replication.md)"
     )]
     OldLink(u64),
@@ -89,9 +90,9 @@ pub fn parse(payload: &str, cluster_uid: &str) -> Result<ClusterView, Refusal> {
     Ok(view)
 }
 
-/// Checks the cluster view's namespace. A restored copy has the keys and the cluster UID of the
-/// original, but must never use the original's addresses. The cluster view is the configuration
-/// that the operator sends to agents.
+/// Checks that the operator's configuration is for this member's namespace. A member restored into
+/// another namespace has the original's keys and cluster UID, but must never use the original's
+/// addresses.
 ///
 /// # Errors
 ///

@@ -57,8 +57,8 @@ impl Volume {
     /// Returns the state of a volume that contains `file` but no identity file.
     pub fn unstamped(file: &str) -> Self {
         let message = format!(
-            "the volume has no identity stamp (the file that names its owner) but holds `{file}`; \
-             give the member an empty volume, or restore the stamp"
+            "the volume contains `{file}` but has no identity stamp (the file that names its \
+             owner); give the member an empty volume, or restore the stamp"
         );
         Self::Foreign { message }
     }
@@ -67,8 +67,9 @@ impl Volume {
     /// such a copy because it could contact the original members.
     pub fn copied_from(namespace: &str) -> Self {
         let message = format!(
-            "the volume was copied from namespace {namespace}, and this engine could connect to the original \
-             members by addresses stored in its data. Restore a backup with spec.restoreFrom instead"
+            "the volume was copied from namespace {namespace} and cannot be used, because the \
+             engine could connect to the original members at the addresses stored in its data. \
+             Restore a backup with spec.restoreFrom instead"
         );
         Self::Foreign { message }
     }

@@ -285,8 +285,9 @@ pub fn store_tail(
     Ok(())
 }
 
-/// Records that the archive is complete up to a terminating member's last log segment. Uses the
-/// newest archived segment if the member has none left.
+/// Stores a recovery point at `time` for a terminating member's last log segment `spooled`, or for
+/// the newest archived segment if `spooled` is `None`. Does nothing if the log has no earlier
+/// recovery point.
 fn mark_tail(log: &Log, spooled: Option<&String>, time: i64) -> Result<()> {
     let Some(last) = log.marks(0)?.pop() else {
         return Ok(());

@@ -27,7 +27,8 @@ const MAX_REPORTED_IDS: usize = 230;
 /// The uploaded data of a backup that has not been committed yet.
 pub(crate) struct Uploaded {
     pub draft: Draft,
-    /// The member that provided the data, or began a multi-member backup.
+    /// Name of the member that provided the backup data. For a multi-member backup, the member that
+    /// handled the `begin` call.
     pub member: String,
     /// The output of the `backup` verb.
     pub output: Value,

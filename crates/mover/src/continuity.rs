@@ -60,8 +60,8 @@ pub(crate) fn describe_fork(log: &Log, backup: &Record) -> Result<(Timestamp, St
     Ok((reachable, message))
 }
 
-/// Returns a message if the log continues long after its last recovery point. Recovery points were
-/// then lost or never written, and a restore to the last one would silently omit later writes.
+/// Returns a warning if log segments were archived long after the last recovery point. A restore to
+/// that recovery point would silently omit the later writes.
 pub(crate) fn describe_unmarked(
     backup: &Record,
     marks: &[Mark],

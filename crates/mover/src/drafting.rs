@@ -71,8 +71,8 @@ struct TrackedStream {
 }
 
 impl TrackedStream {
-    /// Fills the buffer completely unless the stream ends. After a short read, `rustic_core` never
-    /// requests more than that length again.
+    /// Fills `into` completely unless the stream ends. Short reads are avoided because
+    /// `rustic_core` permanently reduces its read size after one.
     fn fill(&mut self, into: &mut [u8]) -> Result<usize> {
         if let Some(open) = self.open.take() {
             self.stream = Some(open()?);

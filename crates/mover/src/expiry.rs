@@ -33,8 +33,8 @@ pub(crate) fn maintain(
     repository.prune()?;
     ensure!(
         !has_foreign_backups(access, repository, request)?,
-        "some backups belong to an earlier namespace with the same name, and prevent the \
-         deletion of all later log segments. Ask an administrator to add the namespace as both \
+        "old log segments cannot be deleted, because the store has backups of an earlier \
+         namespace with the same name. Ask an administrator to add the namespace as both \
          `fromNamespace` and `toNamespace` to spec.restoreGrants of the BackupStore"
     );
     Ok(())
@@ -145,7 +145,8 @@ fn retention_start(request: &BackupRequest, now: Timestamp) -> i64 {
     now.as_second() - i64::from(request.minimum_retention_days) * 86_400
 }
 
-/// Returns the backups that neither `keep` nor the store's minimum retention covers.
+/// Returns the backups that neither the retention policy (`request.keep`) nor the store's minimum
+/// retention period protects. Returns none if there is no policy.
 fn expired<'a>(
     all: &'a [Snapshot],
     request: &BackupRequest,

@@ -10,8 +10,8 @@ use backlot_standard::backup::RotateLogOutput;
 use crate::log::{Log, Mark, Segments};
 use crate::member::Member;
 
-/// The latest state of an archived log. Read it before querying the leader, so that a healthy
-/// leader never appears to be behind the archive.
+/// The newest segments and history positions of an archived log, used to detect a diverged leader.
+/// Read it before querying the leader, so that a healthy leader never appears to be behind it.
 pub(crate) struct End {
     pub mark: Option<Mark>,
     /// Positions in the database's history that the archived log contains. A leader that lacks any

@@ -74,9 +74,10 @@ use crate::repository::{Depth, Repository};
 use crate::search::{NotArchivedYet, Refused};
 use crate::store::Store;
 
-/// Maximum attempts per task. An election or a restart aborts every verb that transfers data.
+/// Maximum number of attempts per task, such as a backup. Retries are needed because an election or
+/// an engine restart aborts data transfers.
 const MAX_ATTEMPTS: usize = 3;
-/// Seconds after a write within which a working archiver has stored it.
+/// Maximum time, in seconds, that a healthy log archiver needs to archive a write.
 const ARCHIVE_DELAY: i64 = 180;
 
 /// The clients that a backup or restore job uses to reach one database's members and its backup
@@ -105,8 +106,8 @@ pub trait Surroundings: Sync {
     fn pause(&self, time: Duration);
 }
 
-/// Takes a backup. With `Scope::Cluster`, tries members until one succeeds. With `Scope::Member`,
-/// combines data from all available members.
+/// Takes a backup, retrying on failure. The data comes from a single member (`Scope::Cluster`) or
+/// is combined from all available members (`Scope::Member`).
 pub fn back_up(
     cluster: &Cluster,
     request: &BackupRequest,

@@ -158,8 +158,8 @@ impl Log {
         Ok(objects.into_iter().filter_map(read).collect())
     }
 
-    /// Stores a recovery point. `lineage` is a position that every later leader's history must
-    /// contain.
+    /// Stores a recovery point. `lineage` is a position in the database's history; a later leader
+    /// that lacks it has diverged from the archive.
     ///
     /// # Errors
     /// Fails if the quota is exhausted, or the object cannot be written and read back.

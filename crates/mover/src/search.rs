@@ -53,10 +53,10 @@ pub(crate) fn permitted(
         .is_some_and(|it| is_explicit(choice) || it.record.is_restored);
     ensure!(
         foreign.is_empty() || is_clear,
-        "{} has backups of an earlier namespace with the same name. To restore those, an \
-         administrator adds the namespace as both `fromNamespace` and `toNamespace` to \
-         spec.restoreGrants of the BackupStore. To restore a backup of the current namespace, \
-         set `backupName` or `targetTime`",
+        "{} has backups of an earlier namespace with the same name. To restore those, ask an \
+         administrator to add the namespace as both `fromNamespace` and `toNamespace` to \
+         spec.restoreGrants of the BackupStore. To restore a backup of the current namespace, set \
+         `backupName` or `targetTime`",
         access.store
     );
     Ok((repository, own))
@@ -144,8 +144,8 @@ pub(crate) fn select<'a>(
     bail!(Refused(problems.join("; ")))
 }
 
-/// Returns the archived log to replay after a backup, unless the database's history diverged from
-/// that log before the requested state.
+/// Returns the archived log to replay on top of `backup`. Fails if the database's history diverged
+/// from that log before the restore target in `choice`.
 fn log_for(access: &ClusterAccess, backup: &Record, choice: &Choice) -> Result<Log> {
     let log = Log::after(access, backup)?;
     if log.generation < Log::of(access, &backup.cluster_uid)?.generation {
@@ -161,10 +161,11 @@ fn log_for(access: &ClusterAccess, backup: &Record, choice: &Choice) -> Result<L
     Ok(log)
 }
 
-/// Whether to replay the log of `base` instead of restoring a later backup that has no log and
-/// ended at `finished`.
+/// Whether the archived log of the backup `base` continues past `finished`, the completion time of
+/// a later backup that has no log.
 ///
-/// If archiving was disabled at the target time, as in a mirror, the later backup is restored.
+/// If so, the restore replays that log. Otherwise, for example if archiving was disabled at the
+/// target time, it uses the later backup.
 fn is_archived_past(
     log: &Log,
     base: &Record,
@@ -253,7 +254,8 @@ fn label(snapshot: &Snapshot) -> String {
     )
 }
 
-/// Returns the newest backup that fits the request, unless the request is ambiguous.
+/// Returns the newest backup that matches `choice`. Fails if none matches, or if the choice is
+/// ambiguous, for example because several backups have the requested name.
 fn choose<'a>(all: &'a [Snapshot], choice: &Choice) -> Result<&'a Snapshot, Refused> {
     let fitting: Vec<_> = all.iter().filter(|it| fits(&it.record, choice)).collect();
     let Some(snapshot) = fitting.last().copied() else {

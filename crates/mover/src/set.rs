@@ -74,8 +74,8 @@ fn upload_shares(
     for (share, part) in draft.parts[1..].iter().enumerate() {
         if part.output["share"] != share {
             let error = anyhow!(
-                "{} returned the wrong share of a backup that is split across members; \
-                 expected share number {share}",
+                "{} returned the wrong part of a backup that is split across members; expected \
+                 the part with `share` {share}",
                 members[share].name()
             );
             return Err(error.context(StreamFailed(share + 1)));

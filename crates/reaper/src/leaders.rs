@@ -21,7 +21,7 @@ const SILENCE: Duration = Duration::from_secs(1);
 /// Service. After this time, the address may belong to an unrelated pod.
 const ADDRESS_REUSE: Duration = Duration::from_secs(30);
 
-/// A change of the database leader to which a Service routes.
+/// A change of the database leader that a Service routes to.
 pub struct LeaderChange {
     /// `NAMESPACE/NAME` of the Service.
     pub service: String,

@@ -235,10 +235,11 @@ pub struct ArchiveReport {
     /// Earliest recoverable time: the end of the oldest backup whose log continues to the newest
     /// backup without a gap.
     pub recoverable_from: Option<i64>,
-    /// Why the present state cannot be restored from the newest backup.
+    /// Why the database's latest state cannot be restored from the newest backup and the archived
+    /// log.
     pub problem: Option<ArchiveProblem>,
-    /// The cluster is stopping, and the archiver collects the log segments that the shutdown
-    /// writes.
+    /// Whether the database cluster is stopping and the archiver is collecting the log segments
+    /// written during shutdown.
     pub draining: bool,
     /// Whether the agent is about to exit without confirmation that its final log segments were
     /// archived. Set by the agent.

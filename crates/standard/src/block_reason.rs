@@ -59,7 +59,8 @@ pub enum BlockReason {
 }
 
 impl BlockReason {
-    /// Whether the member is waiting for a normal step, as opposed to having failed.
+    /// Whether this reason means that the member is waiting for an expected event, such as
+    /// bootstrap, and has not failed.
     pub fn is_waiting(self) -> bool {
         matches!(
             self,

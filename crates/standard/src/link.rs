@@ -181,8 +181,9 @@ impl Link {
 pub struct LinkView {
     /// The replication link settings that are passed to the image's verbs.
     pub link: Link,
-    /// Increases whenever a replication link of this cluster begins or ends. Agents reject a
-    /// configuration with a lower serial, or with the same serial and a lower link epoch.
+    /// A counter that increases whenever a replication link of this cluster is created or removed.
+    /// Agents reject a configuration with a lower value, or with the same value and a lower
+    /// [`Link::epoch`].
     pub serial: u64,
     /// The latest request to replace this database's data so that it can replicate from the linked
     /// database.

@@ -64,7 +64,8 @@ impl SegmentNames {
         fill(&self.segment, timeline, number)
     }
 
-    /// Returns the history file that recovery needs to get from one log segment to another, if any.
+    /// Returns the name of the timeline history file that recovery needs to get from log segment
+    /// `first` to `last`. `None` if the timeline does not advance or the engine has no such files.
     pub fn history_between(&self, first: &str, last: &str) -> Option<String> {
         let (from, to) = (self.parse(first)?.0, self.parse(last)?.0);
         self.history

@@ -36,7 +36,8 @@ pub struct ClusterView {
     /// Namespace of the Database. An agent in another namespace rejects this configuration.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub namespace: Option<String>,
-    /// How long a volume or an engine may hang before other members take over; 30 when absent.
+    /// Seconds for which a member's volume or engine may be unresponsive before another member
+    /// takes over. Defaults to 30.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hang_timeout_seconds: Option<u32>,
     /// The volume usage, in percent, at which volumes are expanded automatically. Agents report
@@ -57,7 +58,8 @@ pub struct ClusterView {
     /// Whether members keep the engine's log segments for archiving.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub log_archive: bool,
-    /// Whether running members accept a restore. The cluster is new and not yet open to clients.
+    /// Whether running members accept restore requests. Set only while the cluster is new and not
+    /// yet open to clients.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub restoring: bool,
     /// The desired TLS state. Absent if the cluster has never used TLS.
@@ -105,7 +107,7 @@ pub struct GroupView {
     /// its role after this long without contact with a majority.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease_milliseconds: Option<u64>,
-    /// Epoch in which the leader was chosen.
+    /// The group's leadership epoch, which increases each time a leader is chosen.
     pub epoch: u64,
     /// The current and desired membership of the group.
     pub plan: Plan,

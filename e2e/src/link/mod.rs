@@ -23,7 +23,7 @@ pub use records::{Writes, shell};
 /// Timeout for one step of a link.
 pub const LIMIT: Duration = Duration::from_mins(4);
 
-/// An end of a link.
+/// One of the two Databases of a replication link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub enum Side {
     /// The side that initially has the data.
@@ -213,7 +213,8 @@ impl<'a> Link<'a> {
         self.wait_for_message("Replicating:")
     }
 
-    /// Requests `forceFailover` or `reseed`, with the target as the writer.
+    /// Makes the target Database the writer, and confirms data loss in the spec field `field`
+    /// (`forceFailover` or `reseed`).
     ///
     /// # Errors
     ///

@@ -40,7 +40,8 @@ impl Link<'_> {
         (self.ranges.replace(self.ranges.get() + 1) + 1) * 20_000
     }
 
-    /// Reads records at a mirror, once.
+    /// Verifies records `from` to `to` in the replica Database at `side`. A Mirror replica is read
+    /// once, without retries.
     ///
     /// # Errors
     ///

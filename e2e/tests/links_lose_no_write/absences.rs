@@ -52,8 +52,9 @@ pub fn data_stops_with_the_grant(link: &Link<'_>) -> Result<()> {
     link.wait_for_replication(Source)
 }
 
-/// The type's `test/flood` writes more log than the volume holds. The mirror must then report that
-/// it has diverged.
+/// Checks that an interrupted replication link does not fill the source's volume when `test/flood`
+/// writes more log than fits. The replica must then report that it has diverged, and recover after
+/// a reseed.
 pub fn dead_link_spares_the_volume(link: &Link<'_>) -> Result<()> {
     let Some(flood) = link.end(Source).profile.script("flood") else {
         println!("not tried: the type has no test/flood");
@@ -87,8 +88,9 @@ pub fn expired_keys_are_renewed(link: &Link<'_>) -> Result<()> {
     link.wait_for_replication(Source)
 }
 
-/// While the source is a partitioned mirror, restores its LocalDatabaseLink and then its Secret
-/// from when it was the writer. The source must stay read-only.
+/// Checks that outdated link state cannot make a replica writable. While the source is a
+/// partitioned replica, restores its LocalDatabaseLink and then its Secret from when it was the
+/// primary.
 pub fn stale_link_state_keeps_the_fence(link: &Link<'_>) -> Result<()> {
     let (kubectl, name) = (&link.end(Source).kubectl, &link.name);
     let (mut old_local_link, old_record) = (local_link(link, Source)?, record(link)?);

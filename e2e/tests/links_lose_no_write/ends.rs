@@ -69,8 +69,8 @@ pub fn invalid_specs_are_refused(link: &Link<'_>) -> Result<()> {
     unlink(link)
 }
 
-/// An empty Database of the same name must not become the writer, not even by force: the source
-/// would follow it.
+/// Checks that a deleted and recreated target Database cannot become the primary, even by a forced
+/// failover. The source would otherwise replicate the empty database.
 pub fn recreated_target_is_not_promoted(link: &Link<'_>) -> Result<()> {
     let target = link.end(Target);
     target.delete()?;
@@ -87,8 +87,8 @@ pub fn recreated_target_is_not_promoted(link: &Link<'_>) -> Result<()> {
     link.begin()
 }
 
-/// The mirror stays fenced until its owner promotes it. After that, a new link must not overwrite
-/// its data.
+/// Deletes the replication link while the source site is unreachable. The replica must stay
+/// read-only until it is promoted, and a new link must not overwrite its data afterwards.
 pub fn link_ends_without_the_peer(link: &Link<'_>) -> Result<()> {
     let (target, own) = (link.end(Target), link.unused());
     while_source_isolated(link, || {

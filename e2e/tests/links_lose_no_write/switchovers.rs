@@ -30,8 +30,8 @@ pub fn two_switchovers_lose_no_write(link: &Link<'_>) -> Result<()> {
     link.wait_for_replication(Source)
 }
 
-/// Blocks only replication traffic, so the hub still reaches both sites. Whether the switchover
-/// starts depends on how soon the mirror detects the outage.
+/// Checks that a switchover does not promote a replica that lacks recent writes. Only replication
+/// traffic is blocked, so the hub still reaches both sites.
 pub fn lagging_is_not_promoted(link: &Link<'_>) -> Result<()> {
     let (cluster, endpoint) = (
         &link.site(Source).cluster,
@@ -53,8 +53,8 @@ pub fn lagging_is_not_promoted(link: &Link<'_>) -> Result<()> {
     link.wait_for_replication(Source)
 }
 
-/// Impersonates the target's operator. It ignores the first switchover and responds to the second
-/// with the token of the first.
+/// Checks that a switchover ignores a replication position (token) from an earlier switchover. The
+/// test impersonates the target's operator to report that position.
 pub fn stale_token_is_ignored(link: &Link<'_>) -> Result<()> {
     let answer = |reached: &Value| {
         let epoch = link.status()?["decision"]["epoch"].take();

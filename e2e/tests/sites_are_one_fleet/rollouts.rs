@@ -24,7 +24,7 @@ fn runs(database: &Database, image: &str) -> Result<bool> {
         .all(|pod| pod["spec"]["containers"][0]["image"] == image))
 }
 
-/// The rollout halts because the canary's new pod is unschedulable.
+/// Checks that a DatabaseRollout halts when the new pod of its canary Database is unschedulable.
 pub fn canary_halts_all(fleet: &Fleet) -> Result<()> {
     let (class, canary) = (&fleet.profile.class, &fleet.databases[2]);
     let generations =

@@ -78,7 +78,8 @@ pub async fn serve(client: Client) -> Result<Arc<Agents>> {
     Ok(agents)
 }
 
-/// Removes `rebalance`, which few types have and which would add an operation to each creation.
+/// Removes the `rebalance` command from the fake image. Few database types have it, and it would
+/// add an operation to the creation of each Database.
 fn without_rebalance(mut image: FakeImage) -> FakeImage {
     image.verbs.remove(&Verb::Rebalance);
     image

@@ -250,7 +250,7 @@ impl ControlPlane {
     }
 }
 
-/// Returns whether the node controller has removed a new node's taint.
+/// Whether the node has no taints, so that pods can be scheduled on it.
 fn takes_pods(node: &Node) -> bool {
     let spec = node.spec.as_ref();
     spec.is_none_or(|spec| spec.taints.as_ref().is_none_or(Vec::is_empty))

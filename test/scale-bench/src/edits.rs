@@ -23,7 +23,7 @@ const EDIT_TIMEOUT: Duration = Duration::from_mins(2);
 /// Edit latencies in seconds.
 #[derive(Debug, Serialize)]
 pub struct EditLatency {
-    /// Time until the status refers to the new generation.
+    /// Time until the Database's status reports the edited generation as observed.
     judged: Quantiles,
     /// Time until the status reports that all members have applied the setting.
     settled: Quantiles,

@@ -38,9 +38,9 @@ type Identities = HashMap<String, Arc<ServerConfig>>;
 /// The member that a connection is addressed to.
 #[derive(Clone, Debug)]
 pub struct Destination {
-    /// The member.
+    /// Name of the database member.
     pub member: String,
-    /// Identity of its cluster.
+    /// UID of the member's database cluster.
     pub cluster_uid: String,
     /// The pod's address.
     pub address: String,

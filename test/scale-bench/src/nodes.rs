@@ -16,13 +16,13 @@ use crate::log_progress;
 
 /// Pod CIDR, from the range that is reserved for benchmarks.
 pub const PODS: &str = "198.18.0.0/15";
-/// The first of [`PODS`].
+/// The first IP address in the pod CIDR [`PODS`].
 const FIRST: Ipv4Addr = Ipv4Addr::new(198, 18, 0, 1);
 /// Number of nodes, each with capacity for 1000 pods.
 const NODES: usize = 24;
 /// Pods that are started at the same time.
 const CONCURRENCY: usize = 32;
-/// Any moment in the past.
+/// An arbitrary past timestamp, reported as the start time of simulated pods.
 const STARTED: &str = "2026-01-01T00:00:00Z";
 
 /// Returns the Node objects, which are always ready.
@@ -81,7 +81,7 @@ pub async fn run_pods(client: Client) {
         .await;
 }
 
-/// Whether a pod was scheduled and does not run.
+/// Whether a pod has been scheduled but has no IP address yet.
 fn is_new(pod: &Pod) -> bool {
     let is_scheduled = pod
         .spec

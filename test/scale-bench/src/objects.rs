@@ -125,7 +125,7 @@ fn without_observations(mut object: DynamicObject) -> DynamicObject {
     object
 }
 
-/// Identity of the cluster that these objects belong to.
+/// Returns the first cluster UID label found on `objects`.
 pub fn cluster_uid(objects: &[DynamicObject]) -> Option<&String> {
     objects
         .iter()

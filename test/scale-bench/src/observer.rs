@@ -22,7 +22,7 @@ use crate::log_progress;
 pub struct Seen {
     pods: HashMap<String, Milestones>,
     databases: HashMap<String, Conditions>,
-    /// How often a Database that was Ready was shown as not Ready.
+    /// Number of times that a Database changed from Ready to not Ready.
     pub falls: usize,
 }
 
@@ -101,7 +101,8 @@ pub struct Span {
 }
 
 impl Span {
-    /// Returns `None` until `count` objects have reached the state.
+    /// Returns the time from `start` to the earliest and the latest of `moments`, or `None` if
+    /// there are fewer than `count`.
     fn of(moments: impl Iterator<Item = Instant>, start: Instant, count: usize) -> Option<Self> {
         let seconds = moments.map(|moment| (moment - start).as_secs_f64());
         let seconds: Vec<f64> = seconds.collect();
@@ -135,7 +136,8 @@ impl Observer {
         Self(receiver)
     }
 
-    /// Waits until `find` finds something.
+    /// Waits until `find` returns a value for the observed pods and Databases. `what` names the
+    /// condition in the timeout error.
     ///
     /// # Errors
     ///
@@ -168,7 +170,7 @@ impl Observer {
         })
     }
 
-    /// Waits for `count` pods.
+    /// Waits until `count` pods are ready, and returns how long their creation and startup took.
     ///
     /// # Errors
     ///
@@ -207,7 +209,7 @@ impl Observer {
         self.wait("all Databases", time_limit, find).await
     }
 
-    /// How often a Database that was Ready was shown as not Ready.
+    /// Returns the number of times that a Database changed from Ready to not Ready.
     pub fn falls(&self) -> usize {
         self.0.borrow().falls
     }

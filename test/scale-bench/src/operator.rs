@@ -8,13 +8,13 @@ use tokio::process::{Child, Command};
 use crate::control_plane::{ControlPlane, kubeconfig, spawn};
 use crate::usage::{self, Usage};
 
-/// One replica.
+/// A running operator process.
 pub struct Operator {
     process: Child,
 }
 
 impl Operator {
-    /// Starts a replica; those that run at the same time need different numbers.
+    /// Starts an operator process. Concurrent processes need different values of `number`.
     ///
     /// # Errors
     ///

@@ -285,7 +285,8 @@ impl Run<'_> {
         Ok(spec.holder_identity.unwrap_or_default())
     }
 
-    /// Spreads the edits over the time that a creation takes.
+    /// Measures edit latency while a second batch of Databases is created. The edits are spread
+    /// over `seconds`, the expected duration of that creation.
     async fn edit_during_creation(&self, seconds: f64) -> Result<EditLatency> {
         log_progress(&format!(
             "editing them while {} others are created",

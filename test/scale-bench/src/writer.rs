@@ -18,10 +18,12 @@ use crate::observer::{Observer, PodTimes};
 use crate::usage::BackgroundLoad;
 use crate::{NAMESPACE, log_progress, time_limit};
 
-/// Number of databases that are created concurrently, in both runs.
+/// Number of databases that are created concurrently, both with the operator and in the baseline
+/// run.
 pub const CONCURRENCY: usize = 32;
 
-/// Results of the baseline run.
+/// Results of the baseline run, in which a plain client creates the objects instead of the
+/// operator.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Measured {

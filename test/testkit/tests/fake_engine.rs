@@ -108,7 +108,8 @@ impl Fixture {
         result["output"].clone()
     }
 
-    /// Renders, fills the secret in, starts the engine, waits until it listens.
+    /// Starts a member's engine with the configuration that `render` returns, and waits until it
+    /// listens.
     fn start(&mut self, member: usize) {
         let output = self.call(member, "render");
         for file in output["files"].as_array().unwrap() {
@@ -177,7 +178,7 @@ impl Fixture {
         }
     }
 
-    /// Processes that a verb left behind.
+    /// Returns the PIDs of the orphan processes that this fixture's verb calls have started.
     fn left_behind(&self) -> Vec<u32> {
         let processes = fs::read_dir("/proc").unwrap().filter_map(|entry| {
             let pid = entry

@@ -70,7 +70,7 @@ const ROWS: &[(&str, &str, &str)] = &[
     ),
 ];
 
-/// Measures and prints a table.
+/// Runs the backup benchmark and prints the results as a table.
 ///
 /// # Errors
 ///
@@ -102,7 +102,8 @@ pub fn run(arguments: &Arguments) -> Result<()> {
     compare(folder.path(), shell)
 }
 
-/// Runs the type's script, which writes the two backup streams. Returns the script's table.
+/// Runs the database type's `test/backups` script, which writes the two backup streams for the
+/// benchmark. Returns the table that the script prints.
 fn run_engine(
     store: &Store,
     arguments: &Arguments,
@@ -168,7 +169,7 @@ fn compare(folder: &Path, shell: impl Fn(&str) -> Command) -> Result<()> {
     Ok(())
 }
 
-/// MiB of a file or folder.
+/// Returns the size of a file or directory in MiB.
 fn size_of(path: &Path) -> Result<f64> {
     let output = process::capture(Command::new("du").arg("-sb").arg(path))?;
     let bytes: f64 = output

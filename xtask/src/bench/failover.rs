@@ -55,7 +55,7 @@ pub struct Round {
     pub last_record: u32,
 }
 
-/// Runs on a local cluster, which must be up; it installs the operator first.
+/// Installs the operator on a running local cluster, then runs the failover benchmark.
 ///
 /// # Errors
 ///

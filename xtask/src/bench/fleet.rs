@@ -39,7 +39,7 @@ enum Creator {
     Writer,
 }
 
-/// Measures, and prints one table.
+/// Runs the benchmark for large numbers of databases and prints the results as a table.
 ///
 /// # Errors
 ///

@@ -32,7 +32,7 @@ pub struct Arguments {
     databases: u32,
 }
 
-/// Measures on a local cluster of its own.
+/// Runs the hub benchmark on a temporary local cluster.
 ///
 /// # Errors
 ///

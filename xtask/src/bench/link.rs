@@ -37,7 +37,8 @@ const LOAD: Duration = Duration::from_secs(30);
 /// Records per batch during the lag measurement.
 const BATCH: u32 = 2000;
 
-/// Runs on the local clusters NAME and NAME-west, which it starts and leaves.
+/// Runs the replication link benchmark on the local clusters `NAME` and `NAME-west`. Starts both
+/// and leaves them running.
 ///
 /// # Errors
 ///

@@ -38,7 +38,7 @@ enum Suite {
     Backup(backup::Arguments),
 }
 
-/// Runs a suite.
+/// Runs the selected benchmark.
 ///
 /// # Errors
 ///

@@ -29,7 +29,7 @@ pub struct Arguments {
 
 /// Namespace of the measured Databases.
 const NAMESPACE: &str = "bench";
-/// Kinds whose objects a Database owns, one way or another.
+/// The Kubernetes resources that are counted as belonging to a Database.
 const KINDS: &[&str] = &[
     "pods",
     "persistentvolumeclaims",
@@ -41,7 +41,8 @@ const KINDS: &[&str] = &[
     "serviceaccounts",
 ];
 
-/// Runs on a local cluster, which must be up; it installs the operator first.
+/// Installs the operator on a running local cluster, then measures the cost of creating and running
+/// a Database.
 ///
 /// # Errors
 ///
@@ -207,8 +208,8 @@ fn idle(operator: &Kubectl, seconds: u64) -> Result<()> {
     Ok(())
 }
 
-/// Resident memory of operator and agents, from this machine's process table: the local cluster's
-/// nodes share it.
+/// Prints the resident memory of the operator and the agents. Reads the host's `/proc`, which
+/// includes the processes of the local cluster's nodes.
 fn memory() -> Result<()> {
     let mut found: BTreeMap<String, Vec<u64>> = BTreeMap::new();
     for entry in fs::read_dir("/proc")?.filter_map(Result::ok) {

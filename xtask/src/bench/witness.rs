@@ -18,12 +18,13 @@ use serde_json::Value;
 /// Interval between probes. Each probe runs a verb in every member and competes with them for CPU.
 const PAUSE: Duration = Duration::from_millis(400);
 
-/// What was seen during one fault.
+/// The results of probing which members are writable leaders during one fault.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Observations {
     /// Maximum number of simultaneously writable leaders.
     pub writable: usize,
-    /// For how long status named a leader that was not seen writable.
+    /// Total time during which the Database's status named a leader that probes did not find
+    /// writable.
     pub stale_status: Duration,
     /// Number of probes.
     pub probes: usize,

@@ -206,8 +206,8 @@ fn lose_leader(timeline: &mut Timeline, cluster: &str, database: &Database) -> R
     Ok(())
 }
 
-/// The restore waits up to a minute for the log archive, so other steps run before
-/// [`finish_restore`].
+/// Enables backups, drops the test data and starts a point-in-time restore. The restore waits up to
+/// a minute for the log archive, so [`finish_restore`] verifies it later.
 fn start_restore(timeline: &mut Timeline, database: &Database) -> Result<()> {
     let (name, vault) = (&database.name, store::make(&database.kubectl)?);
     timeline.step(&format!("{name}: back it up, and store its log"), || {

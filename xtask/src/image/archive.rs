@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 
 use super::store::{self, Store};
 
-/// Retention of older builds after their last use. Another checkout on this machine may still need
-/// them.
+/// How long an old image build is retained after its last use. Another checkout on this machine may
+/// still need it.
 const KEPT: Duration = Duration::from_hours(1);
 /// Number of builds that are always retained, so that switching between them is fast.
 const NEWEST_KEPT: usize = 3;
@@ -77,7 +77,7 @@ pub fn read(store: &Store, name: &str, hash: &str) -> Option<Built> {
     (built.bytes == bytes).then_some(built)
 }
 
-/// The record of the newest archive of the image `name`.
+/// Returns the build metadata of the newest cached archive of the image `name`.
 ///
 /// # Errors
 ///
@@ -88,7 +88,7 @@ pub fn newest(store: &Store, name: &str) -> Result<Option<Built>> {
         .and_then(|(_, hash)| read(store, name, hash)))
 }
 
-/// Writes the record of a complete archive.
+/// Saves the build metadata of an image archive, which marks the archive as complete.
 ///
 /// # Errors
 ///

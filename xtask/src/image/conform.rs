@@ -72,7 +72,7 @@ impl Kit {
     }
 }
 
-/// Arguments of a quick run.
+/// Returns the conformance kit arguments that select only the [`QUICK`] checks.
 pub fn quick() -> Vec<String> {
     ["--level", "2", "--only", QUICK].map(str::to_owned).into()
 }

@@ -32,7 +32,8 @@ const STORAGE_CONF: &str =
     "[storage]\ndriver = \"overlay\"\ngraphroot = \"@STORE@\"\nrunroot = \"@RUN@/run\"\n";
 const REGISTRIES_CONF: &str =
     "unqualified-search-registries = [\"docker.io\"]\nshort-name-mode = \"disabled\"\n";
-/// Nothing is signed, because nothing is fetched: images are built here.
+/// A Podman signature policy that accepts unsigned images. All images are built locally, so there
+/// are no signatures to verify.
 const POLICY_JSON: &str = r#"{"default": [{"type": "insecureAcceptAnything"}]}"#;
 
 /// The container engine (Podman), configured to use the project's own image store.

@@ -48,7 +48,7 @@ fn import(node: &Node, built: &Built) -> Result<()> {
     Ok(())
 }
 
-/// Whether the node knows the image under both names, with the digest of this build.
+/// Whether the node has this build of the image under both its tag and its digest reference.
 fn knows(node: &Node, built: &Built) -> Result<bool> {
     let names = ctr(node, &["images", "list"])?;
     let has = |name: &str| {

@@ -100,8 +100,8 @@ pub fn check_arm64(store: &Store) -> Result<()> {
     Ok(())
 }
 
-/// A binary has started if it prints its own name: with its version or, for the mover, which takes
-/// no arguments, in a log line. Launchers report their own errors on standard error.
+/// Checks that `binary` starts: with `--version`, it must print its own name to standard output.
+/// Errors of a launcher such as qemu go to standard error and do not count.
 fn check_starts(binary: &str, command: &mut Command) -> Result<()> {
     let output = command
         .arg("--version")

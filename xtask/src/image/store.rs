@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result};
 use backlot_dev_cluster::cache;
 
-/// The image part of the cache, and the checkout.
+/// The paths of the image build cache and of the repository checkout.
 pub struct Store {
     checkout: PathBuf,
     folder: PathBuf,

@@ -78,8 +78,8 @@ impl Event {
     }
 }
 
-/// An engine's events in seeded order, each with the delay between the workload's start and its
-/// own.
+/// Returns the soak test events for a database type, in an order determined by `seed`. Each comes
+/// with the delay between the start of the workload and the event.
 fn schedule(profile: &Profile, workload: &str, seed: u64) -> Vec<(Event, Duration)> {
     let disruptions = disruption::FAILOVERS.iter().chain(disruption::OTHERS);
     let mut events: Vec<_> = disruptions
@@ -192,7 +192,7 @@ struct Pending {
 }
 
 impl Run {
-    /// Most restores that run at the same time.
+    /// Maximum number of concurrent restore checks.
     const PARALLEL_RESTORES: usize = 2;
 
     /// Applies events to the database until one fails. Restore checks run concurrently with later

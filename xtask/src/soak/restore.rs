@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use crate::disruption::wait_for_condition;
 
-/// The archiver stores the log once a minute.
+/// Time to wait before a point-in-time restore, because the log is archived once a minute.
 const ARCHIVE_DELAY: Duration = Duration::from_mins(1);
 
 /// A restore and its expected result. It can run while the database undergoes later events.

@@ -14,10 +14,11 @@ const MAX_LAG: u64 = 45_000;
 /// The database counts as writable if a write was acknowledged within this many milliseconds.
 const NEARBY: u64 = 2_000;
 
-/// Unix time in milliseconds, and whether `Available` was true. `None`: it was missing or outdated.
+/// A sample of the `Available` condition: the Unix time in milliseconds, and whether it was true.
+/// The value is `None` if the condition was missing or outdated.
 pub type Sample = (u64, Option<bool>);
 
-/// Samples the condition while `work` runs.
+/// Samples the Database's `Available` condition periodically while `work` runs.
 ///
 /// # Errors
 ///
@@ -46,7 +47,8 @@ pub fn sample_during(
     })
 }
 
-/// Fails if the condition contradicts the times of `acknowledgements` for longer than [`MAX_LAG`].
+/// Fails if the sampled `Available` condition disagrees with the times of acknowledged writes for
+/// longer than [`MAX_LAG`].
 pub fn check(samples: &[Sample], acknowledgements: &[u64]) -> Result<()> {
     ensure!(
         samples.iter().any(|(_, status)| status.is_some()),

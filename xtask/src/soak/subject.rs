@@ -20,7 +20,8 @@ use super::restore::RestoreCheck;
 use super::{Event, status};
 use crate::disruption::{RECOVERY_TIMEOUT, Target, wait_for_condition, wait_until_settled};
 
-/// The one workload that needs no code in the image: a file fills each volume to 70 %.
+/// Name of the workload that fills each volume to 70 % with a file. Unlike other workloads, it
+/// needs no engine-specific code.
 const FULL_DISK: &str = "full-disk";
 
 /// A database with a namespace and a backup store of its own.
@@ -132,7 +133,7 @@ impl Subject {
 
     /// Restores a backup that is taken under load. Returns the application's acknowledgements.
     fn restore_in_place(&self, target: &Target<'_>) -> Result<Vec<(u64, u32)>> {
-        /// A record that the application never reaches.
+        /// Number of a test record that is higher than any that the application writes by itself.
         const MARKER: u32 = 900_000;
         let database = &self.database;
         let before_backup = database.written()?;
@@ -175,7 +176,8 @@ impl Subject {
         Ok(written)
     }
 
-    /// Runs `while_stopped` between stop and start. Returns the stopped process's acknowledgements.
+    /// Stops the test application, runs `while_stopped` and starts the application again. Returns
+    /// the writes that were acknowledged before the stop.
     fn restart_application(
         &self,
         while_stopped: impl FnOnce() -> Result<()>,
@@ -200,8 +202,9 @@ impl Subject {
     }
 
     /// Checks that the database and the application recover from `event` under load, and that the
-    /// `Available` condition stays accurate. Stops the application and returns its acknowledged
-    /// writes, including those that `event` returns because it has restarted the application.
+    /// `Available` condition stays accurate. Then stops the application and returns all
+    /// acknowledged writes. If `event` restarts the application, it must return the writes from
+    /// before the restart.
     fn observe(&self, event: impl FnOnce() -> Result<Vec<(u64, u32)>>) -> Result<Vec<(u64, u32)>> {
         let mut written = Vec::new();
         let samples = status::sample_during(&self.database, || {

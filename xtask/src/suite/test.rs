@@ -13,7 +13,8 @@ use super::catalog::{self, Job};
 use super::check;
 use super::runner::{self, Limits};
 
-/// Broken images that the conformance kit must reject. The qualification tries all of them.
+/// The deliberately broken images with which this suite tests the conformance kit. `cargo xtask
+/// qualify` tests all broken images.
 const BROKEN_IMAGES: &str = "manifest-keeps-the-standard starts-fenced crash-loses-nothing \
                              no-secret-is-seen skips-a-record";
 

@@ -62,7 +62,7 @@ pub fn claim(state: &Path, is_volume: bool, member: &MemberName) -> Volume {
 
 fn unusable(state: &Path, error: &io::Error) -> Volume {
     let message = format!(
-        "{}: {error}; check the volume and its permissions",
+        "cannot use the directory {}: {error}; check the volume and its permissions",
         state.display()
     );
     Volume::Unusable { message }

@@ -98,7 +98,7 @@ fn without_content(error: &str) -> String {
     }
 }
 
-/// The verbs that the image has, in the order of the standard.
+/// Returns the verbs for which the database image has an executable.
 pub fn read_verbs(paths: &Paths) -> BTreeSet<Verb> {
     Verb::ALL
         .iter()

@@ -31,8 +31,9 @@ pub fn history(directory: &Path, is_own: bool) -> VolumeHistory {
 }
 
 impl Runtime {
-    /// Creates the empty marker file `name` in the state directory. A failure is logged, and the
-    /// next start retries.
+    /// Creates the empty marker file `name` in the agent's state directory. A failure is only
+    /// logged.
+    /// For [`FOUNDED`], first deletes any volume snapshot data left over from a restore.
     pub async fn mark(&self, name: &'static str) {
         let path = self.state_directory.join(name);
         let state = self.state_directory.clone();
@@ -62,7 +63,7 @@ impl Runtime {
     }
 }
 
-/// Keeps the engine stopped even after a container restart, or lets it start again.
+/// Sets whether the engine must stay stopped. The setting survives a container restart.
 pub async fn hold(runtime: &Runtime, held: bool) {
     if held {
         runtime.mark(HELD).await;

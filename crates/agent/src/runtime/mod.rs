@@ -137,7 +137,8 @@ pub struct Runtime {
     pub next_call: Cell<u64>,
     /// Queue of incoming election messages.
     pub inbox: mpsc::Sender<Envelope>,
-    /// Cloned by each outgoing election message, so the reference count shows messages in flight.
+    /// A reference counter for election messages that have not been sent yet. Each such message
+    /// holds a clone.
     pub unsent: Rc<()>,
 }
 
@@ -161,7 +162,7 @@ impl Runtime {
         result
     }
 
-    /// Waits until the election's role assignment differs from `order`.
+    /// Waits until leader election assigns the engine a role other than `order`.
     pub async fn order_changed(&self, order: Option<&Order>) {
         self.until(|state| state.election.as_ref() != order).await;
     }
@@ -243,7 +244,7 @@ pub enum RuntimeError {
     /// A startup step failed, such as preparing tmpfs or binding a port.
     #[error("{what}: {error}")]
     Start {
-        /// The step that failed.
+        /// Description of the agent startup step that failed.
         what: String,
         /// The underlying I/O error.
         error: std::io::Error,

@@ -24,8 +24,8 @@ pub fn used(state: &Path, cluster_uid: &str) -> PathBuf {
     directory(state, cluster_uid).with_extension("used")
 }
 
-/// Moves a volume snapshot's data into the directory from which it is restored. Deletes the
-/// original agent's state, except the volume's identity file `stamp`.
+/// Moves a volume snapshot's data into the directory from which it is restored. Deletes the agent
+/// state that the snapshot contains, except the volume's identity file `stamp`.
 pub(super) fn move_to_source(state: &Path, cluster_uid: &str, stamp: &str) -> io::Result<()> {
     let (root, source) = (state.join(".."), directory(state, cluster_uid));
     fs::create_dir_all(&source)?;

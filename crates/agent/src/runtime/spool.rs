@@ -75,8 +75,8 @@ fn is_enabled(state: &State) -> Option<bool> {
     Some(state.view.as_ref()?.view.log_archive)
 }
 
-/// The settings that need a restart. Includes log archiving if the engine started before archiving
-/// was enabled.
+/// Returns the names of the settings that take effect only after an engine restart. Includes log
+/// archiving if it was enabled after the engine started.
 pub fn pending_restart(state: &State) -> Vec<String> {
     let lacks = state.is_running() && is_enabled(state) == Some(true) && !state.session.spools;
     let settings = state.session.pending_restart.iter().cloned();
@@ -118,8 +118,8 @@ pub async fn make(runtime: &Runtime) -> bool {
     true
 }
 
-/// Resets the archiving progress before the data is replaced, which leaves a gap in the log.
-/// Progress tracking restarts at the next engine start. Existing segments are kept.
+/// Deletes the record of log archiving progress, because replacing the member's data leaves a gap
+/// in the log. Existing log segments are kept.
 pub async fn interrupt(runtime: &Runtime) {
     if let Some(directory) = directory(runtime) {
         // The file usually does not exist.
@@ -187,9 +187,9 @@ pub async fn wait_for_tail(runtime: &Runtime) -> Option<LogTail> {
 
 /// Waits until the log archiver has stored the log segments written during the engine's shutdown.
 ///
-/// A leader cannot know whether another member outlives it, so it waits if an archiver has ever
-/// served it. It has already resigned. A follower waits only if the archiver has reported that the
-/// whole cluster is stopping.
+/// A member that was the leader waits if its log has ever been archived, because it may be the last
+/// member to stop. A follower waits only if the archiver has reported that the whole cluster is
+/// stopping.
 pub async fn wait_until_drained(runtime: &Runtime) {
     let is_spooled = !runtime.settings.paths.at(INCOMPLETE).exists();
     runtime.update(|state| {

@@ -171,7 +171,8 @@ impl Runtime {
                 refused.as_ref().map(|refused| {
                     let keys = refused.keys.join(", ");
                     format!(
-                        "the engine does not start with {keys} and uses its previous settings: {}",
+                        "the engine does not start with the changed settings {keys}, so it uses \
+                         its previous settings: {}",
                         refused.message
                     )
                 })

@@ -70,10 +70,9 @@ pub fn copied_from(state: &Path, member: &MemberName) -> Option<String> {
     view.namespace
 }
 
-/// Removes a cluster view that was stored in another Kubernetes cluster, because its addresses are
-/// those of the original members. Returns false if the stored view must not be used: it could not
-/// be removed, or the cluster is unknown. The cluster view is the configuration that the operator
-/// sends to agents.
+/// Removes the operator's stored configuration if the volume comes from another Kubernetes cluster,
+/// because it contains the original members' addresses. Returns false if that configuration must
+/// not be used: it could not be removed, or the cluster is unknown.
 pub fn discard_if_moved(state: &Path, identity: &Path) -> bool {
     let Ok(current) = std::fs::read(identity.join(KUBERNETES_CA)) else {
         return !state.join(KUBERNETES_CA).exists();

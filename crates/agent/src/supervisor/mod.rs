@@ -41,7 +41,8 @@ const SILENT_TICKS: u32 = 3;
 const READY_MS: u64 = 5_000;
 /// Minimum and maximum backoff before the agent's runtime process is restarted.
 const RUNTIME_BACKOFF_MS: (u64, u64) = (100, 5_000);
-/// Uptime after which the runtime's restart backoff is reset.
+/// Uptime, in milliseconds, after which the restart backoff of the agent's runtime process is
+/// reset.
 const RUNTIME_SETTLED_MS: u64 = 60_000;
 /// If no runtime is ready for this long, the agent's supervisor process forwards SIGTERM to the
 /// engine itself.
@@ -213,8 +214,8 @@ impl<'a> Supervisor<'a> {
             self.hello.fenced = true;
             log::event(
                 Level::Error,
-                "the fencing deadline passed: killed every process of the member, because its \
-                 leader lease expired and it must not accept more writes",
+                "the fencing deadline passed: this member's leader lease expired, so the agent \
+                 killed all of the member's processes to stop writes",
                 &[],
             );
         }
@@ -279,7 +280,8 @@ impl<'a> Supervisor<'a> {
         }
     }
 
-    /// The processes to exclude when the engine is killed.
+    /// Returns the process ID of the agent's runtime, if it is running, so that it is not killed
+    /// together with the engine.
     fn runtime_pid(&self) -> Vec<Pid> {
         self.runtime.iter().map(|runtime| runtime.pid).collect()
     }

@@ -15,7 +15,7 @@ use crate::protocol::{Lines, ToRuntime, ToSupervisor, encode};
 /// sent.
 const UNSENT_BYTES: usize = 256 * 1024;
 
-/// A runtime's process.
+/// The supervisor's handle to the agent's runtime process.
 #[derive(Debug)]
 pub struct RuntimeProcess {
     /// Process id.

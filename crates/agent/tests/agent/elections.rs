@@ -21,7 +21,7 @@ use crate::support::{TestMember, UID, free_port, member, operation, view};
 const VERBS: &[&str] = &[
     "render", "prepare", "found", "clone", "health", "role", "promote", "demote", "follow", "fence",
 ];
-/// A `role` script with a constant position.
+/// A script for the `role` verb that always reports the same replication position.
 const ROLE: &str = r#"
 if [ -e "$DB_ROOT/run/db/writable" ]; then role=leader writable=true; else role=follower writable=false; fi
 result '{"output": {"role": "'$role'", "writable": '$writable', "position": {"offset": 5}}}'
@@ -168,7 +168,8 @@ pub fn takes_writes(member: &TestMember) -> bool {
     member.engine().is_some() && member.path("run/db/writable").exists()
 }
 
-/// No other member can become the leader, so there is no lease to wait for.
+/// A sole voter stays the leader when its agent's runtime process crashes, because no other member
+/// can be elected.
 #[test]
 fn the_only_voter_keeps_leading_when_its_runtime_crashes() {
     let group = Group::start_with(1);
@@ -247,7 +248,8 @@ fn a_leader_resigns_on_graceful_shutdown() {
     assert_eq!(election.voters.len(), 3);
 }
 
-/// On a busy machine, `fence` can exceed its timeout.
+/// A follower's engine is not restarted when its `fence` verb times out, as it can on a busy
+/// machine.
 #[test]
 fn a_follower_that_is_slow_to_leave_its_leader_keeps_its_engine() {
     let mut group = Group::start();
@@ -269,7 +271,8 @@ fn a_follower_that_is_slow_to_leave_its_leader_keeps_its_engine() {
     assert_eq!(engines(&group), before);
 }
 
-/// Cancelling `fence` stops the engine, which requires another verb call (`pre-stop`).
+/// Terminating during an election cancels the `fence` verb. The engine must still be stopped
+/// gracefully, with the `pre-stop` verb.
 #[test]
 fn a_member_shuts_down_gracefully_during_an_election() {
     let mut group = Group::start_of(&[VERBS, &["pre-stop"]].concat(), 3);
@@ -308,7 +311,8 @@ fn another_durability_is_agreed_on_and_reported_by_the_leader() {
     }
 }
 
-/// The member may hold acknowledged writes, so replacing its data needs the leader's permission.
+/// A lagging member's data is replaced only with the leader's permission, because it may hold
+/// acknowledged writes.
 #[test]
 fn a_member_too_far_behind_gets_a_new_copy() {
     let mut group = Group::start();
@@ -398,7 +402,8 @@ fn copies_instead_of(data: &str) {
     });
 }
 
-/// Without its election state, the member could contradict its earlier votes.
+/// A leader that has lost its election state must stop voting, because it could contradict its
+/// earlier votes.
 #[test]
 fn a_leader_that_lost_its_election_state_is_blocked_and_replaced() {
     let mut group = Group::start();
@@ -412,8 +417,8 @@ fn a_leader_that_lost_its_election_state_is_blocked_and_replaced() {
     assert!(!takes_writes(&group.members[first]));
 }
 
-/// The leader may have discarded the log retained for this follower. Only the follower notices.
-/// The repeated call does not cancel a running backup.
+/// The `follow` verb is called again when a follower loses its replication stream, which the leader
+/// cannot detect. The repeated call does not cancel a running backup.
 #[test]
 fn follow_is_repeated_when_a_follower_loses_its_stream() {
     let group = Group::start_of(&[VERBS, &["backup", "restore"]].concat(), 3);

@@ -10,7 +10,8 @@ use rcgen::KeyPair;
 use crate::client::{Client, TestCa, der};
 use crate::support::{MEMBER, TestMember, UID, free_port, view};
 
-/// A dedicated address, because another test may be using the port after the API port.
+/// A loopback address used only by these tests, because other tests may occupy the metrics port on
+/// the default address.
 const HOST: &str = "127.0.0.77";
 
 #[test]

@@ -57,7 +57,8 @@ fn a_copy_of_an_engine_that_stores_peer_addresses_never_starts() {
     assert_eq!(status.engine.starts, 0);
 }
 
-/// These views name no namespace, so only the handshake keeps the two members apart.
+/// The operator's configuration in this test has no namespace, so only the TLS handshake can reject
+/// a copy of a member from another namespace.
 #[test]
 fn a_copy_at_the_address_of_a_member_does_not_vote() {
     let mut group = Group::start();

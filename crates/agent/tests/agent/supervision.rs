@@ -190,7 +190,8 @@ fn a_dead_supervisor_leaves_nothing_behind() {
     }
 }
 
-/// A shell script in place of the runtime, which sets a deadline and never renews it.
+/// A shell script that replaces the agent's runtime process. It sets a leader lease deadline and
+/// never renews it.
 const STUB_RUNTIME: &str = r#"#!/bin/sh
 [ "$1" = version ] && exit 1
 root=$(dirname "$0")/../..

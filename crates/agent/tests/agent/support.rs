@@ -22,11 +22,12 @@ use crate::client::{Client, Response, TestCa};
 pub const UID: &str = "uid-1";
 pub const MEMBER: &str = "orders-0";
 pub const HOST: &str = "127.0.0.1";
-/// The default verbs.
+/// The verbs that a test member's image has by default.
 const USUAL: &[&str] = &["render", "prepare", "found", "health", "role", "join"];
 pub const SECRET: &str = "canary-7d1f0c9a";
 
-/// A member: directory, keys, and the supervisor's process while it runs.
+/// A database member under test: its directory, its keys and, while it runs, its supervisor
+/// process.
 pub struct TestMember {
     directory: tempfile::TempDir,
     pub name: String,
@@ -147,7 +148,8 @@ impl TestMember {
         self.spawn(command, log.into());
     }
 
-    /// The supervisor's command, with `wrapper` before it.
+    /// Builds the command that starts the agent's supervisor, prefixed with the program and
+    /// arguments in `wrapper`.
     pub fn supervisor_command(&self, wrapper: &[&str]) -> Command {
         let agent = agent_binary();
         let mut words: Vec<&str> = wrapper.to_vec();
@@ -423,7 +425,7 @@ pub fn member(ordinal: u32, state: MemberState) -> Member {
     }
 }
 
-/// A view whose only member is this member, as the bootstrap member.
+/// Returns an operator configuration with a single member, which bootstraps the database.
 pub fn view(generation: u64, founded: bool) -> ClusterView {
     let state = if founded {
         MemberState::Joined

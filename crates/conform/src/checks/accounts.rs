@@ -147,7 +147,8 @@ pub fn grants_are_enforced(kit: &mut Kit) -> Result<()> {
     let found = found.unwrap_or_else(|error| error.to_string());
     ensure!(
         missing_in(&found) == Some(1),
-        "expected exactly one missing record after a write attempt with a Read grant: {found}"
+        "a write by a read-only account must not be stored, so the check expected exactly one \
+         missing record, but got: {found}"
     );
     user.delete()?;
     user.expect_locked_out(&reader, "an account that was deleted")

@@ -58,7 +58,7 @@ pub fn killed(kit: &mut Kit) -> Result<()> {
     let mut first = member.backup(&params)?;
     first.read(&mut [0]).map(drop)?;
     read_all_streams(kit, &*member)
-        .context("a backup failed after aborted backups, and concurrently with another backup")?;
+        .context("a backup failed when the test ran it concurrently with another backup, after aborting several earlier backups")?;
     drop(first);
     kit.write_more()?;
 
@@ -202,7 +202,8 @@ fn send_broken_streams(
     )
 }
 
-/// Whether a verb failed permanently. A member that was just killed may be busy or unreachable.
+/// Whether an image command (verb) failed permanently, as opposed to the member being temporarily
+/// busy or unreachable.
 fn is_final(error: &anyhow::Error) -> bool {
     let not_done = error.downcast_ref::<VerbFailed>();
     not_done.is_some_and(|it| !matches!(it.0.exit, Exit::Busy | Exit::Later))
@@ -251,8 +252,8 @@ fn read(member: &dyn Member, params: &Value) -> Result<(Vec<u8>, Value)> {
     Ok((bytes, stream.output()?))
 }
 
-/// Begins a backup split across `members` members. Returns `None` if the method uses a single
-/// stream.
+/// Starts a backup that is split across `members` members, and returns its header stream and the
+/// command's output. Returns `None` if the image backs up the whole cluster in one stream.
 fn begin_set(
     kit: &Kit,
     member: &dyn Member,

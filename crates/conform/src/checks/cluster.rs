@@ -90,8 +90,8 @@ pub fn grow_with_kills(kit: &mut Kit) -> Result<()> {
     kit.verify()
 }
 
-/// Shrinks to the smallest size and back to three while the first calls of `leave` (or `forget`)
-/// are killed.
+/// Scales down to the minimum member count and back to three, while killing the first calls of the
+/// image's `leave` or `forget` command.
 ///
 /// # Errors
 ///
@@ -113,7 +113,8 @@ pub fn shrink_with_kills(kit: &mut Kit) -> Result<()> {
     kit.verify()
 }
 
-/// Checks that the last member recovers with its data after its container is killed.
+/// Checks that the member with the highest ordinal recovers with its data after its container is
+/// killed.
 ///
 /// # Errors
 ///

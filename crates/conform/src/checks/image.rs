@@ -149,8 +149,8 @@ impl InspectedImage {
         let is_non_root = number.is_some_and(|number| number != 0);
         ensure!(
             is_non_root,
-            "USER is {user:?}: it must be a number other than 0, so that a platform can see that \
-             it is not root"
+            "the image's USER is {user:?}: it must be a number other than 0, so that Kubernetes \
+             can verify that the container does not run as root"
         );
         Ok(())
     }
@@ -189,8 +189,8 @@ impl InspectedImage {
             !claims.manifest.membership.quorum
                 || claims.has(Verb::Leave)
                 || claims.has(Verb::Forget),
-            "with `membership.quorum` no member can be removed unless the image provides the \
-             `leave` or `forget` command"
+            "the manifest sets `membership.quorum`, so the image must provide the `leave` or \
+             `forget` command to remove members"
         );
         let known: BTreeSet<String> = Verb::ALL
             .iter()

@@ -426,8 +426,8 @@ pub fn crash(kit: &mut Kit) -> Result<()> {
     kit.verify()
 }
 
-/// Checks that even a former leader starts read-only. The agent only promotes an engine that
-/// reports itself as not writable, so a `promote` call proves this.
+/// Checks that a former leader is read-only after a restart. The evidence is a `promote` call in
+/// the agent's log, because the agent only promotes an engine that reports itself as not writable.
 ///
 /// # Errors
 ///

@@ -260,17 +260,18 @@ fn bound(claims: &Claims) -> Option<&Component> {
     claims.manifest.component(claims.manifest.bound_component())
 }
 
-/// Returns the maximum member count.
+/// Returns the maximum member count of the component that applications connect to.
 pub fn max_members(claims: &Claims) -> u32 {
     bound(claims).map_or(99, |component| component.members.max)
 }
 
-/// Returns the minimum member count.
+/// Returns the minimum member count of the component that applications connect to.
 pub fn min_members(claims: &Claims) -> u32 {
     bound(claims).map_or(1, |component| component.members.min)
 }
 
-/// Returns a member count that tolerates one failure: three, or the minimum if that is higher.
+/// Returns the member count for fault tolerance checks: three, or the image's minimum if that is
+/// higher.
 pub fn three(claims: &Claims) -> u32 {
     min_members(claims).max(3)
 }

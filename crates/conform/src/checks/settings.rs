@@ -122,7 +122,8 @@ fn without_effect(
         let after = observe(json!({}), json!({key: value}))?;
         ensure!(
             after == *before,
-            "reverting {key} from {value} did not restore the output: {before} became {after}"
+            "reverting setting {key} from {value} did not restore the output of the image's \
+             command: {before} became {after}"
         );
         // An engine may reject or clamp some values, but at least one must have an effect.
         answers.push(match with {
@@ -206,8 +207,9 @@ fn bounds(setting: &Setting) -> [Option<String>; 2] {
     }
 }
 
-/// Applies all settings at once to save restarts, and bisects on a rejection or outage. Settings
-/// that only fail in combination do not fail the check.
+/// Checks that the engine keeps serving with `settings`. Applies them together to save restarts,
+/// and tests subsets after a rejection or outage. Settings that fail only in combination do not
+/// fail the check.
 fn serves_with(kit: &mut Kit, settings: &Settings) -> Result<()> {
     let outcome = set(kit, settings).and_then(|mut response| {
         // Restart, because a value that a running engine accepted or rejected may prevent a start.
@@ -274,7 +276,8 @@ fn serves_with_parts(kit: &mut Kit, settings: &Settings, refusal: &str) -> Resul
     serves_with(kit, other)
 }
 
-/// Replaces a member's pod, and waits until its engine is up.
+/// Deletes the pod of the member with the highest ordinal, and waits until the engine is up in the
+/// new pod.
 fn restart(kit: &Kit) -> Result<()> {
     let member = kit.last()?;
     kit.delete_pods(std::slice::from_ref(&member), None)?;

@@ -18,9 +18,9 @@ use crate::records::origin;
 /// full list to every member.
 const MAX_ACCOUNTS: usize = 100;
 
-/// Updates an account's passwords and settings in `Entry`, its state in the cluster Secret. Returns
-/// the outcome for its `Ready` condition. `is_bound` is true if the account's connection (binding)
-/// Secret is up to date.
+/// Updates an account's passwords and grants in `ledger`, the account list in the cluster Secret.
+/// Returns the message or error for its `Ready` condition. `is_bound` is true if the account's
+/// connection (binding) Secret is up to date.
 pub(super) fn advance(
     facts: &Facts<'_>,
     (account, is_bound): (&DatabaseAccount, bool),
@@ -78,8 +78,9 @@ pub(super) fn advance(
         Some(until) if is_requested => Err(refuse(
             Reason::RotationPending,
             format!(
-                "the previous password is valid until {until}, and an account has at most two \
-                 passwords. Shorten spec.rotation.overlap to rotate sooner"
+                "the password cannot be rotated yet: the previous password is valid until \
+                 {until}, and an account has at most two passwords. Shorten spec.rotation.overlap \
+                 to rotate sooner"
             ),
         )),
         Some(until) => Ok(format!(
@@ -89,8 +90,8 @@ pub(super) fn advance(
     }
 }
 
-/// Removes the old password once its overlap period has expired, and adds a new password if a
-/// rotation is due. Returns whether a requested rotation must still wait.
+/// Removes an account's old password once the period in which both passwords work has ended, and
+/// adds a new password if a rotation is due. Returns whether a requested rotation must still wait.
 fn rotate(
     facts: &Facts<'_>,
     (schedule, user_password): (&Schedule, &Result<Option<String>, Refusal>),
@@ -210,8 +211,8 @@ fn validate_spec(
         && (rotation.interval.is_some() || rotation.request_id.is_some())
     {
         return Err(refused(
-            "rotation: only overlap can be set together with passwordSecretRef. Change the \
-             Secret to rotate"
+            "rotation: only overlap can be set together with passwordSecretRef. To rotate the \
+             password, change it in that Secret"
                 .to_owned(),
         ));
     }
@@ -221,8 +222,8 @@ fn validate_spec(
 /// Checks that a writable member and all other running members have applied the account's current
 /// settings and passwords.
 ///
-/// An unreachable member receives the entry when it returns. A confirmation stays valid when a
-/// member must apply the entry again after a restart or a failover.
+/// Unreachable members are not checked. A confirmation stays valid when a member must apply the
+/// account again after a restart or a failover.
 fn confirmed(snapshot: &Snapshot, username: &str, entry: &mut Entry) -> Result<(), Refusal> {
     let digest = entry.digest();
     // An in-place restore creates a new cluster, which must confirm the entry again.

@@ -225,8 +225,9 @@ fn digest(value: &Value) -> ByteString {
     ByteString(gates::hash(value).into_bytes())
 }
 
-/// Replaces the values of a binding Secret with hashes, which suffice to detect changes. This
-/// bounds the cache, because any user can create many large Secrets with a matching name.
+/// Replaces the values of a connection (binding) Secret with hashes, which suffice to detect
+/// changes. This limits the memory of the operator's watch cache, because any user can create many
+/// large Secrets with a matching name.
 pub fn hash_secret_values(secret: &mut Secret) {
     let entries = secret.data.take().into_iter().flatten().take(48);
     secret.data = Some(

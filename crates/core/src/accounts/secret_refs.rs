@@ -109,8 +109,8 @@ pub(super) fn password(
     })
 }
 
-/// Plans copying a binding Secret to other namespaces. If a copy is not up to date yet, returns the
-/// reason.
+/// Plans copying an account's connection (binding) Secret to `spec.bindingNamespaces`. If a copy is
+/// not up to date yet, returns the reason.
 pub(super) fn copy(
     facts: &Facts<'_>,
     account: &DatabaseAccount,

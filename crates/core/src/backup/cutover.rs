@@ -25,7 +25,8 @@ use crate::planning::plan::{Plan, Succession, Target, Write};
 use crate::records::origin::{PROTECTED, pending_switch};
 use crate::records::staging;
 
-/// Whether the restored cluster is ready to replace the current one: verified, stopped and intact.
+/// Whether the temporary Database of an in-place restore can replace the target's data: it is
+/// verified and stopped, is not being deleted, and still has its Secret and volume claims.
 pub(crate) fn can_switch_to(staged: &Counterpart) -> bool {
     let available = staged.database.find_condition("Available");
     let mut claims = staged.claims.iter();
@@ -72,7 +73,8 @@ pub(crate) fn unstoppable_pod(snapshot: &Snapshot, cluster_uid: &str) -> Option<
         })
 }
 
-/// The next step of switching a Database to its restored data.
+/// The next step at the end of an in-place restore, when the Database switches to the restored
+/// data.
 enum Phase<'a> {
     TransferSecret(&'a Counterpart),
     TransferClaims(&'a Counterpart),
@@ -118,7 +120,8 @@ pub(crate) fn plan(snapshot: &Snapshot, restore: &InPlace) -> Plan {
         Phase::Abandon => working(
             Reason::Restoring,
             "the in-place restore was abandoned because the temporary Database with the restored \
-             data was deleted or is no longer usable; the old members start again",
+             data was deleted or is no longer usable. The members are restarting with the old \
+             data",
         ),
         Phase::Interrupted => stuck(
             Reason::RestoreInterrupted,

@@ -154,8 +154,8 @@ pub(super) fn is_running(subject: Subject<'_>) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Checks that the Database is running, and that its cluster and store have not changed since the
-/// backup started.
+/// Checks that the Database is running, and that it has neither been re-created nor switched to
+/// another BackupStore since the backup started.
 fn check_target(
     subject: Subject<'_>,
     backup: &DatabaseBackup,

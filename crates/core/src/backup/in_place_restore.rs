@@ -37,7 +37,8 @@ const START_TIMEOUT: i64 = 300;
 /// restore fails.
 const DEGRADED_TIMEOUT: i64 = 1800;
 
-/// Advances the Database's in-place restore operations. Returns whether backups must wait.
+/// Advances the Database's in-place restore operations. Returns whether new backups must wait for a
+/// restore.
 pub(super) fn advance(facts: &Facts<'_>, subject: Option<Subject<'_>>, step: &mut Step) -> bool {
     let database = facts.snapshot.map(|snapshot| &snapshot.database);
     let is_switching = database.and_then(origin::pending_switch).is_some();
@@ -249,8 +250,8 @@ fn stage(
     ))
 }
 
-/// Reports the progress of restoring into the staging Database. Requests the switch to the restored
-/// data once that Database is ready.
+/// Reports the progress of an in-place restore into its temporary Database. Requests the switch to
+/// the restored data once that Database is ready.
 fn track_staging(
     facts: &Facts<'_>,
     subject: Subject<'_>,
@@ -286,7 +287,8 @@ fn track_staging(
     }
     check_preconditions(subject, restore)?;
     if !is_compatible(subject, staged) {
-        let message = "the version or a password of the Database changed during the restore; create another DatabaseOperation";
+        let message = "the Database's version or one of its passwords changed during the restore; \
+            create another DatabaseOperation";
         return Err(refuse(Reason::RestoreRefused, message));
     }
     if let Some(obstacle) = cutover::unstoppable_pod(subject.snapshot, &restore.cluster_uid) {
@@ -318,7 +320,8 @@ fn track_staging(
     ))
 }
 
-/// Whether the restored cluster has the same version and passwords as the Database it replaces.
+/// Whether the temporary Database of an in-place restore has the same version and generated
+/// passwords as the Database whose data it replaces.
 fn is_compatible(subject: Subject<'_>, staged: &Counterpart) -> bool {
     let desired = subject.desired;
     let secrets = subject
@@ -336,8 +339,8 @@ fn is_compatible(subject: Subject<'_>, staged: &Counterpart) -> bool {
         && secrets.is_some_and(|(old, new)| keys.all(|key| entry(old, &key) == entry(new, &key)))
 }
 
-/// Whether a backup is in progress. It may be the last backup of the data that the restore
-/// replaces.
+/// Whether a backup of the Database is in progress. It may be the last backup of the data that an
+/// in-place restore is about to replace.
 fn is_backing_up(facts: &Facts<'_>) -> bool {
     let is_unfinished = facts.backups.iter().any(|backup| is_unfinished(backup));
     let job = facts.mover.and_then(mover::job_of);
@@ -413,7 +416,8 @@ fn check_preconditions(subject: Subject<'_>, restore: &Restore) -> Result<(), Re
         "the Database has a pending plan (an unapproved spec change), which the restored \
          members would apply; approve the plan or revert the edit"
     } else if !matches!(snapshot.image, ImageFacts::Usable(_)) || !validation.refusals.is_empty() {
-        "the Database's spec is refused, or its class no longer offers its version"
+        "the Database's spec is refused, or its class no longer offers its version; see the \
+         Database's conditions"
     } else if origin.is_some_and(|it| it.mask_name.is_some()) {
         "the Database is a masked copy and must stay masked; restore into a new Database"
     } else if from.mask_statements.is_some() || from.mask_name.is_some() {

@@ -89,8 +89,8 @@ fn missing_backup(
     })
 }
 
-/// Returns the median of the log archiving states that members report. One member's report is not
-/// trusted, because that member may be new or compromised.
+/// Returns the median of the members' log archiving states, or `None` if archiving is off. The
+/// median prevents a single new or compromised member from determining the result.
 pub(super) fn log(subject: Subject<'_>) -> Option<LogState> {
     let mut states: Vec<_> = subject
         .members()

@@ -81,7 +81,8 @@ pub use pod::{listing_pod, mover_pod};
 pub use verification::verification_name;
 
 const MAX_ACTIONS: usize = 10;
-/// Requeue interval while work is in progress that may produce no watch event.
+/// Delay until the next reconcile while backup or restore work is in progress, which may produce no
+/// watch event.
 const REQUEUE_BUSY: Duration = Duration::from_secs(2);
 /// Requeue interval while waiting for the next scheduled time.
 const REQUEUE_IDLE: Duration = Duration::from_secs(15);
@@ -158,12 +159,13 @@ pub struct Step {
     /// Whether the controller must watch VolumeSnapshots. The watch starts on demand, because many
     /// Kubernetes clusters do not have that kind.
     pub needs_volume_snapshots: bool,
-    /// The job that the Database's backup or restore pod should run. A pod with any other job is
-    /// deleted.
+    /// Name of the job that the Database's backup or restore pod should run. A pod that runs any
+    /// other job is deleted.
     job: Option<String>,
 }
 
-/// A Database with a known desired state, and its effective backup settings.
+/// The Database whose backups are being planned, with its desired state and effective backup
+/// settings.
 #[derive(Clone, Copy)]
 struct Subject<'a> {
     snapshot: &'a Snapshot,
@@ -213,8 +215,8 @@ pub fn step(facts: &Facts<'_>) -> Step {
     step
 }
 
-/// Plans the backups of a Database whose desired state is known. Store backups and volume snapshots
-/// never wait for each other, so they are planned separately.
+/// Plans the backups of a Database whose desired state is known. Backups to a BackupStore and
+/// volume snapshots never wait for each other, so they are planned separately.
 fn plan_database(
     [facts, snapshot_facts]: [&Facts<'_>; 2],
     snapshot: &Snapshot,
@@ -275,7 +277,8 @@ fn plan_database(
     }
 }
 
-/// Adds a status write before all other actions, if the status has changed.
+/// Inserts an update of the Database's status as the first action of `step`, if `status` differs
+/// from the stored status.
 fn write_status(database: &Database, status: DatabaseStatus, step: &mut Step) {
     if database.status.as_ref() != Some(&status) {
         let updated = Database {
@@ -318,8 +321,8 @@ impl<'a> Subject<'a> {
         members
     }
 
-    /// Whether the Database is `Ready`, disregarding a running restore, a pending external address,
-    /// a rejected API write and a resource limit.
+    /// Whether the Database is `Ready`, or is unready only because of a running restore, a pending
+    /// external address, a rejected Kubernetes API write or an engine resource limit.
     fn is_ready(self) -> bool {
         self.database().status.as_ref().is_some_and(|status| {
             let available = find(&status.conditions, "Available");
@@ -339,8 +342,8 @@ impl<'a> Subject<'a> {
         })
     }
 
-    /// The engine version that wrote the data. During an upgrade this is the older version, which
-    /// can restore the backup.
+    /// The engine version that wrote the Database's data. During an upgrade this is the older
+    /// version, which can restore a backup taken now.
     fn version(self) -> String {
         let status = self.database().status.as_ref();
         status
@@ -359,8 +362,8 @@ impl<'a> Subject<'a> {
             && self.settings.is_some_and(|it| it.policy.log_archive)
     }
 
-    /// Returns this cluster's backups in the configured store, oldest first. Without backup
-    /// settings, all stores are included.
+    /// Returns the backups of the Database's current cluster UID in its configured BackupStore,
+    /// oldest first. Without backup settings, all stores are included.
     fn own_backups(self, facts: &Facts<'a>) -> Vec<&'a Shared<DatabaseBackup>> {
         // An earlier BackupStore with the same name may have had a different location.
         let store = self

@@ -22,15 +22,16 @@ use crate::records::staging;
 /// The desired state of a mover pod, which runs a backup, restore or log archiving job.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Mover {
-    /// Name of the pod.
+    /// Name of the backup, restore or log archiver pod.
     pub name: String,
-    /// Name of the job. A pod that runs a different job is deleted.
+    /// Name of the backup, restore or log archiving job. An existing pod that runs a different job
+    /// is deleted.
     pub job: String,
     /// Namespace of the Databases that the job works on.
     pub namespace: String,
-    /// The store that the job uses.
+    /// The BackupStore that the job reads or writes.
     pub store: Shared<BackupStore>,
-    /// What the pod runs.
+    /// The program that the pod runs: a `backlot-mover` task or a data masking image.
     pub work: Work,
 }
 
@@ -60,7 +61,7 @@ pub enum Work {
 /// The state of a backup or restore job.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum JobState {
-    /// The pod is not running yet. Contains the cause if the pod is blocked.
+    /// The job's pod is not running yet. Contains the cause if the pod cannot start.
     Waiting(Option<String>),
     Running,
     Ended(Outcome, Timestamp),
@@ -71,7 +72,7 @@ pub(super) fn job_of(pod: &Pod) -> Option<&str> {
     label(pod, labels::JOB)
 }
 
-/// Returns the state of `job`, or `None` if the job has no pod.
+/// Returns the state of the backup or restore job named `job`, or `None` if no pod exists for it.
 pub(super) fn run(facts: &Facts<'_>, job: &str) -> Option<JobState> {
     let pod = facts.mover.filter(|pod| job_of(pod) == Some(job))?;
     Some(of_pod(pod, facts.now, facts.mover_start_error))
@@ -106,7 +107,7 @@ pub(super) fn of_pod(pod: &Pod, now: Timestamp, start_error: Option<&str>) -> Jo
     JobState::Ended(outcome, at.map_or(now, |time| time.0))
 }
 
-/// Fails if the pod of `job` is blocked from starting.
+/// Fails if the pod of the backup or restore job named `job` cannot start.
 pub(super) fn check_startup(facts: &Facts<'_>, job: &str) -> Result<(), Refusal> {
     match (run(facts, job), facts.mover_start_error) {
         (Some(JobState::Waiting(Some(why))), _) => Err(refuse(Reason::MoverNotStarting, why)),

@@ -17,7 +17,8 @@ use crate::model::snapshot::OperatorFacts;
 /// UID of the user in the operator's image.
 const USER: u32 = 65532;
 
-/// Prefix of the service accounts for workload identity. Administrators create them.
+/// Name prefix of the service accounts that backup and restore pods use for cloud workload
+/// identity. Administrators create these accounts.
 const ACCOUNT: &str = "backlot-mover";
 /// Directory in which a data masking pod finds the database's connection details, in the
 /// subdirectory `db` (Service Binding layout).

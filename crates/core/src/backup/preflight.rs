@@ -15,7 +15,7 @@ fn data_component(desired: &Desired) -> Option<&DesiredComponent> {
     components.find(|it| it.declared.name == desired.manifest.bound_component())
 }
 
-/// Size of a data member's volume, including automatic growth so far.
+/// Size in bytes of the volume of a member that stores data, including automatic expansion so far.
 pub(super) fn volume_bytes(subject: Subject<'_>) -> u64 {
     let desired = subject.desired;
     let claims = subject.snapshot.objects.claims.iter().filter(|claim| {
@@ -29,8 +29,9 @@ pub(super) fn volume_bytes(subject: Subject<'_>) -> u64 {
         .unwrap_or(0)
 }
 
-/// Returns the size of the largest backup that fits the volumes. `None` if backups are loaded into
-/// a running cluster, where compression and replication make the required space unpredictable.
+/// Returns the size in bytes of the largest backup that can be restored onto one member's volumes.
+/// `None` if backups are loaded into a running cluster, where compression and replication make the
+/// required space unpredictable.
 pub(super) fn max_backup_bytes(subject: Subject<'_>) -> Option<u64> {
     let manifest = &subject.desired.manifest;
     let backup = manifest
@@ -46,14 +47,15 @@ pub(super) fn max_backup_bytes(subject: Subject<'_>) -> Option<u64> {
 #[derive(Debug, thiserror::Error)]
 pub(super) enum TopologyError {
     #[error(
-        "spec.components[{component}]: a backup cannot be restored into a Database with \
-         separate voters (members that vote but store no data). It can be restored into a new \
-         Database without that component"
+        "spec.components[{component}]: a backup cannot be restored into a Database with separate \
+         voters (members that vote but store no data). Restore the backup into a new Database \
+         without that component"
     )]
     SeparateVoters { component: String },
 }
 
-/// Fails if a component other than the data component bootstraps the cluster.
+/// Fails if a component other than the one that clients connect to bootstraps the cluster. Backups
+/// cannot be restored into such a Database.
 pub(super) fn check_topology(desired: &Desired) -> Result<(), TopologyError> {
     let data = desired.manifest.bound_component();
     match desired.root(data) {
@@ -87,7 +89,8 @@ pub(super) fn is_log_too_long(facts: &Facts<'_>, subject: Subject<'_>) -> bool {
     })
 }
 
-/// Fails if the newest backup cannot be restored onto the Database's own spec.
+/// Fails if a new Database with the same spec could not restore the newest backup, because of its
+/// components or its volume size.
 pub(super) fn is_restorable(facts: &Facts<'_>, subject: Subject<'_>) -> Result<(), Refusal> {
     check_topology(subject.desired)
         .map_err(|why| refuse(Reason::NotRestorable, why.to_string()))?;
@@ -95,8 +98,9 @@ pub(super) fn is_restorable(facts: &Facts<'_>, subject: Subject<'_>) -> Result<(
         Some(((backup, log), max)) if backup.saturating_add(log) > max => Err(refuse(
             Reason::NotRestorable,
             format!(
-                "the newest backup has {} MiB{}, but a restore loads all data into one member, and a volume of {} can \
-                 restore at most {} MiB. Raise spec.storage.size",
+                "the newest backup has {} MiB{} and is too large to restore: a restore loads all \
+                 data into one member, and a volume of {} can restore at most {} MiB. Raise \
+                 spec.storage.size",
                 backup.saturating_add(log).div_ceil(1 << 20),
                 if log > 0 { " with its log" } else { "" },
                 format_bytes(volume_bytes(subject)),

@@ -32,7 +32,8 @@ const RETRY_SECONDS: i64 = 30;
 /// recent log segments.
 const MAX_ATTEMPTS: u32 = 5;
 
-/// Advances a restore. Returns whether backups have to wait for it.
+/// Advances the restore that the Database's `spec.restoreFrom` requests. Returns whether backups
+/// must wait for the restore.
 pub(super) fn advance(
     facts: &Facts<'_>,
     subject: Subject<'_>,
@@ -148,8 +149,8 @@ fn is_backing_off(facts: &Facts<'_>, status: &DatabaseStatus) -> bool {
     })
 }
 
-/// Returns the members that can receive the backup data now, and whether the data has arrived.
-/// `is_sent` is true if the restore pod has reported success.
+/// Returns the members that can receive the backup data now, and whether the Database already holds
+/// the restored data. `is_sent` is true if the restore pod has reported success.
 fn recipients(subject: Subject<'_>, is_sent: bool) -> (Vec<&MemberStatus>, bool) {
     let manifest = &subject.desired.manifest;
     if manifest.restores_running() {

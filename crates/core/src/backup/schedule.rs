@@ -56,9 +56,10 @@ fn is_failed(backup: &DatabaseBackup) -> bool {
     !is_unfinished(backup) && backup_result(backup).is_none()
 }
 
-/// Returns the actions that delete failed scheduled DatabaseBackups, except for the most recent.
+/// Returns the actions that delete failed scheduled DatabaseBackups, except for the most recent
+/// ones (see [`FAILURES_KEPT`]).
 ///
-/// `own` lists the existing backups, oldest first.
+/// `own` lists the Database's existing backups, oldest first.
 pub(super) fn prune_failed_backups(own: &[&Shared<DatabaseBackup>]) -> Vec<BackupAction> {
     scheduled_backups(own)
         .into_iter()
@@ -166,8 +167,9 @@ fn needs_repair(facts: &Facts<'_>, subject: Subject<'_>) -> bool {
 
 /// Whether a restore of the newest backup would return data that the Database no longer has.
 ///
-/// That is the case after a link has seeded the Database. It is also the case after a return to
-/// the volumes from before an in-place restore, if the abandoned data was backed up last.
+/// That happens when a replication link has overwritten the Database's data since its last backup.
+/// It also happens when a user has reverted an in-place restore and the newest backup is of the
+/// discarded data.
 pub(super) fn has_other_data(facts: &Facts<'_>, subject: Subject<'_>) -> bool {
     let status = subject.database().status.as_ref();
     let seeded = status.and_then(|it| it.link.as_ref()?.last_seed_time.as_ref());

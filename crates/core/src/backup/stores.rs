@@ -35,7 +35,8 @@ impl<'a> StoreAccess<'a> {
         })
     }
 
-    /// Returns the named store. Fails if it does not exist or does not select the namespace.
+    /// Returns the BackupStore `name`. Fails if it does not exist or does not allow access from the
+    /// requesting namespace.
     pub(super) fn store(self, name: &str) -> Result<&'a Shared<BackupStore>, Refusal> {
         self.offered()
             .find(|store| store.name_any() == name)

@@ -58,7 +58,7 @@ fn check_supported(subject: Subject<'_>) -> Result<(), Refusal> {
         .ok_or_else(refusal)
 }
 
-/// Returns this cluster's volume snapshot backups, oldest first.
+/// Returns the volume snapshot backups of the Database's current cluster UID, oldest first.
 fn own<'a>(facts: &Facts<'a>, subject: Subject<'_>) -> Vec<&'a Shared<DatabaseBackup>> {
     let uid = Some(&subject.desired.cluster_uid);
     let is_own = |it: &&Shared<DatabaseBackup>| {
@@ -76,8 +76,8 @@ fn named<'a>(facts: &Facts<'a>, name: &str) -> Option<&'a Shared<VolumeSnapshot>
         .find(|it| it.name_any() == name)
 }
 
-/// Advances unfinished DatabaseBackups. Deletes abandoned VolumeSnapshots, and DatabaseBackups
-/// whose VolumeSnapshot is gone.
+/// Advances unfinished volume snapshot backups. Deletes VolumeSnapshots that can never become
+/// valid, and DatabaseBackups whose VolumeSnapshot is gone.
 pub(super) fn finish(facts: &Facts<'_>, subject: Subject<'_>, step: &mut Step) {
     step.needs_volume_snapshots |= !facts.backups.is_empty();
     for backup in facts.backups {
@@ -482,7 +482,7 @@ pub(super) fn chosen(
         let min_size = quantity::format_bytes(min_size);
         format!("the snapshot needs a spec.storage.size of {min_size} or more")
     } else if from.target_time.is_some() && !content.has_log {
-        "no log was archived when the snapshot was taken; remove targetTime".to_owned()
+        "no log was archived when the snapshot was taken, so point-in-time recovery is not possible; remove targetTime".to_owned()
     } else if from
         .target_time
         .is_some_and(|time| seconds_between(cut_by, time) < CLOCK_SKEW_SECONDS)

@@ -157,8 +157,8 @@ fn plan_paused_or_stopped(
     plan
 }
 
-/// Returns the membership of a replication group to send to the agents. It includes members that
-/// this reconcile adds. Other changes are sent only after they were saved in the status.
+/// Returns the membership of a replication group to send to the agents: the stored status, plus the
+/// members that this reconcile adds in `next`. Other changes are sent only after they were saved.
 fn published_group(group: &Group<'_>, next: &GroupStatus) -> GroupStatus {
     let mut published_group = group.record.clone();
     let is_new = |member: &&MemberRecord| {
@@ -187,8 +187,8 @@ fn changed_durability(snapshot: &Snapshot, desired: &Desired) -> Option<Event> {
     })
 }
 
-/// Adds the finalizer if it is required and missing. The patch replaces all other writes of the
-/// plan, so that an immediate deletion leaves no objects behind.
+/// Adds the Database's finalizer if it is required and missing. That patch replaces all other
+/// writes of the plan, so that no object is created before the finalizer guarantees its cleanup.
 fn ensure_finalizer(snapshot: &Snapshot, desired: &Desired, plan: &mut Plan) {
     let finalizers = snapshot.database.finalizers();
     let is_required = desired.deletion_policy == DeletionPolicy::Delete

@@ -130,8 +130,8 @@ pub fn targets(rollout: &DatabaseRollout) -> Vec<(&Target, [String; 3])> {
         if is_skipped(target) {
             let keeps_change = target.before.is_some() && target.phase == Phase::Pending;
             let message = if keeps_change {
-                "the rollout's change is not rolled back until the database is removed from \
-                 spec.skip"
+                "the database is listed in spec.skip, so it keeps the rollout's change. To roll \
+                 it back, remove it from spec.skip"
                     .to_owned()
             } else {
                 format!(

@@ -151,7 +151,8 @@ pub fn truncated(mut entry: FleetDatabase) -> FleetDatabase {
         .iter_mut()
         .for_each(|all| all.retain(|key, _| key == labels::SITE));
     entry.spec.config.clear();
-    let message = "the labels and settings of this Database, or the Databases in its namespace, exceed the hub's size limit";
+    let message = "the summary is truncated because it, or the total of all summaries in its \
+        namespace, exceeds the hub's size limit";
     entry.status = Some(FleetDatabaseStatus {
         summary: message.to_owned(),
         footprint: entry.state().footprint,

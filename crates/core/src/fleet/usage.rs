@@ -37,7 +37,8 @@ impl Meter {
         }
     }
 
-    /// Whether no resources are reserved and no retained month has any usage.
+    /// Whether the meter has nothing to report: no resources are reserved, and no month within the
+    /// retention period has any usage.
     pub fn is_blank(&self, now: Timestamp) -> bool {
         self.footprint == Footprint::default() && self.totals_until(now).is_empty()
     }

@@ -22,7 +22,8 @@ use crate::records::origin;
 /// How long a Database must be blocked before it gets the `Stalled` condition. The delay exists
 /// because the cause may be transient.
 const STALL_DELAY: SignedDuration = SignedDuration::from_mins(1);
-/// Reasons of `Degraded` that block a Database, in addition to [`NEEDS_INTERVENTION`].
+/// Reasons of the `Degraded` condition that mark a Database as stalled, in addition to
+/// [`NEEDS_INTERVENTION`].
 const BLOCKING: [Reason; 5] = [
     Reason::CertificateNotIssued,
     Reason::NameConflict,

@@ -48,9 +48,9 @@ impl Source {
 /// The health of an object, with the condition that explains it.
 #[derive(Clone, Copy, Debug)]
 pub enum Health<'a> {
-    /// The spec is in effect.
+    /// The object's spec is fully applied.
     Current,
-    /// The spec is expected to take effect without an intervention.
+    /// The object's spec is still being applied, and no manual intervention is needed.
     Reconciling(&'a Condition),
     /// The object has failed, or needs an intervention.
     Stalled(&'a Condition),
@@ -64,7 +64,8 @@ pub trait HealthRules: Conditions {
     /// Returns the object's health, ignoring any writes that the Kubernetes API rejected.
     fn health<'a>(&'a self, primary: &'a Condition, now: Timestamp) -> Health<'a>;
 
-    /// Whether the status is final, and therefore also describes later generations.
+    /// Whether the object has finished permanently, so that its status stays valid if the spec
+    /// changes later.
     fn is_finished(&self) -> bool {
         false
     }

@@ -110,8 +110,8 @@ fn check_restore_completed(
         labels::CLUSTER_UID,
     );
     let message = format!(
-        "Secret {name} belongs to a restore that is incomplete or was never masked. Delete it \
-         and the claims labelled {label}={cluster_uid}, then restore again"
+        "Secret {name} belongs to a restore that is incomplete or was never masked. Delete the \
+         Secret and the volume claims labelled {label}={cluster_uid}, then restore again"
     );
     Err(refuse(Reason::RestoreInterrupted, message))
 }
@@ -148,7 +148,8 @@ fn retained_cluster(snapshot: &Snapshot) -> Result<String, Refusal> {
     })
 }
 
-/// Whether a claim belongs to this cluster and to a member that has not left.
+/// Whether a volume claim belongs to the cluster `cluster_uid` and to a member that has not been
+/// removed.
 fn is_member_claim(claim: &PersistentVolumeClaim, cluster_uid: &str) -> bool {
     belongs_to(claim, cluster_uid) && annotation(claim, labels::LEFT).is_none()
 }
@@ -339,8 +340,8 @@ fn ordinals_with_volume<'a>(
     own.filter_map(|claim| label(claim, labels::ORDINAL)?.parse().ok())
 }
 
-/// Returns the executed `DatabaseOperation` requests from the status or, if that was lost, from the
-/// copy on the cluster Secret.
+/// Returns the `DatabaseOperation` requests that were already executed, from the Database's status
+/// or, if that was lost, from the copy on the cluster Secret.
 pub(crate) fn requests(snapshot: &Snapshot, desired: &Desired) -> Vec<ProcessedRequest> {
     let adopted = desired.adopted.as_ref().map(|it| &it.requests);
     let stored = snapshot

@@ -35,7 +35,8 @@ pub struct Preview {
     /// The image's warnings about data that the planned change will lose or service that it will
     /// interrupt.
     pub warnings: Vec<String>,
-    /// The plan hash that must be approved before the change starts.
+    /// The hash that the user must approve before the spec edit is applied, if approval is
+    /// required.
     pub approval: Option<String>,
     /// When the maintenance window opens, if a step has to wait for it.
     pub window_opens: Option<Timestamp>,
@@ -57,7 +58,7 @@ pub struct Step {
     pub action: Action,
     /// The name of the affected member.
     pub member: String,
-    /// The changes that require this step.
+    /// Descriptions of the spec changes that require this action on the member.
     pub why: Vec<String>,
     /// The effect on client writes.
     pub write_gap: WriteGap,
@@ -67,7 +68,7 @@ pub struct Step {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Action {
-    /// The member hands over its data and leaves.
+    /// The member transfers its data to the other members and leaves the cluster.
     Remove,
     /// The member joins and receives data from the other members.
     Add,
@@ -86,7 +87,8 @@ pub enum Action {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub enum WriteGap {
-    /// Writes continue, although connections to the member may close.
+    /// Client writes continue during the member change, although connections to the member may
+    /// close.
     None,
     /// Writes pause until another member has become the leader.
     Handover,

@@ -218,8 +218,8 @@ fn needs_remount(snapshot: &Snapshot, member: &str, claim: &PersistentVolumeClai
     is_timed_out(snapshot, claim, FILE_SYSTEM_RESIZE_PENDING, created_at)
 }
 
-/// Returns the largest requested volume size, in bytes, whose expansion requires a new pod, or 0 if
-/// none does.
+/// Returns the largest requested size, in bytes, among the group's volumes that must be remounted
+/// by a new pod to finish expanding. Returns 0 if there are none.
 pub(crate) fn size_for_new_pods(
     snapshot: &Snapshot,
     desired: &Desired,
@@ -264,7 +264,8 @@ pub(crate) fn nearly_full(snapshot: &Snapshot, groups: &[GroupStatus]) -> Vec<Ac
     reported.collect()
 }
 
-/// Returns a suffix for the scheduler's message that names the unbound claim and its StorageClass.
+/// If the `scheduler` message blames a volume claim, returns text to append that names the member's
+/// unbound claim and its StorageClass.
 pub(crate) fn why_unbound(group: &Group<'_>, member: &str, scheduler: &str) -> Option<String> {
     if !scheduler.contains("PersistentVolumeClaim") {
         return None;

@@ -78,8 +78,8 @@ pub(crate) fn is_derived(condition: &Condition) -> bool {
     [RECONCILING, STALLED].contains(&&*condition.type_)
 }
 
-/// Returns the `computed` conditions, followed by those conditions of `previous` that the `health`
-/// module manages.
+/// Returns the `computed` conditions, followed by the conditions of `previous` that
+/// [`crate::health`] manages (see [`is_managed`]).
 pub(crate) fn carry_over(
     computed: impl IntoIterator<Item = Condition>,
     previous: &[Condition],

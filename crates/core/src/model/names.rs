@@ -94,8 +94,8 @@ pub fn cluster_secret(database: &str) -> String {
     format!("{database}-cluster")
 }
 
-/// Returns the name of the copy of the cluster Secret from before the in-place restore that created
-/// cluster `successor`.
+/// Returns the name of the Secret that preserves the old cluster Secret after an in-place restore.
+/// `successor` is the UID of the restored cluster.
 pub fn superseded_secret(database: &str, successor: &str) -> String {
     format!("{database}-before-{successor}")
 }

@@ -21,8 +21,8 @@ use serde::Deserialize;
 
 use crate::model::platform::Platform;
 
-/// The result of an observation. A failed or missing observation must never be treated as zero,
-/// empty or complete.
+/// The result of reading state from Kubernetes or from a member. A failed or missing read must
+/// never be treated as zero, empty or complete.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Observed<T> {
     /// The value was just read, or was received over a connection that is still open.
@@ -64,7 +64,8 @@ pub struct Snapshot {
     pub agents: BTreeMap<String, Observed<MemberStatus>>,
     /// Results of the queries to members and to Kubernetes that this reconcile has run so far.
     pub answers: Answers,
-    /// The operator's configuration and leadership epoch.
+    /// The operator's configuration, and the counter of leader elections among the operator's
+    /// replicas.
     pub operator: OperatorFacts,
 }
 
@@ -228,7 +229,7 @@ impl ExposurePolicy {
 /// it within the same reconcile.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Question {
-    /// The engine's own member list.
+    /// Asks a member for the list of cluster members as the database engine sees it.
     Membership {
         /// The member to query.
         member: String,
@@ -244,7 +245,7 @@ pub enum Question {
     Pod {
         /// Name of the member whose replacement pod is checked.
         member: String,
-        /// The pod's object, as JSON.
+        /// The complete Pod to submit in the dry run, as JSON.
         body: String,
         /// Whether the pod would be resized in place or replaced.
         update: PodUpdate,
@@ -324,7 +325,7 @@ pub fn belongs_to<K: kube::Resource>(object: &K, cluster_uid: &str) -> bool {
     label(object, labels::CLUSTER_UID) == Some(cluster_uid)
 }
 
-/// An entry of a Secret.
+/// Returns the value that a Secret stores under `key`.
 pub(crate) fn entry<'a>(secret: &'a Secret, key: &str) -> Option<&'a [u8]> {
     Some(&secret.data.as_ref()?.get(key)?.0)
 }

@@ -103,8 +103,8 @@ fn delete_foreign_slices(snapshot: &Snapshot, services: [&str; 2]) -> Vec<Write>
     });
     let delete = slices.map(|slice| Write::Delete {
         target: Target::of(Kind::Slice, slice),
-        why: "Kubernetes created this EndpointSlice for a selector that was added to the \
-             Service; the operator manages the Service's endpoints itself",
+        why: "the operator manages this Service's endpoints, but Kubernetes created this \
+            EndpointSlice because a selector was added to the Service",
     });
     delete.collect()
 }
@@ -159,7 +159,8 @@ fn valid_endpoints(snapshot: &Snapshot, live: Option<&EndpointSlice>) -> Vec<End
         .collect()
 }
 
-/// The endpoints that stay in the write Service while no member reports that it is the leader.
+/// Returns the endpoints that stay in the write Service while no leader is known: those whose pods
+/// still have the address and whose members do not report a read-only role.
 fn remaining(snapshot: &Snapshot, live: Option<&EndpointSlice>) -> Vec<Endpoint> {
     let mut endpoints = valid_endpoints(snapshot, live);
     endpoints.retain(|endpoint| {

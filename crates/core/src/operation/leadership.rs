@@ -239,8 +239,9 @@ fn force_leader(
     )
 }
 
-/// Returns the election term that a forced quorum recovery supersedes. Requires that the operation
-/// refers to the current outage and that a regular election has had time to succeed.
+/// Returns the latest election term, which a forced quorum recovery supersedes. Fails if
+/// `spec.recoverQuorum.epoch` names another term, or while a running majority still has time to
+/// elect a leader.
 fn term_to_replace(
     group: &Group<'_>,
     recovery: &RecoverQuorum,

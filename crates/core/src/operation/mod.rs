@@ -36,12 +36,13 @@ const LONG_TIMEOUT_SECONDS: i64 = 3600;
 /// Maximum length of a Database's `status.processedRequests`.
 const MAX_PROCESSED_REQUESTS: usize = 64;
 
-/// The next actions for an operation. The controller handles the fields in order.
+/// The next actions for a DatabaseOperation. The controller performs them in the order of the
+/// fields.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Step {
     /// Queries to members or Kubernetes that must run before the operation can continue.
     pub questions: Vec<Question>,
-    /// The operation's status.
+    /// The new status of the DatabaseOperation.
     pub status: DatabaseOperationStatus,
     /// The Database's status, updated to request the operation. It is written only if the Database
     /// has not changed since it was read.
@@ -183,7 +184,8 @@ fn is_processed(status: &DatabaseStatus, operation: &DatabaseOperation) -> bool 
         .any(|it| Some(&it.uid) == operation.metadata.uid.as_ref())
 }
 
-/// Completes an operation whose request ID another operation has already used.
+/// Returns `Complete` if another DatabaseOperation with the same `spec.requestId` was already
+/// processed, so that the operation does not run twice.
 fn repeated(status: &DatabaseStatus, operation: &DatabaseOperation) -> Option<OperationProgress> {
     let id = operation
         .spec

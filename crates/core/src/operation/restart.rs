@@ -10,7 +10,8 @@ use crate::model::pods;
 use crate::model::snapshot::Snapshot;
 use crate::planning::cluster::Group;
 
-/// Whether the Database's status records this restart request or a later one.
+/// Whether `operation` is a restart, and the Database's status records a restart request made at or
+/// after the operation's creation.
 pub(super) fn is_restarting(snapshot: &Snapshot, operation: &DatabaseOperation) -> bool {
     let status = snapshot.database.status.as_ref();
     let request_time = status.and_then(|status| status.restart_request_time.as_ref());

@@ -480,7 +480,8 @@ impl<'a> Group<'a> {
         self.changes(kind).find(|change| change.member == member)
     }
 
-    /// Whether a change of the group's members has begun.
+    /// Whether a member change, such as a join, removal or restart, is in progress in this
+    /// replication group.
     pub(crate) fn is_changing(&self) -> bool {
         use MemberState::{Joining, Leaving, Left};
         let is_in_transition =

@@ -89,7 +89,7 @@ pub struct Desired {
     pub adopted: Option<BootstrapRecord>,
     /// Explanations of the spec or class changes that are not applied.
     pub unapplied_changes: Vec<Activity>,
-    /// Keys of the settings that keep their previous value.
+    /// Keys of the engine settings that keep their previous value although the spec changes them.
     pub unapplied_settings: Vec<String>,
 }
 
@@ -151,7 +151,7 @@ pub struct DesiredExposure {
 }
 
 impl DesiredExposure {
-    /// The DNS name of a member, or of the Database.
+    /// Returns the external DNS name of `member`, or of the Database if `member` is `None`.
     pub(crate) fn host_of(&self, member: Option<&str>) -> String {
         member.map_or(self.host.clone(), |member| {
             format!("{member}.{}", self.host)
@@ -194,7 +194,7 @@ impl Desired {
             .port(&self.manifest.binding_with(is_encrypted).port)
     }
 
-    /// Whether the image has the image command (verb).
+    /// Whether the database image implements the lifecycle command `verb`.
     pub fn has(&self, verb: Verb) -> bool {
         self.verbs.contains(&verb)
     }

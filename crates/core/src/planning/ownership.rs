@@ -11,8 +11,8 @@ use crate::planning::desired::Desired;
 use crate::planning::plan::{Target, Write};
 use crate::records::origin;
 
-/// Adopts the pods of the cluster that have no owner, and records on the Database that
-/// `spec.restoreFrom` is done.
+/// Returns patches that make the Database the owner of its ownerless pods, and that annotate the
+/// Database once the restore from `spec.restoreFrom` has finished.
 pub(crate) fn patches(snapshot: &Snapshot, desired: &Desired) -> Vec<Write> {
     let (database, uid) = (&snapshot.database, &desired.cluster_uid);
     let orphans = snapshot.objects.pods.iter().filter(|pod| {

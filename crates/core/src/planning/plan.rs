@@ -15,7 +15,8 @@ use crate::records::keyring;
 /// The actions of one reconcile. They are executed in the order of the fields.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Plan {
-    /// Queries to run first. If there are any, planning is repeated with their results.
+    /// Read-only queries to members or Kubernetes that must run first. If there are any, planning
+    /// is repeated with their results.
     pub questions: Vec<Question>,
     /// The new status of each replication group. It is written before the plan's other writes and
     /// member requests.
@@ -128,7 +129,8 @@ pub struct Succession {
     /// Name of the Secret with the restored cluster's keys. It belongs to the temporary Database of
     /// the in-place restore.
     pub staged: String,
-    /// UID of the cluster that the Secret must currently belong to.
+    /// UID of the database cluster that the in-place restore replaces. The Secret must still belong
+    /// to it.
     pub old: String,
     /// UID of the restored database cluster that takes over the Secret.
     pub new: String,
@@ -160,8 +162,8 @@ impl Target {
     }
 }
 
-/// An operation on a member. The configuration generation and the operator's leadership epoch are
-/// filled in when it is sent.
+/// A request to send to a member's agent. The sender fills in the generation of the agents'
+/// configuration and the counter of leader elections among the operator's replicas.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Operation {
     /// The member that receives the request.

@@ -31,13 +31,13 @@ pub struct BootstrapRecord {
     /// Image that all members ran last, pinned by digest.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image: Option<String>,
-    /// The selected version of the class.
+    /// The DatabaseClass version that the Database selected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub class_version: Option<String>,
     /// Whether the cluster is a restored copy that is still incomplete or unmasked.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unfinished: bool,
-    /// Operations that must not be executed twice.
+    /// DatabaseOperation requests that were already executed and must not run again.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub requests: Vec<ProcessedRequest>,
 }
@@ -61,7 +61,7 @@ pub struct BootstrapGroup {
     /// leadership on its own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leader: Option<String>,
-    /// The election epoch of `leader`.
+    /// Number of the database leader election that `leader` won.
     #[serde(default)]
     pub epoch: u64,
     /// Duration of the leader's lease, if members elect the leader.
@@ -113,8 +113,8 @@ pub(crate) fn read(snapshot: &Snapshot) -> Result<Option<BootstrapRecord>, Refus
     })
 }
 
-/// Whether a restore is in progress and clients have never had access. Once they have, the result
-/// stays false even if the status is lost.
+/// Whether a restore is in progress and clients have never had access to the Database. After
+/// clients have had access, the result stays false even if the Database's status is lost.
 pub(crate) fn was_never_open(snapshot: &Snapshot, manifest: &Manifest) -> bool {
     let is_unfinished = || read(snapshot).is_ok_and(|record| record.is_none_or(|it| it.unfinished));
     origin::has_post_bootstrap_work(&snapshot.database, manifest) && is_unfinished()

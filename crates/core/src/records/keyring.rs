@@ -39,8 +39,8 @@ pub struct Keyring {
     /// Expiry of the server certificate, if an external issuer determined it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ends: Option<Timestamp>,
-    /// Whether the issuer has changed its CA, so that clients would not trust a renewed
-    /// certificate.
+    /// Whether the external certificate issuer has changed its CA, so that clients would not trust
+    /// a renewed certificate.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_spent: bool,
     /// The TLS rollout stage (`Disabled` to `Required`) that was last sent to members. It is used

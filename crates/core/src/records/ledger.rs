@@ -27,16 +27,16 @@ pub(crate) struct Entry {
     /// Name of the DatabaseAccount.
     pub(crate) account: String,
     pub(crate) grants: Vec<Grant>,
-    /// The password that is published in the account's binding Secret.
+    /// The account's password that is published in its connection (binding) Secret.
     pub(crate) current: Option<Password>,
     /// A new password that the engine has not confirmed yet.
     pub(crate) next: Option<Password>,
     /// The former password, which clients may still use.
     pub(crate) previous: Option<Password>,
-    /// When the binding Secret was first observed to contain `current`. The previous password stays
-    /// valid at least until then.
+    /// When the account's connection (binding) Secret was first observed to contain the `current`
+    /// password. The previous password stays valid at least until then.
     pub(crate) since: Option<Timestamp>,
-    /// The rotation request that the newest password was generated for.
+    /// ID of the user's password rotation request for which the newest password was generated.
     pub(crate) request_id: Option<String>,
     pub(crate) drop: bool,
     /// A hash of the account's settings and the cluster UID, set once members have confirmed that

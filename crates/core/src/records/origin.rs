@@ -24,17 +24,18 @@ pub(crate) fn cluster_uid(database: &Database) -> Option<&String> {
     database.status.as_ref()?.cluster_uid.as_ref()
 }
 
-/// The in-place restore that is replacing the present cluster.
+/// Returns the in-place restore whose data the Database is switching to, if any.
 pub(crate) fn pending_switch(database: &Database) -> Option<&InPlace> {
     in_place(database).filter(|it| cluster_uid(database) == Some(&it.replaces))
 }
 
-/// The in-place restore that produced the present cluster.
+/// Returns the in-place restore that produced the Database's current data, if any.
 pub(crate) fn completed_switch(database: &Database) -> Option<&InPlace> {
     in_place(database).filter(|it| cluster_uid(database) == Some(&it.cluster_uid))
 }
 
-/// The restore source of the current cluster; `None` once an in-place restore has replaced it.
+/// Returns the Database's `spec.restoreFrom`, or `None` once an in-place restore has replaced that
+/// data.
 pub(crate) fn of(database: &Database) -> Option<&RestoreFrom> {
     let from = database.spec.restore_from.as_ref();
     from.filter(|_| completed_switch(database).is_none())

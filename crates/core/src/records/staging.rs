@@ -74,7 +74,8 @@ pub(crate) fn is_verified(database: &Database) -> bool {
     target(database).is_some() && database.true_condition(RESTORED).is_some()
 }
 
-/// Whether the other Database of an in-place restore uses a member name.
+/// Whether the other Database of an in-place restore (the target or the temporary Database) has a
+/// member or volume claim named `member`.
 pub(crate) fn reserves(snapshot: &Snapshot, member: &str) -> bool {
     snapshot.objects.counterpart.as_ref().is_some_and(|other| {
         let groups = other.database.status.iter().flat_map(|it| &it.groups);

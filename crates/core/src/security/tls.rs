@@ -231,8 +231,8 @@ fn lifetime(keyring: &Keyring) -> SignedDuration {
         .max(MIN_LIFETIME)
 }
 
-/// When the next CA starts signing: after the period in which clients learn to trust it, but before
-/// an external issuer's certificate expires.
+/// Returns when the new CA starts signing: after the overlap period in which clients load the new
+/// trust bundle, but before an external issuer's certificate expires.
 fn switch_at(keyring: &Keyring, tls: &DesiredTls, trusted_since: Timestamp) -> Timestamp {
     let latest = keyring
         .ends
@@ -353,7 +353,8 @@ pub(crate) fn encrypted_condition(
         .filter(|end| end.0 <= snapshot.now)
     {
         let message = format!(
-            "the certificate expired at {}, and clients reject it. It is renewed unless the Database is paused or stopped",
+            "the certificate expired at {}, and clients reject it. The operator renews it unless \
+             the Database is paused or stopped",
             end.0
         );
         return (false, Reason::CertificateExpired, message);

@@ -20,7 +20,7 @@ struct Fixture {
     bindings: Vec<Secret>,
     lent: Vec<Value>,
     passwords: Cell<u32>,
-    /// Whether writes of bindings fail.
+    /// Whether the test blocks writes to the accounts' connection (binding) Secrets.
     is_frozen: bool,
 }
 
@@ -148,7 +148,7 @@ impl Fixture {
         )
     }
 
-    /// Whether every reachable member accepts the credentials.
+    /// Whether every reachable member accepts this username and password.
     fn works(&self, (user, password): &(String, String)) -> bool {
         let (name, slot) = user.rsplit_once('_').unwrap();
         let mut reachable = self

@@ -42,7 +42,8 @@ fn backups_run_immediately_then_on_schedule_and_objects_mirror_the_store() {
     );
 }
 
-/// The user returns to the old volumes after an in-place restore whose data was backed up.
+/// A user reverts an in-place restore after the restored data was backed up. The newest backup then
+/// holds discarded data, so a new backup is needed.
 #[test]
 fn newer_backup_of_an_abandoned_cluster_causes_a_new_backup() {
     let mut fixture = Fixture::new(json!({"members": 1, "backup": {"storeName": "vault"}}));

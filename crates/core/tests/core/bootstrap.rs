@@ -277,7 +277,8 @@ fn no_member_starts_before_its_zone_is_known() {
     assert_eq!(world.records(), "0:joined 1:joined 2:joined");
 }
 
-/// Such an engine forms its cluster by consensus, so a single member would wait forever.
+/// An engine that forms its cluster by consensus needs several members, so a single member would
+/// wait forever.
 #[test]
 fn peers_start_early_if_the_engine_cannot_bootstrap_alone() {
     let mut world = World::new(Shape::Together, json!({"members": 3}));
@@ -289,7 +290,8 @@ fn peers_start_early_if_the_engine_cannot_bootstrap_alone() {
     assert_eq!(world.engine.bootstraps.len(), 1);
 }
 
-/// The member's acknowledged writes are lost, so an empty volume must not vote under its name.
+/// A member that loses its volume also loses acknowledged writes, so a replacement with an empty
+/// volume must not vote under its name.
 #[test]
 fn member_lost_during_bootstrap_is_forgotten_before_it_is_replaced() {
     let mut seen = std::collections::BTreeSet::new();

@@ -206,7 +206,7 @@ fn availability_follows_member_reports() {
     assert!(world.condition("Ready").starts_with("False"));
 }
 
-/// Steps until the Database is ready and returns its first `Progressing` condition.
+/// Runs the simulation until the Database is ready, and returns its first `Progressing` condition.
 fn watch_creation(world: &mut World) -> String {
     world.step();
     let first = world.condition("Progressing");
@@ -455,7 +455,8 @@ fn quorum_loss_is_reported() {
     );
 }
 
-/// The connection to the old leader times out only seconds after the election.
+/// The operator's connection to the old leader times out a few seconds after the election. Until
+/// then, the old leader's last status is still visible.
 #[test]
 fn stale_status_of_a_replaced_leader_does_not_count_as_healthy() {
     let mut snapshot = World::ready(Shape::Elected, json!({"members": 3})).snapshot();

@@ -4,7 +4,8 @@ use serde_json::{Value, json};
 
 use crate::world::{Fault, Shape, World};
 
-/// Reconciles until the operator crashes after `at` actions. Returns `false` if it settled first.
+/// Reconciles until the operator crashes after `at` actions. Returns `false` if the operator ran
+/// out of work before the crash.
 fn drive(world: &mut World, at: usize) -> bool {
     let first = world.acts();
     let mut quiet = 0;

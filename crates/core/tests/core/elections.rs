@@ -83,7 +83,8 @@ fn durability_change_is_pending_until_the_leader_guarantees_it() {
     assert!(world.condition("Ready").starts_with("True"));
 }
 
-/// The members of such databases have no election state.
+/// A Database that was created before its image supported agent-run elections has no election state
+/// on its members.
 #[test]
 fn databases_that_predate_elections_keep_their_assigned_leader() {
     let mut world = World::ready(Shape::Agent, json!({"members": 3}));

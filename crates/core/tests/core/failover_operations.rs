@@ -163,7 +163,8 @@ fn quorum_recovery_requires_proof_that_members_are_lost() {
     assert!(world.condition("Ready").starts_with("True"));
 }
 
-/// A forced recovery that names the current cluster and epoch.
+/// Builds a `recoverQuorum` operation that makes `member` the leader, with the current cluster UID
+/// and election term.
 fn force(world: &World, member: &str) -> DatabaseOperation {
     let status = world.database.status.as_ref().unwrap();
     operation(&json!({"recoverQuorum": {
@@ -172,7 +173,8 @@ fn force(world: &World, member: &str) -> DatabaseOperation {
     }}))
 }
 
-/// The leader is unreachable, and the other two members have not elected a new one yet.
+/// Returns a simulation in which the leader is unreachable and the other two members have not
+/// elected a new leader yet.
 fn electing() -> World {
     let mut world = World::ready(Shape::Elected, json!({"members": 3}));
     world.unresponsive.insert("orders-0".into(), 99);

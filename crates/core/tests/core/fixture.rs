@@ -33,12 +33,12 @@ pub struct Fixture {
     pub in_use: Vec<String>,
     pub operations: Vec<Shared<DatabaseOperation>>,
     pub mover: Option<(Mover, Pod)>,
-    /// The verification or staging Database, if one exists.
+    /// The temporary Database of a test restore or an in-place restore, if one exists.
     pub temporary_database: Option<Database>,
     pub log: Option<LogStatus>,
     pub archive: Option<ArchiveReport>,
     pub other_movers: Vec<Shared<Pod>>,
-    /// A member that reports a restored backup regardless of the other members.
+    /// A member that always reports that it holds restored data, whatever the other members report.
     pub restored_member: Option<&'static str>,
     /// If set, a pod that checks whether a backup still exists in the backup store completes
     /// immediately with this outcome.

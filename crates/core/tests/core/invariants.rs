@@ -54,7 +54,8 @@ fn event() -> impl Strategy<Value = Event> {
     ]
 }
 
-/// Runs few cases by default to keep the tests fast. Set `PROPTEST_CASES` to run more.
+/// Returns the proptest configuration, with few cases to keep the tests fast. Set `PROPTEST_CASES`
+/// to run more.
 pub fn config() -> ProptestConfig {
     let default = ProptestConfig {
         failure_persistence: None,
@@ -277,7 +278,8 @@ fn holds_data(world: &World) -> bool {
     world.volumes.values().any(|volume| volume.has_data)
 }
 
-/// Sends every component, because a merge patch replaces the whole list.
+/// Sets the member count of the component `name`. The edit lists all components, because a merge
+/// patch replaces the whole list.
 fn scale_component(world: &mut World, name: &str, members: Option<u32>) {
     let mut spec = world.database.spec.clone();
     spec.component_or_insert(name).members = members;

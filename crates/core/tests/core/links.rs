@@ -16,8 +16,8 @@ use serde_json::{Value, json};
 use crate::fixture::Fixture;
 use crate::world::{NAME, Shape, World, from};
 
-/// The writable side and the phase of the replication link in each epoch, starting at epoch 1. The
-/// Database under test is the link's target.
+/// The writable side and the phase of the replication link for each configuration version (epoch),
+/// starting at 1. The Database under test is the link's target.
 const EPOCHS: [(&str, &str); 6] = [
     ("Source", "Proposed"),
     ("Source", "Seeding"),
@@ -27,7 +27,8 @@ const EPOCHS: [(&str, &str); 6] = [
     ("Target", "Switching"),
 ];
 
-/// Reconciles the `LocalDatabaseLink` for `epoch` until only a status update remains.
+/// Reconciles the `LocalDatabaseLink` with the configuration version `epoch` (see [`EPOCHS`]) until
+/// only a status update remains.
 fn follow(world: &mut World, epoch: usize, endpoint: &Value) -> LocalDatabaseLinkStatus {
     let (writer, phase) = EPOCHS[epoch - 1];
     let peer = json!({"site": "west", "namespace": "shop", "name": NAME});

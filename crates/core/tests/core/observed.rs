@@ -34,17 +34,17 @@ pub struct ObservedState {
     /// Whether the Database has a status. If not, this is the first reconcile.
     #[serde(default)]
     status: bool,
-    /// Whether the plan shows the objects that are created.
+    /// Whether the golden file's plan includes the Kubernetes objects that are created.
     #[serde(default)]
     pub objects_in_plan: bool,
     /// UID of the cluster that the objects belong to.
     #[serde(default = "own_uid")]
     cluster_uid: String,
-    /// Ordinal of the recorded bootstrap member.
+    /// Ordinal of the member that the status names to bootstrap the cluster.
     bootstrap_member: Option<u32>,
     #[serde(default)]
     bootstrapped: bool,
-    /// Ordinal of the recorded leader.
+    /// Ordinal of the member that the status names as leader.
     leader: Option<u32>,
     #[serde(default)]
     members: Vec<Member>,
@@ -65,10 +65,11 @@ struct Member {
     ordinal: u32,
     /// The recorded state, or `None` if the status does not list the member.
     state: Option<MemberState>,
-    /// `bound`, `left` or `absent`.
+    /// State of the member's volume claim: `bound`, `left` (retained after the member's removal) or
+    /// `absent`.
     #[serde(default = "bound")]
     claim: String,
-    /// `running`, `terminating`, `failed` or `absent`.
+    /// State of the member's pod: `running`, `terminating`, `failed` or `absent`.
     #[serde(default = "running")]
     pod: String,
     /// Whether the member's agent is unreachable.
@@ -82,7 +83,7 @@ struct Member {
     pending_restart: Vec<String>,
     #[serde(default)]
     operations: Vec<OperationReport>,
-    /// Whether the member's volume differs from the recorded one.
+    /// Whether the member reports a different volume than the Database's status lists for it.
     #[serde(default)]
     replaced: bool,
 }
@@ -190,7 +191,7 @@ fn incarnation(ordinal: u32) -> String {
 }
 
 impl ObservedState {
-    /// Expands the description into a snapshot.
+    /// Builds the `Snapshot` of `database` that this test case describes.
     pub fn snapshot(&self, mut database: Database) -> Snapshot {
         database.metadata.uid = Some(own_uid());
         database.metadata.resource_version = Some("1".into());

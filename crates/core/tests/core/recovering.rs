@@ -133,7 +133,8 @@ fn unreachable_or_unknown_node_causes_no_member_removal() {
     }
 }
 
-/// The engine refuses every leave while it has at most three members.
+/// Fails all pending `leave` and `forget` operations while the simulated engine has at most three
+/// members.
 fn refuse_leaves(world: &mut World) {
     let is_small = world.engine.members.len() <= 3;
     for (request, report) in world

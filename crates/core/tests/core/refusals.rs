@@ -164,7 +164,8 @@ fn uninspected(database: &Database, class: Option<&DatabaseClass>) -> ImageFacts
     })
 }
 
-/// The message for a Database whose class has one image with this manifest and these verbs.
+/// Returns the validation message for a Database whose class has one image with the given manifest
+/// and lifecycle commands (`verbs`).
 fn inspection_message(manifest: &Value, verbs: &[&str]) -> String {
     let mut class = acme(&["1"]);
     let verbs = verbs.iter().map(ToString::to_string).collect();
@@ -271,7 +272,8 @@ fn an_image_that_is_being_inspected_degrades_nothing() {
     );
 }
 
-/// The messages for a `found` call that failed with `exit` and `result`.
+/// Returns the status messages after the image's `found` (bootstrap) command failed with `exit` and
+/// `result`.
 fn bootstrap_failure(exit: Exit, result: VerbResult) -> Vec<String> {
     let mut world = World::new(Shape::Agent, json!({}));
     world.until("an operation", |world| !world.delivered.is_empty());
@@ -327,7 +329,7 @@ fn failed_verb_is_reported_with_its_own_message() {
     );
 }
 
-/// The messages for valid edits that cannot be carried out.
+/// Returns the status messages for spec edits that are valid but cannot be carried out.
 fn obstacles() -> Vec<String> {
     let mut world = World::ready(Shape::Quorum, json!({"members": 3}));
     world.edit(json!({"members": 1}));

@@ -23,7 +23,7 @@ fn order(fixture: Fixture, replaces: Option<&str>) -> Fixture {
     order_with(fixture, replaces, json!({}))
 }
 
-/// Like [`new_operation`], with further fields of `spec.restore`.
+/// Requests an in-place restore, with additional fields for the operation's `spec.restore`.
 fn order_with(mut fixture: Fixture, replaces: Option<&str>, mut restore: Value) -> Fixture {
     let own = json!(fixture.world.database.status)["clusterUid"].take();
     restore["from"] = from();
@@ -41,7 +41,8 @@ fn staged() -> Fixture {
     order(Fixture::new(json!({"members": 3})), None)
 }
 
-/// Sets the conditions of the staging Database, each as `TYPE STATUS REASON`.
+/// Sets the conditions of the in-place restore's temporary Database, each given as
+/// `TYPE STATUS REASON`.
 fn report(fixture: &mut Fixture, conditions: &[&str]) {
     let conditions = conditions.iter().map(|it| {
         let words: Vec<_> = it.split(' ').collect();
@@ -355,7 +356,8 @@ fn backups_of_the_replaced_cluster_do_not_protect_a_stopped_database() {
     assert!(json!(fixture.world.database.status)["backup"]["lastBackupTime"].is_null());
 }
 
-/// Otherwise the restored members would restart after the switch, to turn archiving on.
+/// The temporary Database of an in-place restore must use the target's log archiving setting.
+/// Otherwise the restored members would need a restart to enable archiving.
 #[test]
 fn staged_members_spool_their_log_if_the_target_archives_it() {
     for archives in [false, true] {

@@ -102,7 +102,8 @@ fn a_database_without_status_adopts_its_pods_and_remembers_its_requests() {
     assert_eq!(world.stopped, [""; 0]);
 }
 
-/// The status of a DatabaseBackup that is recreated with its annotations and this metadata.
+/// Returns the status that a DatabaseBackup recovers from its annotations after it is re-created
+/// with `metadata` and without a status. `complete` is its original `Complete` status.
 fn restored_status(complete: &str, metadata: &Value) -> Value {
     let time = "2026-01-01T00:00:00Z";
     let condition = json!({"type": "Complete", "status": complete, "reason": "Stored", "message": "", "lastTransitionTime": time});

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use crate::world::{Shape, World};
 
-/// The planned route writes, each as `service epoch: members`.
+/// Returns the planned EndpointSlice writes, each formatted as `service epoch: members`.
 fn planned(snapshot: &Snapshot) -> Vec<String> {
     let desired = validate::routed(snapshot).unwrap();
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
@@ -303,7 +303,8 @@ fn reads_continue_without_a_leader() {
     assert_eq!((members("orders"), members("orders-ro")), (0, 2));
 }
 
-/// A settled Database after its leader's pod received these addresses, the primary one first.
+/// Returns the snapshot of a ready Database whose leader's pod has the given IP addresses, the
+/// primary one first.
 fn with_leader_at(addresses: &[&str]) -> Snapshot {
     let mut snapshot = World::ready(Shape::Agent, json!({"members": 1})).snapshot();
     let status = pod_of(&mut snapshot, "orders-0").status.as_mut().unwrap();

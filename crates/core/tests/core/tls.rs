@@ -247,7 +247,8 @@ fn overlap_begins_when_all_members_have_the_new_ca() {
     assert_eq!(keyring(&world).authority, old);
 }
 
-/// Advances the clock to the next scheduled action and settles.
+/// Advances the clock to the next scheduled action and reconciles, with simulated operator crashes,
+/// until nothing changes.
 fn next(world: &mut World) {
     world.now = world.plan().due.unwrap();
     world.settle_with_crashes(1);

@@ -180,7 +180,7 @@ impl World {
             .phase
     }
 
-    /// How many specs have the new version.
+    /// Returns the number of Databases whose `spec.version` is `new`.
     pub fn changed(&self) -> usize {
         self.databases
             .values()

@@ -17,7 +17,7 @@ struct Run {
     seed: u64,
     random: StdRng,
     world: World,
-    /// Earlier states, used for stale reads and restores.
+    /// Earlier states of the simulation, used to simulate stale reads and restores from a backup.
     past: Vec<World>,
     in_flight: Vec<LocalDatabaseLink>,
     /// The last acknowledged client write.

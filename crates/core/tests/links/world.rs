@@ -79,7 +79,8 @@ impl Site {
         }
     }
 
-    /// Whether any member's view allows writes. Any member can be elected leader.
+    /// Whether any member's configuration allows writes. One such member suffices, because any
+    /// member can be elected leader.
     pub fn is_writable(&self) -> bool {
         self.views
             .iter()
@@ -220,7 +221,7 @@ impl World {
         }
     }
 
-    /// Sends the current view to a member.
+    /// Sends the site's current replication link configuration to a member.
     pub fn send_view(&mut self, side: usize, member: usize) {
         let site = &mut self.sites[side];
         let (new, held) = (
@@ -232,8 +233,7 @@ impl World {
         }
     }
 
-    /// Returns the peer's data if this side connects to the peer and the peer accepts the
-    /// connection.
+    /// Returns the other Database's data if this side connects to it and it accepts the connection.
     fn peers_data(&self, side: usize, own: &LinkView) -> Option<Vec<u64>> {
         let peer = &self.sites[1 - side];
         let accepts = |it: &LinkView| {
@@ -246,7 +246,7 @@ impl World {
         (own.link.dials() && peer.views.iter().flatten().any(accepts)).then(|| peer.data.clone())
     }
 
-    /// Lets a member replicate data as far as its view allows.
+    /// Lets a member replicate data if its replication link configuration allows it.
     pub fn copy(&mut self, side: usize, member: usize) {
         let Some(view) = self.sites[side].views[member].clone() else {
             return;

@@ -37,7 +37,8 @@ pub struct Database {
     pub retained_from: usize,
     /// Number of times that the log retained for followers was trimmed.
     pub trims: u32,
-    /// The leader's `trims` at the last read. The leader retains the log until its next trim.
+    /// The leader's log trim count (`trims`) when this follower last read from it. The leader
+    /// retains the log for this follower until it trims again.
     pub attached: Option<u32>,
     /// Term of the leader that this log was copied from. Reported once the copy is complete.
     pub copied_in: Option<Epoch>,

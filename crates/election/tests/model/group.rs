@@ -14,8 +14,9 @@ use crate::database::{Database, Mode};
 /// Limits on the explored state space, which grows very quickly.
 #[derive(Clone, Copy, Debug)]
 pub struct Bounds {
-    /// The initial (`begin`) and desired (`end`) number of voters.
+    /// The number of voters at the start of the model run.
     pub begin: u16,
+    /// The number of voters that the operator requests during the model run.
     pub end: u16,
     /// Maximum number of election timeouts.
     pub elections: u8,
@@ -45,7 +46,8 @@ pub struct Packet {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Content {
     Message(Message),
-    /// Acknowledges the log of the receiver's engine process up to `length`.
+    /// A follower's acknowledgement that it has replicated the receiving engine's log up to
+    /// `length`.
     Confirm {
         process: u32,
         length: usize,

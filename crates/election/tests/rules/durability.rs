@@ -43,7 +43,8 @@ fn higher_durability_is_guaranteed_once_a_quorum_has_caught_up() {
     assert_eq!(leader.0.guaranteed_durability(), Some(Durability::Quorum));
 }
 
-/// The data of a failed candidate must not look newer than it is.
+/// A leader's term is added to the term history only after a majority has accepted the leader, so
+/// that a failed candidate's data does not look newer than it is.
 #[test]
 fn a_term_enters_the_chain_when_a_majority_has_accepted_the_leader() {
     let before = Chain::default().extended(5, 0);
@@ -51,7 +52,8 @@ fn a_term_enters_the_chain_when_a_majority_has_accepted_the_leader() {
     assert_eq!(leader(3).0.stored().chain, before.extended(6, 10));
 }
 
-/// Resigning earlier would let another member lead while this engine may still accept writes.
+/// A restarted leader resigns only after its engine rejects writes. Otherwise two members could
+/// accept writes at once.
 #[test]
 fn a_restarted_leader_resigns_once_its_engine_is_fenced() {
     let resigns = |output: Vec<(MemberId, Message)>| {

@@ -70,7 +70,8 @@ fn exchange(former: &mut Member, chosen: &mut Member, message: Message, now: Mil
     }
 }
 
-/// Member 0 sends its heartbeat first, and must still end up following member 2.
+/// Asserts that the previous leader `former` ends up following `chosen`, the member picked for a
+/// forced recovery, even though `former` sends its heartbeat first.
 fn assert_chosen_prevails(mut former: Member, mut chosen: Member) {
     let heartbeat = next_heartbeat(&mut former, 2);
     let now = heartbeat.sent;

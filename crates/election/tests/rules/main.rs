@@ -49,7 +49,8 @@ fn stored(voters: Voters) -> Stored {
     }
 }
 
-/// A participant whose engine applies orders immediately, or hangs if the flag is set.
+/// An election participant with a simulated engine. The engine applies role changes immediately, or
+/// hangs if the `bool` is true.
 struct Member(Participant, bool);
 
 impl Member {
@@ -92,7 +93,8 @@ impl Member {
         self.receive(0, Message::Heartbeat(heartbeat), now);
     }
 
-    /// Whether this member grants a pre-vote to a `candidate` whose register has this version.
+    /// Whether this member grants a pre-vote to a `candidate` whose election configuration has the
+    /// given `version`.
     fn grants_pre_vote(&mut self, candidate: u16, version: (u64, u64), now: Millis) -> bool {
         let answer = self.receive(candidate, Message::PreVote { version }, now);
         let granted = |(_, message): &_| matches!(message, Message::PreVoteGranted { .. });
@@ -124,7 +126,8 @@ fn vote(voters: Voters, given_up: Option<Position>) -> Message {
     })
 }
 
-/// Member 0 after it has won a new election, but before any voter has accepted its register.
+/// Returns member 0 of a group of `count` after it has won an election, but before any voter has
+/// accepted it as the leader.
 fn elected(count: u16) -> Member {
     elected_with(stored(voters(count)), None)
 }
@@ -269,7 +272,8 @@ fn an_unresponsive_follower_does_not_count_towards_permitting_a_rebuild() {
     );
 }
 
-/// Until a rebuild completes, the next member may have the only copy besides the leader's.
+/// Members are rebuilt one at a time, because the next member to rebuild may hold the only copy of
+/// the data besides the leader's.
 #[test]
 fn rebuilds_run_one_at_a_time_and_skip_unresponsive_members() {
     let mut leader = leader(3);
@@ -308,7 +312,8 @@ fn a_voter_that_is_being_rebuilt_does_not_keep_a_longer_copy_from_leading() {
     assert!(!leads(11), "the voter may have acknowledged more writes");
 }
 
-/// A member with a long log replay reports its position late.
+/// With `Async` durability, an election waits for a member whose replication position is still
+/// unknown, for example during a long log replay.
 #[test]
 fn under_async_a_copy_of_unknown_length_is_waited_for() {
     let mut stored = stored(voters(3));

@@ -63,8 +63,8 @@ impl Invariants {
             }));
     }
 
-    /// Checks that promises and register versions never decrease, that an epoch has one leader, and
-    /// that voters change one at a time.
+    /// Checks a change of a member's election state: its vote and configuration version never
+    /// decrease, each epoch has one leader, and voters change one at a time.
     pub fn stored(&mut self, member: MemberId, old: &Stored, new: &Stored) {
         assert!(
             old.promised.epoch <= new.promised.epoch,
@@ -142,8 +142,8 @@ impl Invariants {
         );
     }
 
-    /// Whether a leader is writable, all members follow it with the same data, and their registers
-    /// match the view.
+    /// Whether a leader accepts writes, all other members follow it with the same data, and every
+    /// member's election configuration matches the operator's request `view`.
     pub fn has_converged(&self, now: Millis, members: &[Member], view: &View) -> bool {
         let Some(leader) = members.iter().position(|member| member.writable(now)) else {
             return false;

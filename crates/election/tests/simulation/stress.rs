@@ -9,10 +9,11 @@ use backlot_election::{
 use crate::from_env;
 use crate::world::{Event, LEASE, World};
 
-/// One write of the election state syncs twice, and each sync takes two seconds.
+/// Simulated duration of one write of the election state to a slow disk: two syncs of two seconds
+/// each.
 const SLOW_WRITE: Millis = 4_000;
 
-/// A disk that blocks its member for each write.
+/// A simulated disk on which each write of the election state blocks the member for some time.
 #[derive(Clone, Default)]
 pub struct SlowDisk {
     pub latency: Millis,
@@ -34,7 +35,7 @@ impl SlowDisk {
 
 #[derive(Clone, Copy, Debug)]
 pub enum Stress {
-    /// A write has been in progress for another keepalive interval.
+    /// Another keepalive interval has passed while `member` is writing its election state to disk.
     Writing { member: usize, boot: u32 },
     /// An agent is repeatedly starved of CPU for a short time.
     Starve { member: usize },

@@ -106,7 +106,8 @@ pub enum Event {
 
 pub struct World {
     pub now: Millis,
-    /// How long members that start wait for the previous leader.
+    /// How long a newly started member delays standing for election, so that the previous leader
+    /// can be elected again.
     pub cold_start: Millis,
     pub faults_until: Millis,
     pub time_to_heal: Millis,

@@ -112,8 +112,8 @@ impl Format {
         table
     }
 
-    /// Streams a list. Items are serialized as the client reads them, so the hub holds only
-    /// pointers.
+    /// Returns a streaming response that lists `all`. Each item is serialized only when the client
+    /// reads it, which limits memory use.
     pub fn list<K: Served>(self, revision: u64, all: Vec<Arc<K>>) -> Response {
         let (envelope, items) = self.envelope::<K>(&revision.to_string());
         let mut open = envelope.to_string();
@@ -127,7 +127,8 @@ impl Format {
         ([(CONTENT_TYPE, "application/json")], body).into_response()
     }
 
-    /// Returns a list object without items, and the key under which the items belong.
+    /// Returns an empty list or table response, and the name of the JSON field that must hold its
+    /// items.
     fn envelope<K: Served>(self, revision: &str) -> (Value, &'static str) {
         let metadata = json!({"resourceVersion": revision});
         if self == Self::Objects {

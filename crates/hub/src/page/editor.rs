@@ -305,7 +305,8 @@ async fn class_with_manifest(
     Ok((class, manifest))
 }
 
-/// Applies an edit of the form's memory field to the memory fields that the Database already sets.
+/// Moves or copies an edited memory limit in `patch` to the memory request, if the Database has a
+/// request. The limit is kept only if the Database already has one.
 fn sync_memory_request(patch: &mut Value, current: &Resources) {
     if current.requests.memory.is_some()
         && let Some(limit) = patch.pointer_mut(MEMORY_LIMIT)

@@ -77,8 +77,8 @@ fn apply_at_site(world: &World, local_link: &LocalDatabaseLink) -> bool {
     role == "Writer"
 }
 
-/// Runs the sites, restarting the hub after a crash, until the link's summary contains `fragment`.
-/// The fragment `gone` waits for the link's removal.
+/// Simulates the managed clusters until the DatabaseLink's summary contains `fragment`, and
+/// restarts the hub if it crashes. Pass `gone` to wait for the link's deletion.
 async fn wait_for(world: &mut World, fragment: &str) {
     for _ in 0..90 {
         sleep_seconds(1).await;

@@ -20,7 +20,8 @@ fn roll_out(world: &World, change: &Value) {
     rollouts::start(&world.hub);
 }
 
-/// Runs the sites, restarting the hub after a crash. Returns the DatabaseRollout's summary.
+/// Simulates the operator for about a minute, and restarts the hub if it crashes. Returns the
+/// DatabaseRollout's summary.
 async fn run(world: &mut World) -> String {
     for _ in 0..8 {
         sleep_seconds(8).await;

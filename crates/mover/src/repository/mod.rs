@@ -97,7 +97,7 @@ pub struct Snapshot {
 
 /// Backup data that has been uploaded but not yet committed as a restic snapshot.
 pub struct Draft {
-    /// The result of each stream.
+    /// The size, checksum and verb output of each uploaded data stream.
     pub parts: Vec<Part>,
     /// Total length of the streams in bytes.
     pub bytes: u64,

@@ -116,8 +116,8 @@ impl tower::Service<connect::dns::Name> for Resolver {
     }
 }
 
-/// Refuses link-local addresses, and the two metadata services outside of them (Alibaba's, and
-/// Amazon's for IPv6).
+/// Rejects addresses that can reach a cloud metadata service: all link-local addresses, Alibaba
+/// Cloud's metadata address and the AWS IPv6 metadata address.
 fn check_address(address: IpAddr) -> io::Result<()> {
     let is_refused = match address.to_canonical() {
         IpAddr::V4(it) => it.is_link_local() || it == Ipv4Addr::new(100, 100, 100, 200),

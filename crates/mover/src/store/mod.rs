@@ -92,7 +92,8 @@ impl Store {
         }
     }
 
-    /// Limits the size of a namespace's directory.
+    /// Returns this store with `quota` applied to the total size of the objects in `namespace`'s
+    /// directory.
     #[must_use]
     pub fn with_quota(mut self, namespace: &str, quota: Option<Arc<Quota>>) -> Self {
         self.quota = quota.map(|quota| (quota, self.path_of(namespace)));

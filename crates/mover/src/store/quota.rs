@@ -38,7 +38,8 @@ impl Quota {
         }
     }
 
-    /// Fails unless `bytes` more fit into the namespace's directory.
+    /// Reserves `bytes` of the namespace's storage quota for a write. Fails if the quota would be
+    /// exceeded.
     pub(super) fn reserve(&self, namespace: &Store, bytes: u64) -> Result<()> {
         let mut allowance = self
             .allowance

@@ -199,9 +199,9 @@ pub enum Fault {
     EveryNth(u64),
     /// Every nth request, if it is a write, takes effect but reports an error.
     LosesReplies(u64),
-    /// Nothing works from this request on, as if the mover were killed.
+    /// All store requests fail from the given request number on, as if the backup pod were killed.
     GoneAt(u64),
-    /// No write works from this request on.
+    /// All writes fail from the given request number on, as if the store were full.
     FullAt(u64),
     /// Every nth request, if it is a read, returns one wrong byte.
     Damages(u64),
@@ -212,7 +212,7 @@ pub enum Fault {
 #[derive(Debug, Default)]
 pub struct FaultyStore {
     pub objects: InMemory,
-    /// The fault, and the requests since it began.
+    /// The injected fault, and the number of store requests since it was injected.
     state: Mutex<(Fault, u64)>,
 }
 

@@ -229,7 +229,8 @@ fn wrong_password_prevents_archiving() {
     assert_eq!(fixture.members[1].state().spool.len(), 1);
 }
 
-/// Lets the archiver run one round, and fails all later ones so that it returns.
+/// A test environment that lets the log archiver complete one round, then fails all later rounds so
+/// that the archiver returns.
 struct OneRound(Fixture, AtomicBool);
 
 impl Surroundings for OneRound {

@@ -12,7 +12,8 @@ fn with_backup_sets(data: &[u8]) -> Fixture {
     fixture
 }
 
-/// Restores the backup and returns the data that the members received, in share order.
+/// Restores a multi-member backup and returns the data that the members received, in the order of
+/// the backup's streams.
 fn restored(fixture: &Fixture) -> Option<Vec<u8>> {
     let first = fixture.restore(json!({})).ok()?;
     assert_eq!(first[0].1, b"schema");

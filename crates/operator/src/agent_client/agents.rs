@@ -44,7 +44,7 @@ const EXTRA_TIME_PER_DATABASE: Duration = Duration::from_millis(5);
 /// member. The bootstrap (`found`) and `join` commands return it.
 const RETAINED_OUTPUT_KEY: &str = "engineId";
 
-/// How to reach the members of one cluster.
+/// The addresses and TLS credentials needed to connect to the agents of one database cluster.
 #[derive(Clone, Debug)]
 pub struct Access {
     /// UID of the cluster, which is part of every certificate name.
@@ -99,12 +99,12 @@ pub struct NetworkAgents {
 }
 
 struct Cluster {
-    /// The certificates from which `identity` was built. Changes to other entries of the Secret do
-    /// not require new connections.
+    /// The PEM certificates from which the TLS identity was built. Connections are reopened when
+    /// these change, but not when other entries of the cluster's Secret do.
     certificate: Vec<u8>,
     identity: Identity,
     since: Instant,
-    /// Number of mutating requests sent to the members. Invalidates cached query results.
+    /// Number of mutating requests sent to the members. A change invalidates cached query results.
     mutation_count: Arc<AtomicU64>,
     members: HashMap<String, Member>,
 }
@@ -346,7 +346,8 @@ fn has_changed(present: Option<&Observed<MemberStatus>>, next: &Observed<MemberS
     }
 }
 
-/// Removes the operation output that planning does not read, because it can be large.
+/// Removes the output of operations from a member's status, because it can be large. Keeps only
+/// [`RETAINED_OUTPUT_KEY`], which the operator needs.
 fn strip_output(mut report: MemberStatus) -> MemberStatus {
     for operation in &mut report.operations {
         let output = operation.result.output.take();

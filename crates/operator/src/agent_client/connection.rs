@@ -70,7 +70,8 @@ pub enum CallError {
         /// Cause of the failure.
         why: String,
     },
-    /// A call is still in progress. Repeat the request later to get the response.
+    /// An earlier or the current call to the agent is still in progress. Repeat the request later
+    /// to get the response.
     #[error("the agent has not responded yet")]
     Late,
     /// The agent rejected the request.

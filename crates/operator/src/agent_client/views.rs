@@ -25,7 +25,7 @@ pub(crate) struct Views {
     number: u64,
     components: BTreeMap<String, ComponentView>,
     durability: Option<DurabilityLevel>,
-    /// Whether some members may not have applied the latest engine settings yet.
+    /// Whether the engine settings have changed and some members may not have applied them yet.
     are_settings_new: bool,
     /// The error message of each member that rejected the last configuration sent to it.
     refused: BTreeMap<String, String>,
@@ -54,9 +54,9 @@ pub(crate) fn known(snapshot: &Snapshot) -> impl Iterator<Item = (&String, &Memb
 }
 
 impl Views {
-    /// Sets the digest and generation of the configuration for members (`ClusterView`). Draws a new
-    /// generation from `numbers` if the content or the operator's leader election epoch has
-    /// changed.
+    /// Sets the digest and generation of the members' configuration `view`. The generation changes
+    /// only if the content or the operator's leader election epoch has changed. `numbers` is the
+    /// counter for new generations.
     pub(crate) fn number(&mut self, mut view: ClusterView, numbers: &AtomicU64) -> ClusterView {
         let digest = digest(&view);
         if self.digest != digest || self.number >> 32 != view.operator_epoch {
@@ -131,9 +131,9 @@ fn holds(status: &MemberStatus, view: &ClusterView) -> bool {
         || status.view_digest.as_ref() == Some(&view.digest)
 }
 
-/// The generation under which all reachable members have stored this configuration, or `None` if it
-/// must be sent. With `has_operations`, the generation must have been issued by the current
-/// operator leader, so that members reject a previous operator that is still running.
+/// Returns the generation under which all reachable members have stored the configuration `view`,
+/// or `None` if it must be sent again. If `has_operations` is set, the current operator leader must
+/// have issued that generation, so that members reject a former leader that is still running.
 pub(crate) fn stored_generation(
     snapshot: &Snapshot,
     view: &ClusterView,

@@ -94,7 +94,7 @@ pub struct ClassController {
     pub caches: Caches,
     /// Configuration for the pods that read the manifest of a database image.
     pub inspector: Inspector,
-    /// Images that are in use but have no DatabaseImage.
+    /// Container images that Databases use but whose DatabaseImage object is missing.
     pub lost_images: watch::Receiver<LostImages>,
 }
 
@@ -311,8 +311,8 @@ fn pod_name(class: &DatabaseClass, version: &ClassVersion) -> String {
     format!("backlot-inspect-{}", &format!("{hash:x}")[..12])
 }
 
-/// Whether the pod uses this agent image. An older agent omits manifest fields that it does not
-/// know.
+/// Whether the image inspection pod uses the agent image `image`. This matters because an older
+/// agent omits manifest fields that it does not know.
 fn has_agent(pod: &Pod, image: &str) -> bool {
     pod.annotations()
         .get(AGENT)

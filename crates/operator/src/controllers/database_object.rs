@@ -26,9 +26,9 @@ use crate::runtime::status;
 
 /// Poll interval while a response is pending or the Database's state is not known yet.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Retry delay while the object is blocked.
+/// Delay before a DatabaseObject that has not reached its desired state is reconciled again.
 const RETRY_DELAY: Duration = Duration::from_secs(15);
-/// Interval between drift checks.
+/// Interval between checks that the object in the engine still matches its DatabaseObject.
 const DRIFT_CHECK_INTERVAL: Duration = Duration::from_mins(2);
 
 /// The DatabaseObject controller.

@@ -27,8 +27,8 @@ use crate::runtime::status;
 
 /// Poll interval for an unfinished operation.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Poll interval for an operation that waits for a user, possibly for an hour. It is longer than
-/// usual because each poll queries the API server.
+/// Poll interval for a DatabaseOperation that waits for user action, possibly for an hour. It is
+/// longer than [`POLL_INTERVAL`] because each poll queries the API server.
 const QUERY_POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// Maximum number of times that one reconcile runs queries and plans again with their results.
 const MAX_QUERY_ROUNDS: usize = 3;

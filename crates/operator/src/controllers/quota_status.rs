@@ -16,7 +16,8 @@ use crate::runtime::caches::Caches;
 
 /// Delay before the next attempt while the Databases of the namespace have not been listed.
 const CACHE_RETRY_DELAY: Duration = Duration::from_secs(1);
-/// Interval at which the usage is recomputed from the caches. Databases trigger no reconcile.
+/// Interval at which a quota's usage is recomputed from the caches. Polling is needed because
+/// changes to Databases do not trigger this controller.
 const RESYNC_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The controller that writes the status of a DatabaseQuota.

@@ -182,7 +182,7 @@ impl Caches {
         self.has_synced(namespace) && (has("") || has(namespace))
     }
 
-    /// Returns the Databases to reconcile when an account's Secret changes. They are referenced by
+    /// Returns the Databases to reconcile when an account's Secret changes: those of all
     /// DatabaseAccounts that are named `to.name` and may use Secrets in `to.namespace`.
     pub fn databases_of_accounts(&self, to: &Key) -> Vec<Key> {
         let database = |account: Arc<DatabaseAccount>| {

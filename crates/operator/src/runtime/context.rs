@@ -32,7 +32,8 @@ pub struct Operator<A> {
     /// The highest epoch (sequence number) of the operator's leader election that any member's
     /// agent has reported.
     pub seen_epoch: SeenEpoch,
-    /// Images that the class controller must inspect again.
+    /// Container images that Databases use but whose DatabaseImage is missing. The DatabaseClass
+    /// controller inspects them again.
     pub lost_images: watch::Sender<LostImages>,
     /// How long a local volume may have no usable node before it counts as lost.
     pub replace_after: Duration,
@@ -76,8 +77,8 @@ impl<A> Operator<A> {
         self.facts.platform.clone()
     }
 
-    /// A copy of a new object with the labels and annotations that it inherits from the
-    /// installation and its Database. `database` names a Database in its namespace.
+    /// Returns a copy of `object` with the labels and annotations that it inherits from the
+    /// installation and, if given, from the Database named `database` in the same namespace.
     pub(crate) fn with_metadata<K>(&self, object: &K, database: Option<&String>) -> K
     where
         K: Resource<DynamicType = ()> + Clone,

@@ -20,8 +20,9 @@ use crate::runtime::caches::Caches;
 pub(crate) struct Reservations(Mutex<HashMap<Key, Footprint>>);
 
 impl Reservations {
-    /// Adds the quotas to `snapshot`, and reserves the resource usage of the spec that validation
-    /// accepts.
+    /// Adds the namespace's DatabaseQuotas and the usage of its other Databases to `snapshot`.
+    /// Reserves the resources of this Database's accepted spec, so that concurrent reconciles
+    /// cannot exceed a quota.
     pub(crate) fn reserve(&self, caches: &Caches, key: &Key, snapshot: &mut Snapshot) {
         let quotas = caches.quotas.in_namespace(&key.namespace);
         let mut granted = self.lock();

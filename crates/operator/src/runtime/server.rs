@@ -53,7 +53,8 @@ async fn ready(State(state): State<ServerState>) -> (StatusCode, &'static str) {
     }
 }
 
-/// Proves to another replica that this process is the current leader.
+/// Handles a standby replica's liveness probe by signing its challenge. Responds with 503 if this
+/// process is not the leader.
 async fn leader(
     State(state): State<ServerState>,
     Path(challenge): Path<String>,

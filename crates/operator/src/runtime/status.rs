@@ -36,8 +36,8 @@ where
     Ok(())
 }
 
-/// Records or clears a rejected Kubernetes API write of the controller `source` in the status and
-/// the events of `owner`.
+/// Reports in the status and events of `owner` that Kubernetes rejected a write by the controller
+/// `source`, or clears that report.
 pub(crate) async fn report<K>(
     client: &Client,
     owner: &K,

@@ -74,8 +74,8 @@ fn issue(ca_certificate: &str, ca_key: &str, name: &str) -> Result<(String, Stri
     Ok((params.signed_by(&key, &issuer)?.pem(), key.serialize_pem()))
 }
 
-/// Issues member certificates from the CA whose entries start with `prefix`. With `is_new`, also
-/// generates that CA and the operator's certificate.
+/// Issues certificates for `members` from the CA whose Secret keys start with `prefix`. If `is_new`
+/// is set, first generates that CA and the operator's certificate.
 fn keys(
     order: &SecretRequest,
     prefix: &str,

@@ -18,7 +18,7 @@ use tokio::net::TcpListener;
 
 use crate::world::{NAMESPACE, from};
 
-/// A class `fake` with one image, and an operator that inspects.
+/// A test fixture with a DatabaseClass `fake` that has one image, and an operator to inspect it.
 struct Fixture {
     server: ApiServer,
     connection: Connection,

@@ -38,7 +38,8 @@ fn object<K: HealthRules + DeserializeOwned>(spec: &Value, conditions: &str) -> 
     object
 }
 
-/// The states that every kind has. `failure` is the conditions of a failed object.
+/// Returns the health test cases that apply to every kind. `failure` lists the conditions of a
+/// failed object of kind `K`.
 fn states<K: HealthRules + Serialize + DeserializeOwned>(spec: &Value, failure: &str) -> Vec<Case> {
     let current: K = object(spec, &format!("{}/True/Done", K::PRIMARY));
     let working: K = object(spec, &format!("{}/False/Waiting", K::PRIMARY));

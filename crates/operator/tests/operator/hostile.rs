@@ -72,7 +72,8 @@ fn deep() -> Value {
     (0..1000).fold(json!({}), |inner, _| json!({"f:a": inner}))
 }
 
-/// Foreign objects with a database's labels, ranging from valid to unparsable.
+/// Returns objects that carry a Database's labels but were not created by the operator. They range
+/// from valid to unparsable.
 fn intruders(name: &str, cluster: &str, body: &Value) -> Vec<Value> {
     let changes: [fn(&mut Value); 7] = [
         |_| {},

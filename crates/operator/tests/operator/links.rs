@@ -31,9 +31,10 @@ struct Site {
     topology: Topology,
     lists_grants: bool,
     lists_local_links: bool,
-    /// Every public key that the present link has had.
+    /// Every public key that the current replication link has used.
     keys: BTreeSet<String>,
-    /// If set, every step asserts that the record and the member are still linked.
+    /// If set, every test step asserts that the saved link state and the member both still show the
+    /// replication link.
     must_stay_linked: bool,
 }
 
@@ -269,7 +270,8 @@ impl Site {
     }
 }
 
-/// Fails every third write of a lifecycle, once for each of the three offsets.
+/// Runs the replication link lifecycle repeatedly with `fault` injected into every third API write,
+/// so that each write fails in some run.
 async fn survives(fault: Fault) {
     for topology in [Topology::Mirror, Topology::Stretch] {
         run_lifecycles(Site::new(topology).await, fault).await;

@@ -40,7 +40,7 @@ const BACKUP: &str = "namespaces/default/databasebackups/it";
 /// The API server's message for [`Fault::Forbidden`].
 const CAUSE: &str = "the permission was revoked";
 
-/// A world in which every controller runs.
+/// A test fixture that runs all of the operator's controllers.
 struct Fixture {
     world: World,
     backups: BackupController<MemoryAgents>,
@@ -147,7 +147,7 @@ impl Fixture {
         }
     }
 
-    /// Rejects every request like `POST /pods`.
+    /// Makes the API server reject all requests that match `request`, such as `POST /pods`.
     fn reject(&self, request: &str) {
         let (method, path) = request.split_once(' ').unwrap();
         let when = When::Matching {
@@ -329,7 +329,8 @@ fn add_schedule(world: &World) {
     });
 }
 
-/// The rejected request, the change that causes it, and the object that must report it.
+/// A test case: the API request to reject, the change that triggers that request, and the object
+/// that must report the rejection.
 type Case = (&'static str, fn(&World), &'static str);
 
 async fn ready_fixture() -> Fixture {

@@ -142,9 +142,9 @@ async fn an_edit_settles_once_all_members_apply_it_even_across_a_takeover() {
     }
 }
 
-/// Suspends the operator before it receives the response to request number `request`. A second
-/// operator takes over and applies `spec`, and then the first resumes. Returns its remaining
-/// requests, or `None` if it finished before that request.
+/// Suspends the operator before it receives the response to API request number `request`. A second
+/// operator takes over and applies `spec`, and then the first resumes. Returns the requests that
+/// the first operator sent afterwards, or `None` if it never reached that request.
 async fn replace_at(
     world: &mut World,
     request: usize,

@@ -210,8 +210,8 @@ impl Manifest {
         }
     }
 
-    /// Checks the requirements of `membership.founding: together`, where the other members start in
-    /// parallel with the bootstrap member and need its engine to be running.
+    /// Checks the manifest fields that `membership.founding: together` requires. In that mode, all
+    /// members start in parallel and bootstrap needs a running engine.
     fn check_bootstrap(&self, errors: &mut Errors) {
         if self.membership.founding == BootstrapMode::Alone {
             return;

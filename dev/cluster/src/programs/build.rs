@@ -61,7 +61,7 @@ pub const STORAGE_EXTRAS: Build = Build::unoptimized(
         "github.com/kubernetes-csi/external-snapshotter/v8/cmd/snapshot-controller",
     ],
 );
-/// etcd for a packaged Kubernetes.
+/// The etcd build that is used with prebuilt Kubernetes packages.
 pub const ETCD: Build = Build::unoptimized("etcd", "addons", &["./etcd"]);
 /// etcd for benchmarks.
 pub const OPTIMIZED_ETCD: Build = Build {

@@ -238,7 +238,8 @@ fn identity(directory: &Path, file: &str) -> Identity {
     }
 }
 
-/// Writes the key first, so that an existing certificate always has its key.
+/// Writes a certificate and its private key. The key is written first, so that a certificate never
+/// exists without it.
 fn store(files: &Identity, certificate: &str, key: &str) -> Result<()> {
     write(&files.key, key)?;
     write(&files.certificate, certificate)

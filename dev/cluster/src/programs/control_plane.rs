@@ -19,7 +19,7 @@ use crate::programs::certificates::{ADMINISTRATORS, CertificateAuthority};
 use crate::programs::daemon::Daemon;
 use crate::progress::step;
 
-/// The name under which the control plane's programs run.
+/// The [`Daemon::owner`] of the control plane's programs.
 pub const OWNER: &str = "control-plane";
 
 /// Options for starting the control plane.

@@ -86,7 +86,8 @@ impl NodePrograms {
     }
 }
 
-/// Makes containerd mount the pods' network namespaces where a DaemonSet can follow them.
+/// Makes containerd mount the pods' network namespaces in a shared directory, so that a DaemonSet
+/// can see and enter them.
 fn share_pod_networks(node: &Node) -> Result<()> {
     let directory = node.layout.pod_networks().join(node.name);
     let state = node

@@ -17,11 +17,11 @@ use super::resource::{Registry, ResourceType};
 pub(crate) struct Call {
     pub(crate) method: Method,
     pub(crate) resource: Arc<ResourceType>,
-    /// Empty for cluster-wide requests.
+    /// The namespace in the request path. Empty for cluster-wide requests.
     pub(crate) namespace: String,
-    /// Empty for collections.
+    /// The object name in the request path. Empty for requests to a collection.
     pub(crate) name: String,
-    /// Empty for the object itself.
+    /// The subresource in the request path, such as `status`. Empty if there is none.
     pub(crate) subresource: String,
     pub(crate) query: Query,
     pub(crate) content_type: String,

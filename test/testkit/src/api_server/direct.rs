@@ -18,7 +18,7 @@ use super::resource::ResourceType;
 use super::store;
 use super::{ApiServer, Reply};
 
-/// A direct request was refused.
+/// The error response to a request that a test sent directly to the in-memory API server.
 #[derive(Clone, Debug)]
 pub struct Refused {
     /// HTTP status.
@@ -53,7 +53,7 @@ impl From<ApiError> for Refused {
 #[derive(Clone, Debug)]
 pub(crate) struct Stored {
     pub(crate) path: String,
-    /// Empty for cluster-wide kinds.
+    /// The object's namespace. Empty for cluster-scoped kinds.
     pub(crate) namespace: String,
     pub(crate) object: Arc<Value>,
 }

@@ -142,7 +142,7 @@ fn simplify(value: Value) -> Value {
     )
 }
 
-/// The element of an item in a keyed list or a set.
+/// Returns the `FieldsV1` path element that identifies `item` in a keyed list or a set.
 pub(crate) fn item_element(rule: &Rule, item: &Value) -> String {
     match rule {
         Rule::Keyed(keys) => format!("k:{}", Value::Object(item_key(keys, item))),

@@ -30,7 +30,8 @@ struct Owned {
     api_version: String,
 }
 
-/// A field that another manager owns with another value.
+/// A server-side apply conflict: another field manager owns the field and has set a different
+/// value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct FieldConflict {
     pub(crate) manager: String,
@@ -51,7 +52,8 @@ const UNOWNED: &[&str] = &[
     "deletionGracePeriodSeconds",
 ];
 
-/// The part of an object that has owners.
+/// Returns `object` without the fields that never have a field manager, such as `kind` and
+/// server-set metadata.
 pub(crate) fn owned_part(object: &Value) -> Value {
     let mut part = object.clone();
     if let Some(map) = part.as_object_mut() {
@@ -264,7 +266,7 @@ impl Managers {
     }
 }
 
-/// When and in which version a manager set fields.
+/// The time and API version that a `managedFields` entry records.
 #[derive(Clone, Debug)]
 pub(crate) struct Stamp {
     pub(crate) time: String,

@@ -13,7 +13,7 @@ pub(crate) struct Node {
     fields: BTreeMap<String, Node>,
     entries: Option<Box<Node>>,
     items: Option<Box<Node>>,
-    /// How the value here merges.
+    /// How server-side apply merges this value.
     pub(crate) rule: Rule,
     /// Whether the field exists in every object of the kind, so setting a child does not add it.
     pub(crate) always: bool,

@@ -72,7 +72,7 @@ impl State {
         suffix
     }
 
-    /// A fresh address below `prefix`, e.g. `10.96`.
+    /// Allocates an unused IP address that starts with `prefix`, such as `10.96`.
     pub(crate) fn next_address(&mut self, prefix: &str) -> String {
         self.addresses += 1;
         format!(

@@ -37,13 +37,14 @@ pub(crate) struct Watch {
 /// Signals broadcast to all watches. Incrementing a counter sends the signal.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Signals {
-    /// Something was stored, or a connection thawed.
+    /// Incremented to make watches check for new changes, after a write or when a connection's
+    /// frozen cache is released.
     pub(crate) changes: u64,
-    /// Send a bookmark.
+    /// Incremented to make watches send a bookmark event.
     pub(crate) bookmarks: u64,
-    /// End with 410 Gone.
+    /// Incremented to end all watches with 410 Gone.
     pub(crate) expirations: u64,
-    /// Close without an error event.
+    /// Incremented to close all watches without an error event.
     pub(crate) drops: u64,
 }
 

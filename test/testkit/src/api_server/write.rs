@@ -48,7 +48,8 @@ fn create_object(state: &mut State, call: &Call, object: Value, managers: Manage
     finish_create(state, call, object, managers, Some(&manager))
 }
 
-/// Stores a new object; `tracked` becomes the owner of its fields.
+/// Stores a new object. If `tracked` is given, that field manager becomes the owner of the object's
+/// fields.
 pub(crate) fn finish_create(
     state: &mut State,
     call: &Call,
@@ -271,8 +272,8 @@ fn check_preconditions(call: &Call, old: &Value, new: &Value) -> Result<(), ApiE
     Ok(())
 }
 
-/// Stores a changed object, or nothing when nothing changed; `tracked` becomes the owner of what
-/// changed.
+/// Stores `new` unless it equals `old`. If `tracked` is given, that field manager becomes the owner
+/// of the changed fields.
 pub(crate) fn finish_update(
     state: &mut State,
     call: &Call,

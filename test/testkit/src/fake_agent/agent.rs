@@ -52,7 +52,8 @@ pub(super) struct Agent {
     pub(super) inspection: bool,
     pub(super) phase: Phase,
     pub(super) view: Option<ClusterView>,
-    /// Pending lifecycle operations, oldest first, each with whether the engine has stopped since.
+    /// Pending lifecycle operations, such as a restart, oldest first. The flag is set once the
+    /// engine has stopped for that operation.
     pub(super) orders: Vec<(OperationRequest, bool)>,
     /// Running operations and their remaining steps. `None` means that the operation hangs.
     pub(super) working: Vec<(OperationRequest, Option<u32>)>,

@@ -287,7 +287,8 @@ impl State {
         Some(())
     }
 
-    /// Completes the oldest lifecycle operation, as failed if `refused` is set.
+    /// Completes the oldest pending lifecycle operation, such as a restart. If `refused` is set,
+    /// the operation fails with that reason.
     pub(super) fn finish_order(
         &mut self,
         pod_key: &PodKey,

@@ -50,7 +50,7 @@ impl<W: Workload> Cluster<W> {
     }
 }
 
-/// A number, or a percentage of `whole` rounded up.
+/// Resolves an integer or a percentage of `whole` to a count. Percentages are rounded up.
 fn share(value: &IntOrString, whole: i64) -> i64 {
     match value {
         IntOrString::Int(number) => i64::from(*number),

@@ -17,9 +17,10 @@ use crate::api_server::{Refused, label_selector_matches};
 enum Volumes {
     /// All claims are bound. Holds the eligible nodes, or `None` for any node.
     Bound(Option<Vec<String>>),
-    /// Claims that wait for a node.
+    /// Some claims are unbound until a node is selected. Holds their names and the eligible nodes,
+    /// or `None` for any node.
     Waiting(Vec<String>, Option<Vec<String>>),
-    /// A claim is absent or waits for something else.
+    /// A claim does not exist, or cannot be bound yet even if a node is selected.
     Missing,
 }
 

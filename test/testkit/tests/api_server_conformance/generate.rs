@@ -19,7 +19,8 @@ pub enum Side {
     Memory,
 }
 
-/// Which revision or UID a request names.
+/// Whether a generated request specifies no, the current, an outdated or a wrong `resourceVersion`
+/// or UID.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Named {
     Nothing,

@@ -352,7 +352,7 @@ fn thing(random: &mut StdRng) -> Map<String, Value> {
     fields(json!({"spec": spec, "status": status}))
 }
 
-/// The definition of `things`.
+/// Returns the `CustomResourceDefinition` of the test resource `things`.
 pub fn definition() -> Value {
     let text = json!({"type": "string"});
     let strings = |kind: &str| json!({"type": "array", "x-kubernetes-list-type": kind, "items": text, "maxItems": 5});

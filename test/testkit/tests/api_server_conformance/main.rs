@@ -187,7 +187,8 @@ async fn send(
     ))
 }
 
-/// A custom resource with every kind of list, defaults, limits, status and scale.
+/// Creates the CRD of the test resource `things`, which has every list type, defaults, limits, and
+/// the `status` and `scale` subresources.
 async fn define_things(client: &Client) -> Result<(), Error> {
     let path =
         "/apis/apiextensions.k8s.io/v1/customresourcedefinitions/things.conformance.backlot.dev";

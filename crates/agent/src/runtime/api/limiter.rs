@@ -29,7 +29,8 @@ struct Waiting {
     task: AbortHandle,
 }
 
-/// A connection's slot in the limiter. Dropping the slot exempts the connection from eviction.
+/// An unauthenticated connection's entry in the connection limiter. Once the entry is dropped, the
+/// limiter no longer closes that connection to make room for others.
 #[derive(Debug)]
 pub struct Slot {
     limiter: ConnectionLimiter,
@@ -37,7 +38,8 @@ pub struct Slot {
 }
 
 impl ConnectionLimiter {
-    /// A limiter without a per-address limit, because all clients of a node port share an address.
+    /// Creates a connection limiter without a per-address limit, because clients that connect
+    /// through a `NodePort` Service share a source address.
     pub fn behind_nat() -> Self {
         Self {
             is_behind_nat: true,
@@ -45,7 +47,8 @@ impl ConnectionLimiter {
         }
     }
 
-    /// Spawns `task` for a new connection from `address`. At a limit, evicts the oldest connection.
+    /// Spawns `task` for a new connection from `address`. If the total or per-address connection
+    /// limit is reached, closes the oldest connection that counts towards it.
     pub fn enter<T: Future<Output = ()> + 'static>(
         &self,
         address: IpAddr,

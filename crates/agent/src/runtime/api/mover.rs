@@ -148,7 +148,8 @@ fn refusal(runtime: &Runtime, verb: Verb) -> Option<(StatusCode, &'static str)> 
         ),
         Verb::Restore => (
             awaits_restore(&state, &runtime.member.id),
-            "only the bootstrap member of a new cluster can restore a backup, and only once",
+            "cannot restore the backup on this member: only the bootstrap member of a new cluster \
+             can restore a backup, and only once",
         ),
         _ => {
             return Some((
@@ -251,8 +252,9 @@ async fn restore(runtime: &Runtime, call: &Call, mut body: Incoming) -> io::Resu
     Ok(outcome)
 }
 
-/// Records that a restore has used the data of a volume created from a snapshot. Such a volume
-/// allows only one attempt. Does nothing on other volumes.
+/// Records that a restore may have modified the data of a volume created from a snapshot, which
+/// rules out a second attempt. `how` is the failure reason to report. Does nothing on other
+/// volumes.
 async fn record_snapshot_use(runtime: &Runtime, how: String) -> io::Result<()> {
     let (state, cluster) = (&runtime.state_directory, &runtime.member.cluster_uid);
     let (directory, used) = (

@@ -65,8 +65,8 @@ pub fn error(status: StatusCode, message: &str) -> Response<Body> {
     json(status, &serde_json::json!({ "error": message }))
 }
 
-/// Builds the response that rejects a former operator leader. It contains `seen`, the highest
-/// operator leadership epoch that this agent has received.
+/// Builds the response that rejects an operator replica that is no longer the leader. `seen` is the
+/// highest operator epoch that this agent has received.
 pub fn old_epoch(message: &str, seen: u64) -> Response<Body> {
     json(
         StatusCode::CONFLICT,

@@ -34,8 +34,8 @@ const OPERATION_WAIT: Duration = Duration::from_secs(2);
 const COALESCE: Duration = Duration::from_millis(200);
 /// Maximum interval between two messages on a status watch.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_mins(1);
-/// Timeout for persisting a cluster view. After the timeout, the view is used anyway. The cluster
-/// view is the configuration that the operator sends to agents.
+/// How long to wait for the operator's configuration to be written to disk. After this time, the
+/// agent applies the configuration anyway.
 const DISK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Authorizes and handles one request.
@@ -239,8 +239,8 @@ async fn put_view(runtime: &Rc<Runtime>, request: Request<Incoming>) -> Response
     }
 }
 
-/// Persists the cluster view and makes it current. The view is used even if the disk is full or
-/// hung. The cluster view is the configuration that the operator sends to agents.
+/// Writes the operator's configuration to disk and applies it. The configuration is applied even if
+/// the disk is full or unresponsive.
 async fn install_view(runtime: &Rc<Runtime>, held: VerifiedView) {
     let same = runtime
         .state

@@ -45,8 +45,8 @@ pub struct Identity {
     pub config: Arc<ServerConfig>,
     /// Configuration for connections to other members.
     pub client: Arc<ClientConfig>,
-    /// Ed25519 public keys of the CA certificates, for the signatures of configurations from the
-    /// operator.
+    /// Ed25519 public keys of the trusted CAs, used to verify the signature on the operator's
+    /// configuration.
     pub ca_keys: Vec<Vec<u8>>,
     /// The contents of `ca.crt`.
     pub ca_bundle: Vec<u8>,
@@ -287,7 +287,7 @@ fn valid_from(certificate: &CertificateDer<'_>) -> Result<UnixTime, rustls::Erro
     Ok(UnixTime::since_unix_epoch(Duration::from_secs(first)))
 }
 
-/// Checks everything about a client certificate but its dates.
+/// A TLS client certificate verifier that ignores the certificate's validity period.
 #[derive(Debug)]
 struct AnyDate {
     inner: Arc<dyn ClientCertVerifier>,
@@ -341,7 +341,7 @@ impl ClientCertVerifier for AnyDate {
     }
 }
 
-/// Checks everything about a member's certificate but its dates.
+/// A TLS verifier for another member's server certificate that ignores the validity period.
 #[derive(Debug)]
 struct AnyDateServer {
     inner: Arc<WebPkiServerVerifier>,

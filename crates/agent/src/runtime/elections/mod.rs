@@ -36,8 +36,8 @@ use file::{StateError, StateFile, open_state};
 const RETRY_DELAY: Duration = Duration::from_secs(10);
 /// Poll interval while an earlier container holds the lock on the state file.
 const LOCK_RETRY: Duration = Duration::from_millis(500);
-/// How long the previous leader has to start its engine before other members that have just started
-/// stand for election.
+/// Delay before a newly started member stands for election. It gives the previous leader time to
+/// start its engine and be elected again.
 const COLD_START: Millis = 15_000;
 /// Heartbeat delay above which the agent is considered starved of CPU. The threshold doubles if the
 /// member has no CPU limit.
@@ -185,7 +185,8 @@ impl Elector {
         }
     }
 
-    /// Participates in elections until the state cannot be stored.
+    /// Participates in leader elections until writing the election state to disk fails, and returns
+    /// that error.
     async fn run(&mut self) -> StateError {
         let mut changed = self.runtime.changed.subscribe();
         // Report the engine first: a sole voter keeps leading only if its engine is running.
@@ -357,7 +358,8 @@ impl Elector {
         Ok(())
     }
 
-    /// Why this member can neither lead nor follow.
+    /// Returns why this member can neither lead nor follow: its data predates a forced recovery, or
+    /// it is waiting for a rebuild. `None` otherwise.
     fn blocked(&self) -> Option<Blocked> {
         let (reason, message) = if self.participant.is_history_replaced() {
             (
@@ -454,7 +456,8 @@ impl Elector {
             && self.participant.stored().register.is_none()
     }
 
-    /// The desired election configuration according to the current cluster view.
+    /// Returns the voters, durability level and lease duration that the operator requests. The
+    /// lease is lengthened while the agent is starved of CPU.
     fn desired(&self) -> Option<View> {
         let state = self.runtime.state.borrow();
         let (_, group) = state.own(&self.runtime.member.id);

@@ -79,13 +79,13 @@ fn next(runtime: &Runtime, image: &Image) -> Action {
     })
 }
 
-/// Whether the engine is running or its start was requested, which cannot be cancelled.
+/// Whether the engine is running, or the supervisor has been asked to start it.
 fn is_alive(runtime: &Runtime, state: &State) -> bool {
     state.engine.running.is_some() || runtime.supervisor.is_starting()
 }
 
-/// Returns the engine's status for the election. `number` is the sequence number of the current
-/// role assignment, and `before` is the previous status.
+/// Returns the engine's status as input for leader election. `number` is the sequence number of the
+/// current role assignment, and `before` is the previous status.
 pub fn report(runtime: &Runtime, number: u64, before: &Engine) -> Engine {
     let Ok(image) = &runtime.image else {
         return Engine::default();
@@ -214,8 +214,8 @@ async fn execute(
     answered.map_err(RoleChangeError::Poll)
 }
 
-/// Whether `order` keeps the engine's leader, term and data, so that a backup can continue. Examples
-/// are a follower that reconnects, and a leader whose required acknowledgements change.
+/// Whether the role assignment `order` keeps the engine's current leader, term and data, so that a
+/// running backup need not be cancelled.
 fn repeats_role(state: &State, order: &Order) -> bool {
     let is_same = match (order, &state.session.current_order) {
         (Order::Lead { term, .. }, Order::Lead { term: current, .. }) => term == current,

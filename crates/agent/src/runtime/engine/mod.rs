@@ -5,6 +5,7 @@ pub mod render;
 pub mod start;
 pub mod supervisor_link;
 
-/// Stop reason: `post-start` failed, and the engine falls back to other settings.
+/// Reason reported when the engine is stopped to retry with different settings after its
+/// `post-start` verb failed.
 pub const OTHER_SETTINGS: &str = "restarting the engine with different settings because the image's post-start command \
      failed";

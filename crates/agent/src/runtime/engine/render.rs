@@ -33,7 +33,7 @@ pub enum RenderError {
     ForbiddenPath {
         /// Path of the configuration file that the `render` verb returned.
         path: String,
-        /// Whether this file may also be placed on a volume.
+        /// Whether the `render` verb was also allowed to place files on a data volume.
         volumes: bool,
     },
     /// A file whose fields contradict each other or do not parse.
@@ -52,10 +52,11 @@ pub enum FileError {
     /// Reading the source or writing the target failed.
     #[error(transparent)]
     Io(io::Error),
-    /// The path in `from` is not a plain relative path.
+    /// The rendered file's source path (`from`) is not a plain relative path inside the verb's
+    /// scratch directory.
     #[error("`from: {0}` must be a path relative to $DB_SCRATCH")]
     SourceOutsideScratch(String),
-    /// Both or neither of `content` and `from` are set.
+    /// A rendered file sets both or neither of its `content` and `from` fields.
     #[error("the file needs exactly one of `content` and `from`")]
     AmbiguousSource,
     /// A file on a volume refers to a secret.
@@ -67,10 +68,10 @@ pub enum FileError {
     /// The mode is not an octal number up to 0777.
     #[error("the file mode `{0}` is not octal; use a value such as 0600")]
     InvalidMode(String),
-    /// A placeholder lacks its closing brace.
+    /// A secret placeholder in a rendered file has no closing brace.
     #[error("the secret placeholder `{PLACEHOLDER}` is not closed by `}}`")]
     UnclosedPlaceholder,
-    /// A placeholder contains an invalid name.
+    /// A secret placeholder in a rendered file contains an invalid secret name.
     #[error("`{0}` is not a valid secret name")]
     InvalidSecretName(String),
     /// A secret cannot be read.

@@ -26,13 +26,13 @@ use crate::runtime::verb::directory::{CallDirectory, CallError};
 use crate::runtime::verb::request::Call;
 use crate::runtime::{Runtime, base_env, disk};
 
-/// Time for the kernel to end a killed engine.
+/// Seconds to wait for the engine to exit after SIGKILL.
 const KILL_SECONDS: u64 = 10;
 /// Stop reason: the engine is unresponsive.
 pub const HUNG: &str = "health checks reported the engine as hung three times";
 /// Maximum duration of each stop step for a hung engine, which is unlikely to exit cleanly.
 const HUNG_SECONDS: u32 = 5;
-/// Default delay before a pending `clone` is called again.
+/// Default delay, in seconds, before a `clone` verb that has not finished is called again.
 const CLONE_SECONDS: u64 = 2;
 /// Number of starts that may fail on corrupt data before the agent stops retrying. The engine may
 /// repair its data during these starts.
@@ -169,8 +169,8 @@ impl Runtime {
         let written = disk::run_blocking(move || disk::replace(&path, &bytes?)).await;
         if let Err(error) = written {
             // If the agent restarts before the engine follows, the data is cloned again.
-            let message = "cannot save the election term of the cloned data; an agent restart may repeat \
-                 the clone";
+            let message = "cannot record in which election term the data was cloned; if the agent \
+                restarts, it may clone the data again";
             log::event(Level::Warn, message, &[("error", &error)]);
         }
     }
@@ -477,7 +477,8 @@ impl Runtime {
         order.map_or(CallReason::Restart, |entry| entry.request.reason)
     }
 
-    /// Name of the current run of the engine.
+    /// Returns an identifier for the current run of the engine: the container's boot ID and the
+    /// engine's start count.
     pub fn session_name(&self) -> String {
         format!(
             "{}-{}",

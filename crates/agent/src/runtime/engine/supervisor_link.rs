@@ -66,7 +66,7 @@ pub struct SupervisorLink {
     ping_timeout: Duration,
 }
 
-/// The read half of the connection, with its buffer.
+/// The buffered read half of the connection to the agent's supervisor process.
 pub struct Incoming {
     socket: OwnedReadHalf,
     lines: Lines,
@@ -348,8 +348,8 @@ fn fence_without_supervisor(runtime: &Runtime) {
     if !runtime.state.borrow().supervisor_silent {
         log::event(
             Level::Error,
-            "the supervisor is unresponsive: killing the engine, because the agent's \
-             supervisor process can no longer stop writes when the leader lease expires",
+            "the supervisor is unresponsive, so the agent is killing the engine. Without the \
+             supervisor process, nothing stops writes when the leader lease expires",
             &[],
         );
         runtime.update(|state| state.supervisor_silent = true);

@@ -59,7 +59,7 @@ struct Hello {
     /// UID of the database to connect to. Both linked databases use the same TLS key, so only this
     /// UID reveals a database connecting to itself.
     cluster: String,
-    /// Numeric id of the target member. Defaults to the leader.
+    /// Numeric ID of the member to connect to. `None` selects the leader.
     member: Option<u32>,
     /// The engine port to connect to, as an index into the replication ports in the image's
     /// manifest.

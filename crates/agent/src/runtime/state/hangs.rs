@@ -10,7 +10,8 @@ use backlot_standard::status::Blocked;
 use super::{State, fresh};
 
 const DEFAULT_HANG_TIMEOUT_SECONDS: u32 = 30;
-/// How long an engine may need to notice a killed peer and to elect a leader.
+/// How long an engine with built-in leader election may need to detect a killed peer and elect a
+/// new leader.
 const TAKEOVER: Duration = Duration::from_secs(30);
 
 /// Why a health check found the engine unable to serve clients.
@@ -20,7 +21,7 @@ pub enum Symptom {
     Busy,
     /// The image's `health` verb reported that the engine responds but cannot serve any client.
     Stuck,
-    /// `health` failed or timed out, and the engine is idle.
+    /// The image's `health` verb failed or timed out, and the engine's threads are idle.
     Silent,
 }
 

@@ -20,14 +20,16 @@ pub struct LinkState {
     pub answer: Option<LinkResult>,
     /// The last initial data copy for a replication link that completed on this volume.
     pub seeded: Option<Seed>,
-    /// Whether the data was replaced and the election state must still be reset.
+    /// Whether the election state must still be reset after this member's data was replaced with a
+    /// copy from the linked database.
     pub resets_election: bool,
     /// The latest error of the replication tunnel to the linked database.
     pub tunnel_error: Option<String>,
 }
 
 impl LinkState {
-    /// The initial state when the agent's runtime process starts.
+    /// Returns the replication link state at agent startup. `seeded` is the last completed copy of
+    /// the linked database's data, if any.
     pub fn of(seeded: Option<Seed>) -> Self {
         Self {
             seeded,

@@ -35,13 +35,15 @@ use crate::runtime::view::VerifiedView;
 pub use hangs::Symptom;
 pub use link::{LinkInputs, LinkResult, LinkState, SEEDED};
 
-/// Stop reason: the engine must give up its role. Does not count as a crash.
+/// Reason reported when the engine is stopped to end its current role. Such a stop does not count
+/// as a crash.
 pub const DEPOSED: &str = "the engine must give up its role as leader";
 
-/// How long an election has priority over other work after it last assigned a role to the engine.
+/// How long a leader election counts as in progress after it last assigned a role to the engine.
 const ELECTION: Duration = Duration::from_secs(10);
 
-/// How long after leader election changes the engine's role a second change is still expected.
+/// How long the agent expects a follow-up role change, such as setting the required write
+/// acknowledgements after a promotion.
 const NEXT_ORDER: Duration = Duration::from_millis(500);
 
 /// Name of the file that stores the last settings with which the engine worked. See
@@ -63,8 +65,8 @@ pub struct State {
     pub view: Option<VerifiedView>,
     /// Whether the operator's current configuration has yet to be written to the volume.
     pub view_unsaved: bool,
-    /// The highest leadership epoch that this agent has received from the operator. Lower epochs
-    /// come from a former operator leader.
+    /// Highest operator epoch received. Lower epochs come from an operator replica that is no
+    /// longer the leader.
     pub seen_epoch: u64,
     /// The role that leader election assigned to this member.
     /// `None` if the agents hold no elections.
@@ -79,15 +81,16 @@ pub struct State {
     pub usage: BTreeMap<String, Usage>,
     /// Names of the volumes on which a periodic test write has not completed in time.
     pub stalled_volumes: BTreeSet<String>,
-    /// A pending request to become the leader without an election. The new term must exceed this
-    /// value.
+    /// Set while a forced recovery is pending that makes this member the leader without an
+    /// election. The new election term must exceed this value.
     pub force_after_term: Option<u64>,
     /// Memory limit in bytes after an in-place resize, capped at the desired size; 0 if not
     /// resized.
     pub raised_memory: u64,
     /// The log archiver's latest report on whether the backups and archived log are restorable.
     pub archive: Option<backlot_standard::backup::ArchiveReport>,
-    /// Unix seconds at which the container was terminated, if this member was the leader then.
+    /// When the container began to terminate, in Unix seconds. Set only if this member was the
+    /// leader at that time.
     pub led_until: Option<i64>,
     /// Set while a terminating agent waits for its final log segments to be archived.
     pub log_tail: Option<backlot_standard::backup::LogTail>,
@@ -99,7 +102,8 @@ pub struct State {
     pub request: Option<Input>,
     /// Whether a switchover or recovery request is in progress.
     pub requested: bool,
-    /// The durability that this member guarantees as the leader.
+    /// The durability level that this member guarantees for committed writes while it is the
+    /// leader.
     pub promises: Option<DurabilityLevel>,
     /// Election term of the leader from which this member last copied all data.
     pub copied_in: Option<u64>,
@@ -145,7 +149,7 @@ pub struct State {
     pub session: Session,
     /// Earliest time at which a failed step in starting the engine may be retried.
     pub pause_until: Option<Instant>,
-    /// Consecutive failed lifecycle steps.
+    /// Number of consecutive failed steps in starting the engine. Determines the retry backoff.
     pub failures: u32,
     /// Warnings from the image's verbs.
     pub warnings: Warnings,
@@ -181,9 +185,9 @@ impl<T> Observed<T> {
 pub struct Engine {
     /// The running process, if any.
     pub running: Option<Running>,
-    /// When this runtime first observed the process.
+    /// When the agent's runtime process first observed the running engine.
     pub since: Option<Instant>,
-    /// A graceful stop is under way.
+    /// Whether the engine is being stopped gracefully.
     pub stopping: bool,
     /// Whether the engine failed to exit on the first signal when it was last stopped.
     pub was_forced: bool,
@@ -195,7 +199,7 @@ pub struct Engine {
     pub restart_reason: Option<&'static str>,
     /// Number of consecutive health checks that reported the engine as hung.
     pub hung_polls: u32,
-    /// When the first of the consecutive `hung` reports arrived.
+    /// When the current series of health checks that report the engine as hung began.
     pub hung_since: Option<Instant>,
     /// The problem (busy, stuck or unresponsive) that consecutive health polls found, and when it
     /// began.
@@ -204,18 +208,18 @@ pub struct Engine {
     pub takeover_agreed_at: Option<Instant>,
     /// Number of consecutive failed health checks of the engine.
     pub silent_polls: u32,
-    /// Polls in a row in which a follower was not ready.
+    /// Number of consecutive health checks in which this follower's engine was not ready.
     pub unready_polls: u32,
     /// Whether a switchover is waiting for this member's replication position. If so, the next poll
-    /// skips `health`.
+    /// skips the health check to read the position sooner.
     pub position_requested: bool,
-    /// Consecutive unplanned exits.
+    /// Number of consecutive engine crashes.
     pub crashes: u32,
-    /// Consecutive starts that failed with one of `startup.corruptionMessages`.
+    /// Number of consecutive failed engine starts whose output indicated corrupt data.
     pub corrupt_starts: u32,
     /// Number of engine starts in this container.
     pub starts: u32,
-    /// Unix seconds of the last start.
+    /// When the engine last started, in Unix seconds.
     pub started_at: Option<i64>,
     /// The engine's last exit.
     pub last_exit: Option<EngineExit>,
@@ -228,7 +232,7 @@ pub struct PendingOrder {
     pub id: String,
     /// The requested action.
     pub order: Order,
-    /// Whether the engine has been stopped since the operation arrived.
+    /// Whether the engine has been stopped since this operation was requested.
     pub stopped: bool,
 }
 
@@ -252,13 +256,14 @@ pub struct Session {
     pub up: bool,
     /// Whether the image's `post-start` verb has succeeded.
     pub post_started: bool,
-    /// The settings in effect.
+    /// The configuration settings that are in effect in the running engine.
     pub applied: BTreeMap<String, String>,
     /// Settings that the engine was last started or reconfigured with.
     pub sent_settings: BTreeMap<String, String>,
     /// Whether a `reconfigure` began without succeeding, so the engine's settings are uncertain.
     pub reconfiguring: bool,
-    /// The raised memory limit in bytes that the image's `reconfigure` verb has applied; 0 if none.
+    /// The increased memory limit, in bytes, that the engine was reconfigured to use after an
+    /// in-place pod resize; 0 if there was none.
     pub raised_memory: u64,
     /// The TLS settings and external address with which the engine was started.
     pub listeners: Listeners,
@@ -272,7 +277,7 @@ pub struct Session {
     pub are_accounts_stale: bool,
     /// The credential rotation step that was last attempted.
     pub rotation: Option<AppliedRotation>,
-    /// The durability in effect.
+    /// The durability level that is in effect in the running engine.
     pub durability: Option<DurabilityLevel>,
     /// Generation of the operator's configuration whose settings are in effect.
     pub applied_generation: u64,
@@ -286,7 +291,7 @@ pub struct Session {
     pub followed: Option<String>,
     /// The elected role that was last sent to the engine. It may be only partly applied.
     pub current_order: ElectionOrder,
-    /// Whether the engine has fully applied `current_order`.
+    /// Whether the engine has fully applied the role that was last sent to it (`current_order`).
     pub is_done: bool,
     /// The leader mode (writing, mirroring or fenced) that was last sent to the engine.
     pub current_mode: LeaderMode,
@@ -307,7 +312,8 @@ pub struct Usage {
     pub size: u64,
     /// Total size in bytes, which changes only when the volume is expanded.
     pub whole: u64,
-    /// The highest usage threshold reached, in percent: 80, 90, 95 or the auto-grow threshold.
+    /// The highest volume usage threshold reached, in percent: 80, 90, 95 or the threshold for
+    /// automatic volume expansion.
     pub step: Option<u8>,
 }
 
@@ -335,7 +341,8 @@ impl Session {
         }
     }
 
-    /// Records that a role change has begun, so the engine may have the new role from now on.
+    /// Records that the engine is being given the role `order`. From now on, the engine may have
+    /// that role even if the change fails.
     pub fn begin(&mut self, order: &ElectionOrder, mode: LeaderMode) {
         self.has_led &=
             self.current_mode == mode && matches!(self.current_order, ElectionOrder::Lead { .. });
@@ -366,7 +373,8 @@ impl State {
         }
     }
 
-    /// The members of this member's group whose volumes are known.
+    /// Returns the members of `member`'s group that can take part in leader elections, with their
+    /// voter IDs.
     pub fn electorate(&self, member: &str) -> Vec<(MemberId, &Member)> {
         let (Some(held), (_, Some(group))) = (&self.view, self.own(member)) else {
             return vec![];
@@ -440,8 +448,8 @@ impl State {
         self.ordered_at.is_some_and(|at| at.elapsed() < ELECTION)
     }
 
-    /// Whether a role change is pending or very recent. A promotion is soon followed by a second
-    /// change that sets the required acknowledgements.
+    /// Whether a change of the engine's role is pending, or finished so recently that a follow-up
+    /// change is still expected.
     pub fn is_changing_role(&self) -> bool {
         let (session, order) = (&self.session, self.election.as_ref());
         let is_due = !session.is_done
@@ -478,7 +486,8 @@ impl State {
             .filter(|left| !left.is_zero())
     }
 
-    /// Delays the next attempt. The delay grows with each consecutive failure, up to 60 seconds.
+    /// Delays the next attempt to start the engine. The delay grows with each consecutive failure,
+    /// up to 60 seconds.
     pub fn back_off(&mut self) {
         self.pause_until = Some(Instant::now() + back_off(self.failures));
         self.failures = self.failures.saturating_add(1);

@@ -28,7 +28,7 @@ use crate::volume_lock::{self, LockError};
 
 /// Interval at which an unusable or locked volume is rechecked.
 const VOLUME_RETRY: Duration = Duration::from_secs(5);
-/// Timeout for a terminating leader to announce its resignation.
+/// How long a terminating leader waits for its resignation to be sent to the other members.
 const RESIGN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Drives the engine's lifecycle until the process exits.
@@ -47,7 +47,8 @@ pub async fn run(runtime: Rc<Runtime>) {
     }
 }
 
-/// Waits until a leader has sent its resignation, so that peers need not wait for its lease.
+/// Waits until this terminating leader has sent its resignation, so that the other members can
+/// elect a new leader before its lease expires.
 async fn resigned(runtime: &Runtime) {
     let mut changed = runtime.changed.subscribe();
     while runtime.state.borrow().leads && changed.changed().await.is_ok() {}
@@ -235,8 +236,8 @@ pub fn restart_runtime(why: &str) {
     std::process::exit(0);
 }
 
-/// Records in the member's status why the engine cannot start. While the engine runs, other tasks
-/// report their own failures instead.
+/// Records in the member's status why the engine cannot start. Does not apply to a running engine,
+/// whose failures are reported by other tasks.
 fn report_blocked(runtime: &Runtime, blocked: Option<Blocked>) {
     let changed = {
         let state = runtime.state.borrow();

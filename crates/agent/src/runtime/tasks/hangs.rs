@@ -139,8 +139,8 @@ pub fn agree_to_take_over(runtime: &Runtime) -> bool {
     agrees
 }
 
-/// Sends SIGKILL to all processes of the engine. One that is blocked in the kernel does not exit
-/// yet, but it never runs its own code again, so it cannot acknowledge a write.
+/// Sends SIGKILL to all processes of the engine. A process that is blocked in the kernel may not
+/// exit immediately, but it can no longer acknowledge a write.
 pub fn kill_engine(runtime: &Runtime, why: &'static str) {
     log::event(Level::Error, "killing the engine", &[("why", &why)]);
     runtime.update(|state| state.engine.restart_reason = state.engine.running.map(|_| why));

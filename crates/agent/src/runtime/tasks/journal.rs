@@ -18,7 +18,8 @@ use crate::runtime::disk;
 pub const FILE: &str = "operations.jsonl";
 /// Number of finished operations to retain.
 const KEPT: usize = 100;
-/// Size limit for finished operations. The latest [`KEPT_ANYWAY`] are retained regardless of size.
+/// Maximum total size, in bytes, of the finished operations in the journal. The latest
+/// [`KEPT_ANYWAY`] operations are retained regardless of size.
 const KEPT_BYTES: usize = 2 << 20;
 const KEPT_ANYWAY: usize = 4;
 /// File size above which the journal is compacted.
@@ -26,7 +27,7 @@ const MAX_BYTES: u64 = 4 << 20;
 /// Line count at which the journal is compacted.
 const MAX_LINES: usize = 1000;
 
-/// An operation as journaled.
+/// An operation's record in the agent's on-disk journal.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Entry {
     /// Sequence number of the latest change, which orders the operations.

@@ -32,7 +32,8 @@ const ELECTING: Duration = Duration::from_millis(250);
 const UNHEALTHY_INTERVAL: Duration = Duration::from_secs(5);
 /// Maximum number of reasons from the image's `health` verb in the status.
 const REASONS: usize = 16;
-/// Consecutive failed polls before the last result is discarded. A busy machine may miss one poll.
+/// Number of consecutive failed polls after which the engine's last reported health or role is
+/// discarded. A single failure is tolerated because the machine may be busy.
 const SILENT_POLLS: u32 = 2;
 /// Consecutive `hung` reports before the engine is restarted.
 const HUNG_POLLS: u32 = 3;
@@ -244,7 +245,8 @@ pub async fn poll_role(runtime: &Runtime, starts: u32) -> Result<(), CallError> 
     answered
 }
 
-/// Records a poll result. `silent` is the number of consecutive failed polls before this poll.
+/// Stores the poll result `answer` in `known`. A failed poll (`None`) clears `known` only after
+/// [`SILENT_POLLS`] consecutive failures; `silent` counts the earlier ones.
 fn take<T>(known: &mut Option<Observed<T>>, answer: Option<T>, silent: u32) {
     if answer.is_some() || silent + 1 >= SILENT_POLLS {
         *known = answer.and_then(Observed::now);

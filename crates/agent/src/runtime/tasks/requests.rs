@@ -108,7 +108,8 @@ async fn recover(runtime: &Rc<Runtime>, request: &OperationRequest) -> Result<()
     submit(runtime, Input::Recover { voters }, is_done, why).await
 }
 
-/// Makes this member the only voter, unless a term after `term` has begun already.
+/// Makes this member the leader and only voter without an election, unless an election term later
+/// than `term` has already begun.
 async fn force_leadership(runtime: &Runtime, term: u64) -> Result<(), Refusal> {
     let has_newer_term = |state: &State| state.register.as_ref().is_some_and(|it| it.term > term);
     let member = &runtime.member.id;

@@ -13,8 +13,8 @@ use crate::runtime::state::Usage;
 use crate::runtime::{Runtime, disk};
 
 const INTERVAL: Duration = Duration::from_secs(20);
-/// Usage thresholds in percent. The status changes only at these thresholds. A threshold is cleared
-/// when usage falls more than `HYSTERESIS` below it.
+/// Volume usage thresholds, in percent, at which the reported status changes. A threshold is
+/// cleared when usage falls more than `HYSTERESIS` below it.
 const THRESHOLDS: [u8; 3] = [95, 90, 80];
 const HYSTERESIS: u8 = 2;
 /// The largest common memory page size, in bytes.

@@ -46,12 +46,12 @@ impl Schedule {
     }
 }
 
-/// Where the periodic test write that detects an unresponsive volume goes.
+/// The file to which the agent periodically writes to detect an unresponsive volume.
 #[derive(Clone)]
 enum Target {
     /// A file in the agent's state directory.
     File(PathBuf),
-    /// An unnamed file in this directory, which belongs to the engine.
+    /// Write to an unnamed temporary file in the given directory, which belongs to the engine.
     Unnamed(PathBuf),
 }
 
@@ -123,7 +123,7 @@ async fn escalate(runtime: &Runtime, volume: &str, schedule: Schedule) {
         // more often.
         if blocks_clients && start != killed_start && hangs::peers_can_take_over(runtime).await {
             killed_start = start;
-            hangs::kill_engine(runtime, "the engine's volume does not complete writes");
+            hangs::kill_engine(runtime, "writes to the engine's volume are hanging");
         }
         sleep(RETRY).await;
     }

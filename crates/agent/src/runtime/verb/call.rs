@@ -19,7 +19,8 @@ use crate::runtime::verb::request::{self, Call, RequestContext};
 use crate::runtime::verb::secrets;
 use crate::runtime::{Runtime, base_env};
 
-/// Time after the deadline at which a call is abandoned, even if its process still exists.
+/// How long after a verb's timeout the agent stops waiting for it, even if its process still
+/// exists.
 const GRACE: Duration = Duration::from_secs(10);
 
 impl Runtime {
@@ -39,7 +40,7 @@ impl Runtime {
             );
         };
         let rule = image.manifest.rule(call.verb);
-        // With agent elections, `orders` cancels data verbs, and only if the role changes.
+        // With agent elections, `orders` cancels data verbs if the role, leader or data changes.
         if rule.lane == Lane::Election && self.state.borrow().election.is_none() {
             self.lanes.cancel(Lane::Data);
         }

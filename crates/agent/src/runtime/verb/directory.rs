@@ -55,7 +55,7 @@ pub enum CallError {
 /// How a call of an image verb ended.
 #[derive(Debug)]
 pub struct Outcome {
-    /// Meaning of the exit code.
+    /// The verb's exit code, classified as success, failure or another defined outcome.
     pub exit: Exit,
     /// The content of the verb's result file.
     pub result: VerbResult,
@@ -320,7 +320,7 @@ fn log_undefined_exit_code(verb: &str, code: Option<i32>) {
     if let Some(code) = code.filter(is_undefined) {
         log::event(
             Level::Warn,
-            "the image's command returned an undefined result",
+            "the image's command exited with a code that the standard does not define",
             &[
                 ("event", &LogEvent::UndefinedExitCode),
                 ("verb", &verb),

@@ -5,7 +5,8 @@
 use backlot_standard::verb::Lane;
 use tokio::sync::{Mutex, MutexGuard, Notify};
 
-/// The lock and cancellation signal of each lane, a class of verbs that run one at a time.
+/// Locks and cancellation signals for verb calls. Verbs are grouped into classes (lanes), and only
+/// one verb per lane runs at a time.
 #[derive(Debug, Default)]
 pub struct Lanes {
     observe: LaneState,

@@ -74,7 +74,7 @@ pub struct RequestContext<'a> {
     pub history: VolumeHistory,
     /// The container's memory limit in bytes; 0 if unknown.
     pub memory_limit: u64,
-    /// The settings in effect.
+    /// The configuration settings that are in effect in the running engine.
     pub applied: Option<&'a BTreeMap<String, String>>,
     /// How strictly the engine enforced TLS when it started. `None` if the engine is not running.
     pub started: Option<Stage>,
@@ -104,8 +104,7 @@ pub fn build(call: &Call, deadline_seconds: u32, context: &RequestContext<'_>) -
     }
     let desired = config::desired_settings(view, context.member, context.manifest);
     let mut resources = component.unwrap_or_default().resources;
-    // The view has the limit of the member's next pod. Applying a lower one early would shrink, and
-    // could evict data from, members that a halted rolling update has not reached.
+    // The view has the limit of the member's next pod. Applying a lower limit early could evict data.
     if context.memory_limit > 0 {
         resources.memory_bytes = context.memory_limit;
     }

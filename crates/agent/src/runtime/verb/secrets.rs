@@ -66,9 +66,9 @@ impl Secrets {
         Ok(())
     }
 
-    /// Decrypts a cluster view's sealed secrets into `to`, with the private key in the file `key`.
-    /// If `member` cannot decrypt them, the existing files stay in use. The cluster view is the
-    /// configuration that the operator sends to agents.
+    /// Decrypts the secrets in the operator's configuration into the directory `to`, with the
+    /// private key in the file `key`. If `member` cannot decrypt them, the existing files stay in
+    /// use.
     ///
     /// # Errors
     ///

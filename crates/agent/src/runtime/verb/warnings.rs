@@ -31,7 +31,8 @@ impl Warnings {
 }
 
 impl Runtime {
-    /// Replaces a verb's warnings. Only a successful call clears them.
+    /// Stores the warnings of a verb call in place of that verb's earlier warnings. A call without
+    /// warnings clears the earlier ones only if it succeeded.
     pub(super) fn record_warnings(&self, verb: Verb, outcome: &Outcome) {
         let result = &outcome.result;
         let risks = result.risks.iter().map(|it| (Some(it.on), &it.message));

@@ -92,8 +92,8 @@ pub fn status(snapshot: &Snapshot, validation: &Validation, plan: &Plan) -> Data
     status
 }
 
-/// Stores the Database's external address in the status. Reports that external access is still
-/// pending only if the Database is otherwise ready.
+/// Stores the Database's external address in the status. If external access is still pending and
+/// the Database is otherwise ready, sets `Ready=False` with the reason `ExposurePending`.
 fn record_exposure(
     exposed: exposure::ExposureReadiness,
     status: &mut DatabaseStatus,
@@ -329,7 +329,8 @@ fn footprint(
     desired.footprint.zip_with(held, u64::max)
 }
 
-/// Returns the reason why a restore blocks client access, if it does.
+/// Returns the progress or error to report while an unfinished restore blocks client access, or
+/// `None` if clients have access.
 fn client_access_blocker(
     snapshot: &Snapshot,
     desired: &Desired,
@@ -393,7 +394,8 @@ fn with_start_times(groups: &[GroupStatus], now: Timestamp) -> Vec<GroupStatus> 
     groups
 }
 
-/// Returns the status while all members are shut down for a deletion or a restore cutover.
+/// Returns the Database's status while all members are shut down, either for its deletion or to
+/// switch to the data of an in-place restore.
 fn shutdown_status(
     previous: DatabaseStatus,
     reason: Reason,
@@ -421,7 +423,8 @@ fn shutdown_status(
     }
 }
 
-/// Clears the status fields that require observing the members.
+/// Clears the member counts and the leader in a Database's status, for use when the members were
+/// not observed.
 fn unobserved(previous: DatabaseStatus) -> DatabaseStatus {
     DatabaseStatus {
         ready_members: None,

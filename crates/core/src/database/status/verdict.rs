@@ -249,9 +249,8 @@ impl Activities<'_> {
     }
 }
 
-/// Computes the `Ready` condition. If the Database is running normally (`is_running`), the
-/// condition is false only when the engine rejects writes. Backups and restores check for that
-/// reason.
+/// Computes a Database's `Ready` condition. If the Database is running normally (`is_running`), the
+/// condition is false only when the engine rejects writes, with the reason `WritesBlocked`.
 pub(super) fn ready(
     is_running: bool,
     counts: &str,
@@ -370,8 +369,9 @@ pub(super) fn is_spec_refused(refusals: &[Refusal]) -> bool {
         .any(|refusal| refusal.reason != Reason::ImageNotInspected)
 }
 
-/// Updates the conditions for a refused spec and returns the summary. Availability and work in
-/// progress under the last accepted spec are still reported.
+/// Updates the conditions of a Database whose spec is refused, and returns the text for
+/// `status.summary`. Availability and work in progress under the last accepted spec are still
+/// reported.
 pub(super) fn refused(refusals: &[Refusal], verdicts: &mut Vec<Verdict>) -> String {
     let reason = refusals
         .first()

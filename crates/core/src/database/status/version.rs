@@ -50,8 +50,8 @@ pub(super) fn up_to_date(snapshot: &Snapshot, desired: &Desired, plan: &Plan) ->
         None if is_kept => outdated(
             Reason::NewerVersion,
             format!(
-                "the class has a different image for {current}, which is not being applied; see the \
-                 Progressing condition"
+                "the DatabaseClass has a different image for version {current}, but the members \
+                 are not being updated to it; see the Progressing condition"
             ),
         ),
         None => verdict(

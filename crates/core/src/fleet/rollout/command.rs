@@ -14,7 +14,7 @@ pub enum RolloutCommand {
     Pause,
     /// Resumes a paused rollout.
     Resume,
-    /// Continues with the remaining Databases after the canaries.
+    /// Continues with the remaining Databases after the first (canary) Databases were updated.
     Promote,
     /// Retries the Databases that failed or were refused.
     Retry,

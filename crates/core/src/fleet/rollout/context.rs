@@ -20,7 +20,7 @@ use crate::model::{calendar, gates};
 /// The sites (Kubernetes clusters) and their Databases, as known to the hub at one point in time.
 #[derive(Clone, Debug, Default)]
 pub struct Fleet {
-    /// Time of the snapshot.
+    /// Time at which the sites and Databases were observed.
     pub now: Timestamp,
     /// All sites, each with the time since which it has been connected, or `None` if unreachable.
     pub sites: BTreeMap<String, Option<Timestamp>>,
@@ -33,9 +33,9 @@ pub struct Fleet {
 /// The result of a dry run of an update at a site.
 #[derive(Clone, Debug, PartialEq)]
 pub enum DryRun {
-    /// The update would be accepted.
+    /// The Database's site would accept the spec update.
     Accepted {
-        /// Generation of the spec that was read.
+        /// The Database's `metadata.generation` at the time of the dry run.
         generation: i64,
         /// Current values of the fields that the rollout changes.
         before: Before,
@@ -43,7 +43,7 @@ pub enum DryRun {
         /// Database's site.
         version: Option<String>,
     },
-    /// The update would be refused with this message.
+    /// The Database's site would refuse the spec update with this message.
     Refused(String),
     /// The dry run produced no result because of this error.
     Unanswered(String),
@@ -100,7 +100,8 @@ impl<'a> Context<'a> {
         })
     }
 
-    /// Whether the target takes part in the rollout, that is, `spec.skip` does not exclude it.
+    /// Whether the Database `target` takes part in the rollout, that is, `spec.skip` does not
+    /// exclude it.
     pub fn includes(&self, target: &Target) -> bool {
         !self.spec.skips(&target.address)
     }
@@ -123,7 +124,8 @@ impl<'a> Context<'a> {
         (found.metadata.uid.as_ref() == Some(&target.uid)).then_some(&**found)
     }
 
-    /// Whether the spec of the target's Database contains the desired values.
+    /// Whether the spec of the Database `target` already has the version and settings that the
+    /// rollout should set.
     pub fn has_desired_values(&self, target: &Target) -> bool {
         self.database(target)
             .is_some_and(|it| Values::desired(self.spec, target).are_in(it))
@@ -141,8 +143,8 @@ impl<'a> Context<'a> {
         below.is_none_or(|it| Filter::Below(it).matches(database, self.fleet.now))
     }
 
-    /// Whether the Database is unhealthy and was updated by a rollout of the same name. A
-    /// DatabaseRollout that is restored without its status must not proceed to another canary.
+    /// Whether the Database is unhealthy and was last updated by a rollout with this rollout's
+    /// name. This keeps a DatabaseRollout that lost its status from breaking a second Database.
     pub fn was_broken_by_earlier_rollout(&self, database: &FleetDatabase) -> bool {
         let editor = database
             .annotations()
@@ -174,8 +176,8 @@ impl<'a> Context<'a> {
         )
     }
 
-    /// Returns the pending update of a Database whose rollout has started, provided that its spec
-    /// still has the generation for which the update was planned.
+    /// Returns the spec update to send for one Database of the rollout. `None` if the update is on
+    /// hold or already applied, or if the spec has changed since the update was planned.
     pub fn edit(&self, target: &Target) -> Option<Edit> {
         let database = self.database(target)?;
         let values = Values::desired(self.spec, target);

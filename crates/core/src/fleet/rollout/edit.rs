@@ -49,7 +49,8 @@ impl Values {
         }
     }
 
-    /// Whether the values are equal when compared as strings, so that `200` equals `"200"`.
+    /// Whether both sets of version and settings are equal when compared as strings, so that `200`
+    /// equals `"200"`.
     pub(super) fn is_equivalent(&self, other: &Self) -> bool {
         self.version == other.version && self.abbreviated_config().eq(other.abbreviated_config())
     }

@@ -60,8 +60,8 @@ pub(super) fn evaluate(context: &Context<'_>, target: &mut Target, may_edit: boo
             mark_in_progress(
                 context,
                 target,
-                "the database's site (Kubernetes cluster) reports an outdated spec for this \
-                 database",
+                "waiting for the database's site (Kubernetes cluster) to report the updated spec \
+                 to the hub",
             );
         }
         Phase::Updating if context.has_desired_values(target) => {
@@ -104,8 +104,8 @@ fn evaluate_pending(context: &Context<'_>, target: &mut Target, database: &Fleet
     }
 }
 
-/// Returns the reason why the update cannot start yet. The Database must be Ready first, because a
-/// later failure could otherwise not be attributed to the change.
+/// Returns the reason why the rollout cannot update this Database yet. The Database must be `Ready`
+/// first, so that a later failure can be attributed to the update.
 fn start_blocker(context: &Context<'_>, database: &FleetDatabase) -> Option<String> {
     if context.spec.rollback {
         return None;
@@ -196,7 +196,7 @@ fn unapplied_setting(context: &Context<'_>, database: &FleetDatabase) -> Option<
     let mut keys = database.state().unapplied_settings.iter();
     let key = keys.find(|key| context.spec.change.config.contains_key(*key))?;
     Some(format!(
-        "{key} keeps its value because the engine cannot lower it"
+        "setting {key} keeps its value because the engine cannot lower it"
     ))
 }
 

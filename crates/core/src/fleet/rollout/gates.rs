@@ -10,7 +10,7 @@ use crate::model::reason::{Activity, counted, paused, stuck, working};
 
 type Gate = fn(&Context<'_>, &DatabaseRolloutStatus) -> Option<Activity>;
 
-/// Returns the reason why no Database spec may be updated now, if any.
+/// Returns the reason why the rollout may not update any Database's spec now, if there is one.
 pub(super) fn edit_blocker(
     context: &Context<'_>,
     status: &DatabaseRolloutStatus,
@@ -35,7 +35,8 @@ pub(super) fn wave_blocker(
     )
 }
 
-/// Returns the reason why the rollout is incomplete although no wave is running, if any.
+/// Returns the reason why the rollout is incomplete although no batch (wave) of Databases is being
+/// updated, if there is one.
 pub(super) fn completion_blocker(
     context: &Context<'_>,
     status: &DatabaseRolloutStatus,
@@ -164,7 +165,8 @@ fn health_is_unconfirmed(
     Some(working(Reason::Blocked, describe_target(unconfirmed)))
 }
 
-/// Whether the rollout has so far started to update only its canary Databases.
+/// Whether the rollout is still in its canary stage: it is not a rollback, and has started updating
+/// at most `spec.canaries.count` Databases.
 fn is_at_canaries(context: &Context<'_>, status: &DatabaseRolloutStatus) -> bool {
     let started = status
         .targets

@@ -28,8 +28,9 @@ use context::{Context, has_labels};
 
 /// Maximum number of Databases in a DatabaseRollout. The status must fit into one object.
 const MAX_TARGETS: usize = 1500;
-const BROKEN_BY_EARLIER_ROLLOUT: &str = "the database is unhealthy after an update by an earlier DatabaseRollout with the same \
-     name; its previous values are unknown, so it cannot be rolled back";
+const BROKEN_BY_EARLIER_ROLLOUT: &str = "the database is unhealthy after an update by an earlier \
+    DatabaseRollout with the same name. This rollout cannot roll it back, because the database's \
+    previous values are unknown";
 
 /// The result of planning one reconcile of a DatabaseRollout.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -103,8 +104,9 @@ impl Step {
     }
 }
 
-/// Whether the target is unhealthy because of an earlier DatabaseRollout. Such a target cannot be
-/// rolled back or retried, and must be fixed or skipped.
+/// Whether a Database failed before this rollout saved its previous values, and is still unhealthy
+/// from an earlier rollout or unreachable. It cannot be rolled back or retried, and must be fixed
+/// or skipped.
 fn stays_failed(context: &Context<'_>, target: &Target) -> bool {
     let is_broken = context
         .database(target)

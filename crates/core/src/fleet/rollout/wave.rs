@@ -90,8 +90,8 @@ pub(super) fn begin(context: &Context<'_>, status: &mut DatabaseRolloutStatus) -
     missing
 }
 
-/// Returns how many more canaries must finish before other targets start. If fewer Databases are
-/// eligible than `spec.canaries.count`, the eligible ones suffice.
+/// Returns how many more canary Databases must finish updating before the other Databases may
+/// start. If fewer Databases are eligible than `spec.canaries.count`, the eligible ones suffice.
 pub(super) fn canaries_missing(context: &Context<'_>, status: &DatabaseRolloutStatus) -> usize {
     let done = context.in_phase(status, Phase::Done).count();
     let mut left = context
@@ -159,8 +159,8 @@ fn apply_dry_run(context: &Context<'_>, target: &mut Target, dry_run: &DryRun) {
     }
 }
 
-/// Updates a Database's rollout state after the dry run of its update succeeded. `current` holds
-/// the current values in the Database's spec.
+/// Marks a Database as `Updating` after a successful dry run, or as `Unchanged` if it already had
+/// the requested values. `current` holds the values in its spec, which are saved for a rollback.
 fn accept(context: &Context<'_>, target: &mut Target, current: &Before) {
     let current_values = Values::of(context.spec, current);
     let has_change = current_values.is_equivalent(&Values::changed(context.spec, target));

@@ -23,8 +23,8 @@ use crate::planning::cluster::Group;
 use crate::planning::plan::{Event, Plan};
 use crate::records::{bootstrap_record, origin};
 
-/// Chooses the bootstrap member, then has it bootstrap the group. Returns `Busy` until the group is
-/// bootstrapped.
+/// Chooses the member that initializes a new replication group, then requests the bootstrap from
+/// it. Returns `Busy` until the group is bootstrapped.
 pub(super) fn advance(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan) -> Progress {
     if group.record.bootstrapped {
         return Progress::Settled;
@@ -141,9 +141,9 @@ fn choose(
     first_fresh(group, next, plan).ok_or_else(creating)
 }
 
-/// Returns a member that must not be removed before the bootstrap, and the reason. A member that
-/// may hold an earlier cluster's data blocks the bootstrap, and removing it would bypass that
-/// check.
+/// Returns a member of `to_remove` whose volume may hold an earlier Database's data, and a message.
+/// Such a member blocks the bootstrap, and removing it would bypass that check. `None` once the
+/// group is bootstrapped.
 pub(super) fn unexplained_data(
     group: &Group<'_>,
     to_remove: &[MemberRecord],

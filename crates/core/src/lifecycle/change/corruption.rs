@@ -33,8 +33,8 @@ pub(super) fn order_rebuilds(group: &Group<'_>, next: &mut GroupStatus) {
     }
 }
 
-/// Whether `order` is an automatic request to rebuild a corrupt member, and is still in its waiting
-/// period.
+/// Whether `order` is an automatic request to rebuild a corrupt member whose [`DELAY`] has not
+/// elapsed yet.
 pub(super) fn is_delayed(group: &Group<'_>, order: &Change) -> bool {
     let is_recent = |since: &Time| group.snapshot.now.duration_since(since.0) < DELAY;
     is_automatic(order) && order.start_time.as_ref().is_some_and(is_recent)

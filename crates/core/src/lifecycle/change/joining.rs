@@ -262,8 +262,8 @@ fn catch_up(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan, change: 
     }
 }
 
-/// Whether the member assigned to the operation is running it, or is unreachable and might be
-/// running it.
+/// Whether the member assigned to run the operation of `change` is running it, or is unreachable
+/// and might be running it.
 pub(super) fn is_in_progress(group: &Group<'_>, change: &Change) -> bool {
     let (Some(executor), Some(id)) = (&change.executor, &change.operation) else {
         return false;

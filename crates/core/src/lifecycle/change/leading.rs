@@ -29,7 +29,8 @@ fn reported_lease(group: &Group<'_>) -> Option<u64> {
     leader.election.as_ref()?.lease_milliseconds
 }
 
-/// Assigns a leader if the group has none and holds no elections. Returns `Busy` until then.
+/// Assigns a leader if the replication group has none and holds no elections. Returns `Busy` until
+/// a leader is assigned.
 pub(super) fn lead(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan) -> Progress {
     let is_ours = group.desired.manifest.elections == Elections::Agent
         && group.component.declared.leader != Leadership::None;
@@ -169,7 +170,8 @@ fn report_reduced_durability(group: &Group<'_>, plan: &mut Plan) {
     }
 }
 
-/// Whether a member may still be a voter. Only the leader's report proves that it is not.
+/// Whether a member may still vote in agent-run leader elections. Only the leader's list of voters
+/// proves that it does not.
 pub(super) fn may_vote(group: &Group<'_>, member: &str) -> bool {
     let leader = group.record.leader.as_deref();
     let leader_report = leader.and_then(|leader| group.status(leader)?.election.as_ref());

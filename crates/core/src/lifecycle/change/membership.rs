@@ -17,7 +17,8 @@ const WITNESSES: usize = 2;
 
 /// The reason why the member list is not available.
 pub(super) enum ListError {
-    /// The engine's member list is known only after the operator has run these queries.
+    /// The engine's member list is not known yet. The operator must first run the contained
+    /// queries.
     Query(Vec<Question>),
     /// The engine's member list cannot be read, for the given reason.
     Unavailable(String),
@@ -108,8 +109,8 @@ fn is_same(known: &EngineMember, member: &MemberRecord) -> bool {
         || member.engine_id.as_deref() == Some(known.engine_id.as_str())
 }
 
-/// Returns the reason why the member's absence from the engine's member list does not prove that it
-/// has left.
+/// Returns the reason why a member's absence from the engine's member list does not prove that it
+/// has left: the list has an unidentified entry, or the member's join is still running.
 pub(super) fn why_unproven(
     group: &Group<'_>,
     list: &MembershipOutput,

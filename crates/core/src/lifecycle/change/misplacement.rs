@@ -19,7 +19,7 @@ pub(crate) enum Misplacement {
     Size(u64),
     /// The volumes must use this StorageClass.
     Class(String),
-    /// No node that matches the node selector can access the volumes.
+    /// No node that matches the Database's node selector can mount the member's volumes.
     Nodes,
     /// The node selector changed, and it is unknown whether a matching node can access the volumes.
     Unsure(Vec<Question>),

@@ -64,7 +64,8 @@ const MEMBERSHIP: &[Stage] = &[
 /// Planning steps that resize or restart members. They run only after membership changes, because
 /// adding or removing a member may be required to make the other members healthy.
 const DISRUPTIONS: &[Stage] = &[resizing::resize, restarting::restart];
-/// Planning steps that require all members of all groups to be in the desired state.
+/// Planning steps that run last, once no replication group has membership changes, resizes or
+/// restarts left.
 const LAST: &[Stage] = &[upgrading::finish];
 
 /// Plans the next step for every group. At most one group of an engine cluster changes its

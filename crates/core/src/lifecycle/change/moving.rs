@@ -70,8 +70,8 @@ pub(crate) fn group_move_blocker(group: &Group<'_>) -> Option<String> {
     let are_voters = declared.members.min == 0 && group.desired.root(name) == name;
     let why = || {
         format!(
-            "a move renames members, and the other members may depend on the host names of \
-             {name}, which they learn only at startup"
+            "a moved member gets a new name, but other members may depend on the host names of \
+             {name} and read them only at startup"
         )
     };
     are_voters.then(why).or_else(|| move_blocker(group))
@@ -166,7 +166,8 @@ fn rebuild(
     } else {
         removal::mark(group, next, member);
         let message = format!(
-            "{name} is unhealthy and is removed before its replacement joins; its claims are kept"
+            "{name} is unhealthy, so it is removed before its replacement joins. Its volume \
+             claims are kept"
         );
         plan.events.push(Event {
             reason: Reason::Rebuilding,
@@ -281,7 +282,7 @@ fn first_unhealthy<'a>(group: &'a Group<'_>) -> Option<&'a str> {
         .map(|member| &*member.name)
 }
 
-/// Marks the member as leaving once its replacement is healthy.
+/// Marks a member that is moving to new volumes as leaving, once its replacement member is healthy.
 fn hand_over(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan, name: &str) {
     let (members, stays) = (&group.record.members, |why: &str| {
         format!("cannot remove {name}: {why}")

@@ -80,7 +80,8 @@ pub(super) fn rebalance(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Pl
     Progress::Busy
 }
 
-/// FNV-1a hash for operation IDs. Collisions within a group are harmless.
+/// Returns a short FNV-1a hash of `text` for use in operation IDs. Collisions within a replication
+/// group are harmless.
 fn short_hash(text: &str) -> String {
     let hash = text.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
         (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)

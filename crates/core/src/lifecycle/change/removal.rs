@@ -193,8 +193,8 @@ fn may_have_joined(group: &Group<'_>, member: &MemberRecord) -> bool {
     }
 }
 
-/// Cancels up to `desired` member removals that have not taken effect. Returns the number of
-/// members that are still missing.
+/// Cancels up to `desired` member removals that have not taken effect, for members whose volume and
+/// node are known not to be lost. Returns `desired` minus the number cancelled.
 pub(super) fn cancel_removals(group: &Group<'_>, next: &mut GroupStatus, desired: usize) -> usize {
     let may_stay = |member: &&MemberRecord| {
         member.state == MemberState::Leaving
@@ -235,7 +235,8 @@ fn report<'a>(group: &Group<'a>, change: &Change) -> Option<&'a OperationReport>
     group.operation_report(change.executor.as_ref()?, change.operation.as_ref()?)
 }
 
-/// Advances the removal of leaving and departed members. Returns `Busy` while there are any.
+/// Advances the removal of members in the state `Leaving` or `Left`. Returns `Busy` while there are
+/// any.
 pub(super) fn remove(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan) -> Progress {
     let departing = group.record.members.iter().filter(|member| !stays(member));
     // Skip members whose removal was cancelled in this reconcile.
@@ -277,7 +278,7 @@ pub(super) fn remove(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan)
 
 /// The next step for a leaving member.
 enum Step {
-    /// The operator must run these queries before the member's removal can continue.
+    /// The operator must run the contained queries before the member's removal can continue.
     Query(Vec<Question>),
     /// The member's removal from the cluster must wait.
     Wait(Activity),

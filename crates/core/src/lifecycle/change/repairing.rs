@@ -18,8 +18,8 @@ use crate::planning::cluster::{Group, is_coming_up, stays};
 use crate::planning::plan::Plan;
 use crate::records::origin;
 
-/// Updates outdated members that are already down. Recreating their pods costs no availability and
-/// may fix them.
+/// Recreates the pods of members that are already down and have an outdated pod configuration. This
+/// costs no availability and may fix them.
 pub(super) fn repair(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan) {
     let is_down = |member: &MemberRecord| {
         let pod = group.snapshot.objects.pod(&member.name);

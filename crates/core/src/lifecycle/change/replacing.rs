@@ -17,8 +17,8 @@ use crate::model::snapshot::{Observed, Question};
 use crate::planning::cluster::{Group, stays};
 use crate::planning::plan::{Event, Plan};
 
-/// Marks lost members as leaving, one at a time. The ordinal becomes free once the member has left.
-/// Reports losses that require manual intervention.
+/// Starts removing members whose data is permanently lost, one at a time, so that new members can
+/// replace them. Reports losses that require manual intervention.
 pub(super) fn replace(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan) {
     for member in &group.record.members {
         query_volume_nodes(group, &member.name, plan);

@@ -28,7 +28,8 @@ use crate::planning::cluster::{self, Group, stays};
 use crate::planning::plan::Plan;
 use crate::records::link_record::LinkRecord;
 
-/// Restarts or updates the next pending member. Returns `Busy` while any member is pending.
+/// Restarts the next member that needs an engine restart or a new pod. Returns `Busy` while any
+/// member needs one.
 pub(super) fn restart(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan) -> Progress {
     let in_progress = group
         .changes(ChangeKind::Restart)
@@ -58,8 +59,9 @@ pub(super) fn restart(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan
     Progress::Busy
 }
 
-/// Continues a recorded restart or update and returns its progress, or `None` once it has ended. A
-/// change that becomes blocked before it starts also ends, and is planned again later.
+/// Continues a member restart or update that is saved in the status. Returns its progress, or
+/// `None` once it has ended. If it becomes blocked before it starts, it is dropped and planned
+/// again later.
 fn continue_change(
     group: &Group<'_>,
     next: &GroupStatus,
@@ -173,9 +175,9 @@ fn continue_update(
     })
 }
 
-/// Whether a restart or update that is saved in the status may start now, or `None` if it has
-/// become blocked. Since the change was recorded, the operator may have restarted and another
-/// member may have failed.
+/// Repeats the safety checks for a restart or update that is saved in the status, because another
+/// member may have failed since. Returns `Some(true)` if it may start, `Some(false)` if queries
+/// must run first, and `None` if it is blocked.
 fn may_still_begin(context: &RestartContext<'_>, plan: &mut Plan) -> Option<bool> {
     match check_restart_allowed(context) {
         Ok(()) => Some(true),
@@ -272,8 +274,8 @@ fn check_restart_allowed(context: &RestartContext<'_>) -> Result<(), Obstacle> {
 }
 
 /// Whether the member is unready and has joined another Database's cluster through a Stretch link.
-/// Restarting such a member is safe, because it neither votes nor serves clients. All of them may
-/// be unready until they restart (SPEC.md §5.13).
+/// Restarting it is safe, because it neither votes nor serves clients, and may be necessary to make
+/// it ready (SPEC.md §5.13).
 fn is_idle_stretch_member(context: &RestartContext<'_>) -> bool {
     let is_stretch_member = LinkRecord::from_snapshot(context.group.snapshot)
         .is_some_and(|it| it.role() == LinkRole::Guest);

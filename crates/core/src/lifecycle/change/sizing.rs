@@ -46,8 +46,9 @@ pub(crate) fn resize(group: &Group<'_>, next: &mut GroupStatus) -> Option<Activi
     obstacle
 }
 
-/// Adds members with ordinals that have no existing claim, so that a new member never reuses a
-/// former member's data.
+/// Adds `missing` new members to the group's status. Skips ordinals that still have a volume claim,
+/// so that a new member never reuses a former member's data. Returns an error to report if too few
+/// ordinals are free.
 pub(crate) fn grow(
     group: &Group<'_>,
     next: &mut GroupStatus,

@@ -124,8 +124,8 @@ pub(crate) fn sort_for_restart(
     });
 }
 
-/// Returns the role that must restart first for a setting, if any. Some engines reject a follower
-/// with a lower value than its leader. Raising a value uses the declared order, and lowering it the
+/// Returns whether the leader or the followers must restart first to change the setting `key`, if
+/// the order matters. Raising the value uses the manifest's order, and lowering it uses the
 /// reverse.
 fn first_role(group: &Group<'_>, key: &str, before: Option<&String>) -> Option<RoleOrder> {
     let setting = group.desired.manifest.config.get(key)?;

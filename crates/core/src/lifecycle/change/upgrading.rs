@@ -205,7 +205,8 @@ pub(super) fn finish(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan)
     Progress::Settled
 }
 
-/// Builds the plan that a user approves for the last step of an upgrade.
+/// Builds the `status.pendingPlan` that a user must approve before the upgrade from version `from`
+/// is finalized.
 fn last_step_plan(group: &Group<'_>, from: &str) -> PendingPlan {
     let (desired, to) = (group.desired, &group.desired.manifest.version);
     PendingPlan {

@@ -18,11 +18,11 @@ use crate::records::origin::archive_settings;
 
 pub(crate) const TIMEOUT: SignedDuration = SignedDuration::from_mins(2);
 pub(crate) const WAITING: &str = "waiting up to 2 minutes for the last log segments to be archived";
-pub(crate) const NOT_ARCHIVED_MESSAGE: &str = "the last writes may be missing from the BackupStore: the members stopped before their \
-     log was archived, or before a required backup. If the volumes still exist, check the \
-     store and start the Database";
+pub(crate) const NOT_ARCHIVED_MESSAGE: &str = "the last writes may be missing from the \
+    BackupStore: the members stopped before their log was archived, or before a required backup \
+    was taken. If the volumes still exist, check the store and start the Database";
 
-/// Whether the Database has a log that is being archived.
+/// Whether the image supports transaction log archiving and the Database needs a log archiver.
 pub(crate) fn applies(database: &Database, manifest: &Manifest) -> bool {
     manifest
         .backup
@@ -47,8 +47,8 @@ pub(crate) fn status(snapshot: &Snapshot) -> StopStatus {
     }
 }
 
-/// Whether the pods must keep running because their log is not archived yet. Emits an event if they
-/// are about to stop with an unarchived log.
+/// Whether the pods of a stopping Database must keep running because their transaction log is not
+/// archived yet. Emits an event if they are about to stop with an unarchived log.
 pub(crate) fn is_pending(snapshot: &Snapshot, requested_at: Timestamp, plan: &mut Plan) -> bool {
     if has_drain_failed(snapshot) {
         plan.events.push(not_archived_event());

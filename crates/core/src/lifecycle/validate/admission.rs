@@ -25,7 +25,8 @@ pub struct HeldPlan {
     /// What the plan is waiting for. `None` if it waits only for a paused or stopped Database to
     /// resume.
     pub why: Option<Activity>,
-    /// Whether a spec edit caused the plan, as opposed to a new image in the class.
+    /// Whether an edit of the Database's spec caused the pending change, as opposed to a new image
+    /// in the DatabaseClass.
     pub is_edit: bool,
 }
 
@@ -108,8 +109,9 @@ pub(super) fn judge(
     {
         let (engine, member) = (&desired.manifest.engine, &step.member);
         let message = format!(
-            "spec.version: {engine} cannot add, remove or move a member during an upgrade, \
-             which this edit requires for {member}. Apply the changes one after the other"
+            "spec.version: this edit requires adding, removing or moving {member}, but {engine} \
+             cannot add, remove or move a member during an upgrade. Apply the changes one after \
+             the other"
         );
         return Err(refuse(Reason::BlockedByUpgrade, message));
     }

@@ -47,8 +47,9 @@ fn accepted(snapshot: &Snapshot) -> Option<&Exposure> {
         .as_ref()
 }
 
-/// Whether external access was removed and the current spec no longer requests it. The last
-/// accepted spec must then not reopen access while the current spec is refused or awaits approval.
+/// Whether `spec.exposure` differs from the last accepted spec and no client Service is exposed.
+/// The last accepted spec must then not reopen external access while the current spec is refused or
+/// awaits approval.
 pub(super) fn was_closed(snapshot: &Snapshot) -> bool {
     let mut services = snapshot.objects.services.iter();
     let link_service = snapshot

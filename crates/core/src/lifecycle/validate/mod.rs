@@ -74,7 +74,7 @@ pub struct Validation {
     /// Set if the spec is valid but must wait, for example for approval. The last accepted spec
     /// stays in effect.
     pub held: Option<HeldPlan>,
-    /// Hash of the approved plan that this reconcile accepts.
+    /// Hash of the pending change that the user approved and that this reconcile starts to apply.
     pub approved: Option<String>,
 }
 
@@ -187,8 +187,8 @@ pub fn check(snapshot: &Snapshot) -> Result<Desired, Vec<Refusal>> {
     Ok(desired)
 }
 
-/// Returns the desired state from the last accepted spec, so that clients can be routed, even if
-/// the current spec is invalid. `None` if no spec was accepted, or if the cluster identity or the
+/// Returns the desired state of the last accepted spec, which is used to route clients even if the
+/// current spec is invalid. `None` if no spec was accepted, or if the cluster identity or the
 /// running image is unknown.
 pub fn routed(snapshot: &Snapshot) -> Option<Desired> {
     adoption::identity(snapshot).ok()?;

@@ -30,9 +30,9 @@ pub(super) fn is_possible(draft: &Draft<'_>) -> Vec<Refusal> {
             .to_owned()
     } else if Some(&draft.identity.cluster_uid) != database.metadata.uid.as_ref() {
         format!(
-            "spec.restoreFrom: an earlier Database of this name has left its data. To adopt \
-             that data, remove the field; to restore, choose another name, or first delete its \
-             claims and Secret {}",
+            "spec.restoreFrom: an earlier Database of this name has left its data. To adopt that \
+             data, remove the field. To restore, choose another name, or first delete the earlier \
+             Database's claims and Secret {}",
             names::cluster_secret(&database.name_any())
         )
     } else if backup.is_none() {

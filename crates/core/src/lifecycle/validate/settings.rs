@@ -131,8 +131,8 @@ pub(super) fn keep_what_cannot_be_lowered(
     keep_as_applied(&draft.image.manifest, &applied, components)
 }
 
-/// Resets settings that cannot be lowered to their applied values. Unlike
-/// [`keep_what_cannot_be_lowered`], takes the applied settings as an argument.
+/// Resets each setting in `components` that cannot be lowered to its value in `applied`, the
+/// settings that members run with. Returns the key and a status message for each reset.
 pub(super) fn keep_as_applied(
     manifest: &Manifest,
     applied: &[&BTreeMap<String, String>],

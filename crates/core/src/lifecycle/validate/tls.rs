@@ -53,7 +53,8 @@ pub(super) fn is_offered(draft: &Draft<'_>) -> Vec<Refusal> {
     let supports_issuers = manifest.tls.as_ref().is_some_and(|it| it.shared_authority);
     let unsafe_issuer = (tls.issuer_ref.is_some() && !supports_issuers).then(|| {
         format!(
-            "issuerRef: this image of {image} is safe only with a dedicated CA. Remove the field"
+            "issuerRef: this image of {image} is safe only with a dedicated CA, so it cannot use \
+             a cert-manager issuer. Remove the field"
         )
     });
     let all = why
@@ -70,8 +71,8 @@ pub(super) fn rotation_is_possible(draft: &Draft<'_>) -> Vec<Refusal> {
         secret.and_then(|it| crate::security::credentials::unfinished(it, &draft.image.manifest));
     let unfinished = unfinished.map(|name| {
         format!(
-            "rotation: {name} is being rotated, which this image cannot finish. Members keep \
-             their current image until the rotation completes"
+            "rotation: {name} is being rotated, and this image cannot finish that rotation. \
+             Members keep their current image until the rotation completes"
         )
     });
     let why = Schedule::read(&draft.spec.rotation)

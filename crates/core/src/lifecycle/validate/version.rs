@@ -227,7 +227,8 @@ fn line_change_blocker(snapshot: &Snapshot, from: &Manifest, to: &Manifest) -> O
     ))
 }
 
-/// Returns the properties that two images must share to form one cluster on the same volumes.
+/// Returns the parts of a manifest that must be equal for a rolling update between two images: the
+/// election mode, the components and the volume paths.
 fn shape(snapshot: &Snapshot, manifest: &Manifest) -> impl PartialEq + use<> {
     // An optional stateless component may be added or removed while it has no members.
     let counts = |it: &&Component| {

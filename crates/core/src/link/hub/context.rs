@@ -82,8 +82,9 @@ impl<'a> Context<'a> {
                 Err(self.blocker(
                     side,
                     Reason::EpochMismatch,
-                    "the LocalDatabaseLink has an epoch (configuration version) that is too far \
-                     ahead of the DatabaseLink's, so the hub ignores it",
+                    "the hub ignores the LocalDatabaseLink because its spec.decision.epoch \
+                     (configuration version) is more than 1000000 ahead of the DatabaseLink's. \
+                     Check whether that field was edited manually",
                 ))
             }
             Observed::Known(local_link)
@@ -144,9 +145,9 @@ impl<'a> Context<'a> {
             (Some(at_site), Some(pinned)) if at_site != pinned => Err(self.blocker(
                 side,
                 Reason::Replaced,
-                "this is not the Database that was linked for replication. Force a failover \
-                 to the Database that has the data, or promote it, then create a new link \
-                 from it",
+                "this is not the Database that was linked for replication. Make the Database that \
+                 has the data writable with a forced failover or a promotion, then create a new \
+                 link from that Database",
             )),
             _ => Ok(status),
         }
@@ -322,8 +323,8 @@ impl<'a> Context<'a> {
         self.current(self.decision.writer).ok()?.token.as_ref()
     }
 
-    /// Whether the source or target has a role assignment that the hub does not know, which means
-    /// that the hub's state is outdated.
+    /// Whether the source or target has a role assignment that differs from the hub's and is at
+    /// least as new, which means that the hub's state is outdated.
     pub(super) fn is_ahead(&self, side: Side) -> bool {
         self.local_link(side).is_ok_and(|it| {
             let (at_site, own) = (&it.spec.decision, &self.decision);

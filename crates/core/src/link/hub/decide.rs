@@ -188,8 +188,8 @@ pub(super) fn check_forced_failover(context: &Context<'_>) -> Result<(), Blocker
             refuse("the Database has no complete copy of the data yet")
         }
         _ if decision.writer == side && sent.writer == side && context.ahead().is_none() => refuse(
-            "the Database is already the writer. Also set spec.writer to the Database \
-                 that should take over",
+            "the Database is already the writer. To force a failover, also set spec.writer to the \
+             Database that should take over",
         ),
         _ => Ok(()),
     }
@@ -204,8 +204,8 @@ pub(super) fn check_reseed(context: &Context<'_>) -> Result<(), Blocker> {
         return Err(context.blocker(
             writer.other(),
             Reason::ReseedRefused,
-            "the Database is not a mirror, or spec.writer names it as the writer; only a \
-             mirror can be reseeded (have its data replaced with a new copy)",
+            "only a mirror can be reseeded (have its data replaced with a new copy), but the \
+             Database is not a mirror, or spec.writer names it as the writer",
         ));
     }
     context.applied(writer)?;

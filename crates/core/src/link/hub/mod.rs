@@ -29,8 +29,8 @@ use context::Context;
 /// The writes that result from one reconcile of a replication link.
 #[derive(Clone, Debug)]
 pub struct Step {
-    /// The link's status. It must be written first, conditional on the resource version that was
-    /// read.
+    /// The new status of the DatabaseLink. It must be written before the LocalDatabaseLinks,
+    /// conditional on the resource version that was read.
     pub status: DatabaseLinkStatus,
     /// The LocalDatabaseLinks to write next, each in the Kubernetes cluster of its Database. An
     /// object without a resource version is created, and any other is replaced.
@@ -102,8 +102,9 @@ pub fn step(
     }
 }
 
-/// Returns the role assignment that the hub may send to the source or target now. `held` is the
-/// assignment that its site already has.
+/// Returns the role assignment (which Database is writable) that the hub may send to the link's
+/// source or target, or `None` if it must send nothing now. `held` is the assignment that this side
+/// already has.
 fn decision_for(context: &Context<'_>, side: Side, held: Option<&Decision>) -> Option<Decision> {
     let (mut decision, other) = (context.decision.clone(), side.other());
     let names_side_as_writer = |it: &Decision| it.writer == side;

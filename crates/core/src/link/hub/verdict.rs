@@ -117,7 +117,8 @@ fn with_promotion_hint(context: &Context<'_>, (reason, message): Blocker) -> Blo
     (reason, format!("{message}. {explanation}"))
 }
 
-/// Checks whether a requested failover or reseed is blocked, or the hub's state is outdated.
+/// Fails if a confirmed forced failover or reseed is blocked, or if a site has a newer link
+/// configuration than the hub.
 fn check_requests(context: &Context<'_>) -> Result<(), Blocker> {
     let spec = &context.link.spec;
     if context.is_confirmed(spec.force_failover.as_ref()) {

@@ -69,7 +69,7 @@ pub struct LinkedDatabase {
     pub version: String,
     /// The link topologies that the image supports.
     pub links: Links,
-    /// Whether the agents elect the leader, in which case any member can become leader.
+    /// Whether the members' agents elect the leader, in which case any member can become leader.
     pub elects: bool,
     /// The reason why a replication link cannot start now, if any.
     pub not_ready_reason: Option<&'static str>,
@@ -105,7 +105,7 @@ pub struct Member {
     pub is_leader: bool,
     /// Whether the member has joined and is ready.
     pub is_ready: bool,
-    /// The link state that the member reports. `None` while the member is unreachable.
+    /// The replication link state that the member reports. `None` while the member is unreachable.
     pub report: Option<LinkReport>,
 }
 
@@ -296,8 +296,9 @@ impl<'a> Facts<'a> {
         self.grant.filter(|it| it.peer == spec.peer)
     }
 
-    /// Updates the link's stored connection settings. Exposes the LinkGrant's endpoint only if
-    /// `is_open`. Stores the peer's addresses if this Database initiates the connection.
+    /// Updates the connection settings in the stored link state `record`. Publishes the LinkGrant's
+    /// replication endpoint only if `is_open`. Stores the remote Database's addresses if this
+    /// Database initiates the connection.
     pub(super) fn connect(&self, end: &LinkedDatabase, record: &mut LinkRecord, is_open: bool) {
         let granted = self
             .grant_for(&record.spec)

@@ -28,7 +28,7 @@ pub enum Step {
     UpdateStatus(Box<LocalDatabaseLinkStatus>),
     /// Removes the LocalDatabaseLink, which no longer has any effect.
     Remove,
-    /// No write is needed.
+    /// The LocalDatabaseLink needs no Kubernetes API write.
     Idle,
 }
 
@@ -111,9 +111,9 @@ fn new_record(facts: &Facts<'_>) -> Result<LinkRecord, Refusal> {
     if spec.decision.phase != Phase::Proposed {
         return refuse(
             Reason::Replaced,
-            "this is not the Database that was linked for replication, or its Secret was \
-             lost. Force a failover to the Database that has the data, or promote it, then \
-             create a new link from it",
+            "this is not the Database that was linked for replication, or its Secret was lost. \
+             Make the Database that has the data writable with a forced failover or a promotion, \
+             then create a new link from that Database",
         );
     }
     end.supported_mechanism(spec)?;

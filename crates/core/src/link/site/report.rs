@@ -207,8 +207,8 @@ fn check_members(end: &LinkedDatabase, record: &LinkRecord) -> Result<String, Re
             match &seed.member {
                 Some(member) => format!("{member} is copying the linked Database's data{detail}"),
                 None => format!(
-                    "all members are restarting to join the linked Database's cluster; if {} \
-                     is lost, recreate the Database{detail}",
+                    "all members are restarting to join the linked Database's cluster; if {} is \
+                     permanently lost, recreate this Database{detail}",
                     end.unseeded(seed).map_or("a member", |it| &it.name)
                 ),
             },

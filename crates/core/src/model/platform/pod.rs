@@ -72,7 +72,7 @@ pub(crate) struct PodDraft<'a> {
     pub uid: u32,
     /// Pull Secrets of the DatabaseClass.
     pub pull_secrets: &'a [String],
-    /// The pod's own settings, which override the defaults.
+    /// The pod's own scheduling settings, which override the installation's defaults.
     pub placement: &'a Placement,
     /// The pod's own labels and annotations, which override inherited ones.
     pub pod_metadata: &'a Metadata,
@@ -110,7 +110,8 @@ impl Platform {
         pod
     }
 
-    /// Whether a pod was created with the current defaults and these pull Secrets of its class.
+    /// Whether `pod` was created with the installation's current pod defaults and the given image
+    /// pull Secrets.
     pub fn is_applied_to(&self, pod: &Pod, pull_secrets: &[String]) -> bool {
         pod.annotations().get(POD_DEFAULTS) == self.pod_hash(pull_secrets).as_ref()
     }

@@ -40,7 +40,8 @@ fn service_name(desired: &Desired, member: Option<&str>) -> String {
     member.map_or_else(|| names::service(&desired.name), names::member_service)
 }
 
-/// The Service of a member, or of the Database, if it is exposed.
+/// Returns the Service of `member`, or the Database's main Service if `member` is `None`, provided
+/// that it is exposed outside Kubernetes.
 fn exposed<'a>(
     snapshot: &'a Snapshot,
     desired: &Desired,
@@ -79,8 +80,8 @@ fn external_port(desired: &Desired) -> Option<&Port> {
     advertised.or_else(|| desired.bound_port())
 }
 
-/// The external host and port of a member or of the Database. A node port is unknown until
-/// Kubernetes has allocated it.
+/// Returns the external host and port of `member`, or of the Database if `member` is `None`.
+/// Returns `None` without external access, or until Kubernetes has allocated the node port.
 fn address(snapshot: &Snapshot, desired: &Desired, member: Option<&str>) -> Option<(String, u16)> {
     let exposure = desired.exposure.as_ref()?;
     let own = external_port(desired)?;
@@ -151,7 +152,7 @@ pub(crate) struct ExposureReadiness {
     /// `host:port`, once members have confirmed that they serve it. The address stays set while an
     /// added member waits for its load balancer.
     pub(crate) address: Option<String>,
-    /// What external access is still waiting for.
+    /// Describes what must still happen before clients outside Kubernetes can connect.
     pub(crate) awaited: Option<String>,
 }
 

@@ -51,7 +51,7 @@ pub enum Kind {
     Budget,
     /// `NetworkPolicy`.
     Policy,
-    /// A Database. Only its metadata is written this way.
+    /// A Database. Used only for metadata patches.
     Database,
 }
 

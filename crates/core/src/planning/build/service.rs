@@ -18,8 +18,9 @@ const SKIP_MIRROR: &str = "endpointslice.kubernetes.io/skip-mirror";
 
 /// Builds the headless Service for member DNS names and one or two client Services.
 ///
-/// A client Service with a selector matches pods only if `is_open`. With `has_staging`, the
-/// headless Service also selects the members of the staging Database.
+/// Unless `is_open` (clients may connect), a client Service's selector matches no pod. With
+/// `has_staging`, the headless Service also selects the members of an in-place restore's temporary
+/// Database.
 pub fn services(desired: &Desired, is_open: bool, has_staging: bool) -> Vec<Object> {
     let members = if has_staging {
         json!({MANAGED_BY: MANAGED_BY_VALUE, INSTANCE: desired.name})
@@ -64,7 +65,8 @@ pub fn services(desired: &Desired, is_open: bool, has_staging: bool) -> Vec<Obje
     services
 }
 
-/// The cluster UID for a Service's selector. Unless `is_open`, the value matches no pod.
+/// Returns the cluster UID for a client Service's selector. Unless `is_open` (clients may connect),
+/// returns a value that matches no pod.
 fn selected_cluster_uid(desired: &Desired, is_open: bool) -> &str {
     if is_open {
         &desired.cluster_uid

@@ -190,8 +190,9 @@ impl Rotation<'_> {
             .collect()
     }
 
-    /// Names of the secrets that can be rotated. Replacing the application password without an
-    /// overlap period locks clients out, so it requires an explicit overlap of zero.
+    /// Returns the names of the image's generated credentials that can be rotated. If the engine
+    /// cannot accept the old and the new application password at once, that password is included
+    /// only with an explicit overlap of zero.
     fn rotatable(&self) -> Vec<String> {
         let (manifest, overlap) = (&self.desired.manifest, self.desired.rotation.overlap);
         let secrets = manifest.secrets.iter().filter(|it| match it.rotation {

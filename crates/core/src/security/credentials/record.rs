@@ -154,14 +154,15 @@ pub(crate) fn outdated(snapshot: &Snapshot) -> Option<Activity> {
         let (name, database) = (secret.name_any(), snapshot.database.name_any());
         let message = format!(
             "Secret {name} is an outdated copy, whose keys or passwords have since changed. \
-             Restore the newest copy of the Secret. If its volumes are retained, you can instead \
-             run kubectl backlot adopt {database}"
+             Restore the newest copy of the Secret. If the Database's volumes are retained, you \
+             can instead run kubectl backlot adopt {database}"
         );
         stuck(Reason::SecretOutdated, message)
     })
 }
 
-/// Returns a secret that is being rotated and that an image with this manifest cannot rotate.
+/// Returns the name of a credential whose rotation is in progress but which an image with this
+/// `manifest` cannot rotate.
 pub(crate) fn unfinished(secret: &Secret, manifest: &Manifest) -> Option<String> {
     let record = Record::of(secret).filter(|it| it.phase.is_some())?;
     let can_rotate = |name: &String| {
@@ -173,8 +174,8 @@ pub(crate) fn unfinished(secret: &Secret, manifest: &Manifest) -> Option<String>
     record.names.into_iter().find(|name| !can_rotate(name))
 }
 
-/// The highest serial number of the cluster Secret's recovery copies. It is read from volume
-/// annotations, so it is available even if the Database status is lost.
+/// Returns the highest change counter among the encrypted copies of the cluster Secret. It is read
+/// from volume annotations, so it is available even if the Database's status is lost.
 fn highest_escrowed_serial(snapshot: &Snapshot) -> Option<u64> {
     let cluster_uid = label(snapshot.objects.secret.as_deref()?, labels::CLUSTER_UID)?;
     let volumes = snapshot.objects.volumes.values();

@@ -461,7 +461,7 @@ impl World {
     }
 }
 
-/// Asserts that the epoch of a route never decreases.
+/// Asserts that writing an EndpointSlice does not lower its routing version annotation.
 fn check_epoch(objects: &backlot_core::model::snapshot::Objects, object: &Object) {
     let epoch = |text: &str| {
         text.split('.')

@@ -16,7 +16,8 @@ use super::World;
 /// The actual state of the engine's cluster.
 #[derive(Clone, Debug, Default)]
 pub struct Engine {
-    /// The member and incarnation of each bootstrap. More than one entry means split brain.
+    /// The member name and volume identity of each bootstrap. More than one entry means split
+    /// brain.
     pub bootstraps: Vec<(String, String)>,
     /// The engine's members.
     pub members: BTreeSet<String>,
@@ -28,7 +29,7 @@ pub struct Engine {
     pub minimum_memory_bytes: Option<u64>,
     leader: Option<String>,
     term: u64,
-    /// The voters in agent elections.
+    /// The members that vote in agent-run leader elections.
     pub voters: BTreeSet<String>,
     /// The durability that the elected leader guarantees.
     pub guaranteed_durability: Option<DurabilityLevel>,
@@ -84,8 +85,8 @@ impl World {
         }
     }
 
-    /// Whether a member votes. If `keeper` members exist, only they vote. Otherwise all but `front`
-    /// members do.
+    /// Whether a member votes. If the `keeper` component has members, only they vote. Otherwise all
+    /// members vote except those of the `front` component.
     fn votes(&self, member: &str) -> bool {
         let is = |name: &str, part: &str| name.starts_with(&format!("{}-{part}-", super::NAME));
         let has_keepers = self.engine.members.iter().any(|known| is(known, "keeper"));
@@ -124,7 +125,8 @@ impl World {
         true
     }
 
-    /// The engine's own election.
+    /// Simulates a leader election: keeps a running leader, elects a new one, or clears the leader
+    /// if there is no quorum.
     pub(super) fn elect(&mut self) {
         if !self.has_elections() {
             return;
@@ -168,7 +170,8 @@ impl World {
         self.image.manifest.elections == Elections::Engine || self.members_elect()
     }
 
-    /// Moves the voter set one step towards the voters in the leader's view.
+    /// Adds or removes one voter to approach the voters in the leader's configuration. Once they
+    /// match, applies the configured durability.
     fn change_voters(&mut self) {
         if self.engine.voters.is_empty() {
             self.engine.voters.clone_from(&self.engine.members);
@@ -210,7 +213,8 @@ impl World {
         self.engine.guaranteed_durability.filter(|_| leads)
     }
 
-    /// The leader that the view of a member names, or that the engine elected.
+    /// Returns the leader and its election term: the elected leader or, without elections, the
+    /// leader in the configuration of member `name`.
     fn leader_for(&self, name: &str) -> (Option<String>, u64) {
         if self.has_elections() {
             return (self.engine.leader.clone(), self.engine.term);

@@ -21,7 +21,8 @@ pub enum Driver {
     Refuses,
 }
 
-/// The operator's configuration in the given epoch.
+/// Returns the operator's configuration. `epoch` counts the leader elections among the operator's
+/// replicas.
 pub fn operator(epoch: u64) -> OperatorFacts {
     OperatorFacts {
         epoch,
@@ -307,7 +308,7 @@ fn no_node(message: &str) -> Value {
     json!({"phase": "Pending", "conditions": why})
 }
 
-/// An object from JSON.
+/// Deserializes a Kubernetes object from JSON.
 pub fn from<K: serde::de::DeserializeOwned>(value: Value) -> K {
     serde_json::from_value(value).unwrap()
 }

@@ -24,12 +24,12 @@ use super::World;
 /// Content of a member's first volume.
 #[derive(Clone, Debug, Default)]
 pub struct Volume {
-    /// The identity that an agent stamped on the volume.
+    /// The identity that an agent wrote to the volume.
     pub stamp: Option<Stamp>,
     /// Whether the volume contains engine data.
     pub has_data: bool,
     pub is_corrupt: bool,
-    /// The last view that the agent accepted.
+    /// The last configuration (`ClusterView`) that the agent accepted from the operator.
     pub view: Option<ClusterView>,
     /// The operations that the agent accepted.
     pub journal: Vec<(OperationRequest, OperationReport)>,
@@ -65,7 +65,7 @@ pub struct Agent {
 }
 
 impl Agent {
-    /// A fresh container.
+    /// Creates the agent of a newly started container.
     pub fn new(number: u64, address: String) -> Self {
         Self {
             boot_id: format!("boot-{number}"),
@@ -80,7 +80,7 @@ impl Agent {
         }
     }
 
-    /// Whether its engine runs.
+    /// Whether the agent's database engine is running.
     pub fn is_up(&self) -> bool {
         self.phase == EnginePhase::Running
     }
@@ -113,7 +113,8 @@ impl World {
         }
     }
 
-    /// Runs lifecycle steps until a step has to wait for the next tick.
+    /// Advances the engine lifecycle of member `name` until it must wait for the next simulated
+    /// second.
     fn run_lifecycle(&mut self, name: &str) {
         let Some(view) = self.volume(name).view.clone() else {
             return;
@@ -237,7 +238,7 @@ impl World {
             act == leadership::Action::Promote || (promoted && act == leadership::Action::Nothing);
     }
 
-    /// Applies the view's settings to the engine.
+    /// Applies the engine settings from the agent's configuration `view` to member `name`.
     fn configure(&mut self, name: &str, view: &ClusterView) {
         let manifest = &self.image.manifest;
         let desired = config::desired_settings(view, name, manifest);
@@ -247,7 +248,8 @@ impl World {
         config.applied_generation = Some(view.generation);
     }
 
-    /// Delivers an operation, unless the agent is unreachable, missing or has an outdated view.
+    /// Delivers an operation request to a member's agent, unless the agent is unreachable or
+    /// missing, or has an outdated configuration.
     pub fn operate(&mut self, member: &str, request: &OperationRequest) {
         if !self.agents.contains_key(member) || self.unresponsive.contains_key(member) {
             return;

@@ -38,7 +38,7 @@ pub const NAME: &str = "orders";
 /// The faults to inject into one reconcile.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Fault {
-    /// Whether to reconcile the snapshot of the previous reconcile.
+    /// Whether to reconcile with the outdated snapshot from the previous reconcile.
     pub stale: bool,
     /// Number of actions after which the operator crashes.
     pub crash_after: Option<usize>,
@@ -57,15 +57,15 @@ pub struct World {
     pub class: Option<backlot_api::Shared<backlot_api::DatabaseClass>>,
     /// Volumes that cannot be mounted on any node that matches the desired labels.
     pub unreachable: BTreeSet<String>,
-    /// Whether kubelets have room to resize pods.
+    /// Whether nodes have enough free capacity to resize pods in place.
     pub has_room: bool,
     /// Volume usage by member: percent used, and the size in bytes that the agent measured.
     pub full: BTreeMap<String, (u8, u64)>,
     /// Members that the operator stopped, in order.
     pub stopped: Vec<String>,
-    /// The Database as stored.
+    /// The Database as stored in the simulated API server.
     pub database: Database,
-    /// Objects as stored.
+    /// The Database's Kubernetes objects as stored in the simulated API server.
     pub objects: Objects,
     /// The actual state of the engine's cluster.
     pub engine: Engine,
@@ -73,7 +73,7 @@ pub struct World {
     pub agents: BTreeMap<String, Agent>,
     /// Content of volumes, by name of the persistent volume.
     pub volumes: BTreeMap<String, Volume>,
-    /// Members whose agent is unreachable, with the number of remaining ticks.
+    /// Members whose agent is unreachable, with the remaining duration in simulated seconds.
     pub unresponsive: BTreeMap<String, u32>,
     /// Claims that are missing from watches because their labels were removed.
     pub hidden: BTreeSet<String>,
@@ -87,18 +87,19 @@ pub struct World {
     pub is_zone_known: bool,
     /// Whether members report a completely restored backup.
     pub restored: bool,
-    /// How volumes grow.
+    /// How the simulated storage driver handles volume expansion.
     pub driver: Driver,
     /// Members that the operator stopped and that have not recovered yet.
     pub disrupted: BTreeSet<String>,
-    /// How Databases may be reached from outside.
+    /// The installation's policy for exposing Databases outside Kubernetes.
     pub exposure: backlot_core::model::snapshot::ExposurePolicy,
     pub platform: backlot_api::Shared<backlot_core::model::platform::Platform>,
-    /// Epoch of the operator.
+    /// Counter of leader elections among the operator's replicas. It increases with every simulated
+    /// operator restart.
     pub epoch: u64,
-    /// Operations that were delivered: `member id`.
+    /// The operation requests that agents received, each formatted as `<member> <operation ID>`.
     pub delivered: Vec<String>,
-    /// Writes that were carried out.
+    /// Descriptions of the Kubernetes API writes that the operator performed.
     pub written: Vec<String>,
     acts: usize,
     /// The simulated time.
@@ -114,7 +115,8 @@ pub struct World {
 pub struct Outcome {
     /// The plan that was computed.
     pub plan: Plan,
-    /// Whether the reconcile changed the status, wrote an object, or sent an operation or a view.
+    /// Whether the reconcile changed the status, wrote an object, or sent an operation or a
+    /// configuration to an agent.
     pub acted: bool,
 }
 
@@ -201,7 +203,7 @@ impl World {
         clippy::needless_pass_by_value,
         reason = "so that tests can say `edit(json!(…))`"
     )]
-    /// Merges into the spec, as `kubectl patch` would.
+    /// Applies `change` to the Database's spec as a merge patch, as `kubectl patch` would.
     pub fn edit(&mut self, change: Value) {
         let mut spec = serde_json::to_value(&self.database.spec).unwrap();
         merge(&mut spec, &change);
@@ -358,7 +360,7 @@ impl World {
         self.image = image;
     }
 
-    /// Reconciles routes, as every operator replica does.
+    /// Reconciles the Database's EndpointSlices, as every operator replica does.
     pub fn route(&mut self) {
         let snapshot = self.snapshot();
         if snapshot.objects.services.is_empty() {
@@ -372,7 +374,8 @@ impl World {
         }
     }
 
-    /// Simulates an operator restart or failover, which clears its memory and increments its epoch.
+    /// Simulates an operator restart or failover, which clears the operator's in-memory state and
+    /// increments its leader election counter.
     pub fn restart_operator(&mut self) {
         self.epoch += 1;
         self.view = None;
@@ -400,14 +403,15 @@ impl World {
         self.route();
     }
 
-    /// Runs one reconcile without faults, then one tick.
+    /// Runs one reconcile without faults, then advances the simulation by one second.
     pub fn step(&mut self) -> Outcome {
         let outcome = self.pass(Fault::default());
         self.tick();
         outcome
     }
 
-    /// Steps until three consecutive reconciles do nothing, and returns the last plan.
+    /// Runs the simulation until three consecutive reconciles change nothing, and returns the last
+    /// plan.
     pub fn settle(&mut self) -> Plan {
         let (mut quiet, mut last) = (0, None);
         for _ in 0..400 {
@@ -430,8 +434,8 @@ impl World {
         );
     }
 
-    /// Settles while the operator crashes after every `acts` actions and reconciles stale snapshots
-    /// in between.
+    /// Reconciles until nothing changes, while the operator crashes after every `acts` actions and
+    /// reconciles outdated snapshots in between.
     pub fn settle_with_crashes(&mut self, acts: usize) {
         for round in 0..150 {
             self.pass(Fault {
@@ -457,7 +461,8 @@ impl World {
         self.acts
     }
 
-    /// Runs 20 steps without requiring convergence.
+    /// Runs 20 reconciles, one simulated second apart, for a Database that may never reach its
+    /// desired state.
     pub fn settle_with_obstacles(&mut self) {
         (0..20).for_each(|_| drop(self.step()));
     }

@@ -67,7 +67,7 @@ pub fn keyring(order: &KeyringUpdate) -> Value {
 }
 
 impl Shape {
-    /// The shape's image with support for TLS and accounts.
+    /// Returns this test image with added support for TLS and accounts.
     pub fn with_tls_and_accounts(self) -> UsableImage {
         let mut image = self.image();
         let port = image.manifest.binding.port.clone();
@@ -83,7 +83,8 @@ impl Shape {
 }
 
 impl World {
-    /// Reports the link as applied immediately, with no data that seeding would discard.
+    /// Returns a member's simulated replication link report: the link configuration is applied, and
+    /// the member has no data.
     pub fn link(&self, member: &str) -> Option<LinkReport> {
         let view = self.held_view(member)?.link.clone()?;
         Some(LinkReport {
@@ -95,7 +96,7 @@ impl World {
         })
     }
 
-    /// Decrypts the sealed part of a member's view.
+    /// Decrypts the keys and passwords in the configuration that a member received.
     pub fn unsealed(&self, member: &str) -> Option<Files> {
         let view = self.held_view(member)?;
         let key = self
@@ -108,12 +109,12 @@ impl World {
         view.sealed.as_ref()?.open(member, &key.0)
     }
 
-    /// The view on a member's volume.
+    /// Returns the agent configuration (`ClusterView`) that is stored on a member's volume.
     pub fn held_view(&self, member: &str) -> Option<&ClusterView> {
         self.volumes.get(&self.volume_name(member)?)?.view.as_ref()
     }
 
-    /// Makes a member's agent confirm the rotation step with this digest.
+    /// Makes a member's agent confirm the credential rotation step that `digest` identifies.
     pub fn confirm(&mut self, member: &str, digest: String) {
         let config = &mut self.agents.get_mut(member).unwrap().config;
         config.rotation = Some(AppliedRotation {
@@ -122,14 +123,14 @@ impl World {
         });
     }
 
-    /// An entry of the Database's binding.
+    /// Returns the value of `key` in the Database's connection (binding) Secret.
     pub fn bound(&self, key: &str) -> Option<String> {
         let value = self.objects.binding.as_ref()?.data.as_ref()?.get(key)?;
         String::from_utf8(value.0.clone()).ok()
     }
 
-    /// Applies the TLS settings and accounts in each running member's view, and checks the
-    /// invariants.
+    /// Applies the TLS settings and accounts in each running member's configuration, and checks the
+    /// related invariants.
     pub(super) fn tick_security(&mut self) {
         if self.image.manifest.tls.is_none() {
             return;

@@ -81,7 +81,8 @@ pub enum Shape {
     Agent,
     /// The agents elect the leader.
     Elected,
-    /// Members are peers that join and leave in sets, and data is partitioned.
+    /// The engine has no leader. Data is partitioned, and several members can join or leave at
+    /// once.
     Leaderless,
     /// Components join the cluster of another, optional component.
     Parts,
@@ -90,7 +91,7 @@ pub enum Shape {
 }
 
 impl Shape {
-    /// Numbers of members that the shape allows.
+    /// Returns the member counts that this test image allows.
     pub fn sizes(self) -> &'static [u32] {
         match self {
             Self::Quorum => &[1, 3, 5],
@@ -99,7 +100,8 @@ impl Shape {
         }
     }
 
-    /// A spec with `members` members of `data`, plus the shape's other components.
+    /// Returns a Database spec with `members` members in the `data` component, plus this test
+    /// image's other components.
     pub fn spec(self, members: u32) -> serde_json::Value {
         let components = match self {
             Self::Parts => {
@@ -110,7 +112,8 @@ impl Shape {
         serde_json::json!({"members": members, "components": components})
     }
 
-    /// The name of a member. For `Parts`, numbers from 4 select members of the other components.
+    /// Returns the name of member `number`. For `Parts`, 4 selects the `front` member, and higher
+    /// numbers select `keeper` members.
     pub fn member(self, number: u8) -> String {
         match (self, number) {
             (Self::Parts, 4) => "orders-front-0".to_owned(),
@@ -119,7 +122,7 @@ impl Shape {
         }
     }
 
-    /// The image for this shape.
+    /// Returns the test image with this election and membership model.
     pub fn image(self) -> UsableImage {
         use Verb::{
             CanDisrupt, Clone, Fence, Follow, Forget, Found, Health, Join, Leave, Membership,
@@ -150,7 +153,7 @@ impl Shape {
     }
 }
 
-/// Parses a manifest from `own` and the fields common to all shapes.
+/// Parses a manifest from the text `own`, combined with the fields that all test images share.
 pub fn manifest(own: &str) -> Manifest {
     let manifest: Manifest = serde_norway::from_str(&format!("{COMMON}{own}")).unwrap();
     assert_eq!(manifest.check(), []);

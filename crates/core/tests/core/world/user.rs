@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use super::{NAME, World, from};
 
 impl World {
-    /// Steps until `predicate` is true.
+    /// Runs the simulation until `predicate` is true.
     pub fn until(&mut self, what: &str, predicate: impl Fn(&Self) -> bool) {
         for _ in 0..200 {
             if predicate(self) {
@@ -30,7 +30,7 @@ impl World {
         validate::preview(&self.snapshot()).unwrap()
     }
 
-    /// Approves a plan.
+    /// Approves the pending spec change that `hash` identifies, as a user would.
     pub fn approve(&mut self, hash: &str) {
         let annotations = self.database.annotations_mut();
         annotations.insert(backlot_api::labels::APPROVED.into(), hash.into());
@@ -80,7 +80,8 @@ impl World {
         (step, reported)
     }
 
-    /// Steps until a `DatabaseOperation` has finished, and returns its last condition.
+    /// Runs the simulation until a `DatabaseOperation` has finished, and returns its last
+    /// condition.
     pub fn run_to_completion(&mut self, operation: &mut DatabaseOperation) -> String {
         for _ in 0..200 {
             let (_, reported) = self.reconcile_operation(operation, &[]);
@@ -104,7 +105,7 @@ impl World {
             .collect()
     }
 
-    /// A condition's `status reason: message`.
+    /// Returns the Database's condition of type `kind`, formatted as `status reason: message`.
     pub fn condition(&self, kind: &str) -> String {
         let status = self.database.status.as_ref().unwrap();
         let condition = status
@@ -126,7 +127,7 @@ impl World {
             .any(|known| known == backlot_api::labels::FINALIZER)
     }
 
-    /// Records of every member.
+    /// Returns all members that the Database's status lists.
     pub fn members(&self) -> Vec<MemberRecord> {
         let groups = self
             .database
@@ -136,7 +137,8 @@ impl World {
         groups.flat_map(|group| group.members.clone()).collect()
     }
 
-    /// States of the only group's members, e.g. `0:joined 1:new`.
+    /// Returns the ordinal and state of each member in the Database's status, such as
+    /// `0:joined 1:new`.
     pub fn records(&self) -> String {
         let members = self.members();
         let states = members.iter().map(|member| {

@@ -228,9 +228,9 @@ impl<A: Agents> Controller for BackupController<A> {
     }
 }
 
-/// Whether the failure of a backup-related API write skips the remaining writes of this reconcile.
-/// A result must be recorded before the backup pod that reported it is deleted, but a rejected
-/// cleanup or verification must not block backups.
+/// Whether the failure of the backup action `act` must skip the remaining actions of this
+/// reconcile. A failed status update does, because the backup pod that reported the result must not
+/// be deleted yet. A rejected cleanup or verification does not, so that backups continue.
 fn ends_step(act: &BackupAction, error: &anyhow::Error) -> bool {
     match act {
         BackupAction::UpdateDatabaseStatus(_)
@@ -249,8 +249,8 @@ fn ends_step(act: &BackupAction, error: &anyhow::Error) -> bool {
     }
 }
 
-/// Reconciles all BackupStores, their connectivity checks and the log archivers under a single
-/// placeholder key.
+/// The controller for all BackupStores, their connectivity checks and the log archiver pods. It
+/// reconciles them together, so its queue has a single key.
 pub struct StoreController<A> {
     operator: Arc<Operator<A>>,
     /// The last error from starting a pod that checks a BackupStore, by pod name.

@@ -49,9 +49,9 @@ impl FailedActions {
         combined
     }
 
-    /// Reports each failure on its DatabaseBackup or DatabaseOperation, or else on the Database.
-    ///
-    /// Unless the step `is_complete`, some writes were not attempted and no rejection is cleared.
+    /// Reports each failed API write on its DatabaseBackup or DatabaseOperation, or else on the
+    /// Database. If `is_complete` is false, the reconcile skipped some writes, so previously
+    /// reported rejections are not cleared.
     pub(crate) async fn report<A>(
         mut self,
         operator: &Operator<A>,
@@ -102,8 +102,8 @@ impl FailedActions {
     }
 }
 
-/// Whether an action writes the status, or starts the backup or restore pod, of the object with
-/// this UID.
+/// Whether `action` is performed for the DatabaseBackup or DatabaseOperation with this UID: it
+/// updates that object's status, starts its pod or creates its temporary Database.
 fn is_for(action: &BackupAction, uid: Option<String>) -> bool {
     match action {
         BackupAction::UpdateBackupStatus(backup) => backup.uid() == uid,

@@ -18,10 +18,9 @@ use crate::controllers::backup::outcomes::restored;
 use crate::runtime::context::Operator;
 use crate::runtime::status;
 
-/// Copies the object's progress to its `backlot.dev/receipt` annotation, or restores a lost status
-/// from it. Returns whether the object was written, so that the cached one is outdated.
-///
-/// A receipt that cannot be written does not block the work itself.
+/// Saves an object's progress in its `backlot.dev/receipt` annotation, or restores a lost status
+/// from that annotation. Returns `true` if the object was updated, which makes the cached copy
+/// outdated. A failure to save the annotation does not block the backup or operation.
 pub(crate) async fn sync<K>(client: &Client, object: &K) -> kube::Result<bool>
 where
     K: HealthRules<Scope = NamespaceResourceScope> + Debug + Serialize + DeserializeOwned,

@@ -14,8 +14,8 @@ use crate::runtime::context::Operator;
 use crate::runtime::memory::Finished;
 use crate::security::pki::{self, PkiError};
 
-/// Adds operations that the operator remembers as completed to the members' observed status. Agents
-/// list only their most recent operations.
+/// Adds recently completed operations from the operator's memory to the member statuses in
+/// `snapshot`, because agents list only their most recent operations.
 pub(crate) fn add_finished<A>(operator: &Operator<A>, key: &Key, snapshot: &mut Snapshot) {
     let finished = operator.memory(key, |memory| std::mem::take(&mut memory.finished));
     for Finished { member, report } in finished {

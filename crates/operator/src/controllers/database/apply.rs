@@ -193,7 +193,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Patches an object in the namespace from its own metadata, which may not be the Database's.
+    /// Patches `object` in the namespace that its own metadata names, which may differ from the
+    /// Database's namespace.
     pub(crate) async fn apply_elsewhere(&self, object: &Object) -> Result<(), ApplyError> {
         let namespace = object.body["metadata"]["namespace"]
             .as_str()
@@ -230,7 +231,8 @@ impl Writer {
         }
     }
 
-    /// Classifies a conflict on create as either a stale cache or an object with another owner.
+    /// Returns the error for a create request that failed because the name exists: `NameConflict`
+    /// if the existing object has another cluster UID, and `Stale` otherwise.
     async fn explain_conflict(&self, key: &Key, object: &Object) -> Result<(), ApplyError> {
         let live = self.get(&key.namespace, object.kind, &object.name).await?;
         let desired = object.body["metadata"]["labels"][labels::CLUSTER_UID].as_str();

@@ -28,14 +28,15 @@ fn nearly_full(database: &Database) -> Option<&str> {
     condition.map(|condition| &*condition.message)
 }
 
-/// A warning for each usage threshold that a volume crosses, even if no condition status changes.
+/// Returns a warning event if the Database reports nearly full volumes with a different message
+/// than `before`, for example because usage crossed the next threshold.
 fn volume_usage_warning(before: &Database, database: &Database) -> Option<EventContent> {
     let full = nearly_full(database)?;
     (nearly_full(before) != Some(full)).then(|| event_content(true, Reason::VolumeNearlyFull, full))
 }
 
-/// Returns Kubernetes events for new warnings from the database image. After a leader change, also
-/// returns an event for each failover consequence that the former leader had warned about.
+/// Returns a Kubernetes event for each new warning from the database image. After a leader change,
+/// also repeats the former leader's warnings about the effects of a leader change.
 fn image_warnings(before: &Database, database: &Database) -> Vec<EventContent> {
     let (Some(old), Some(new)) = (&before.status, &database.status) else {
         return vec![];
@@ -121,9 +122,9 @@ pub(crate) async fn publish_retained<A>(operator: &Operator<A>, key: &Key) {
     }
     let secret = names::cluster_secret(&key.name);
     let note = format!(
-        "volumes {} and Secret {secret} are retained (deletionPolicy was Retain, or was set \
-         to Delete too late). A new Database {} of the same class reuses them. To free the \
-         space, create that Database with deletionPolicy Delete and delete it",
+        "volumes {} and Secret {secret} are retained (deletionPolicy was Retain, or was set to \
+         Delete too late). A new Database {} of the same class reuses them. To free the space, \
+         create that Database with deletionPolicy Delete, then delete the Database",
         claims.join(", "),
         key.name
     );

@@ -46,8 +46,9 @@ pub(crate) async fn blocker(
         && !has_scheduled_a_pod(client, &pods, scheduler).await?
     {
         return Ok(Some(format!(
-            "no existing pod was scheduled by {scheduler}. Correct spec.placement.schedulerName, or \
-             run a pod with that scheduler in namespace {namespace} first"
+            "cannot confirm that the scheduler is running: no existing pod was scheduled by \
+             {scheduler}. Correct spec.placement.schedulerName, or run a pod with that scheduler \
+             in namespace {namespace} first"
         )));
     }
     for claim in claims(next) {

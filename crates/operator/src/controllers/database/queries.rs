@@ -73,8 +73,8 @@ pub(crate) async fn plan<A: Agents>(
     plan
 }
 
-/// Whether a volume has had no node for `node_timeout`. A deleted node may register again, for
-/// example after a reinstallation, so its volumes are not abandoned immediately.
+/// Whether a volume has had no usable node for `node_timeout`. The delay gives a deleted node time
+/// to register again, for example after a reinstallation.
 fn has_node_timeout_expired<A>(
     operator: &Operator<A>,
     key: &Key,
@@ -280,7 +280,8 @@ async fn is_mountable(client: &Client, volume: &str, labels: &str) -> Result<boo
     Ok(false)
 }
 
-/// Removes a pod's default node selector if no selected node can mount `claim`.
+/// Clears the pod's node selector if no matching node can mount the volume of `claim`, because the
+/// pod could otherwise never be scheduled.
 pub(crate) async fn keep_pod_with_claim(
     client: &Client,
     pod: &mut Pod,

@@ -138,9 +138,9 @@ impl<A: Agents> Operator<A> {
         })
     }
 
-    /// Queues images without a DatabaseImage for inspection. A user who can write Secrets can put
-    /// any image into the state saved in the cluster's Secret, so an image must be in the status or
-    /// in one of the class's repositories.
+    /// Queues a Database's images that have no DatabaseImage for inspection. Only images named in
+    /// the status or from one of the class's repositories are queued, because a user who can write
+    /// Secrets can put any image into the cluster's Secret.
     fn record_lost_images(&self, database: &Database, images: impl Iterator<Item = String>) {
         let own = RecordedImages::of(database, None).images;
         let class = self.caches.class_of(database);

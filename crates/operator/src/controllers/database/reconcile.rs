@@ -145,7 +145,8 @@ pub async fn reconcile<A: Agents>(
     Ok(requeue_after.or(Some(delay)))
 }
 
-/// Writes the status, and reports if Kubernetes rejects it.
+/// Writes the status of `decided`. If Kubernetes rejects the write, reports the rejection on the
+/// Database.
 async fn record_or_report<A>(
     operator: &Operator<A>,
     stored: &Database,
@@ -174,8 +175,9 @@ pub(crate) fn until(moment: Timestamp) -> Duration {
         .clamp(Duration::from_millis(100), Duration::from_hours(1))
 }
 
-/// Reverts to the `stored` status if it was written recently and only informational fields differ.
-/// Progress messages can change several times a second. Returns whether an update was deferred.
+/// Postpones a status update by resetting the status of `decided` to that of `stored`, if the last
+/// write was recent and only informational fields differ. This limits writes for progress messages.
+/// Returns whether the update was postponed.
 fn defer_status_update<A>(
     operator: &Operator<A>,
     key: &Key,
@@ -219,9 +221,9 @@ struct Decision {
     is_final: bool,
 }
 
-/// Plans until the status of the member groups stops changing, at most [`MAX_STEPS`] times. This is
-/// a faster equivalent of writing each status and reconciling again. Leaves the status to write in
-/// `snapshot.database`.
+/// Runs the planner repeatedly until the status of the member groups stops changing, at most
+/// [`MAX_STEPS`] times. This saves a status write and a reconcile per step. Stores the resulting
+/// status in `snapshot.database`.
 async fn decide<A: Agents>(operator: &Operator<A>, key: &Key, snapshot: &mut Snapshot) -> Decision {
     let before = snapshot.database.status.clone().unwrap_or_default();
     let (mut events, mut step) = (vec![], 1);
@@ -268,8 +270,8 @@ async fn decide<A: Agents>(operator: &Operator<A>, key: &Key, snapshot: &mut Sna
     Decision { plan, is_final }
 }
 
-/// Writes the plan's objects in order. A failure does not block later writes, unless it is
-/// [slow](SlowWrites).
+/// Performs the plan's Kubernetes API writes in order, and continues after a failure. After a
+/// timeout, [`SlowWrites`] postpones similar writes to a later reconcile.
 async fn write<A: Agents>(
     operator: &Operator<A>,
     key: &Key,

@@ -20,9 +20,8 @@ impl SlowWrites {
             .extend(updated_kind(write).filter(|_| duration >= SLOW));
     }
 
-    /// Whether to leave `write` to a later reconcile. After a timeout, that applies to other
-    /// updates of the same kind and to metadata patches. Creations and deletions are always
-    /// attempted.
+    /// Whether to postpone `write`. After an update times out, this reconcile skips updates of the
+    /// same kind and all metadata patches. Creations and deletions are never postponed.
     pub(crate) fn postpones(&self, write: &Write) -> bool {
         let is_metadata = matches!(write, Write::Patch { patch, .. }
             if patch.as_object().is_some_and(|it| it.keys().eq(["metadata"])));

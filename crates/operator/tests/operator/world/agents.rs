@@ -30,7 +30,7 @@ type Response = Result<OperationReport, CallError>;
 
 #[derive(Default)]
 struct State {
-    /// By Database: identity of the cluster, and members' addresses.
+    /// The cluster UID and the member addresses of each watched Database.
     followed: BTreeMap<Key, (String, BTreeMap<String, String>)>,
     calls: u64,
     crash_after: Option<u64>,

@@ -50,7 +50,7 @@ fn uid_of(database: &Database) -> String {
     adopted.or_else(|| database.uid()).unwrap()
 }
 
-/// UID of the cluster that an in-place restore supersedes.
+/// Returns the UID of the database cluster that an in-place restore replaces, if any.
 fn replaced(database: &Database) -> Option<&str> {
     let restore = database.status.as_ref()?.backup.as_ref()?.in_place.as_ref();
     Some(&restore?.replaces)
@@ -80,8 +80,8 @@ fn state_of(database: &Database, member: &str) -> Option<MemberState> {
         .map(|known| known.state)
 }
 
-/// Checks the writes of one pass. `before` is the actual state at its start, and the operator was
-/// the only writer.
+/// Asserts the safety invariants for the API writes of one reconcile pass. `before` and `after` are
+/// the stored objects around that pass, in which only the operator wrote.
 pub fn check_writes(before: &Listing, after: &Listing, writes: &[Recorded], members: &FakeMembers) {
     for write in writes
         .iter()
@@ -225,7 +225,8 @@ fn is_deleting_with_volumes(database: &Database) -> bool {
         && database.spec.deletion_policy == DeletionPolicy::Delete
 }
 
-/// Whether a member's leave is recorded; status is written before anything is deleted.
+/// Whether the Database's status shows that `member` has left, or no longer lists it. The operator
+/// must record this before it deletes the member's objects.
 fn has_left(before: &Listing, after: &Listing, database: &Database, member: &str) -> bool {
     let uid = uid_of(database);
     let databases = before.databases.iter().chain(&after.databases);
@@ -293,7 +294,8 @@ fn check_claim_deletion(before: &Listing, after: &Listing, name: &str, members: 
     );
 }
 
-/// Checks that the records in the status never regress.
+/// Checks that a status update from `old` to `new` loses no durable state, such as the cluster UID,
+/// a member group or its completed bootstrap.
 fn check_records(old: &Database, new: &Database) {
     let identity = |database: &Database| {
         database
@@ -389,7 +391,7 @@ pub fn check_members(now: &Listing, members: &FakeMembers, max_down: usize) {
     }
 }
 
-/// Whether a request changes nothing but metadata, because what the object inherits has changed.
+/// Whether the request `body` only updates an object's inherited labels and annotations.
 fn updates_inherited_metadata(body: Option<&serde_json::Value>) -> bool {
     body.is_some_and(|body| {
         body.as_object().is_some_and(|fields| fields.len() == 1)

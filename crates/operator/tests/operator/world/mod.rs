@@ -43,14 +43,14 @@ pub const NAMESPACE: &str = "default";
 pub const NAME: &str = "orders";
 /// Time between two steps. Exceeds the maximum backoff for failed operations.
 const STEP: Duration = Duration::from_secs(100);
-/// Number of steps without a change after which the world has settled. Stale caches need more,
-/// because a rejected write and a repeated query can precede the next change.
+/// Number of consecutive steps without a change after which the simulation counts as stable. Tests
+/// with stale caches wait longer, because a rejected write can delay the next change.
 const QUIET_STEPS: usize = 2;
 const QUIET_STEPS_BEHIND: usize = 5;
-/// Steps in which a world must settle.
+/// Maximum number of steps that the simulation may take to become stable.
 const MAX_STEPS: usize = 120;
 
-/// An object from JSON.
+/// Deserializes a JSON value into `K`.
 pub fn from<K: DeserializeOwned>(value: Value) -> K {
     serde_json::from_value(value).unwrap()
 }
@@ -79,16 +79,17 @@ pub struct World {
     pub operator: Arc<Operator<MemoryAgents>>,
     pub agents: MemoryAgents,
     pub epoch: u64,
-    /// The operator sees the API server's objects as they were one step ago.
+    /// Whether the operator's caches lag one simulation step behind the API server.
     pub has_stale_caches: bool,
     /// Whether the operator fills its caches through its own watches. Otherwise the test fills
     /// them.
     is_watching: bool,
-    /// Joined members that may be down at the same time.
+    /// Maximum number of joined members that may be down at the same time.
     pub max_down: usize,
-    /// The test orders a rolling change, so pods of members that have not left may be deleted.
+    /// Whether the test expects a rolling update, which lets the operator delete the pods of
+    /// current members.
     pub replaces_pods: bool,
-    /// If set, the controller of backups and restores runs too, with movers in this namespace.
+    /// If set, the backup and restore controller runs too, and starts its pods in this namespace.
     pub mover_namespace: Option<&'static str>,
     /// Number of operator crashes.
     pub crashes: u32,
@@ -120,7 +121,7 @@ fn operator(connection: &Connection, agents: &MemoryAgents) -> Operator<MemoryAg
 }
 
 impl World {
-    /// An empty world with an inspected class `fake`.
+    /// Creates a simulation with an already inspected DatabaseClass `fake` and no Database.
     pub fn new(elections: Elections) -> Self {
         Self::of(FakeImage::new(elections).unwrap())
     }
@@ -159,7 +160,7 @@ impl World {
         }
     }
 
-    /// A world with a Database that is ready and holds a client's write `before=1`.
+    /// Creates a simulation with a Ready Database to which a client has written `before=1`.
     pub async fn with_database(elections: Elections, spec: Value) -> Self {
         let mut world = Self::new(elections);
         world.server.create(&database(NAME, spec)).unwrap();
@@ -172,7 +173,7 @@ impl World {
         world
     }
 
-    /// The Database.
+    /// Fetches the Database under test.
     pub fn database(&self) -> Database {
         self.server.get(NAMESPACE, NAME).unwrap()
     }
@@ -182,7 +183,7 @@ impl World {
         self.database().status.unwrap().cluster_uid.unwrap()
     }
 
-    /// A user edits the Database.
+    /// Applies `change` to the Database under test, as a user's edit would.
     pub fn edit(&self, change: impl FnOnce(&mut Database)) {
         self.server.edit(NAMESPACE, NAME, change).unwrap().unwrap();
     }
@@ -212,7 +213,8 @@ impl World {
         );
     }
 
-    /// A new operator process with an empty memory takes over, in the next epoch.
+    /// Replaces the operator with a new process that has no in-memory state and the next leader
+    /// election epoch.
     pub fn restart_operator(&mut self) {
         drop(self.new_operator());
     }
@@ -230,7 +232,8 @@ impl World {
         former
     }
 
-    /// From now on the operator watches the API server by itself.
+    /// Makes the operator fill its caches through its own watches instead of having the test fill
+    /// them.
     pub fn watch(&mut self) {
         self.is_watching = true;
         let (caches, everywhere) = (&self.operator.caches, [String::new()].into());
@@ -333,7 +336,7 @@ impl World {
         moved || self.server.revision() != revision || self.members.actions().len() != deeds
     }
 
-    /// Takes this many steps.
+    /// Runs `steps` simulation steps.
     pub async fn steps(&mut self, steps: usize) {
         for _ in 0..steps {
             self.step().await;
@@ -368,7 +371,7 @@ impl World {
     }
 }
 
-/// The class of the fake image, as if it was inspected.
+/// Creates the DatabaseClass for the fake image in the state that a successful inspection leaves.
 fn create_class(server: &ApiServer, image: &FakeImage) {
     let verbs = image.verbs.iter().map(|verb| verb.name().to_owned());
     let pinned = format!("registry.example/fake@sha256:{}", "0".repeat(64));

@@ -61,7 +61,7 @@ pub(super) fn keep_allocated(kind: &str, old: &Value, new: &mut Value) {
     }
 }
 
-/// Every forbidden change.
+/// Returns a validation error for each immutable field that differs between `old` and `new`.
 pub(super) fn check(kind: &str, old: &Value, new: &Value) -> Vec<Cause> {
     let mut causes: Vec<Cause> = IMMUTABLE
         .iter()

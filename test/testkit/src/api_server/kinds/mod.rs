@@ -129,14 +129,14 @@ pub(crate) fn marked_for_deletion(resource: &ResourceType, object: &mut Value) {
     }
 }
 
-/// Called with every object after it was stored.
+/// Applies the kind-specific side effects of storing `object`.
 pub(crate) fn stored(state: &mut State, resource: &ResourceType, object: &Value) {
     if resource.kind == "CustomResourceDefinition" {
         state.definition_changed(object, false);
     }
 }
 
-/// Called with every object after it was removed.
+/// Applies the kind-specific side effects of removing `object`.
 pub(crate) fn removed(state: &mut State, resource: &ResourceType, object: &Value) {
     if resource.kind == "CustomResourceDefinition" {
         state.definition_changed(object, true);

@@ -6,7 +6,7 @@
 use std::fs;
 use std::path::Path;
 
-/// Whether this image breaks `rule`.
+/// Whether this build of the fake image is configured to violate the standard's rule `rule`.
 pub fn breaks(rule: &str) -> bool {
     std::env::var("FAKE_BREAKS").is_ok_and(|broken| broken == rule)
 }

@@ -39,3 +39,10 @@ fn exchange(mut stream: TcpStream, secret: &str, command: &str) -> Result<String
     }
     next()
 }
+
+/// Reads the password from standard input, because arguments are visible to other processes.
+pub fn password() -> io::Result<String> {
+    let mut line = String::new();
+    io::stdin().read_line(&mut line)?;
+    Ok(line.trim().to_owned())
+}

@@ -26,7 +26,7 @@ pub struct Config {
     pub member: String,
     /// Host name or address at which peers reach this member.
     pub address: String,
-    /// Whether the agents choose the leader.
+    /// Whether the agents choose the leader instead of the engine.
     pub led: bool,
     /// Whether a write needs a majority.
     pub quorum: bool,

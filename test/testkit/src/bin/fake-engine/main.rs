@@ -70,7 +70,7 @@ fn root(verb: &Path) -> PathBuf {
 
 /// Sends one command and prints the response.
 fn send_command(address: &str, command: &str) -> ExitCode {
-    match password().and_then(|secret| client::send_command(address, &secret, command)) {
+    match client::password().and_then(|secret| client::send_command(address, &secret, command)) {
         Ok(answer) => {
             println!("{answer}");
             if answer.starts_with("ERR") {
@@ -84,11 +84,4 @@ fn send_command(address: &str, command: &str) -> ExitCode {
             ExitCode::FAILURE
         }
     }
-}
-
-/// Reads the password from standard input, because arguments are visible to other processes.
-fn password() -> io::Result<String> {
-    let mut line = String::new();
-    io::stdin().read_line(&mut line)?;
-    Ok(line.trim().to_owned())
 }

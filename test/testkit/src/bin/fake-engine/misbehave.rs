@@ -13,7 +13,7 @@ use serde_json::json;
 
 use super::files::append_line;
 
-/// Longer than any deadline.
+/// A sleep duration that simulates a hang. It exceeds every timeout.
 const FOREVER: Duration = Duration::from_hours(7 * 24);
 /// Size of an oversized result. The file is sparse and uses no disk space.
 const HUGE_BYTES: u64 = 10 * 1024 * 1024 * 1024;

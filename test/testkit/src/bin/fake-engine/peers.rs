@@ -68,7 +68,7 @@ pub fn replicate(engine: &Arc<Engine>) -> usize {
     count(members, requests)
 }
 
-/// Whether every other member answers.
+/// Whether every other member responds to a request.
 pub fn all_reachable(engine: &Arc<Engine>) -> bool {
     let peers = others(&engine.state());
     peers
@@ -253,7 +253,8 @@ fn run_election(engine: &Arc<Engine>) {
     }
 }
 
-/// Whether a majority, this member included, answers yes.
+/// Sends the vote request `question` to all peers. Returns whether a majority, including this
+/// member, grants it.
 fn wins(engine: &Arc<Engine>, question: &str) -> bool {
     let peers = others(&engine.state());
     let members = peers.len() + 1;

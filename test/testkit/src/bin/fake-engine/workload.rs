@@ -67,7 +67,8 @@ enum Outcome {
 
 struct Session {
     secret: String,
-    /// The last server that succeeded comes first, so an unreachable member costs only one timeout.
+    /// Addresses of the members to try. The last one that succeeded comes first, so that an
+    /// unreachable member costs only one timeout.
     servers: Vec<String>,
 }
 
@@ -112,6 +113,6 @@ fn secret() -> io::Result<String> {
         Some(folder) => {
             std::fs::read_to_string(folder.join("admin/current")).map(|text| text.trim().to_owned())
         }
-        None => super::password(),
+        None => client::password(),
     }
 }
