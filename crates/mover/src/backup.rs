@@ -106,6 +106,16 @@ pub(crate) fn take(
     })
 }
 
+/// Whether the cluster is in use again after another cluster of the same Database was backed up, as
+/// after a return to the volumes from before an in-place restore. Like a restored cluster, it is
+/// then known not to be an empty replacement. Later backups inherit the result.
+fn has_resumed(backups: &[Snapshot], cluster_uid: &str) -> bool {
+    let mut since_first = backups
+        .iter()
+        .skip_while(|it| it.record.cluster_uid != cluster_uid);
+    since_first.any(|it| it.record.cluster_uid != cluster_uid || it.record.is_restored)
+}
+
 fn write(
     access: &ClusterAccess,
     repository: &Repository,
@@ -151,7 +161,7 @@ fn write(
             .map(|it| it.sha256.clone())
             .collect(),
         namespace_uid: request.namespace_uid.clone(),
-        is_restored: request.is_restored,
+        is_restored: request.is_restored || has_resumed(&repository.snapshots()?, &access.uid),
         segment_names: request.segment_names.clone().map(|names| SegmentNames {
             rollover: output.segment_rollover.or(names.rollover),
             ..names

@@ -1237,6 +1237,12 @@ spec:
                         - state
                         type: object
                       type: array
+                    minimumMemoryBytes:
+                      description: Approximate lowest memory limit, in bytes, that can hold the data, as last reported by the members. Absent for engines that keep their data on disk.
+                      format: int64
+                      minimum: 0.0
+                      nullable: true
+                      type: integer
                     rebalancedFor:
                       description: Internal, not covered by API compatibility. Names of the members across which data was last rebalanced.
                       nullable: true

@@ -72,6 +72,17 @@ pub(crate) fn member_status<'a>(
     is_own.then_some(status)
 }
 
+/// The lowest memory limit that holds a group's data, in bytes, according to its running members.
+pub(crate) fn reported_minimum_memory(snapshot: &Snapshot, group: &GroupStatus) -> Option<u64> {
+    let reports = group
+        .members
+        .iter()
+        .filter_map(|it| member_status(snapshot, it)?.health.as_ref());
+    reports
+        .filter_map(|health| health.minimum_memory_bytes)
+        .max()
+}
+
 /// Whether the engine is running and reports that it can serve its role.
 pub(crate) fn is_ready(status: &MemberStatus) -> bool {
     status.engine.phase == EnginePhase::Running

@@ -39,18 +39,16 @@ fn memory_is_not_lowered_below_what_the_data_needs() {
     let limit = |memory| json!({"resources": {"limits": {"memory": memory}}});
     let mut world = World::ready(Shape::Elected, limit("4Gi"));
     world.engine.minimum_memory_bytes = Some(3 << 30);
-    world.edit(limit("2Gi"));
-    // The refusal also stands while no member reports its need.
-    for reported in [Some(3 << 30), None] {
+    world.settle();
+    // The second edit arrives while no member reports its need, as in a stopped Database.
+    for (memory, reported) in [("1Gi", Some(3 << 30)), ("2Gi", None)] {
         world.engine.minimum_memory_bytes = reported;
+        world.settle();
+        world.edit(limit(memory));
         world.settle();
         let ready = world.condition("Ready");
         assert!(ready.starts_with("False MemoryTooSmall"), "{ready}");
-        assert_eq!(
-            ready.contains("at least 3Gi"),
-            reported.is_some(),
-            "{ready}"
-        );
+        assert!(ready.contains("at least 3Gi"), "{ready}");
     }
     world.engine.minimum_memory_bytes = Some(2 << 30);
     world.settle();

@@ -63,7 +63,7 @@ pub struct Record {
     /// UID of the namespace that owns the backup.
     #[serde(default)]
     pub namespace_uid: Option<String>,
-    /// Whether the cluster was created by a restore.
+    /// Whether the cluster was created by a restore, or resumed after one was abandoned.
     #[serde(default)]
     pub is_restored: bool,
     /// How the engine numbers its log segments.

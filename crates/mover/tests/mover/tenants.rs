@@ -53,6 +53,24 @@ fn a_recreated_database_is_not_taken_for_the_newest_state() {
 }
 
 #[test]
+fn a_cluster_that_resumes_after_an_abandoned_restore_is_the_newest_state() {
+    let mut fixture = Fixture::new();
+    let original = fixture.uid.clone();
+    fixture.set_data(b"rows");
+    fixture.back_up("before", 1).unwrap();
+    (fixture.uid, fixture.options) = ("restored".into(), json!({"isRestored": true}));
+    fixture.set_data(b"abandoned");
+    fixture.back_up("abandoned", 1).unwrap();
+    (fixture.uid, fixture.options) = (original, json!({}));
+    fixture.set_data(b"more rows");
+    // The second backup no longer finds one from before the restore, which retention has deleted.
+    for name in ["resumed", "later"] {
+        fixture.back_up(name, 1).unwrap();
+        assert_eq!(fixture.restore(json!({})).unwrap()[0].1, b"more rows");
+    }
+}
+
+#[test]
 fn policy_cannot_shorten_the_minimum_retention() {
     let mut fixture = Fixture::new();
     fixture.options = json!({"minimumRetentionDays": 3});

@@ -76,6 +76,7 @@ pub(crate) fn advance(groups: &[Group<'_>], next: &mut [GroupStatus], plan: &mut
     order.sort_by_key(|(group, _)| !group.is_changing());
     for (group, next) in &mut order {
         leading::record_election(group, next, plan);
+        resizing::record_minimum_memory(group, next);
         repairing::repair(group, next, plan);
         replacing::replace(group, next, plan);
         corruption::order_rebuilds(group, next);

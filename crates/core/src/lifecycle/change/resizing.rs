@@ -21,12 +21,24 @@ use crate::model::quantity;
 use crate::model::reason::working;
 use crate::model::snapshot::PodUpdate;
 use crate::planning::build::{self, Kind};
-use crate::planning::cluster::Group;
+use crate::planning::cluster::{self, Group};
 use crate::planning::plan::{Event, Plan, Target, Write};
 use crate::planning::revision::is_resize;
 
 /// Time for the kubelet and the engine to apply an in-place CPU or memory increase.
 const TIMEOUT_SECONDS: i64 = 60;
+
+/// Records the memory that the data needs, so that it is known while the members are stopped.
+/// Changes of less than a sixteenth are ignored, because each would cause a status write.
+pub(super) fn record_minimum_memory(group: &Group<'_>, next: &mut GroupStatus) {
+    if let Some(reported) = cluster::reported_minimum_memory(group.snapshot, next)
+        && next
+            .minimum_memory_bytes
+            .is_none_or(|known| known.abs_diff(reported) > known / 16)
+    {
+        next.minimum_memory_bytes = Some(reported);
+    }
+}
 
 /// Increases the CPU or memory of the next eligible member in place. Returns `Busy` while a resize
 /// is in progress.

@@ -2,7 +2,6 @@
 
 use backlot_api::DatabaseSpec;
 use backlot_api::Reason;
-use backlot_api::database::DatabaseStatus;
 
 use super::draft::{self, Draft, FieldValue, Quantity};
 use crate::model::quantity::{self, format_bytes};
@@ -121,12 +120,6 @@ pub(super) fn memory_is_enough(draft: &Draft<'_>) -> Vec<Refusal> {
 
 /// Refuses to lower a memory limit below what the members need for their data (SPEC §5.3).
 pub(super) fn lower_memory_holds_the_data(draft: &Draft<'_>) -> Vec<Refusal> {
-    let generation = draft.snapshot.database.metadata.generation;
-    let was_refused = |status: &DatabaseStatus| {
-        let mut conditions = status.conditions.iter();
-        conditions
-            .any(|it| it.reason == Reason::MemoryTooSmall && it.observed_generation == generation)
-    };
     let refusal = |part: &draft::ComponentDraft<'_>| {
         let status = draft.snapshot.database.status.as_ref()?;
         let accepted = draft::part(status.accepted_spec.as_ref()?, part.component);
@@ -136,26 +129,24 @@ pub(super) fn lower_memory_holds_the_data(draft: &Draft<'_>) -> Vec<Refusal> {
         {
             return None;
         }
-        let groups = status.groups.iter();
-        let groups = groups.filter(|it| it.component == part.component.name);
-        let reported = groups.flat_map(|it| &it.members).filter_map(|member| {
-            let health = cluster::member_status(draft.snapshot, member)?
-                .health
-                .as_ref();
-            health?.minimum_memory_bytes
-        });
-        let needed = match reported.max() {
-            Some(bytes) if bytes > desired => format!("at least {}", format_bytes(bytes)),
-            // Members that are restarting or unreachable do not lift an earlier refusal.
-            None if was_refused(status) => "more".to_owned(),
-            _ => return None,
-        };
+        let needed = status
+            .groups
+            .iter()
+            .filter(|group| group.component == part.component.name)
+            // Reverting an increase is allowed while members still have the earlier limit.
+            .filter(|group| group.revisions.iter().all(|it| desired < it.memory_bytes))
+            .filter_map(|group| {
+                cluster::reported_minimum_memory(draft.snapshot, group)
+                    .or(group.minimum_memory_bytes)
+            })
+            .max()?;
         let (field, text) = (&part.memory.field, part.memory.value.text());
         let message = format!(
-            "{field}: {text} refused: the current data needs {needed}, or the engine would \
-             evict data or reject writes. Use a higher limit, or delete data first"
+            "{field}: {text} refused: the current data needs at least {}, or the engine would \
+             evict data or reject writes. Use a higher limit, or delete data first",
+            format_bytes(needed)
         );
-        Some(refuse(Reason::MemoryTooSmall, message))
+        (desired < needed).then(|| refuse(Reason::MemoryTooSmall, message))
     };
     draft.parts.iter().filter_map(refusal).collect()
 }

@@ -1,6 +1,6 @@
 //! Client for the line protocol. Each connection sends one command and reads one response line.
 
-use std::io::{BufRead, BufReader, Error, ErrorKind, Write};
+use std::io::{self, BufRead, BufReader, Error, ErrorKind, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::time::Duration;
 

@@ -21,7 +21,6 @@ mod state;
 mod verbs;
 mod workload;
 
-use std::io;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
