@@ -206,7 +206,7 @@ fn operator_token_cannot_release_unmanaged_volumes() -> Result<()> {
     fixture.clean_up()
 }
 
-/// Returns a PersistentVolume manifest with the reclaim policy `Retain`.
+/// Returns a `PersistentVolume` manifest with the reclaim policy `Retain`.
 fn volume(name: &str) -> Value {
     json!({
         "apiVersion": "v1",

@@ -69,9 +69,11 @@ pub(crate) fn describe_unmarked(
 ) -> Option<String> {
     let last = marks.last();
     let end = last.map_or(backup.taken.completion_time.0, Mark::timestamp);
+    // The archiver stores segments before their recovery point, so allow for an interrupted round.
+    let tolerance = if last.is_some() { ARCHIVE_DELAY } else { 0 };
     let (name, _) = segments.iter().find(|(name, object)| {
         last.is_none_or(|mark| **name > mark.segment)
-            && stored_at(object).is_some_and(|time| time > end.as_second() + ARCHIVE_DELAY)
+            && stored_at(object).is_some_and(|time| time > end.as_second() + tolerance)
     })?;
     let remedy = last.map_or(format!("backupName to {}", backup.name), |_| {
         format!("targetTime to {end}")

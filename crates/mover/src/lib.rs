@@ -191,7 +191,12 @@ fn retry_on_members(
         Err(error) => return Outcome::Failed(format_error(&error)),
     };
     let mut first_error = None;
-    for member in access.members.iter().cycle().take(MAX_ATTEMPTS) {
+    let mut members = access.members.clone();
+    if members.len() > MAX_ATTEMPTS {
+        // Keep the last member, because the leader can still work if every follower declines.
+        members.drain(MAX_ATTEMPTS - 1..members.len() - 1);
+    }
+    for member in members.iter().cycle().take(MAX_ATTEMPTS) {
         if first_error.is_some() {
             environment.pause(Duration::from_secs(5));
         }

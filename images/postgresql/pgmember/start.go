@@ -10,13 +10,15 @@ const (
 	startedConfigFile = "started-with"
 	// startCountFile counts the starts since the member was last ready.
 	startCountFile = "start-count"
+	// crashRecoveryFile exists if the running server began with crash recovery. See verbs/backup.
+	crashRecoveryFile = "crash-recovery"
 )
 
 // beforeStart prepares the data directory for a start as a standby, whatever it was before.
 func beforeStart(request) error {
 	data := liveData()
 	for _, stale := range []string{".s.PGSQL.5432", ".s.PGSQL.5432.lock", "accounts",
-		quorumFile, asyncFile, receivedFile, resumeFile, unloggedResetFile} {
+		quorumFile, asyncFile, receivedFile, resumeFile, unloggedResetFile, crashRecoveryFile} {
 		if err := removeAll(inRunDir(stale)); err != nil {
 			return err
 		}
@@ -31,6 +33,11 @@ func beforeStart(request) error {
 	}
 	if err := w.removeUnreachedTimelines(); err != nil {
 		return err
+	}
+	if w.minRecoveryPoint == 0 && w.state != "shut down" && !w.isBackup {
+		if err := touch(inRunDir(crashRecoveryFile)); err != nil {
+			return err
+		}
 	}
 	if err := saveUnlogged(w); err != nil {
 		return fmt.Errorf("cannot preserve unlogged tables: %w", err)

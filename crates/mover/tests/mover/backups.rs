@@ -38,6 +38,16 @@ fn broken_stream_is_discarded_and_the_next_member_is_tried() {
 }
 
 #[test]
+fn the_last_member_is_tried_even_in_a_large_group() {
+    let mut fixture = Fixture::new();
+    fixture.set_data(b"all rows");
+    let failing = fixture.members[0].clone();
+    failing.state().breaks = Some((4, false));
+    fixture.members.splice(0..1, vec![failing; 4]);
+    assert_eq!(fixture.back_up("whole", 5).unwrap().member, "orders-1");
+}
+
+#[test]
 fn retention_spares_other_clusters_and_tolerates_object_lock() {
     let mut fixture = Fixture::new();
     fixture.set_data(b"of the cluster that was");

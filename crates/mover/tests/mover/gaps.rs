@@ -51,10 +51,10 @@ fn a_restore_names_the_lost_segment_and_the_last_reachable_time() {
 
 #[test]
 fn lost_recovery_points_do_not_silently_shorten_a_restore() {
-    for marks_kept in [0, 1] {
+    for (marks_kept, seconds) in [(0, 10), (1, 600)] {
         let (fixture, _) = archived(&[]);
         let kept = files(&fixture, "log/uid-1/marks");
-        fixture.pause(std::time::Duration::from_mins(10));
+        fixture.pause(std::time::Duration::from_secs(seconds));
         write(&fixture, "10-F");
         round(&fixture, None).unwrap();
         for mark in files(&fixture, "log/uid-1/marks") {

@@ -20,7 +20,7 @@ use crate::runtime::caches::Caches;
 pub(crate) struct Reservations(Mutex<HashMap<Key, Footprint>>);
 
 impl Reservations {
-    /// Adds the namespace's DatabaseQuotas and the usage of its other Databases to `snapshot`.
+    /// Adds the namespace's quotas and the usage of its other Databases to `snapshot`.
     /// Reserves the resources of this Database's accepted spec, so that concurrent reconciles
     /// cannot exceed a quota.
     pub(crate) fn reserve(&self, caches: &Caches, key: &Key, snapshot: &mut Snapshot) {

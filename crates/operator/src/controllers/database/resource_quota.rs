@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use backlot_core::model::quantity::millis;
 use serde_json::Value;
 
-/// Whether a pod that a ResourceQuota rejected would fit after the existing pod with `spec` is
+/// Whether a pod that a `ResourceQuota` rejected would fit after the existing pod with `spec` is
 /// deleted. `refusal` is the API server's message, such as `exceeded quota: team, requested:
 /// pods=1, used: pods=3, limited: pods=3`.
 pub(crate) fn has_room_in_place_of(spec: &Value, refusal: &str) -> bool {
