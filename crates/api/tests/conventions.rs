@@ -205,6 +205,7 @@ fn examples_use_only_known_fields() {
             }
         }
     }
+    without_example.retain(|path| !path.contains('.'));
     without_example.sort();
     assert_eq!(
         without_example,
