@@ -10,6 +10,8 @@ from time import monotonic, sleep
 from sdk import done, dump, env, holds, memory, report, settings
 
 DATA = "/data/db"
+# These files are in memory, so a new pod decides again. See `stop-if-stale`.
+NOT_IN_SYNC, STALE = "/run/db/not-in-sync", "/run/db/stale"
 SET = env["DB_ENGINE_NAME"]
 # Wire message for {hello: 1, $db: "admin"}: length, zero IDs, opcode, no flags and the document.
 HELLO = (
@@ -116,6 +118,7 @@ def health():
     if "setName" not in reply:
         report("unknown", "NotAMember", "mongod is not a member of a replica set")
     if not reply["isWritablePrimary"] and not reply["secondary"]:
+        open(NOT_IN_SYNC, "w").close()
         report(
             "unknown",
             "NotInSync",
@@ -145,7 +148,9 @@ def health():
 
 
 def prepare():
-    """Always reports an empty volume as `fresh`, so that `clone` removes any remaining vote."""
+    """Reports an empty volume as `fresh`, so that `clone` removes any remaining vote."""
+    if os.path.exists(STALE):
+        holds("stale", "the primary's oplog no longer has the writes that this member needs")
     files = set(os.listdir(DATA)) if os.path.isdir(DATA) else set()
     if not files:
         holds("fresh")
