@@ -250,13 +250,13 @@ fn unapplied_setting_blocks_rollback_and_rollout() {
     world.order(&RolloutCommand::Rollback);
     assert_settles(
         &mut world,
-        "Refused: 1 is left; east/team-0/db-0: cache keeps its value",
+        "Refused: 1 is left; east/team-0/db-0: setting cache keeps its value",
         0,
     );
     world.rollout = World::new(0, &json!({})).rollout;
     assert_settles(
         &mut world,
-        "Halted: east/team-0/db-0: cache keeps its value",
+        "Halted: east/team-0/db-0: setting cache keeps its value",
         1,
     );
 }

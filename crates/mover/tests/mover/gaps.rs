@@ -63,7 +63,7 @@ fn lost_recovery_points_do_not_silently_shorten_a_restore() {
             }
         }
         let why = fixture.refusal(json!({}));
-        assert!(why.contains("although segment 10-F was stored"), "{why}");
+        assert!(why.contains("has no recovery point after"), "{why}");
         fixture.restore(json!({"backup": "first"})).unwrap();
     }
 }
