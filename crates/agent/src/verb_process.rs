@@ -318,7 +318,7 @@ impl<'a> Forward<'a> {
         }
         if self.suppressed > 0 {
             self.emit(&format!(
-                "{} bytes of output were left out of the log: the image's command exceeded its \
+                "{} bytes of output were omitted from the log: the image's command exceeded its \
                  output limit",
                 self.suppressed
             ));

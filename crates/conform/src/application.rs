@@ -210,7 +210,10 @@ impl Kit {
         }
         let stderr = String::from_utf8_lossy(&output.stderr);
         let stderr: Vec<&str> = stderr.trim().lines().rev().take(6).collect();
-        bail!("workload {mode} {records}: {stdout} {}", stderr.join(" | "))
+        bail!(
+            "the test command `workload {mode} {records}` failed: {stdout} {}",
+            stderr.join(" | ")
+        )
     }
 
     /// Checks that the test workload was refused. `attempt` describes what it tried.

@@ -46,7 +46,8 @@ impl Engine {
                 return Ok(Self { program });
             }
             bail!(
-                "--engine {}: `{0} version` does not work",
+                "--engine {}: `{0} version` failed. Check that the container engine is installed \
+                 and running",
                 program.display()
             );
         }

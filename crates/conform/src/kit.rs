@@ -235,7 +235,7 @@ impl Kit {
         self.world
             .server
             .get(NAMESPACE, self.name)
-            .context("the Database is gone")
+            .context("the Database under test no longer exists")
     }
 
     /// Whether the Database exists.

@@ -159,13 +159,13 @@ pub fn parse_warning(line: &str) -> Option<String> {
 mod tests {
     use super::*;
 
-    const EXIT_LINE: &str = r#"{"level":"warn","time":"2026-12-24T12:00:00.5Z","message":"the engine ended","event":"EngineExited","code":"1","signal":"-","planned":"false","output":"no such file:  a.conf"}"#;
+    const EXIT_LINE: &str = r#"{"level":"warn","time":"2026-12-24T12:00:00.5Z","message":"the engine exited","event":"EngineExited","code":"1","signal":"-","planned":"false","output":"no such file:  a.conf"}"#;
 
     #[test]
     fn engine_exit_includes_its_last_output() {
         assert_eq!(
             parse_warning(EXIT_LINE).unwrap(),
-            "the engine ended with exit code 1 and output: no such file: a.conf"
+            "the engine exited with exit code 1 and output: no such file: a.conf"
         );
         assert_eq!(parse_warning(&EXIT_LINE.replace("warn", "info")), None);
         assert_eq!(parse_warning("a line of the engine"), None);

@@ -32,7 +32,7 @@ impl Network {
     pub fn create(engine: &Engine, run: &str, hosts_file: PathBuf) -> Result<Self> {
         fs::write(&hosts_file, "")?;
         fs::set_permissions(&hosts_file, fs::Permissions::from_mode(0o644))?;
-        let mut last_error = anyhow!("no free subnet");
+        let mut last_error = anyhow!("no subnet is available for the test containers");
         for subnet in SUBNETS {
             // The kit assigns pod addresses. The container engine assigns client addresses from a
             // separate range.

@@ -365,7 +365,8 @@ impl Pair {
             let output = self.mirror.call(&member, Verb::Role, &[])?.result.output;
             ensure!(
                 output.unwrap_or_default()["writable"] != true,
-                "`role` of {member} reports writable, although clients must not write"
+                "the image's `role` command reports {member} as writable, but the replica \
+                 Database must be read-only"
             );
         }
         Ok(())

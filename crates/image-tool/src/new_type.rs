@@ -64,7 +64,7 @@ pub fn scaffold(name: &str, parent: &Path) -> Result<String> {
     let folder = parent.join(name);
     fs::create_dir(&folder).with_context(|| {
         format!(
-            "cannot create {}: choose another name or --in",
+            "cannot create {}: choose another name, or another parent directory with --in",
             folder.display()
         )
     })?;
@@ -84,7 +84,8 @@ pub fn scaffold(name: &str, parent: &Path) -> Result<String> {
     }
     let folder = folder.display();
     Ok(format!(
-        "Created {folder}. Next: install the engine in {folder}/Containerfile, let render in {folder}/db/lib/verbs start it, then\n  \
+        "Created {folder}. Next: install the engine in {folder}/Containerfile, return its command \
+         line from `render` in {folder}/db/lib/verbs, then run\n  \
          podman build -t {name}:dev {folder} && backlot-image conform {name}:dev --level 1"
     ))
 }

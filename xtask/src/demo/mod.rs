@@ -271,11 +271,11 @@ fn kill_member(timeline: &mut Timeline, database: &Database) -> Result<()> {
     )
 }
 
-/// Name and text of a type's example.
+/// Returns the Database name and the YAML text of a type's example.
 ///
 /// # Errors
 ///
-/// Fails if a demo step fails or its example cannot be read.
+/// Fails if the example cannot be read, is not valid YAML or has no `metadata.name`.
 pub fn example(profile: &Profile) -> Result<(String, String)> {
     let path = checkout()
         .join("examples")

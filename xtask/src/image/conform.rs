@@ -77,12 +77,12 @@ pub fn quick() -> Vec<String> {
     ["--level", "2", "--only", QUICK].map(str::to_owned).into()
 }
 
-/// Builds the images and runs the kit on each with `arguments`, and with `test/extra` where there
-/// is one.
+/// Builds each image in `names` and runs the conformance kit on it with `arguments`. If an image
+/// has a `test/extra` program, the kit also runs that program.
 ///
 /// # Errors
 ///
-/// Fails if the kit cannot be built or run, or reports a failure.
+/// Fails if the kit or an image cannot be built, the kit cannot run, or a check fails.
 pub fn conform(store: &Store, names: &[String], arguments: &[String]) -> Result<()> {
     let kit = Kit::ready(store)?;
     let engine = Engine::ready(store)?;

@@ -241,7 +241,7 @@ fn a_leader_resigns_on_graceful_shutdown() {
     let first = group.wait_for_leader(None);
     assert_eq!(group.members[first].terminate(), Some(0));
     let log = group.members[first].log();
-    assert_eq!(log.matches("ending the container").count(), 1, "{log}");
+    assert_eq!(log.matches("exiting the container").count(), 1, "{log}");
     let second = group.wait_for_leader(Some(first));
     let election = group.members[second].status().election.unwrap();
     assert_eq!(election.leader, group.members[second].name, "{log}");

@@ -71,7 +71,7 @@ impl<'a> User<'a> {
         let mut output = String::new();
         let what = format!("DatabaseAccount {} {fragment}", self.name);
         let waited = self.kit.wait(&what, self.kit.timeout, || {
-            let account = self.get().context("the DatabaseAccount is gone")?;
+            let account = self.get().context("the DatabaseAccount no longer exists")?;
             let mut conditions = account.status.iter().flat_map(|it| &it.conditions);
             let ready = conditions.find(|it| it.observed_generation == account.metadata.generation);
             output = ready.map(|it| it.message.clone()).unwrap_or_default();
@@ -100,7 +100,7 @@ impl<'a> User<'a> {
         let (kit, hosts) = (self.kit, self.kit.hosts(&self.kit.bound_members()));
         kit.workload_as(client, (mode, kit.records), &hosts, kit.timeout)
             .map(drop)
-            .with_context(|| format!("account {} cannot {mode}", self.name))
+            .with_context(|| format!("DatabaseAccount {} cannot {mode} test records", self.name))
     }
 
     /// Checks that `client` fails authentication while the Database stays readable.
@@ -151,7 +151,7 @@ pub fn grants_are_enforced(kit: &mut Kit) -> Result<()> {
          missing record, but got: {found}"
     );
     user.delete()?;
-    user.expect_locked_out(&reader, "an account that was deleted")
+    user.expect_locked_out(&reader, "a login with a deleted account")
 }
 
 /// Checks that both passwords work during the rotation overlap, and only the new one afterwards.
@@ -176,7 +176,7 @@ pub fn passwords_overlap(kit: &mut Kit) -> Result<()> {
         .context("login failed with the new password")?;
     user.edit(|it| it.spec.rotation.overlap = Some("0s".to_owned()))?;
     user.expect_access(&user.wait_ready("can connect")?, "write")?;
-    user.expect_locked_out(&old, "the old password")?;
+    user.expect_locked_out(&old, "a login with the old password")?;
     user.delete()?;
     kit.passwords.extend([old.password, new.password]);
     Ok(())

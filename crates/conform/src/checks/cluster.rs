@@ -171,9 +171,9 @@ fn serve_without(kit: &mut Kit, victim: &str) -> Result<()> {
     let written = kit.write_more();
     let verified = kit.verify();
     kit.release();
-    written
-        .and(verified)
-        .with_context(|| format!("the database failed its checks while {victim} is down"))?;
+    written.and(verified).with_context(|| {
+        format!("cannot write or verify test records while member {victim} is down")
+    })?;
     kit.wait_ready(three(&kit.claims))?;
     kit.verify()
 }
@@ -189,7 +189,7 @@ pub fn swapped_addresses(kit: &mut Kit) -> Result<()> {
     let members = kit.members();
     kit.delete_pods(&members, Some(0))?;
     kit.wait_ready(three(&kit.claims)).context(
-        "the database failed its checks after its members restarted with new IP addresses",
+        "the database did not become ready after its members restarted with new IP addresses",
     )?;
     kit.verify()?;
     {
@@ -209,7 +209,7 @@ pub fn swapped_addresses(kit: &mut Kit) -> Result<()> {
     kit.world.cluster().faults.scheduling = false;
     deleted?;
     kit.wait_ready(three(&kit.claims))
-        .context("the database failed its checks after its members swapped IP addresses")?;
+        .context("the database did not become ready after its members swapped IP addresses")?;
     kit.verify()
 }
 
@@ -396,7 +396,7 @@ fn membership(kit: &Kit) -> Result<Option<String>> {
 fn watch_stale_member(kit: &mut Kit, before: Option<&str>) -> Result<()> {
     std::thread::sleep(OBSERVATION_PERIOD);
     kit.write_more()
-        .context("the database failed its checks after a removed member returned")?;
+        .context("cannot write test records after a removed member returned")?;
     kit.verify()?;
     let after = membership(kit)?;
     ensure!(

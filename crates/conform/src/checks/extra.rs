@@ -18,7 +18,10 @@ const TIMEOUT: Duration = Duration::from_mins(30);
 
 /// Returns the reason to skip the extra test, if any.
 pub fn skip_reason(claims: &Claims) -> Option<&'static str> {
-    claims.extra.is_none().then_some("no --extra was given")
+    claims
+        .extra
+        .is_none()
+        .then_some("no engine-specific test program was given with --extra")
 }
 
 /// Runs the test program with the conformance kit's stdout and stderr.

@@ -109,7 +109,8 @@ impl InspectedImage {
         };
         ensure!(
             image == host,
-            "the image is for {image}, this machine is {host}: build or pull it for {host}"
+            "the image is built for {image}, but this machine is {host}. Build or pull the image \
+             for {host}"
         );
         Ok(())
     }
@@ -168,7 +169,7 @@ impl InspectedImage {
         let missing: Vec<&str> = missing.map(Verb::name).collect();
         ensure!(
             missing.is_empty(),
-            "{} must be in {}",
+            "the image lacks required commands: {}. Add them as executables in {}",
             missing.join(", "),
             layout::VERBS_DIR
         );

@@ -78,7 +78,7 @@ fn expect_no_writes_without_majority(
     reported?;
     ensure!(
         written.is_err(),
-        "{first} acknowledged writes without a majority"
+        "member {first} acknowledged writes while a majority of the members was down"
     );
     kit.wait_ready(three(&kit.claims))?;
     kit.verify()

@@ -117,8 +117,8 @@ pub fn leader_first(kit: &Kit) -> Vec<String> {
 pub fn wrong_password(kit: &mut Kit) -> Result<()> {
     let hosts = kit.hosts(&kit.members());
     for (what, password) in [
-        ("a wrong password", "wrong-password-of-the-kit"),
-        ("no password", ""),
+        ("a login with a wrong password", "wrong-password-of-the-kit"),
+        ("a login without a password", ""),
     ] {
         let outcome = kit.workload("verify", 1, &hosts, password, REFUSAL_TIMEOUT);
         kit.expect_refusal(Refusal::Authentication, what, outcome)?;
@@ -137,7 +137,8 @@ pub fn render_is_pure(kit: &mut Kit) -> Result<()> {
     let (first, second) = (rendered(kit, &member, &[])?, rendered(kit, &member, &[])?);
     ensure!(
         first == second,
-        "two calls of render with the same request differ:\n{first}\n{second}"
+        "the image's `render` command returned different results for the same \
+         request:\n{first}\n{second}"
     );
     Ok(())
 }
@@ -491,7 +492,7 @@ pub fn expect_timely_stop(kit: &Kit, member: &str, gracefully: bool) -> Result<(
     };
     ensure!(
         seconds <= allowed,
-        "the stop took {seconds:.0} s; the manifest allows {allowed:.0} s"
+        "the engine took {seconds:.0} s to stop, but the manifest allows {allowed:.0} s"
     );
     let log = kit.saved_log(&container)?;
     let was_killed = code != 0 || log.contains(&LogEvent::EngineStopTimedOut.pattern());
@@ -520,7 +521,7 @@ pub fn budget(kit: &mut Kit) -> Result<()> {
     let share = Duration::from_millis(used).as_secs_f64() / started.elapsed().as_secs_f64();
     ensure!(
         share < CPU_BUDGET,
-        "the image's commands role and health use {:.1} % of a core; {:.0} % are allowed",
+        "the image's `role` and `health` commands use {:.1} % of a CPU core; the limit is {:.0} %",
         share * 100.0,
         CPU_BUDGET * 100.0
     );

@@ -172,7 +172,7 @@ fn no_leader(claims: &Claims) -> Option<&'static str> {
         .components
         .iter()
         .any(|component| component.leader != Leadership::None);
-    (!leads).then_some("no component has a leader")
+    (!leads).then_some("the image's manifest declares no component with a leader")
 }
 
 fn no_agent_elections(claims: &Claims) -> Option<&'static str> {

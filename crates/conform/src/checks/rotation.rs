@@ -61,7 +61,11 @@ pub fn rotate(kit: &mut Kit) -> Result<()> {
     wait_for_phase(kit, &[Complete])?;
     kit.wait_ready(members)?;
     if method.is_some() {
-        kit.expect_refusal(Refusal::Authentication, "the old password", log_in(kit))?;
+        kit.expect_refusal(
+            Refusal::Authentication,
+            "a login with the old password",
+            log_in(kit),
+        )?;
     }
     kit.write_more()?;
     let pods = kit.pods();

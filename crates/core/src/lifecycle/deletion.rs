@@ -120,7 +120,7 @@ fn delete_everything(snapshot: &Snapshot, cluster_uid: &str, plan: &mut Plan) ->
         .secret
         .iter()
         .filter(|secret| belongs_to(*secret, cluster_uid));
-    let why = "the Database and its volumes are gone";
+    let why = "the Database and its volumes were deleted";
     let secrets = delete(Kind::Secret, secret, why, plan);
     (secrets > 0).then(|| "deleting the cluster Secret".to_owned())
 }

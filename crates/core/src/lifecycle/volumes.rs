@@ -246,7 +246,7 @@ pub(crate) fn nearly_full(snapshot: &Snapshot, groups: &[GroupStatus]) -> Vec<Ac
     let mut volumes: Vec<_> = volumes.filter(|(percent, ..)| *percent >= 80).collect();
     volumes.sort_by_key(|(percent, ..)| Reverse(*percent));
     let field = if snapshot.database.spec.storage.auto_grow.is_some() {
-        "autoGrow.maxSize if it is reached"
+        "autoGrow.maxSize if the volume has reached it"
     } else {
         "size"
     };

@@ -102,7 +102,7 @@ fn no_member_is_replaced_if_two_of_three_nodes_are_lost() {
         assert_eq!(world.members(), members, "{shape:?}");
         assert_eq!(world.volumes.len(), volumes, "{shape:?}");
         let degraded = world.condition("Degraded");
-        let expected = "True VolumeLost: the node with orders-0's volume is gone, with its data";
+        let expected = "True VolumeLost: the node with orders-0's volume was deleted";
         assert!(degraded.starts_with(expected), "{shape:?}: {degraded}");
         if matches!(shape, Shape::Quorum | Shape::Elected) {
             let missing = "other members' volumes are also lost: orders-1; too few copies of the data are left";

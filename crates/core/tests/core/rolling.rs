@@ -67,7 +67,9 @@ fn next_restart_waits_until_the_previous_member_is_healthy() {
     assert_eq!(restarts(&world), ["orders-1"]);
     let progressing = world.condition("Progressing");
     assert!(
-        progressing.starts_with("True Restarting: restarting orders-1; 2 of 3 members left"),
+        progressing.starts_with(
+            "True Restarting: restarting orders-1; 2 of 3 members still need a restart"
+        ),
         "{progressing}"
     );
     world.settle();
@@ -219,8 +221,9 @@ fn follower_first_setting_is_not_lowered_with_agent_elections() {
     world.settle();
     assert_eq!(
         world.condition("Progressing"),
-        "False SettingNotLowered: setting max-workers stays the default 8, not `4`: followers of this engine \
-         reject a lower value than their leader had, and the operator does not support lowering it yet"
+        "False SettingNotLowered: setting max-workers cannot be lowered from the default 8 to `4`: \
+         followers of this engine reject a lower value than their leader had, and the operator \
+         does not support lowering it yet"
     );
     assert!(world.condition("Ready").starts_with("True"));
     world.edit(json!({"config": {"max-workers": null}}));

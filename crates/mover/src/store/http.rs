@@ -42,7 +42,7 @@ impl Client {
                 }
                 ensure!(
                     !roots.is_empty(),
-                    "spec.s3.caBundle has no certificate in PEM"
+                    "spec.s3.caBundle contains no PEM-encoded certificate"
                 );
             }
             None => roots.extend(webpki_roots::TLS_SERVER_ROOTS.iter().cloned()),

@@ -131,7 +131,7 @@ impl Store {
         let objects = objects.try_filter(|it| std::future::ready(it.location > after));
         let named = objects.map_ok(|it| (it.location.filename().unwrap_or("").to_owned(), it.size));
         let found: Result<Vec<_>, _> = self.runtime.block_on(named.try_collect());
-        let mut found = found.context("the backup store cannot be listed")?;
+        let mut found = found.context("cannot list objects in the backup store")?;
         found.sort();
         Ok(found)
     }
@@ -145,7 +145,7 @@ impl Store {
         let found = self
             .runtime
             .block_on(found)
-            .context("the backup store cannot be listed")?;
+            .context("cannot list objects in the backup store")?;
         let names = found.common_prefixes.iter().filter_map(Path::filename);
         Ok(names.map(str::to_owned).collect())
     }

@@ -63,7 +63,7 @@ pub async fn serve(runtime: Rc<Runtime>) {
             Ok(listener) => break listener,
             Err(error) => log::event(
                 Level::Warn,
-                "metrics cannot be served",
+                "the agent cannot serve the metrics endpoint",
                 &[("error", &error)],
             ),
         }

@@ -103,7 +103,7 @@ fn readyz(runtime: &Runtime) -> Response<Body> {
     if !state.stalled_volumes.is_empty() && !state.group_peers(&runtime.member.id).is_empty() {
         return text(
             StatusCode::SERVICE_UNAVAILABLE,
-            "a volume does not complete writes; its storage is unresponsive",
+            "writes to a volume are hanging; its storage is unresponsive",
         );
     }
     if ready {
@@ -407,7 +407,7 @@ fn get_operation(runtime: &Runtime, encoded: &str) -> Response<Body> {
             .map(|entry| entry.report.clone())
     }) {
         Some(report) => json(StatusCode::OK, &report),
-        None => error(StatusCode::NOT_FOUND, "no operation with this id is known"),
+        None => error(StatusCode::NOT_FOUND, "operation not found"),
     }
 }
 

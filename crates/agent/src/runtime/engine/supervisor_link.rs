@@ -268,7 +268,7 @@ fn log_end(exit: &EngineExit, planned: bool) {
     ];
     log::event(
         if planned { Level::Info } else { Level::Warn },
-        "the engine ended",
+        "the engine exited",
         &fields,
     );
 }

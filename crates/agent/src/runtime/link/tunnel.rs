@@ -306,7 +306,7 @@ async fn dial(routes: &Routes, address: &str, hello: &Hello) -> io::Result<Box<d
             "cannot connect to the linked Database's replication endpoint at {address}: {why}"
         ))),
         Err(_) => Err(Error::other(format!(
-            "the linked Database's replication endpoint at {address} does not answer"
+            "the linked Database's replication endpoint at {address} is not responding"
         ))),
     }
 }

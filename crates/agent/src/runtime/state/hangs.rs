@@ -83,7 +83,7 @@ impl State {
         self.stalled_volumes.first().map(|volume| Blocked {
             reason: "VolumeStalled".to_owned(),
             message: format!(
-                "volume {volume} does not complete writes. Check the node and its storage"
+                "writes to volume {volume} are hanging. Check the node and its storage"
             ),
         })
     }

@@ -140,7 +140,7 @@ async fn execute(runtime: &Rc<Runtime>, step: Step) -> Wait {
         (Step::Exit, _) => {
             log::event(
                 Level::Info,
-                "the engine is stopped, ending the container",
+                "the engine has stopped, exiting the container",
                 &[],
             );
             let _ = tokio::time::timeout(RESIGN_TIMEOUT, resigned(runtime)).await;

@@ -129,7 +129,7 @@ fn rejection(
             Exit::Unsupported,
             "NoSuchVerb",
             format!(
-                "the image has no verb {}, the command that this operation requires",
+                "the image does not implement the `{}` command, which this operation requires",
                 verb.name()
             ),
         )),

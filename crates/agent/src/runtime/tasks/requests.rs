@@ -140,7 +140,7 @@ fn voter(runtime: &Runtime, name: &str) -> Result<MemberId, Refusal> {
     let mut known = state.electorate(&runtime.member.id).into_iter();
     let found = known.find(|(_, member)| member.id == name);
     found.map(|(id, _)| id).ok_or_else(|| {
-        let message = format!("no member {name} is known to this agent");
+        let message = format!("member {name} is not listed in this agent's configuration");
         (Exit::Invalid, "NoSuchMember", message)
     })
 }

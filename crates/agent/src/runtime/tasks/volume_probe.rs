@@ -88,7 +88,7 @@ async fn watch(runtime: Rc<Runtime>, volume: String, target: Target, elections: 
         if runtime.state.borrow().stalled_volumes.contains(&volume) {
             log::event(
                 Level::Info,
-                "the storage has recovered: the volume completes writes again",
+                "the storage has recovered: writes to the volume succeed again",
                 &[("volume", &volume)],
             );
             runtime.update(|state| state.stalled_volumes.remove(&volume));
@@ -102,7 +102,7 @@ async fn escalate(runtime: &Runtime, volume: &str, schedule: Schedule) {
     sleep(schedule.report_after).await;
     log::event(
         Level::Error,
-        "the volume does not complete writes; its storage is unresponsive",
+        "writes to the volume are hanging; its storage is unresponsive",
         &[("volume", &volume)],
     );
     runtime.update(|state| state.stalled_volumes.insert(volume.to_owned()));

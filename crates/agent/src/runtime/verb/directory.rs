@@ -257,8 +257,8 @@ fn read_outcome(verb: Verb, timeout: u32, end: Option<CallEnd>, result_file: &Pa
     match end.killed {
         Some(Killed::Deadline) => {
             let message = format!(
-                "the image's command timed out: {verb} was killed after {timeout} s, with \
-                     everything it had started"
+                "the image's command timed out: {verb} was killed after {timeout} s, along with \
+                 its child processes"
             );
             return Outcome::failed(Exit::Unknown, "DeadlineExceeded", message);
         }

@@ -92,7 +92,10 @@ pub(super) fn expect_no_password_leak(
         .context("the Database under test has no members")?;
     let file = format!("/proc/{first}/root{RUN_DIR}/secrets/{DIRECTORY}/{PASSWORD}");
     let password = std::fs::read_to_string(&file).context(file)?;
-    let values = [("of the link".to_owned(), password.trim().to_owned())];
+    let values = [(
+        "(replication link password)".to_owned(),
+        password.trim().to_owned(),
+    )];
     let mut found = BTreeSet::new();
     repeat_during(
         || work(pair),

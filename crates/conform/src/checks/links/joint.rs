@@ -32,7 +32,10 @@ pub fn joined(pair: &mut Pair) -> Result<()> {
 /// Runs `work` twice, so that each of the two linked Databases acts as `pair.writer` once, starting
 /// with the source.
 fn at_each_end(pair: &mut Pair, work: impl Fn(&mut Pair) -> Result<()>) -> Result<()> {
-    for end in ["at the source", "at the target"] {
+    for end in [
+        "the check failed on the source Database",
+        "the check failed on the target Database",
+    ] {
         work(pair).context(end)?;
         pair.swap_roles(pair.writer.records);
     }

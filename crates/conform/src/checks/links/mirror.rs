@@ -114,7 +114,7 @@ pub fn switchover_without_data(pair: &mut Pair) -> Result<()> {
     // Established connections may survive an address change, so replace the pods.
     pair.mirror.delete_pods(&pair.mirror.members(), None)?;
     pair.wait_healthy().context(
-        "the database failed its checks after starting while the linked Database was \
+        "the database did not become healthy after starting while the linked Database was \
              unreachable",
     )?;
     write_unreplicated(pair)?;
@@ -183,7 +183,9 @@ pub fn lost_members(pair: &mut Pair) -> Result<()> {
         pair.writer.hold_down(std::slice::from_ref(victim))?;
         if bound.len() >= 3 && !workers.contains(victim) {
             pair.write_through().with_context(|| {
-                format!("the database failed its checks while {victim} is down")
+                format!(
+                    "cannot verify, write or replicate test records while member {victim} is down"
+                )
             })?;
         }
         pair.wait(

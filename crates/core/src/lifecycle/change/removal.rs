@@ -121,7 +121,7 @@ pub(super) fn mark(group: &Group<'_>, next: &mut GroupStatus, candidate: &Member
 pub(super) fn removal_blocker(group: &Group<'_>, member: &MemberRecord) -> Option<String> {
     let is_counted = group.desired.manifest.membership.quorum;
     if is_counted && removing_verb(group, member).is_none() {
-        return Some("the engine's image cannot remove a member".to_owned());
+        return Some("the database image does not support removing a member".to_owned());
     }
     first_reason_to_stay(group, std::slice::from_ref(member)).map(|(_, why)| why)
 }
@@ -381,7 +381,7 @@ fn apply_step(
                 .retain(|change| change.member != *name || change.kind == ChangeKind::Rebuild);
             plan.events.push(Event {
                 reason: Reason::MemberLeft,
-                message: format!("{name} left"),
+                message: format!("{name} left the database cluster"),
             });
             plan.activities.push(working(
                 Reason::Leaving,

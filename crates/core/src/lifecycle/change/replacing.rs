@@ -121,17 +121,21 @@ impl Loss {
 
     fn manual_intervention(&self, member: &str, why: &str) -> Activity {
         let (gone, object) = match self {
-            Self::Claim(claim) => (format!("claim {claim} of {member} is gone"), "the volume"),
+            Self::Claim(claim) => (
+                format!("volume claim {claim} of {member} was deleted"),
+                "the volume",
+            ),
             Self::Node => (
-                format!("the node with {member}'s volume is gone"),
+                format!("the node with {member}'s volume was deleted"),
                 "the node",
             ),
         };
         stuck(
             Reason::VolumeLost,
             format!(
-                "{gone}, with its data, and the member cannot be replaced automatically: {why}. \
-                 Recover {object}, or scale down by one member and then scale up again"
+                "{gone}, along with the member's data. The member cannot be replaced \
+                 automatically: {why}. Recover {object}, or scale down by one member and then \
+                 scale up again"
             ),
         )
     }

@@ -117,7 +117,7 @@ fn continue_restart(
     let why = keys.map_or_else(String::new, |keys| format!(" for {keys}"));
     let left = context.waiting - usize::from(!is_same_run);
     let all = group.record.members.len();
-    let message = format!("restarting {name}{why}; {left} of {all} members left");
+    let message = format!("restarting {name}{why}; {left} of {all} members still need a restart");
     Some(working(Reason::Restarting, message))
 }
 
@@ -536,14 +536,15 @@ fn record_change(context: &RestartContext<'_>, next: &mut GroupStatus) -> Activi
         if let Some(member) = members.find(|member| member.name == *name) {
             member.revision = group.revision;
         }
-        let message = format!("updating {name}: {change}; {left} of {all} members left");
+        let message =
+            format!("updating {name}: {change}; {left} of {all} members still need the update");
         return working(Reason::Updating, message);
     }
     let keys = status.map(|status| status.config.pending_restart.join(", "));
     working(
         Reason::Restarting,
         format!(
-            "restarting {name} for {}; {left} of {all} members left",
+            "restarting {name} for {}; {left} of {all} members still need a restart",
             keys.unwrap_or_default()
         ),
     )

@@ -161,9 +161,9 @@ pub(super) fn keep_as_applied(
                     paused(
                         Reason::SettingNotLowered,
                         format!(
-                            "setting {key} stays {current}, not {to}: followers of this engine \
-                         reject a lower value than their leader had, and the operator does \
-                         not support lowering it yet"
+                            "setting {key} cannot be lowered from {current} to {to}: followers of \
+                             this engine reject a lower value than their leader had, and the \
+                             operator does not support lowering it yet"
                         ),
                     ),
                 ));

@@ -82,9 +82,11 @@ impl<'a> Context<'a> {
                 Err(self.blocker(
                     side,
                     Reason::EpochMismatch,
-                    "the hub ignores the LocalDatabaseLink because its spec.decision.epoch \
-                     (configuration version) is more than 1000000 ahead of the DatabaseLink's. \
-                     Check whether that field was edited manually",
+                    format!(
+                        "the hub ignores the LocalDatabaseLink because its spec.decision.epoch \
+                         (configuration version) is more than {MAX_EPOCH_GAP} ahead of the \
+                         DatabaseLink's. Check whether that field was edited manually"
+                    ),
                 ))
             }
             Observed::Known(local_link)
