@@ -119,7 +119,7 @@ class Restore {
     var rows = run("SELECT label FROM " + PARTS + " WHERE share = " + share);
     if (!rows.isEmpty()) return rows.one().getString("label");
     throw new Backlot.Refusal(30,
-        (share == HEAD ? "the schema part" : "share " + share) + " of the backup was not restored");
+        (share == HEAD ? "the schema part" : "part " + share) + " of the backup was not restored");
   }
 
   void load(int share, String wanted) throws Exception {

@@ -36,7 +36,7 @@ LINES
   within 120 expect '.exit=="done"' "$b" account "accounts=$accounts" \
     params.generation="${view}1"
   # A member with an older generation does not revert accounts.
-  expect '.error.message|test("newer accounts")' "$b" account params.generation="${view}0"
+  expect '.error.message|test("latest DatabaseAccount")' "$b" account params.generation="${view}0"
   echo '200 GET /' | shop
   within 120 expect '.exit=="done"' "$b" account params.generation="${view}2"
   echo '401 GET /' | shop

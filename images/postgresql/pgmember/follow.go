@@ -185,7 +185,7 @@ func explainMissingStream(req request) error {
 	}
 	reason := obstacle(w.lineage(end), w.history(state.end.timeline), state, w.segmentSize)
 	if reason == "" && w.newestHistory > state.end.timeline {
-		reason = "it waits for a timeline that the leader does not have"
+		reason = "it requires a timeline that the leader does not have"
 	}
 	// A new leader's valid slot can be ahead of the member although the older WAL still exists.
 	mayHaveWAL := (reason == "" || reason == walRemoved) && state.slotStart != 0
@@ -204,7 +204,7 @@ func explainMissingStream(req request) error {
 			return later("cannot create a replication slot on %s: %v", req.leaderHost, err)
 		}
 	}
-	return pending("the member does not receive WAL yet")
+	return pending("waiting for this member to start streaming WAL from the leader")
 }
 
 // hasRemoved requests a WAL segment from the server. A valid slot does not prove that the segment

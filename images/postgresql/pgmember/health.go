@@ -137,7 +137,7 @@ func (o observation) verdict() healthReport {
 	}
 	if o.follows && o.status["streaming"] != "true" {
 		report.Ready = false // It could serve rows that no other member has.
-		report.add("NotStreaming", "the member receives no WAL from a leader")
+		report.add("NotStreaming", "the member is not streaming WAL from a leader")
 	}
 	if o.follows && o.hasChecksumFailures() {
 		report.Ready = false
@@ -146,14 +146,15 @@ func (o observation) verdict() healthReport {
 	}
 	if o.status["replay"] == "paused" {
 		report.Process, report.Ready = o.needsRestart(), false
-		report.add("ReplayPaused", "max_connections or a similar setting is below the leader's")
+		report.add("ReplayPaused", "WAL replay is paused because "+
+			"max_connections or a similar setting is below the leader's")
 	}
 	if !o.standby && parseNumber(o.status["acks_needed"]) > parseNumber(o.status["acks_available"]) {
 		report.Cluster = "noQuorum"
 		report.add("WritesWait", "commits are blocked: too few synchronous standbys are connected")
 	}
 	if missing := o.missingFollowers(); !o.follows && missing != "" {
-		report.add("FollowerMissing", "lagging or disconnected: "+missing)
+		report.add("FollowerMissing", "standbys are lagging or disconnected: "+missing)
 	}
 	if parseNumber(o.status["xid_age"]) > 1_500_000_000 {
 		report.add("TransactionIdsRunOut", "transaction ID wraparound is near: vacuum cannot keep up")

@@ -27,7 +27,7 @@ const (
 // promote is the only way to a server that accepts writes.
 func promote(req request) (done result, err error) {
 	if req.intent != "leader" {
-		return done, failure(exitInvalid, "NotLeader", "%s was not elected", req.self.id)
+		return done, failure(exitInvalid, "NotLeader", "%s was not elected leader", req.self.id)
 	}
 	if !req.link.allowsWrites() {
 		return done, later("the link does not allow this database to accept writes yet")
@@ -82,7 +82,9 @@ func recordEpoch(epoch uint64) error {
 	case err != nil && !errors.Is(err, fs.ErrNotExist):
 		return err
 	case epoch < seen:
-		return failure(exitConflict, "OldEpoch", "leader epoch %d is older than epoch %d", epoch, seen)
+		return failure(exitConflict, "OldEpoch",
+			"the request is outdated: leader epoch %d is older than this member's epoch %d",
+			epoch, seen)
 	case epoch > seen:
 		return replaceFile(path, fmt.Sprintln(epoch))
 	}
@@ -146,7 +148,7 @@ func leadsAsStandby() bool {
 // linkFollow makes the member lead as a standby: of the link's peer, or without an upstream.
 func linkFollow(req request) (done result, err error) {
 	if req.intent != "leader" {
-		return done, failure(exitInvalid, "NotLeader", "%s was not elected", req.self.id)
+		return done, failure(exitInvalid, "NotLeader", "%s was not elected leader", req.self.id)
 	}
 	if !liveData().isStandby() {
 		return done, failure(exitEngineState, "Writable", "%s is a primary; stop it first", req.self.id)

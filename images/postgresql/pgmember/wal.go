@@ -202,7 +202,7 @@ func parseWaldump(output string, err error) (lsn, error) {
 
 var (
 	errReplaying    = errors.New("the member is replaying its WAL")
-	errLimitsTooLow = errors.New("replay needs a restart with the leader's limits")
+	errLimitsTooLow = errors.New("WAL replay needs a restart with the leader's max_* settings")
 	errWALTruncated = errors.New("the WAL ends before the data files are consistent")
 )
 

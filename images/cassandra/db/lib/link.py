@@ -9,7 +9,8 @@ from sdk import done, env, later, members, request
 DATA = "/data/cassandra"
 ID = env.get("DB_LINK_ID")
 UNSEEDED = (
-    "this volume's data is not from the link. Replace the member, or recreate Database and link"
+    "the volume contains data that was not replicated through this DatabaseLink. Replace the "
+    "member, or recreate the Database and the DatabaseLink"
 )
 
 
@@ -65,10 +66,15 @@ def learn_site():
     if rows:
         write(f"{DATA}/guest", rows[0].data_center.partition("-")[2])
     elif ID:  # an unlinked Database does not wait for this
-        hint = ". If the initial copy needs this lost volume, recreate the Database and link"
+        hint = (
+            ". If the link's initial copy cannot finish without this member's lost volume, "
+            "recreate the Database and the DatabaseLink"
+        )
         is_guest = env["DB_LINK_ROLE"] == "Guest"
         later(
-            f"no other member is available to report the data center{hint if is_guest else ''}", 5
+            "cannot determine this member's data center: no other member is available"
+            f"{hint if is_guest else ''}",
+            5,
         )
 
 

@@ -138,7 +138,7 @@ def prepare():
                 (
                     SELF,
                     f"its volume is empty, but its old host ID {host} is still in the ring",
-                    "remove that host from the ring first",
+                    "remove that host ID with nodetool removenode first",
                 )
             )
         holds("unreadable" if is_used else "fresh", "the volume has no Cassandra data")
@@ -296,7 +296,7 @@ def found():
 def stream(verb, part, shares=1):
     """Streams a part to or from the server (Backup.java, Restore.java) and returns the result."""
     if mode() != "NORMAL":
-        later("this member is not in mode NORMAL")
+        later("waiting for this Cassandra node to reach mode NORMAL")
     control = send_request(verb, part, env.get("DB_PARAM_SET", ""), SHARE, shares)
     control.setblocking(True)
     try:
@@ -399,7 +399,7 @@ def named(hosts):
 
 def membership():
     if mode() != "NORMAL":
-        later("this member is not in mode NORMAL")
+        later("waiting for this Cassandra node to reach mode NORMAL")
     done(output={"members": [{**it, "vote": False} for it in named(ring())]})
 
 

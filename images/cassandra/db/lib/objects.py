@@ -17,7 +17,7 @@ def object():
     if name == "app" or accounts.is_internal(name):
         fail(20, "Reserved", f"keyspace name {name} is reserved. Choose another name")
     if mode() != "NORMAL":
-        later("this member is not in mode NORMAL")
+        later("waiting for this Cassandra node to reach mode NORMAL")
     before = soon("keyspaceId", name, True)
     if act in ("create", "apply") and before == "":
         fail(

@@ -62,7 +62,8 @@ def has_peer_key(address, key_file):
         except TimeoutError:
             if not is_other_protocol(address):
                 later(
-                    f"the original ring may still run: {address}:{PEER_PORT} does not complete TLS."
+                    "this volume may be a copy from a cluster that is still running: the TLS"
+                    f" handshake with its former peer {address}:{PEER_PORT} timed out."
                     f" If this volume is not a copy, remove {ADDRESSES} in this pod"
                 )
     return False
@@ -75,5 +76,5 @@ def refuse_copy(key_file):
         return
     for address in sorted(stored)[:PROBED_MEMBERS]:
         if has_peer_key(address, key_file):
-            reason = f"is a copy, and the original ring still runs at {address}"
+            reason = f"is a copy from a Cassandra cluster that is still running at {address}"
             refuse(("the volume", reason, "stop the original, or use spec.restoreFrom instead"))

@@ -149,7 +149,10 @@ def accept():
         buckets, (data, _, app) = json.loads((WHOLE / "buckets.json").read_text()), quotas()
         needed = sum(it["ramQuota"] for name, it in buckets.items() if name != "app")
         if needed > data - app:
-            text = f"memoryQuota must be {needed} MiB more than bucketRamQuota, for other buckets"
+            text = (
+                "the backup's additional buckets do not fit in memory: memoryQuota must be "
+                f"{needed} MiB more than bucketRamQuota"
+            )
             fail(20, "MemoryTooSmall", text)
         settle(WHOLE, RESTORED)
 

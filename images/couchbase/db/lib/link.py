@@ -45,7 +45,10 @@ def claim():
     if ids[:1] == [own]:
         return False
     if own in ids and author != SELF:
-        later(f"{author} has recorded the newer link {ids[0]} in the user group {HISTORY}")
+        later(
+            f"waiting for this member's link configuration to be updated: {author} has recorded "
+            f"the newer link {ids[0]} in the user group {HISTORY}"
+        )
     history = " ".join([SELF, own, *ids[:15]])
     call("PUT", f"{GROUPS}/{HISTORY}", {"roles": "", "description": history})
     return True

@@ -134,7 +134,7 @@ def claim(client, present):
     newest = max((int(it.name.removeprefix(VIEW)) for it in notes), default=0)
     view = int(env.get("DB_PARAM_GENERATION") or newest)
     if view < newest:
-        later("this broker's account list is older than the one applied to the cluster")
+        later("waiting for this broker to receive the latest DatabaseAccount configuration")
     own = {note("backlot", f"{VIEW}{view}")}
     change(client, "CreateAcls", own - notes)
     change(client, "DeleteAcls", notes - own)

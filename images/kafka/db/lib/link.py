@@ -63,7 +63,7 @@ def claim(cluster, present):
     ranks = [it.name.split()[2:] for it in notes]
     own, rank = cluster.link["id"], 2 * cluster.link["epoch"] + (cluster.link["role"] == "Unlinked")
     if any(name == own and int(it) > rank for name, it in ranks):
-        later("this broker's link role is older than the one applied to the cluster", 1)
+        later("waiting for this broker to receive the latest DatabaseLink configuration", 1)
     ranks = {name: REPLACED for name, _ in ranks} | {own: rank}
     new = {note("backlot", f"{EPOCH}{name} {it}") for name, it in ranks.items()}
     change(cluster.client, "CreateAcls", new - notes)
@@ -139,7 +139,7 @@ def status(link):
     client = Client()
     is_fenced = acls(client) >= FENCE
     if is_fenced == (link["role"] in ("Writer", "Unlinked")):
-        return {"message": "another broker has applied a different link role"}
+        return {"message": "waiting for all brokers to apply the same DatabaseLink role"}
     cluster = Cluster(link, client, Client)
     if link["role"] in ("Writer", "Fenced") and not link.get("serves"):
         # Unselected topics also count, because the fence would block their producers.

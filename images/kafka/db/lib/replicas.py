@@ -99,6 +99,6 @@ def reassign(client, brokers):
     if topics:
         client.call("AlterPartitionReassignments", timeout=20000, topics=topics)
     if left := len(steps.keys() | moving.keys()):
-        pending(f"{left} partitions to move")
+        pending(f"{left} partitions remain to be reassigned")
     if len(stay) >= max([DEFAULT, *factors.values()]):
         change(client, "DeleteAcls", [it for key, it in records(client).items() if key != CLUSTER])

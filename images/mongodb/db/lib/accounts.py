@@ -114,7 +114,7 @@ def lead(admin):
     steps, refused, newest = plan(admin)
     view, failed = int(env.get("DB_PARAM_GENERATION") or newest), {}
     if steps and view < newest:
-        later("this member's account list is older than the one applied to the replica set")
+        later("waiting for this member to receive the latest DatabaseAccount configuration")
     if view > newest and (steps or os.path.getsize(env["DB_ACCOUNTS"])):
         note = {"views": {env["DB_CLUSTER_UID"]: view}}
         write(admin, "updateUser", "backlot", {"customData": note})

@@ -157,7 +157,7 @@ def step(may_write):
     newest = max((int(it.split("-")[0]) for it in views), default=0)
     view = int(env.get("DB_PARAM_GENERATION") or newest)
     if differs and view < newest:
-        later("the cluster has newer accounts than this member has received")
+        later("waiting for this member to receive the latest DatabaseAccount configuration")
     if not may_write:
         return None
     sentinel = f"{VIEW}{max(view, newest)}-{os.urandom(4).hex()}"

@@ -110,8 +110,8 @@ leader() { sql -d "$(pgmember leader-conninfo) dbname=postgres replication=datab
 # require_sql: retries the verb later if the server is a standby that accepts no queries yet.
 accepts_sql() { grep -qs '^ready' /data/db/postmaster.pid; }
 require_sql() {
-  accepts_sql || later "$DB_SELF_ID accepts no queries yet. If this lasts, end the leader's \
-transactions with over 64 subtransactions (see pg_stat_activity and pg_prepared_xacts)" 1
+  accepts_sql || later "$DB_SELF_ID does not accept queries yet. If this persists, end the \
+leader's transactions with over 64 subtransactions (see pg_stat_activity and pg_prepared_xacts)" 1
 }
 # SQL that returns when the server has reloaded its configuration.
 RELOAD='select pg_conf_load_time() as before, pg_reload_conf() \gset

@@ -88,7 +88,10 @@ def decide_release():
         elif forks.is_superseded(own, other):
             return "discard"
     if awaited:
-        later(f"waiting to compare transaction histories with {', '.join(awaited)}")
+        later(
+            f"waiting to compare transaction histories with {', '.join(awaited)} to verify that "
+            "this member's data is current"
+        )
     return "keep"
 
 
@@ -185,7 +188,8 @@ def wait_for_serving_guest():
     others = other_members()
     if others and not any(is_serving(it["name"]) for it in others):
         later(
-            "no existing observer follows the source. Repair the link or promote the target first"
+            "cannot add this member while no existing observer follows the source. Repair the link "
+            "or promote the target first"
         )
 
 

@@ -5,7 +5,8 @@ select case :'access' when 'Read' then 'connect' else 'connect, temporary' end a
   as tables, case :'access' when 'Read' then 'select' else 'select, update, usage' end as sequences,
   coalesce(min(pg_get_userbyid(datdba)), '') as owner,
   case when count(*) = 0 then 'there is no database ' || :'database'
-    when bool_or(rolsuper) then 'a superuser owns the database ' || :'database' else '' end
+    when bool_or(rolsuper) then 'cannot grant access: a superuser owns the database ' || :'database'
+    else '' end
   as why from pg_database join pg_roles on pg_roles.oid = datdba where datname = :'database' \gset
 \ir refuse.sql
 \connect :"database"

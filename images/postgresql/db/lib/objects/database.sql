@@ -1,5 +1,6 @@
 -- Applies :act to :database and prints its state. Open sessions prevent a drop.
-select coalesce(min(format('the database %s belongs to %s', datname, datdba::regrole)), '') as why
+select coalesce(min(format('the database %s belongs to %s, not to the role app',
+  datname, datdba::regrole)), '') as why
   from pg_database where datname = :'database' and datdba <> 'app'::regrole
   and (:'act' <> 'drop' or oid::text = :'id') \gset
 \ir ../accounts/refuse.sql

@@ -1,6 +1,7 @@
 -- Applies :act to :extension in :database and prints its state. Dependent objects prevent a drop.
 select count(*) = 0 as is_missing, coalesce(min(pg_get_userbyid(datdba)), '') as owner,
-  case when bool_or(rolsuper) then 'a superuser owns the database ' || :'database'
+  case when bool_or(rolsuper)
+    then 'cannot manage extensions: a superuser owns the database ' || :'database'
     when count(*) = 0 and :'act' in ('create', 'apply')
       then 'there is no database ' || :'database'
     else '' end

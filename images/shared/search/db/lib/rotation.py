@@ -24,7 +24,7 @@ def rotate_secret():
     why = "the server has not loaded the new passwords yet"
     while monotonic() < deadline:
         if any(login_of(name, "next") for name in names):  # `current` may be the old one
-            later("this member's secrets belong to a different phase of the password rotation")
+            later("waiting for this member's mounted Secret to reflect the password rotation")
         # The server may have cached a login that arrived while it was loading the change.
         stale = [it for it in names if not accepts(it, "current") or accepts(it, "previous")]
         if not stale:
