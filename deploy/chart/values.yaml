@@ -260,7 +260,7 @@ nodeSelector: {}
 tolerations: []
 
 # DatabaseClasses to create, by name. Each value is a DatabaseClass spec with `versions` (a list of
-# `{version, image, deprecated}`), and optionally `defaultVersion` and `imagePullSecrets`. New
-# Databases use `defaultVersion`, or else the last version that is not deprecated. `make push` sets
-# this value in the published chart.
+# `{version, image, deprecated, tier}`), and optionally `defaultVersion`, `imagePullSecrets` and
+# `settings`. New Databases use `defaultVersion`, or else the last version that is not deprecated.
+# `make push` sets this value in the published chart.
 classes: {}

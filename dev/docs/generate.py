@@ -15,7 +15,7 @@ import yaml
 VALUES = "deploy/chart/values.yaml"
 ALERTS = "deploy/chart/alerts.yaml"
 METRICS = "docs/reference/metrics.yaml"
-SUPPORT = "docs/engines/support.yaml"
+NAMES = "docs/engines/names.yaml"
 
 UNITS = {
     "bytes": {"Gi": 2**30, "Mi": 2**20, "Ki": 2**10},
@@ -29,12 +29,13 @@ These values configure the Backlot Helm chart. Pass them to `helm install` or `h
 
 SETTINGS_INTRODUCTION = """\
 Set these configuration parameters as strings in `spec.config` of a Database. The list applies to
-the image for [{name}](../../engines/{engine}.md) {version}. For the version in your cluster, run
+the images for [{name}](../../engines/{engine}.md). For the version in your cluster, run
 `kubectl backlot explain {engine}`.
 
 A **live** setting changes without a restart. A **restart** setting causes a rolling restart. An
-**immutable** setting can be set only when the Database is created. Sizes such as `64MB` and `64Mi`
-always use binary units. Durations need a unit: `ms`, `s`, `min`, `h` or `d`."""
+**immutable** setting can be set only when the Database is created. A **native** value is passed to
+the engine unchanged, in its own syntax and units. For other values, sizes such as `64MB` and `64Mi`
+use binary units, and durations need a unit: `ms`, `s`, `min`, `h` or `d`."""
 
 METRICS_INTRODUCTION = """\
 Backlot exports these Prometheus metrics. The [Helm values](helm-values.md#metrics)
@@ -133,8 +134,21 @@ def settings_table(settings):
     return table(["Setting", "Values", "Default", "Change", "Description"], rows)
 
 
+def pass_through_blocks(rules):
+    blocks = ["Every other setting is passed to the engine unchanged, except the following."]
+    for field, title in (
+        ("reserved", "Managed by Backlot"),
+        ("restricted", "Only if the DatabaseClass allows them"),
+    ):
+        if keys := rules.get(field):
+            blocks.append(f"**{title}:** {', '.join(map(code, keys))}")
+    return blocks
+
+
 def settings_page(engine):
     blocks = [SETTINGS_INTRODUCTION.format(**engine), settings_table(engine.get("config", {}))]
+    if rules := engine.get("passThrough"):
+        blocks += ["## Other settings", *pass_through_blocks(rules)]
     for object_type, definition in engine.get("objects", {}).items():
         if settings := definition.get("config"):
             rows = [
@@ -143,6 +157,8 @@ def settings_page(engine):
             ]
             blocks.append(f"## DatabaseObject type `{object_type}`")
             blocks.append(table(["Setting", "Values", "Description"], rows))
+            if rules := definition.get("passThrough"):
+                blocks += pass_through_blocks(rules)
     return page(f"{engine['name']} settings", engine["source"], blocks)
 
 
@@ -190,12 +206,21 @@ def metrics_page():
 
 
 def load_engines():
-    """Returns each manifest, together with the engine's display name and support tier."""
-    support = load(SUPPORT)
+    """Returns each manifest, together with the engine's display name and version table."""
+    names = load(NAMES)
     sources = {path.parts[1]: path for path in Path("images").glob("*/db/manifest.yaml")}
-    if difference := sources.keys() ^ support.keys():
-        sys.exit(f"{SUPPORT} must have one entry for each image; check {sorted(difference)}")
-    return [{**load(sources[key]), **support[key], "source": sources[key]} for key in support]
+    if difference := sources.keys() ^ names.keys():
+        sys.exit(f"{NAMES} must have one entry for each image; check {sorted(difference)}")
+    return [
+        {
+            **load(sources[key]),
+            "engine": key,
+            "name": name,
+            "source": sources[key],
+            "versions": load(f"images/{key}/versions.yaml"),
+        }
+        for key, name in names.items()
+    ]
 
 
 def features(engine, docs):
@@ -209,8 +234,9 @@ def features(engine, docs):
     }
     topologies = [name.title() for name in engine.get("links", {}) if name != "instead"]
     return {
-        "Engine": f"[{engine['name']}]({docs}engines/{engine['engine']}.md) {engine['version']}",
-        "Tier": engine["tier"],
+        "Engine": f"[{engine['name']}]({docs}engines/{engine['engine']}.md)",
+        "Versions": ", ".join(row["version"] for row in engine["versions"]),
+        "Tier": engine["versions"][-1]["tier"],
         "Failover": FAILOVER[engine.get("elections", "engine")],
         **{feature: "✓" if value else "–" for feature, value in supported.items()},
         "Cross-cluster": ", ".join(topologies) or "–",

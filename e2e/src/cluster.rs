@@ -77,12 +77,11 @@ impl Fixture {
     ///
     /// Fails if an image cannot be built or loaded, or the class cannot be created.
     pub fn class_with_two_versions(&self, profile: &Profile) -> Result<String> {
-        let (class, own) = (&profile.class, &profile.capabilities.version);
-        let other = |version| self.image(&format!("{class}@{version}"));
+        let class = &profile.class;
+        let build = |version: &str| self.image(&format!("{class}@{version}"));
         let (old, new) = match &profile.upgrade {
-            Some([old, new]) if new == own => (other(old)?, self.image(class)?),
-            Some([_, new]) => (self.image(class)?, other(new)?),
-            None => (self.image(class)?, other(own)?),
+            Some([old, new]) => (build(old)?, build(new)?),
+            None => (self.image(class)?, build("rebuild")?),
         };
         let namespace = self
             .kubectl

@@ -299,7 +299,7 @@ impl Site {
         let image = xtask(&[
             "image",
             "load",
-            &format!("{class}@{}", profile.capabilities.version),
+            &format!("{class}@rebuild"),
             "--cluster",
             &self.cluster.name,
         ])?;

@@ -26,4 +26,5 @@ pub mod profile;
 pub mod refusal;
 pub mod registry;
 pub mod store;
+pub mod versions;
 pub mod workstation;

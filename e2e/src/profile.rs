@@ -53,8 +53,8 @@ pub struct Profile {
     /// only for database types that support such statements.
     #[serde(default)]
     pub mask: Option<String>,
-    /// Two engine versions for upgrade tests, the older first. One must be the image's own version.
-    /// If unset, tests upgrade to another build of the same version.
+    /// Two versions from the image's version table for upgrade tests, the older first. If unset,
+    /// tests upgrade to another build of the same version.
     #[serde(default)]
     pub upgrade: Option<[String; 2]>,
     /// Input for `backlot connect`, and a substring of the expected output after record 1 is
@@ -108,7 +108,7 @@ pub struct StressSettings {
 /// Capabilities from an image manifest.
 #[derive(Clone, Debug, Default)]
 pub struct Capabilities {
-    /// The engine's version.
+    /// Name of the default version in the image's version table.
     pub version: String,
     /// Whether one member is the leader.
     pub has_leader: bool,
@@ -205,6 +205,7 @@ impl Profile {
             manifest.example(Apply::Live),
             manifest.example(Apply::Restart),
         );
+        let mut versions = crate::versions::read(&checkout().join("images").join(class))?;
         let has_leader = (manifest.components.iter()).any(|it| it.leader != Leadership::None);
         Ok(Self {
             class: class.to_owned(),
@@ -216,7 +217,7 @@ impl Profile {
                 elections: manifest.elections,
                 refusals: manifest.refusals,
                 rotates: manifest.secrets.iter().any(|it| it.rotation.is_some()),
-                version: manifest.version,
+                version: versions.pop().map_or(manifest.version, |it| it.version),
                 upgrade: manifest.upgrade,
                 resize: manifest.resize,
                 links: manifest.links.unwrap_or_default(),

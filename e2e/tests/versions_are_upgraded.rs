@@ -6,7 +6,7 @@ use backlot_e2e::cluster::{fixture, profiles};
 use backlot_e2e::database::LIMIT;
 use backlot_e2e::kubectl::wait_for;
 use backlot_e2e::load::Load;
-use backlot_standard::changes::PointOfNoReturn;
+use backlot_standard::changes::{PointOfNoReturn, release_line};
 use serde_json::json;
 
 #[test]
@@ -36,7 +36,7 @@ fn upgrade_can_be_rolled_back_until_its_point_of_no_return() -> Result<()> {
         let point = profile
             .capabilities
             .upgrade
-            .from(old)
+            .from(&format!("{old}.0"))
             .map(|range| range.point_of_no_return);
         if point != Some(PointOfNoReturn::FirstMember) {
             load.during("upgrade started and rolled back", |it| {
@@ -68,6 +68,7 @@ fn upgrade_can_be_rolled_back_until_its_point_of_no_return() -> Result<()> {
     Ok(())
 }
 
+/// Returns the release line of each ready member.
 fn versions(load: &Load) -> Result<Vec<String>> {
     let pods = load.list("pods")?;
     let ready = pods
@@ -75,7 +76,7 @@ fn versions(load: &Load) -> Result<Vec<String>> {
         .filter(|pod| pod["status"]["containerStatuses"][0]["ready"] == true);
     let versions =
         ready.filter_map(|pod| pod["metadata"]["labels"]["app.kubernetes.io/version"].as_str());
-    Ok(versions.map(str::to_owned).collect())
+    Ok(versions.map(|it| release_line(it).to_owned()).collect())
 }
 
 fn runs(load: &Load, version: &str) -> Result<()> {

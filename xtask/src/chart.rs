@@ -1,5 +1,6 @@
 //! The Helm chart, with the operator and the database classes pinned by digest.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -15,7 +16,7 @@ use crate::parallel;
 pub struct Images {
     /// The operator image.
     pub operator: String,
-    /// Name and image of each database class.
+    /// Name (`CLASS` or `CLASS@VERSION`) and reference of each database image, oldest version first.
     pub classes: Vec<(String, String)>,
 }
 
@@ -50,10 +51,17 @@ impl Images {
             .context("the operator image has no digest")?;
         values["image"]["repository"] = json!(repository);
         values["image"]["digest"] = json!(digest);
+        let mut classes = BTreeMap::<_, Vec<_>>::new();
         for (name, image) in &self.classes {
-            let version = find_source(store, name)?.engine_version()?;
+            let source = find_source(store, name)?;
+            let row = source.class_version()?;
+            let class = name.split_once('@').map_or(&**name, |(class, _)| class);
+            let entry = json!({"version": row.version, "image": image, "tier": row.tier});
+            classes.entry(class).or_default().push(entry);
+        }
+        for (class, versions) in classes {
             // No defaultVersion: Helm would merge it into values that list other versions.
-            values["classes"][name] = json!({"versions": [{"version": version, "image": image}]});
+            values["classes"][class] = json!({"versions": versions});
         }
         Ok(())
     }

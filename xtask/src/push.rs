@@ -67,19 +67,24 @@ pub fn run(arguments: &Arguments) -> Result<()> {
     );
     crate::dist::default_to_release_profile();
     let (store, engine) = (Store::open()?, UserEngine::detect()?);
-    let classes = types.names()?;
-    for name in &classes {
+    let mut names = vec![];
+    for class in types.names()? {
+        let source = find_source(&store, &class)?;
         // Fail before the first build if the name is not a database image.
-        find_source(&store, name)?.engine_version()?;
+        let default = &source.class_version()?.version;
+        let older = source.versions()?.into_iter();
+        let older = older.filter(|row| row.version != *default);
+        names.extend(older.map(|row| format!("{class}@{}", row.version)));
+        names.push(class);
     }
-    let images = Images::deliver(&classes, |name| {
-        let digest = engine.push(
-            &store,
-            name,
-            platforms,
-            &format!("{registry}/{name}:{version}"),
-        )?;
-        Ok(format!("{registry}/{name}@{digest}"))
+    let images = Images::deliver(&names, |name| {
+        let (repository, tag) = match name.split_once('@') {
+            Some((class, line)) => (class, format!("{version}-{line}")),
+            None => (name, version.clone()),
+        };
+        let reference = format!("{registry}/{repository}:{tag}");
+        let digest = engine.push(&store, name, platforms, &reference)?;
+        Ok(format!("{registry}/{repository}@{digest}"))
     })?;
 
     let record = store.checkout().join(PUBLISHED);

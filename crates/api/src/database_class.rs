@@ -1,5 +1,6 @@
 //! `DatabaseClass`: a database type, defined by a list of image versions.
 
+use backlot_standard::pass_through::SettingsPolicy;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
@@ -24,6 +25,7 @@ use serde::{Deserialize, Serialize};
         type_ = "string",
         json_path = ".status.versionsSummary"
     ),
+    printcolumn(name = "Tier", type_ = "string", json_path = ".status.tier"),
     printcolumn(
         name = "Ready",
         type_ = "string",
@@ -61,6 +63,21 @@ pub struct DatabaseClassSpec {
     /// are inspected, and in the namespace of each Database of this class.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub image_pull_secrets: Vec<PullSecretRef>,
+    /// Adjusts which engine settings Databases of this class may have in `spec.config`. By default,
+    /// the image's own rules apply.
+    #[serde(default, skip_serializing_if = "SettingsPolicy::is_empty")]
+    pub settings: SettingsPolicy,
+}
+
+/// How thoroughly an image has been tested.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum Tier {
+    /// A complete, supported engine that has passed all tests.
+    Stable,
+    /// Tested only partly, or on a reduced or old build of the engine.
+    Preview,
+    /// Never run with the real engine.
+    Untested,
 }
 
 /// Reference to an image pull Secret.
@@ -94,6 +111,10 @@ pub struct ClassVersion {
     /// `UpToDate=False`. Defaults to false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub deprecated: bool,
+    /// How thoroughly the image has been tested: Stable, Preview or Untested. It is informational,
+    /// and unset by default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tier: Option<Tier>,
 }
 
 impl DatabaseClassSpec {
@@ -114,6 +135,8 @@ pub struct DatabaseClassStatus {
     pub observed_generation: Option<i64>,
     /// Name of the engine, from the image manifests.
     pub engine: Option<String>,
+    /// Support tier of the default version.
+    pub tier: Option<Tier>,
     /// Human-readable list of the usable versions.
     pub versions_summary: Option<String>,
     /// Inspection result for each version.

@@ -7,6 +7,7 @@ use backlot_core::lifecycle::preview::point_of_no_return;
 use backlot_core::model::quantity::format_bytes;
 use backlot_standard::config::{Setting, SettingType};
 use backlot_standard::manifest::Manifest;
+use backlot_standard::pass_through::PassThrough;
 use clap::Args;
 use kube::api::ListParams;
 use kube::{Api, Client, ResourceExt};
@@ -94,18 +95,36 @@ pub async fn print(client: Client, arguments: QueryArguments) -> Result<()> {
     let mut settings = manifest.config.clone();
     if let Some(part) = &arguments.part {
         settings.retain(|key, _| key.contains(part));
-        ensure!(!settings.is_empty(), "no setting has `{part}` in its name");
+        ensure!(
+            !settings.is_empty() || manifest.pass_through.is_some(),
+            "no setting has `{part}` in its name"
+        );
     }
-    let data = json!({"settings": settings, "upgrade": manifest.upgrade, "resize": manifest.resize, "maintenance": manifest.maintenance,
+    let data = json!({"settings": settings, "passThrough": manifest.pass_through, "upgrade": manifest.upgrade, "resize": manifest.resize, "maintenance": manifest.maintenance,
         "tls": manifest.tls, "accounts": manifest.accounts, "objects": manifest.objects, "links": manifest.links});
     let more = if arguments.part.is_none() {
         capabilities(manifest)
     } else {
         String::new()
     };
+    let others = manifest.pass_through.as_ref().map(pass_through);
+    let more = others.unwrap_or_default() + &more;
     arguments
         .output
         .print(&data, |_| text(settings.iter()) + &more)
+}
+
+/// Describes which undeclared settings the image accepts.
+fn pass_through(rules: &PassThrough) -> String {
+    let list = |title: &str, keys: &[String]| match keys {
+        [] => String::new(),
+        _ => format!("{title}: {}.\n", keys.join(", ")),
+    };
+    format!(
+        "\nAll other settings are passed to the engine unchanged, in its own syntax.\n{}{}",
+        list("Managed by Backlot", &rules.reserved),
+        list("Only if the DatabaseClass allows them", &rules.restricted),
+    )
 }
 
 /// Describes the features that the image supports, other than settings.
@@ -137,7 +156,9 @@ fn capabilities(manifest: &Manifest) -> String {
         )
     });
     let objects = manifest.objects.iter().map(|(kind, it)| {
-        let keys = it.config.keys().cloned().collect::<Vec<_>>().join(", ");
+        let others = it.pass_through.as_ref().map(|_| "any native setting");
+        let keys = it.config.keys().map(String::as_str).chain(others);
+        let keys = keys.collect::<Vec<_>>().join(", ");
         let keys = if keys.is_empty() { "none" } else { &keys };
         format!(
             "Objects of the kind {kind}: {}. Settings: {keys}.",

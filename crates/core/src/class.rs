@@ -12,6 +12,7 @@ use backlot_api::{Database, DatabaseClass, DatabaseImage, DatabaseImageSpec, lab
 use backlot_standard::changes::{PointOfNoReturn, Resource};
 use backlot_standard::link::Topology;
 use backlot_standard::manifest::{Elections, Manifest};
+use backlot_standard::pass_through::SettingsPolicy;
 use backlot_standard::verb::Verb;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Secret;
@@ -76,7 +77,7 @@ pub fn evaluate_inspection(
         };
         return (inspected, None);
     }
-    let manifest = match serde_json::from_value::<Manifest>(manifest.clone()) {
+    let mut manifest = match serde_json::from_value::<Manifest>(manifest.clone()) {
         Ok(manifest) => manifest,
         Err(error) => {
             return (
@@ -91,6 +92,7 @@ pub fn evaluate_inspection(
     if let Some(error) = first_problem(&manifest, &verbs) {
         return (refused(version, error), None);
     }
+    manifest.remove_inapplicable_upgrades();
     let inspected = InspectedVersion {
         version: version.version.clone(),
         image: version.image.clone(),
@@ -268,6 +270,7 @@ pub fn image_of<I: Deref<Target = DatabaseImage>>(
     match find(pinned) {
         Some(image) => ImageFacts::Usable(Box::new(UsableImage {
             pull_secrets: PullSecretRef::names(&class.spec.image_pull_secrets),
+            settings_policy: class.spec.settings.clone(),
             ..usable(&image, pinned, &version.version)
         })),
         None => refused(
@@ -290,7 +293,11 @@ pub fn images_of<I: Deref<Target = DatabaseImage>>(
         let image = find(pinned)?;
         let version = recorded.class_version.as_ref();
         let version = version.unwrap_or(&image.spec.manifest.version);
-        Some((pinned.clone(), usable(&image, pinned, version)))
+        let image = UsableImage {
+            settings_policy: class.map(|it| it.spec.settings.clone()).unwrap_or_default(),
+            ..usable(&image, pinned, version)
+        };
+        Some((pinned.clone(), image))
     };
     let mut images: BTreeMap<_, _> = recorded.images.iter().filter_map(known).collect();
     if let ImageFacts::Usable(image) = &desired {
@@ -377,6 +384,7 @@ pub fn usable(image: &DatabaseImage, pinned: &str, class_version: &str) -> Usabl
             .filter_map(|verb| Verb::from_name(verb))
             .collect(),
         pull_secrets: PullSecretRef::names(&image.spec.image_pull_secrets),
+        settings_policy: SettingsPolicy::default(),
     }
 }
 
@@ -434,6 +442,7 @@ pub fn class_status(
     DatabaseClassStatus {
         observed_generation: class.metadata.generation,
         engine,
+        tier: class.spec.default_version().and_then(|it| it.tier),
         versions_summary: Some(summary.join(", ")),
         versions: listed.clone(),
         conditions: conditions::carry_over([ready], class.conditions()),

@@ -13,9 +13,9 @@ use backlot_api::Reason;
 use backlot_api::database::DeletionPolicy;
 use backlot_api::database_object::{Applied, DatabaseObjectStatus};
 use backlot_api::{DatabaseObject, labels};
-use backlot_standard::config;
 use backlot_standard::manifest::Manifest;
 use backlot_standard::objects::{ObjectAction, ObjectOutput};
+use backlot_standard::pass_through::SettingsPolicy;
 use backlot_standard::request::CallReason;
 use backlot_standard::verb::Verb;
 use jiff::Timestamp;
@@ -317,11 +317,12 @@ impl Facts<'_> {
             .iter()
             .map(|(key, value)| (key.clone(), value.to_string()))
             .collect();
-        if let Some((key, error)) = config::check_all(&kind.config, &settings).first() {
-            return Err(refused(format!("config.{key}: {error}")));
+        for (key, value) in &settings {
+            let checked = kind.schema().check(key, value, &SettingsPolicy::default());
+            checked.map_err(|error| refused(format!("config.{key}: {error}")))?;
         }
         let typed = |(key, value): (String, String)| match kind
-            .config
+            .schema()
             .get(&key)
             .and_then(|it| it.typed(Some(&value)).value)
         {

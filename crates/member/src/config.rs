@@ -6,8 +6,9 @@
 
 use std::collections::BTreeMap;
 
-use backlot_standard::config::{Apply, Setting};
+use backlot_standard::config::Apply;
 use backlot_standard::manifest::Manifest;
+use backlot_standard::pass_through::Schema;
 use backlot_standard::tls::{AppliedTls, File, Stage, TlsView};
 use backlot_standard::view::ClusterView;
 use serde::{Deserialize, Serialize};
@@ -15,7 +16,7 @@ use serde::{Deserialize, Serialize};
 /// Settings by key.
 pub type Values = BTreeMap<String, String>;
 
-/// Returns a member's desired settings. Keys that the image does not declare are omitted, because
+/// Returns a member's desired settings. Keys that the image does not accept are omitted, because
 /// during an upgrade the same configuration from the operator goes to members with different
 /// images.
 pub fn desired_settings(view: &ClusterView, member: &str, manifest: &Manifest) -> Values {
@@ -25,7 +26,7 @@ pub fn desired_settings(view: &ClusterView, member: &str, manifest: &Manifest) -
         .into_iter()
         .flat_map(|component| &component.config);
     settings
-        .filter(|(key, _)| manifest.config.contains_key(*key))
+        .filter(|(key, _)| manifest.schema().get(key).is_some())
         .map(|(key, value)| (key.clone(), value.clone()))
         .collect()
 }
@@ -112,11 +113,7 @@ fn read_at_start(tls: &TlsView, manifest: &Manifest) -> Vec<String> {
 
 /// Returns the names of the settings that can change without a restart and whose desired value has
 /// not been sent to the engine yet.
-pub fn unsent_live_keys(
-    sent: &Values,
-    desired: &Values,
-    settings: &BTreeMap<String, Setting>,
-) -> Vec<String> {
+pub fn unsent_live_keys(sent: &Values, desired: &Values, settings: Schema<'_>) -> Vec<String> {
     changed(sent, desired)
         .filter(|key| is_live(key, settings))
         .cloned()
@@ -130,7 +127,7 @@ pub fn unsent_live_keys(
 pub fn applied_and_pending(
     applied: &Values,
     desired: &Values,
-    settings: &BTreeMap<String, Setting>,
+    settings: Schema<'_>,
     waiting: Option<&[String]>,
 ) -> (Values, Vec<String>) {
     let mut effective = applied.clone();
@@ -174,7 +171,7 @@ pub fn changed<'a>(before: &'a Values, after: &'a Values) -> impl Iterator<Item 
         .filter(|key| before.get(*key) != after.get(*key))
 }
 
-fn is_live(key: &str, settings: &BTreeMap<String, Setting>) -> bool {
+fn is_live(key: &str, settings: Schema<'_>) -> bool {
     settings
         .get(key)
         .is_some_and(|setting| setting.apply == Apply::Live)
@@ -183,7 +180,8 @@ fn is_live(key: &str, settings: &BTreeMap<String, Setting>) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use backlot_standard::config::SettingType;
+    use backlot_standard::config::Setting;
+    use std::sync::LazyLock;
 
     fn map(text: &str) -> Values {
         text.split_whitespace()
@@ -192,37 +190,30 @@ mod tests {
             .collect()
     }
 
-    fn settings() -> BTreeMap<String, Setting> {
-        let setting = |apply| Setting {
-            kind: SettingType::String,
-            description: String::new(),
-            apply,
-            default: None,
-            example: None,
-            minimum: None,
-            maximum: None,
-            allowed: vec![],
-            raise_first_on: None,
-        };
-        let names = [
-            ("live", Apply::Live),
-            ("warm", Apply::Live),
-            ("cold", Apply::Restart),
-        ];
-        names
-            .into_iter()
-            .map(|(name, apply)| (name.to_owned(), setting(apply)))
-            .collect()
+    fn settings() -> Schema<'static> {
+        static DECLARED: LazyLock<BTreeMap<String, Setting>> = LazyLock::new(|| {
+            let names = [
+                ("live", Apply::Live),
+                ("warm", Apply::Live),
+                ("cold", Apply::Restart),
+            ];
+            let setting = |(name, apply): (&str, _)| (name.to_owned(), Setting::native(apply));
+            names.map(setting).into()
+        });
+        Schema {
+            declared: &DECLARED,
+            pass_through: None,
+        }
     }
 
     #[test]
     fn only_live_keys_are_sent() {
         let sent = map("live=1 cold=1 warm=1");
         assert_eq!(
-            unsent_live_keys(&sent, &map("live=2 cold=2 unknown=1"), &settings()),
+            unsent_live_keys(&sent, &map("live=2 cold=2 unknown=1"), settings()),
             ["live", "warm"]
         );
-        assert!(unsent_live_keys(&sent, &map("live=1 cold=2 warm=1"), &settings()).is_empty());
+        assert!(unsent_live_keys(&sent, &map("live=1 cold=2 warm=1"), settings()).is_empty());
     }
 
     #[test]
@@ -260,7 +251,7 @@ mod tests {
             let waiting: Option<Vec<String>> =
                 waiting.map(|keys| keys.split_whitespace().map(str::to_owned).collect());
             let found =
-                applied_and_pending(&applied, &map(desired), &settings(), waiting.as_deref());
+                applied_and_pending(&applied, &map(desired), settings(), waiting.as_deref());
             let pending: Vec<String> = pending.split_whitespace().map(str::to_owned).collect();
             assert_eq!(found, (map(effective), pending), "{name}");
         }

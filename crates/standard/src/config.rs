@@ -4,7 +4,6 @@
 //! can use it directly.
 
 use std::cmp::Ordering::{self, Equal, Less};
-use std::collections::BTreeMap;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -40,6 +39,9 @@ pub enum SettingType {
     Bytes,
     /// A duration with a unit (`500ms`, `30s`, `5min`, `1h`, `2d`); limits are in milliseconds.
     Duration,
+    /// One line in the engine's own syntax and units, which only the engine validates. The default
+    /// is documentation and is never passed to verbs. Since 0.13.
+    Native,
 }
 
 /// A setting that users can change (SPEC.md §8).
@@ -113,6 +115,25 @@ pub enum SettingError {
         /// The most similar known key, if any is close enough to suggest.
         nearest: Option<String>,
     },
+    /// The key cannot be the name of a setting.
+    #[error(
+        "invalid setting name. Use at most {} letters, digits, `.`, `_`, `-` and `/`, starting with \
+         a letter or digit",
+        crate::pass_through::MAX_KEY_LENGTH
+    )]
+    InvalidKey,
+    /// The image controls this setting.
+    #[error("this setting is managed by Backlot and cannot be changed. Remove it")]
+    Reserved,
+    /// The setting can break isolation, and the class does not allow it.
+    #[error(
+        "this setting can compromise the database or its isolation. Remove it, or ask an \
+         administrator to add it to spec.settings.allow of the DatabaseClass"
+    )]
+    Restricted,
+    /// An administrator has denied the setting.
+    #[error("this setting is listed in spec.settings.deny of the DatabaseClass. Remove it")]
+    Denied,
     /// The value does not parse.
     #[error("`{value}` is not {expected}")]
     Type {
@@ -142,6 +163,21 @@ pub enum SettingError {
 }
 
 impl Setting {
+    /// Returns an undeclared setting that only the engine validates.
+    pub fn native(apply: Apply) -> Self {
+        Self {
+            kind: SettingType::Native,
+            description: String::new(),
+            apply,
+            default: None,
+            example: None,
+            minimum: None,
+            maximum: None,
+            allowed: vec![],
+            raise_first_on: None,
+        }
+    }
+
     /// Validates a value as the user wrote it.
     ///
     /// # Errors
@@ -163,7 +199,10 @@ impl Setting {
             SettingType::String if value.contains(['\n', '\r', '\0']) => {
                 return type_error("text on one line");
             }
-            SettingType::String => None,
+            SettingType::Native if value.contains(char::is_control) => {
+                return type_error("text on one line without control characters");
+            }
+            SettingType::String | SettingType::Native => None,
             SettingType::Boolean if matches!(value, "true" | "false") => None,
             SettingType::Boolean => return type_error("true or false"),
             SettingType::Integer => match value.parse::<i64>() {
@@ -206,7 +245,8 @@ impl Setting {
     /// description, such as `1/4 of memory`, is ignored.
     pub fn effective_value(&self, value: Option<&str>) -> Option<String> {
         let default = || {
-            let default = self.default.as_ref()?;
+            let default = self.default.as_ref();
+            let default = default.filter(|_| self.kind != SettingType::Native)?;
             let text = default.as_str().map(ToOwned::to_owned);
             let text = text.unwrap_or_else(|| default.to_string());
             self.check(&text).is_ok().then_some(text)
@@ -222,7 +262,7 @@ impl Setting {
     pub fn typed(&self, value: Option<&str>) -> TypedSetting {
         let value = self.effective_value(value).map(|text| {
             let value = match self.kind {
-                SettingType::String => None,
+                SettingType::String | SettingType::Native => None,
                 SettingType::Boolean => text.parse::<bool>().ok().map(Value::from),
                 SettingType::Integer => text.parse::<i64>().ok().map(Value::from),
                 SettingType::Number => self.number(&text).and_then(to_json_number),
@@ -262,7 +302,7 @@ impl Setting {
             SettingType::Bytes => parse_bytes(text),
             SettingType::Duration => parse_milliseconds(text),
             SettingType::Integer | SettingType::Number => text.parse().ok(),
-            SettingType::String | SettingType::Boolean => None,
+            SettingType::String | SettingType::Native | SettingType::Boolean => None,
         }
     }
 }
@@ -275,25 +315,6 @@ fn to_json_number(number: f64) -> Option<Value> {
         Some(Ok(whole)) => Some(Value::from(whole)),
         Some(Err(_)) | None => serde_json::Number::from_f64(number).map(Value::Number),
     }
-}
-
-/// Validates `values` against `settings` and returns each rejected key with its error.
-pub fn check_all(
-    settings: &BTreeMap<String, Setting>,
-    values: &BTreeMap<String, String>,
-) -> Vec<(String, SettingError)> {
-    values
-        .iter()
-        .filter_map(|(key, value)| match settings.get(key) {
-            Some(setting) => setting.check(value).err().map(|error| (key.clone(), error)),
-            None => Some((
-                key.clone(),
-                SettingError::Unknown {
-                    nearest: nearest(key, settings.keys()),
-                },
-            )),
-        })
-        .collect()
 }
 
 /// The candidate nearest to `word` by edit distance, if at most a third of the word differs.
@@ -373,14 +394,9 @@ mod tests {
     fn setting(kind: SettingType, minimum: Option<f64>, maximum: Option<f64>) -> Setting {
         Setting {
             kind,
-            description: String::new(),
-            apply: Apply::Live,
-            default: None,
-            example: None,
             minimum,
             maximum,
-            allowed: vec![],
-            raise_first_on: None,
+            ..Setting::native(Apply::Live)
         }
     }
 
@@ -432,27 +448,6 @@ mod tests {
                 .check("two\nlines")
                 .is_err()
         );
-    }
-
-    #[test]
-    fn unknown_key_suggests_the_closest_match() {
-        let settings = BTreeMap::from([(
-            "max_connections".to_owned(),
-            setting(SettingType::Integer, None, None),
-        )]);
-        let refused = check_all(
-            &settings,
-            &BTreeMap::from([("max_conections".to_owned(), "1".to_owned())]),
-        );
-        assert_eq!(
-            refused[0].1.to_string(),
-            "unknown setting. Did you mean max_connections?"
-        );
-        let refused = check_all(
-            &settings,
-            &BTreeMap::from([("colour".to_owned(), "1".to_owned())]),
-        );
-        assert_eq!(refused[0].1.to_string(), "unknown setting");
     }
 
     #[test]

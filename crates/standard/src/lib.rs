@@ -29,6 +29,7 @@ pub mod manifest;
 pub mod metrics;
 pub mod objects;
 pub mod operation;
+pub mod pass_through;
 pub mod refusal;
 pub mod request;
 pub mod result;
@@ -47,7 +48,7 @@ pub use check::ManifestError;
 
 /// The version of the standard that this crate implements, as images state it in
 /// `manifest.standard` (SPEC.md §12).
-pub const STANDARD: &str = "0.12";
+pub const STANDARD: &str = "0.13";
 
 /// Whether this build can run an image that declares the version `standard`. The major version must
 /// match [`STANDARD`], and the minor version must not be newer.

@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 
 use crate::binding::{AddressKind, Binding};
+use crate::changes::{release_line, version_numbers};
 use crate::config::{Apply, TypedSetting};
 use crate::link::{Mechanism, Topology};
 use crate::manifest::{Component, IdRange, Manifest, Port};
+use crate::pass_through::Schema;
 use crate::verb::{Verb, VerbRule};
 
 impl Manifest {
@@ -50,20 +52,36 @@ impl Manifest {
         self.backup.as_ref().is_some_and(|it| it.volume_snapshots)
     }
 
-    /// Returns every setting in its typed form, with the user's values applied (SPEC.md §6).
+    /// Returns the settings that databases of this type accept.
+    pub fn schema(&self) -> Schema<'_> {
+        Schema {
+            declared: &self.config,
+            pass_through: self.pass_through.as_ref(),
+        }
+    }
+
+    /// Returns the declared settings and the user's pass-through settings in their typed form, with
+    /// the user's values applied (SPEC.md §6).
     pub fn settings(
         &self,
         user_values: &BTreeMap<String, String>,
     ) -> BTreeMap<String, TypedSetting> {
-        let settings = self.config.iter();
-        settings
-            .map(|(key, setting)| {
-                (
-                    key.clone(),
-                    setting.typed(user_values.get(key).map(String::as_str)),
-                )
-            })
-            .collect()
+        let typed = |key: &String| {
+            let value = user_values.get(key).map(String::as_str);
+            Some((key.clone(), self.schema().get(key)?.typed(value)))
+        };
+        let keys = self.config.keys().chain(user_values.keys());
+        keys.filter_map(typed).collect()
+    }
+
+    /// Removes the upgrade paths that start at this image's release line or a later one. They apply
+    /// to other images that are built with the same manifest (SPEC.md §5.5).
+    pub fn remove_inapplicable_upgrades(&mut self) {
+        let line = version_numbers(release_line(&self.version));
+        if line.is_some() && self.is_written_for("0.13") {
+            let ranges = &mut self.upgrade.ranges;
+            ranges.retain(|range| version_numbers(&range.from) < line);
+        }
     }
 
     /// Returns the key and example value of the first setting that has this `apply` mode and an

@@ -14,6 +14,7 @@ use crate::binding::{Binding, Discovery, SecretSpec};
 use crate::changes::{Resource, Task, Upgrade};
 use crate::config::Setting;
 use crate::metrics::Metrics;
+use crate::pass_through::PassThrough;
 use crate::refusal::Refusals;
 use crate::tls::Tls;
 use crate::verb::{Verb, VerbOverride};
@@ -51,6 +52,9 @@ pub struct Manifest {
     /// Settings that users may change, by key.
     #[serde(default)]
     pub config: BTreeMap<String, Setting>,
+    /// Rules for the settings that `config` does not declare. Absent if such settings are rejected.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pass_through: Option<PassThrough>,
     /// Secrets that are generated once per cluster and passed to verbs as files.
     #[serde(default)]
     pub secrets: Vec<SecretSpec>,

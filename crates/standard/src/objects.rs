@@ -6,15 +6,30 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::config::Setting;
+use crate::pass_through::{PassThrough, Schema};
 
 /// A kind of object that users can declare (SPEC.md §5.10).
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
 pub struct ObjectKind {
     /// A one-sentence description for users.
     pub description: String,
     /// The object's settings, by key. Only their types and limits are used.
     #[serde(default)]
     pub config: BTreeMap<String, Setting>,
+    /// Rules for the settings that `config` does not declare. Absent if such settings are rejected.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pass_through: Option<PassThrough>,
+}
+
+impl ObjectKind {
+    /// Returns the settings that objects of this kind accept.
+    pub fn schema(&self) -> Schema<'_> {
+        Schema {
+            declared: &self.config,
+            pass_through: self.pass_through.as_ref(),
+        }
+    }
 }
 
 /// The action to perform on a database object, such as a topic. The `object` verb receives it as

@@ -135,7 +135,7 @@ pub fn queries_filter_the_fleet(fleet: &Fleet) -> Result<()> {
         "0 of 4",
     );
     assert_contains(
-        &ask(&format!("--class {class} --below {version}.1"))?,
+        &ask(&format!("--class {class} --below {version}.999"))?,
         "4 of 4",
     );
     assert_contains(&ask("--one-zone")?, "3 of 4");

@@ -22,7 +22,7 @@ const NEWEST_KEPT: usize = 3;
 pub struct Built {
     /// Name of the image's folder.
     pub name: String,
-    /// The label `dev.backlot.version`, or the workspace version.
+    /// The name in the version table, the label `dev.backlot.version`, or the workspace version.
     pub version: String,
     /// `localhost/backlot/NAME:VERSION`.
     pub reference: String,

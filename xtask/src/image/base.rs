@@ -1,8 +1,7 @@
-//! The Debian base that all images share, made from packages under the name that Containerfiles
-//! use.
+//! The Debian bases that images share, made from packages under the names that Containerfiles use.
 //!
-//! Invariant: the base changes only with the recipe in this file, so all images of one cache share
-//! its one layer.
+//! Invariant: a base changes only with the recipe in this file, so all images of one cache share
+//! its layer.
 
 use std::fs;
 use std::process::Command;
@@ -14,9 +13,10 @@ use super::engine::Engine;
 use super::process;
 use super::store::Store;
 
-/// The name in `FROM`. With registry access, it resolves to the official Debian image.
-pub const NAME: &str = "docker.io/library/debian:bookworm-slim";
-const SUITE: &str = "bookworm";
+/// The Debian release of the operator and of the test images.
+pub const SUITE: &str = "bookworm";
+/// The Debian releases that a Containerfile can name.
+pub const SUITES: [&str; 2] = [SUITE, "trixie"];
 /// Options for `mmdebstrap` that mimic the official Debian slim image: merged `/usr`, no
 /// documentation except licenses, no translations and no package lists.
 const RECIPE: &[&str] = &[
@@ -39,34 +39,45 @@ const RECIPE: &[&str] = &[
      > \"$1/etc/apt/apt.conf.d/docker-clean\"; rm -f \"$1\"/var/cache/apt/*.bin",
 ];
 
-/// Returns a hash of the recipe, which is part of every image's content hash.
-pub fn key() -> String {
+/// The name of a base in `FROM`. With registry access, it resolves to the official Debian image.
+pub fn tag(suite: &str) -> String {
+    format!("debian:{suite}-slim")
+}
+
+/// The fully qualified form of [`tag`].
+pub fn reference(suite: &str) -> String {
+    format!("docker.io/library/{}", tag(suite))
+}
+
+/// Returns a hash of a base's recipe, which is part of the content hash of the images built on it.
+pub fn key(suite: &str) -> String {
     let mut hash = Sha256::new();
-    for word in RECIPE.iter().chain([&SUITE]) {
+    for word in RECIPE.iter().chain([&suite]) {
         hash.update(word);
         hash.update([0]);
     }
     format!("{:x}", hash.finalize())[..12].to_owned()
 }
 
-/// Builds the base image unless the store has it.
+/// Builds the base image of a Debian release unless the store has it.
 ///
 /// # Errors
 ///
 /// Fails if the base cannot be built, imported or tagged.
-pub fn ensure(store: &Store, engine: &Engine) -> Result<()> {
-    let _lock = store.lock("base")?;
-    let ours = format!("localhost/backlot/base:{}", key());
+pub fn ensure(store: &Store, engine: &Engine, suite: &str) -> Result<()> {
+    let name = format!("base-{suite}");
+    let _lock = store.lock(&name)?;
+    let ours = format!("localhost/backlot/base:{}", key(suite));
     if !engine.has(&ours)? {
-        eprintln!("base: making a minimal Debian {SUITE} from packages (about half a minute)");
-        let archive = store.path("base.tar");
+        eprintln!("base: making a minimal Debian {suite} from packages (about half a minute)");
+        let archive = store.path(format!("{name}.tar"));
+        let log = store.subfolder("log")?.join(format!("{name}.log"));
         let mut mmdebstrap = Command::new("mmdebstrap");
-        mmdebstrap.args(RECIPE).arg(SUITE).arg(&archive);
-        process::logged(&mut mmdebstrap, &store.subfolder("log")?.join("base.log"))?;
+        process::logged(mmdebstrap.args(RECIPE).arg(suite).arg(&archive), &log)?;
         let mut import = engine.command_with_policy(&["import", "--quiet", "--change", "CMD bash"]);
         process::capture(import.arg(&archive).arg(&ours))?;
         fs::remove_file(&archive)
             .with_context(|| format!("cannot remove {}", archive.display()))?;
     }
-    process::capture(&mut engine.command(&["tag", &ours, NAME])).map(drop)
+    process::capture(&mut engine.command(&["tag", &ours, &reference(suite)])).map(drop)
 }

@@ -14,7 +14,7 @@ pub use super::archive::Built;
 use super::engine::Engine;
 use super::source::{self, Source};
 use super::store::Store;
-use super::{archive, base, binaries, process, variant};
+use super::{archive, base, binaries, process};
 
 /// Template that reads the engine version label of an image.
 const VERSION_LABEL: &str = "{{ index .Labels \"dev.backlot.version\" }}";
@@ -22,6 +22,9 @@ const VERSION_LABEL: &str = "{{ index .Labels \"dev.backlot.version\" }}";
 /// Directory of locally added CAs on Debian. Installing `ca-certificates` adds them to the trust
 /// store.
 pub const LOCAL_CA_DIRECTORY: &str = "/usr/local/share/ca-certificates";
+
+/// Podman 4.3 considers a stage unused if only a build argument names it, as `ENGINE_IMAGE` does.
+pub const BUILD_ALL_STAGES: &str = "--skip-unused-stages=false";
 
 /// Name of the lock on image layers. Builds hold it shared, and the removal of old layers holds it
 /// exclusively.
@@ -54,11 +57,7 @@ pub fn build_all(store: &Store) -> Result<Vec<Built>> {
 ///
 /// Fails if an input is missing or a build command fails.
 pub fn build(store: &Store, name: &str) -> Result<Built> {
-    let source = match name.split_once('@') {
-        Some((name, version)) => variant::of(store, &source::find(store, name)?, version)?,
-        None => source::find(store, name)?,
-    };
-    build_source(store, &source)
+    build_source(store, &source::find(store, name)?)
 }
 
 /// Builds an image, unless it is cached.
@@ -96,7 +95,9 @@ fn build_new(store: &Store, source: &Source, programs: &[PathBuf], hash: &str) -
     let layers_in_use = store.lock_file(LAYERS_LOCK)?;
     layers_in_use.lock_shared()?;
     let engine = Engine::ready(store)?;
-    base::ensure(store, &engine)?;
+    for suite in source.suites()? {
+        base::ensure(store, &engine, suite)?;
+    }
     let repository = archive::repository(&source.name);
     let by_content = format!("{repository}:{hash}");
     let context = context(store, source, programs, hash)?;
@@ -114,6 +115,8 @@ fn build_new(store: &Store, source: &Source, programs: &[PathBuf], hash: &str) -
         command.arg(prebuilt_option(&context));
     }
     command
+        .args(source.build_options())
+        .args(source.version.as_ref().map(|_| BUILD_ALL_STAGES))
         .args(["--tag", &by_content, "--file"])
         .arg(context.join(source.containerfile()))
         .arg(&context);
@@ -123,10 +126,10 @@ fn build_new(store: &Store, source: &Source, programs: &[PathBuf], hash: &str) -
     fs::remove_dir_all(&context)?;
 
     let label = engine.inspect(&by_content, VERSION_LABEL)?;
-    let version = if label.is_empty() || label == "<no value>" {
-        env!("CARGO_PKG_VERSION").to_owned()
-    } else {
-        label
+    let version = match (&source.version, &*label) {
+        (Some(row), _) => row.version.clone(),
+        (None, "" | "<no value>") => env!("CARGO_PKG_VERSION").to_owned(),
+        (None, _) => label,
     };
     let reference = format!("{repository}:{version}");
     process::capture(&mut engine.command(&["tag", &by_content, &reference]))?;

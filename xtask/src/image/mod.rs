@@ -20,7 +20,6 @@ mod portability;
 mod source;
 mod store;
 mod user_engine;
-mod variant;
 
 use backlot_dev_cluster::{packages, process};
 use clap::Subcommand;
@@ -55,8 +54,8 @@ pub fn run_once(
 pub enum Command {
     /// Build images unless they are cached, and print their digests.
     Build {
-        /// Folder names: `images/NAME`, `dev/images/NAME`, or `operator`; `NAME@VERSION` for
-        /// another version of the engine.
+        /// Folder names: `images/NAME`, `dev/images/NAME`, or `operator`; `NAME@VERSION` selects
+        /// a version from the folder's versions.yaml.
         #[arg(required_unless_present = "all")]
         names: Vec<String>,
         /// Build every image of the checkout.

@@ -57,7 +57,7 @@ pub fn check_plain_build(store: &Store) -> Result<()> {
 }
 
 fn build_rust_stand_in(store: &Store, engine: &Engine) -> Result<()> {
-    base::ensure(store, engine)?;
+    base::ensure(store, engine, base::SUITE)?;
     let mut rustc = Command::new("rustc");
     let toolchain = process::capture(rustc.current_dir(store.checkout()).arg("--print=sysroot"))?;
     let containerfile = tempfile::NamedTempFile::new()?;
@@ -124,8 +124,8 @@ fn check_starts(binary: &str, command: &mut Command) -> Result<()> {
 /// Fails if a build step or a built binary fails.
 pub fn export_inputs(store: &Store, folder: &Path) -> Result<()> {
     let engine = Engine::ready(store)?;
-    base::ensure(store, &engine)?;
-    let mut save = engine.command(&["save", "--quiet", base::NAME, "--output"]);
+    base::ensure(store, &engine, base::SUITE)?;
+    let mut save = engine.command(&["save", "--quiet", &base::reference(base::SUITE), "--output"]);
     process::capture(save.arg(folder.join("base.tar")))?;
     stage_binaries(&host_binaries(&source::find(store, "operator")?)?, folder)
 }

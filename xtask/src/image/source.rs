@@ -8,6 +8,7 @@ use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
+use backlot_e2e::versions::{self, Version};
 use sha2::{Digest, Sha256};
 
 use super::base;
@@ -19,7 +20,9 @@ const RECIPE: &str = "1";
 /// context's `bin/`.
 const BINARIES_MARK: &str = "# binaries:";
 /// Entries of an image directory that are excluded from the build context.
-const NOT_IN_IMAGE: &[&str] = &["test", "README.md"];
+const NOT_IN_IMAGE: &[&str] = &["test", "README.md", versions::FILE];
+/// The pseudo-version for a second build of the default version, which has another digest.
+const REBUILD: &str = "rebuild";
 /// Directory of the simulated server that replaces an unavailable engine in tests.
 const STAND_IN: &str = "test/stand-in";
 
@@ -32,7 +35,10 @@ pub struct Source {
     pub folder: PathBuf,
     /// Programs of the workspace that the image contains.
     pub binaries: Vec<String>,
+    /// The selected row of the version table. `None` if the folder has no table.
+    pub version: Option<Version>,
     is_stand_in: bool,
+    is_rebuild: bool,
 }
 
 /// Every image of the checkout, by name.
@@ -62,12 +68,15 @@ pub fn all(store: &Store) -> Result<Vec<Source>> {
     Ok(sources)
 }
 
-/// The image `name`, or an error that lists those there are.
+/// The image `NAME` or `NAME@VERSION`, or an error that lists those there are.
 ///
 /// # Errors
 ///
-/// Fails if the image or one of its files is missing or inaccessible.
+/// Fails if the image, the version or one of its files is missing or inaccessible.
 pub fn find(store: &Store, name: &str) -> Result<Source> {
+    if let Some((name, version)) = name.split_once('@') {
+        return find(store, name)?.with_version(version);
+    }
     let mut sources = all(store)?;
     if let Some(index) = sources.iter().position(|source| source.name == name) {
         return Ok(sources.swap_remove(index));
@@ -97,10 +106,67 @@ impl Source {
             .collect();
         Ok(Some(Self {
             name,
+            version: versions::read(&folder)?.pop(),
             folder,
             binaries,
             is_stand_in: false,
+            is_rebuild: false,
         }))
+    }
+
+    /// Selects a row of the version table. Only the default version keeps the folder's name.
+    fn with_version(mut self, version: &str) -> Result<Self> {
+        if version == REBUILD {
+            self.is_rebuild = true;
+        } else if self.class_version()?.version == version {
+            return Ok(self);
+        } else {
+            let mut rows = self.versions()?.into_iter();
+            let row = rows.find(|row| row.version == version);
+            let table = self.folder.join(versions::FILE);
+            let context = || format!("{} has no version {version}", table.display());
+            self.version = Some(row.with_context(context)?);
+        }
+        self.name = format!("{}-{version}", self.name);
+        Ok(self)
+    }
+
+    /// All rows of the version table, oldest first.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the table is invalid.
+    pub fn versions(&self) -> Result<Vec<Version>> {
+        versions::read(&self.folder)
+    }
+
+    /// The selected row of the version table.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the folder has no version table, and therefore is not a database image.
+    pub fn class_version(&self) -> Result<&Version> {
+        let context = || format!("{} has no {}", self.folder.display(), versions::FILE);
+        self.version.as_ref().with_context(context)
+    }
+
+    /// Options for `podman build` or `docker build` that select the version.
+    pub fn build_options(&self) -> Vec<String> {
+        let args = self.version.iter().flat_map(|version| &version.args);
+        let args = args.map(|(name, value)| format!("--build-arg={name}={value}"));
+        let label = self.is_rebuild.then_some("--label=dev.backlot.rebuild=1");
+        args.chain(label.map(str::to_owned)).collect()
+    }
+
+    /// The Debian releases that the Containerfile builds on.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the Containerfile cannot be read.
+    pub fn suites(&self) -> Result<Vec<&'static str>> {
+        let text = fs::read_to_string(self.folder.join(self.containerfile()))?;
+        let is_used = |suite: &&str| *suite == base::SUITE || text.contains(&base::tag(suite));
+        Ok(base::SUITES.into_iter().filter(is_used).collect())
     }
 
     /// Hash of everything that decides the image's content; `programs` are the built files of
@@ -111,7 +177,10 @@ impl Source {
     /// Fails if the image or one of its files is missing or inaccessible.
     pub fn hash(&self, programs: &[PathBuf]) -> Result<String> {
         let mut hash = Sha256::new();
-        hash.update(format!("{RECIPE} {}\n", base::key()));
+        for suite in self.suites()? {
+            hash.update(format!("{RECIPE} {}\n", base::key(suite)));
+        }
+        hash.update(self.build_options().join("\n"));
         for file in self.files()? {
             hash_file(&mut hash, &self.folder.join(&file), &file)?;
         }
@@ -140,22 +209,6 @@ impl Source {
             source.is_stand_in = true;
         }
         source
-    }
-
-    /// The engine version in the image's manifest.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the image or one of its files is missing or inaccessible.
-    pub fn engine_version(&self) -> Result<String> {
-        let path = self.folder.join("db/manifest.yaml");
-        let manifest =
-            fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))?;
-        let version = manifest
-            .lines()
-            .find_map(|line| line.strip_prefix("version: "));
-        let version = version.with_context(|| format!("{} has no version", path.display()))?;
-        Ok(version.trim_matches('"').to_owned())
     }
 
     /// The Containerfile, relative to the folder.
@@ -206,7 +259,8 @@ impl Source {
                 if NOT_IN_IMAGE.iter().any(|name| relative == Path::new(name)) {
                     continue;
                 }
-                if entry.file_type()?.is_dir() {
+                // Follows links, so that two folders can share a directory.
+                if entry.path().is_dir() {
                     open.push(relative);
                 } else {
                     found.push(relative);
@@ -274,6 +328,23 @@ mod tests {
         assert!(!context.join("db/lib").is_symlink());
         assert!(context.join("db/verb").is_symlink());
         assert_eq!(fs::read(context.join("db/verb")).unwrap(), b"code");
+    }
+
+    #[test]
+    fn a_version_selects_build_arguments_and_changes_the_hash() {
+        let folder = tempfile::tempdir().unwrap();
+        fs::write(folder.path().join("Containerfile"), "").unwrap();
+        let table = "[{version: '1', tier: Preview, args: {A: old}},
+            {version: '2', tier: Stable, args: {A: new}}]";
+        fs::write(folder.path().join(versions::FILE), table).unwrap();
+        let select = |version| image(folder.path()).with_version(version);
+        let [old, new, rebuild] = ["1", "2", REBUILD].map(|it| select(it).unwrap());
+        assert_eq!((&*old.name, &*new.name), ("x-1", "x"));
+        assert_eq!(old.build_options(), ["--build-arg=A=old"]);
+        for other in [old, rebuild] {
+            assert_ne!(other.hash(&[]).unwrap(), new.hash(&[]).unwrap());
+        }
+        assert!(select("3").is_err());
     }
 
     #[test]

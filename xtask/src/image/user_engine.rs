@@ -10,7 +10,7 @@ use std::{env, fs};
 use anyhow::{Context as _, Result, bail, ensure};
 use serde_json::Value;
 
-use super::build::{prebuilt_option, stage_binaries};
+use super::build::{BUILD_ALL_STAGES, prebuilt_option, stage_binaries};
 use super::source::{self, Source};
 use super::store::Store;
 use super::{binaries, process};
@@ -123,7 +123,8 @@ impl UserEngine {
                 let _lock = (platforms.len() > 1)
                     .then(|| store.lock("multi-platform"))
                     .transpose()?;
-                let list = format!("localhost/backlot/{name}:push-{}", std::process::id());
+                let repository = name.replace('@', "-");
+                let list = format!("localhost/backlot/{repository}:push-{}", std::process::id());
                 self.run(&["manifest", "create", &list])?;
                 let pushed = platforms
                     .iter()
@@ -168,6 +169,13 @@ impl UserEngine {
             build.arg("buildx");
         }
         build.args(["build", "--platform", platforms]).args(options);
+        build.args(source.build_options());
+        let fixture = source.version.as_ref().filter(|it| it.fixture);
+        if let Some(vendor) = fixture.and_then(|it| it.vendor_image.as_ref()) {
+            build.arg(format!("--build-arg=ENGINE_IMAGE={vendor}"));
+        } else if let (Self::Podman, Some(_)) = (self, &source.version) {
+            build.arg(BUILD_ALL_STAGES);
+        }
         build
             .arg("--file")
             .arg(source.folder.join(source.containerfile()));

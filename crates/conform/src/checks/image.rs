@@ -131,8 +131,10 @@ impl InspectedImage {
             let found = self.config["Config"]["Labels"][format!("dev.backlot.{label}")]
                 .as_str()
                 .unwrap_or_default();
+            // A version that the build reads from the engine cannot become a label.
+            let is_optional = label == "version" && manifest.is_written_for("0.13");
             ensure!(
-                found == value,
+                found == value || is_optional && found.is_empty(),
                 "the label dev.backlot.{label} is {found:?}, but the manifest has {value:?}"
             );
         }

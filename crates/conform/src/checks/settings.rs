@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use backlot_standard::config::{Apply, Setting, SettingType};
 use backlot_standard::log_event::LogEvent;
 use backlot_standard::verb::Verb;
@@ -20,6 +20,8 @@ type Settings = [(String, String)];
 
 /// A string that passes manifest validation but that no engine understands.
 const INVALID_VALUE: &str = "no-such-value";
+/// A pass-through setting that no engine has.
+const UNKNOWN_KEY: &str = "no_such_setting";
 
 /// Volume size reported to verbs when a setting that showed no effect is tested again. An image may
 /// cap a setting by volume size, and the kit's volumes are small.
@@ -33,18 +35,33 @@ enum ApplyOutcome {
     Refused(String),
 }
 
+/// Returns the declared settings and the manifest's examples of pass-through settings.
+fn settings_to_test(claims: &Claims) -> BTreeMap<String, Setting> {
+    let mut settings = claims.manifest.config.clone();
+    if let Some(rules) = &claims.manifest.pass_through {
+        for (key, value) in &rules.examples {
+            let setting = Setting {
+                example: Some(value.clone()),
+                ..Setting::native(rules.apply)
+            };
+            settings.insert(key.clone(), setting);
+        }
+    }
+    settings
+}
+
 /// Returns the reason to skip the check of the settings' minimum and maximum values ([`limits`]),
 /// if any.
 pub fn skip_reason(claims: &Claims) -> Option<&'static str> {
-    let mut settings = claims.manifest.config.values();
+    let mut settings = settings_to_test(claims).into_values();
     let is_fixed = settings.all(|setting| setting.apply == Apply::Immutable);
     is_fixed.then_some("the image's manifest declares no setting that can be changed")
 }
 
 /// Returns the reason to skip the check that each setting has an effect ([`effects`]), if any.
 pub fn no_other_values(claims: &Claims) -> Option<&'static str> {
-    let mut settings = claims.manifest.config.values();
-    let has_one = settings.any(|it| it.apply != Apply::Immutable && !other_values(it).is_empty());
+    let mut settings = settings_to_test(claims).into_values();
+    let has_one = settings.any(|it| it.apply != Apply::Immutable && !other_values(&it).is_empty());
     (!has_one).then_some("no setting that can be changed has an `example`, a limit or an `enum`")
 }
 
@@ -86,8 +103,11 @@ pub fn effects(kit: &mut Kit) -> Result<()> {
         let observe_with_large_volumes =
             |config, applied| observe_with(&large_volumes, config, applied);
         let before = observe(json!({}), json!({}))?;
-        let settings = kit.claims.manifest.config.iter();
-        for (key, setting) in settings.filter(|(_, setting)| verb_of(setting) == Some(verb)) {
+        let settings = settings_to_test(&kit.claims);
+        for (key, setting) in settings
+            .iter()
+            .filter(|(_, setting)| verb_of(setting) == Some(verb))
+        {
             let mut fault = without_effect(key, setting, &before, observe)?;
             if fault.is_some() {
                 let with_room = observe_with_large_volumes(json!({}), json!({}))?;
@@ -184,6 +204,16 @@ pub fn limits(kit: &mut Kit) -> Result<()> {
             serves_with(kit, &[(key.clone(), INVALID_VALUE.to_owned())])?;
         }
     }
+    if let Some(rules) = kit.claims.manifest.pass_through.clone() {
+        let examples: Vec<_> = rules.examples.into_iter().collect();
+        if let ApplyOutcome::Refused(why) = set(kit, &examples)? {
+            bail!("the engine rejected the settings in `passThrough.examples`: {why}");
+        }
+        if let Some((key, _)) = examples.first() {
+            serves_with(kit, &[(key.clone(), INVALID_VALUE.to_owned())])?;
+        }
+        serves_with(kit, &[(UNKNOWN_KEY.to_owned(), INVALID_VALUE.to_owned())])?;
+    }
     set(kit, &[])?;
     let after = live_values(kit)?;
     ensure!(
@@ -200,7 +230,7 @@ fn bounds(setting: &Setting) -> [Option<String>; 2] {
     }
     match setting.kind {
         SettingType::Boolean => ["false", "true"].map(|value| Some(value.to_owned())),
-        SettingType::String => [None, None],
+        SettingType::String | SettingType::Native => [None, None],
         SettingType::Duration | SettingType::Integer | SettingType::Number | SettingType::Bytes => {
             [setting.minimum, setting.maximum].map(|limit| Some(format_number(setting, limit?)))
         }

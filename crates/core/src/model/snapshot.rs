@@ -9,6 +9,7 @@ use backlot_api::database_quota::Footprint;
 use backlot_api::tls_route::TlsRoute;
 use backlot_api::{Database, DatabaseClass, DatabaseQuota, Shared, labels};
 use backlot_standard::manifest::Manifest;
+use backlot_standard::pass_through::SettingsPolicy;
 use backlot_standard::result::{CanDisruptOutput, MembershipOutput};
 use backlot_standard::status::MemberStatus;
 use backlot_standard::verb::Verb;
@@ -96,6 +97,8 @@ pub struct UsableImage {
     pub verbs: BTreeSet<Verb>,
     /// Names of image pull Secrets.
     pub pull_secrets: Vec<String>,
+    /// The settings that the DatabaseClass allows or denies.
+    pub settings_policy: SettingsPolicy,
 }
 
 /// The Kubernetes objects of one Database. They are looked up by name in the Database's namespace,

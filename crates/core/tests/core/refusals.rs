@@ -223,8 +223,8 @@ fn unusable_images_report_the_reason() {
             "VersionNotFound: spec.version: acme has no version 3; it has 1, 2",
             "ImageNotInspected: image acme:1 is being inspected",
             "ImageRefused: image acme:1 refused: it has no /db/manifest.yaml",
-            "ImageRefused: image acme:1 refused: the image requires standard `1.3`, but this operator supports 0.12. \
-             Upgrade the operator, or use an image for 0.12",
+            "ImageRefused: image acme:1 refused: the image requires standard `1.3`, but this operator supports 0.13. \
+             Upgrade the operator, or use an image for 0.13",
             "ImageRefused: image acme:1 refused: the image's manifest violates the standard: ports[0].name: \
              `Client` must be 1 to 32 lowercase letters, digits or dashes, starting with a \
              letter; binding.port: `client` is not listed in `ports`",

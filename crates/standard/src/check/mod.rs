@@ -59,15 +59,7 @@ impl Manifest {
                 );
             }
         }
-        for (key, setting) in &self.config {
-            if let Some(Err(error)) = setting
-                .example
-                .as_ref()
-                .map(|example| setting.check(example))
-            {
-                errors.add(format!("config.{key}.example"), error.to_string());
-            }
-        }
+        self.check_settings(&mut errors);
         if self.stop.sequence.is_empty() {
             errors.add("stop.sequence", "is empty; specify at least one signal");
         }
@@ -89,6 +81,29 @@ impl Manifest {
             }
         }
         errors.0
+    }
+
+    fn check_settings(&self, errors: &mut Errors) {
+        for (key, setting) in &self.config {
+            if let Some(Err(error)) = setting.example.as_ref().map(|it| setting.check(it)) {
+                errors.add(format!("config.{key}.example"), error.to_string());
+            }
+        }
+        let Some(rules) = &self.pass_through else {
+            return;
+        };
+        if !self.is_written_for("0.13") {
+            errors.add("passThrough", "requires standard 0.13 or later");
+        }
+        if rules.apply == crate::config::Apply::Immutable {
+            errors.add("passThrough.apply", "must be `live` or `restart`");
+        }
+        let policy = crate::pass_through::SettingsPolicy::default();
+        for (key, value) in &rules.examples {
+            if let Err(error) = self.schema().check(key, value, &policy) {
+                errors.add(format!("passThrough.examples.{key}"), error.to_string());
+            }
+        }
     }
 
     fn check_changes(&self, errors: &mut Errors) {

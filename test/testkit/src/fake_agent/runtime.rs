@@ -329,13 +329,13 @@ impl State {
         let (member, applied) = (agent.member.clone(), agent.config.applied.clone());
         let desired = config::desired_settings(view, &member, &self.image.manifest);
         let is_applied =
-            config::unsent_live_keys(&applied, &desired, &self.image.manifest.config).is_empty();
+            config::unsent_live_keys(&applied, &desired, self.image.manifest.schema()).is_empty();
         if !is_applied && self.misbehaviour(&member, Verb::Reconfigure).is_some() {
             self.agents.get_mut(pod_key)?.config.error = Some("reconfigure failed".to_owned());
             return None;
         }
         let waiting: Option<&[String]> = (!is_applied).then_some(&[]);
-        let settings = &self.image.manifest.config;
+        let settings = self.image.manifest.schema();
         let (applied, pending_restart) =
             config::applied_and_pending(&applied, &desired, settings, waiting);
         self.agents.get_mut(pod_key)?.config = ConfigStatus {

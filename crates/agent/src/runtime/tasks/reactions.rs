@@ -235,7 +235,7 @@ fn next_change(runtime: &Runtime, image: &Image) -> Option<Change> {
         || !config::unsent_live_keys(
             &state.session.sent_settings,
             &desired,
-            &image.manifest.config,
+            image.manifest.schema(),
         )
         .is_empty();
     let call = has_changed && image.has(Verb::Reconfigure);
@@ -297,7 +297,7 @@ async fn apply(
         let settled = config::applied_and_pending(
             &session.applied,
             &change.desired,
-            &image.manifest.config,
+            image.manifest.schema(),
             waiting.as_deref(),
         );
         (session.applied, session.pending_restart) = settled;

@@ -50,10 +50,10 @@ pub(super) fn describe(group: &Group<'_>, member: &MemberRecord) -> String {
         .unwrap_or("pod replacement".to_owned())
 }
 
-/// Whether a setting can change without a restart. A setting that the image does not declare is
+/// Whether a setting can change without a restart. A setting that the image does not accept is
 /// never passed to the engine, so it needs no restart.
 pub(crate) fn is_live(desired: &Desired, key: &str) -> bool {
-    let setting = desired.manifest.config.get(key);
+    let setting = desired.manifest.schema().get(key);
     setting.is_none_or(|it| it.apply == Apply::Live && desired.has(Verb::Reconfigure))
 }
 

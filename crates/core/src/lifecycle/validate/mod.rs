@@ -251,6 +251,7 @@ impl Draft<'_> {
             manifest,
             verbs,
             pull_secrets,
+            settings_policy: _,
         } = self.image.clone();
         Desired {
             footprint: quota::footprint(&self),

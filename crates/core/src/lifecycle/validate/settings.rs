@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use backlot_api::Reason;
-use backlot_standard::config::{self, Apply, RoleOrder, Setting, SettingError};
+use backlot_standard::config::{Apply, RoleOrder, Setting, SettingError};
 use backlot_standard::manifest::{Elections, Manifest};
 use backlot_standard::result::Role;
 use backlot_standard::status::{EnginePhase, MemberStatus};
@@ -31,6 +31,10 @@ pub(super) fn are_known_and_valid(draft: &Draft<'_>) -> Vec<Refusal> {
                 format!(". All settings: kubectl get databaseimage {image} -o yaml")
             }
             SettingError::Unknown { nearest: Some(_) }
+            | SettingError::InvalidKey
+            | SettingError::Reserved
+            | SettingError::Restricted
+            | SettingError::Denied
             | SettingError::Type { .. }
             | SettingError::Range { .. }
             | SettingError::NotAllowed { .. } => String::new(),
@@ -41,12 +45,13 @@ pub(super) fn are_known_and_valid(draft: &Draft<'_>) -> Vec<Refusal> {
             .map_or(key, |given| given.field.as_str());
         refuse(Reason::InvalidSetting, format!("{field}: {error}{more}"))
     };
+    let (schema, policy) = (manifest.schema(), &draft.image.settings_policy);
     let check = |part: &ComponentDraft<'_>| -> Vec<Refusal> {
-        let errors = config::check_all(&draft.image.manifest.config, &values(part));
-        errors
-            .iter()
-            .map(|(key, error)| refusal(part, key, error))
-            .collect()
+        let errors = part.config.iter().filter_map(|(key, given)| {
+            let error = schema.check(key, &given.value, policy).err()?;
+            Some(refusal(part, key, &error))
+        });
+        errors.collect()
     };
     draft.parts.iter().flat_map(check).collect()
 }

@@ -244,7 +244,7 @@ impl World {
         let desired = config::desired_settings(view, name, manifest);
         let config = &mut self.agents.get_mut(name).unwrap().config;
         (config.applied, config.pending_restart) =
-            config::applied_and_pending(&config.applied, &desired, &manifest.config, Some(&[]));
+            config::applied_and_pending(&config.applied, &desired, manifest.schema(), Some(&[]));
         config.applied_generation = Some(view.generation);
     }
 

@@ -149,6 +149,7 @@ impl Shape {
             manifest: manifest(text).into(),
             verbs,
             pull_secrets: vec![],
+            settings_policy: backlot_standard::pass_through::SettingsPolicy::default(),
         }
     }
 }

@@ -1,0 +1,2 @@
+# Engine versions, oldest first. The last one is the default. See ../README.md.
+- {version: "8.19", tier: Preview}
