@@ -389,7 +389,12 @@ impl Database {
         Ok(json!(common))
     }
 
-    fn start_client_with(&self, image: &Value, affinity: &Value) -> Result<()> {
+    /// Starts the client pod with exactly this `image` and pod `affinity`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a kubectl command fails or the pod does not become ready.
+    pub fn start_client_with(&self, image: &Value, affinity: &Value) -> Result<()> {
         let name = &self.client;
         let pod = json!({
             "apiVersion": "v1",

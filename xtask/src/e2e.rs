@@ -50,6 +50,7 @@ pub fn scope(scenario: &str) -> Scope {
         | "some_namespaces"
         | "tutorial" => Once,
         "accounts_are_kept" => PerEngine(|it| it.grants.is_some()),
+        "applications" => PerEngine(|it| it.script("applications/Containerfile").is_some()),
         "backups_are_restored" | "company_policies" | "restores_switch_last" => {
             PerEngine(|it| it.backup.is_some())
         }

@@ -17,6 +17,8 @@ pub struct Claims {
     pub has_workload: bool,
     /// The engine-specific test program (`--extra`).
     pub extra: Option<PathBuf>,
+    /// The earlier image to upgrade from (`--upgrade-from`).
+    pub upgrade_from: Option<String>,
 }
 
 impl Claims {

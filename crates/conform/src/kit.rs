@@ -24,11 +24,14 @@ use serde_json::{Value, json};
 use crate::claims::Claims;
 use crate::engine::Engine;
 use crate::interruption;
+use crate::machine::PREVIOUS_IMAGE;
 use crate::stage::Stage;
 use crate::world::{NAMESPACE, World};
 
 /// Name of the Database under test, and of its class.
 pub const NAME: &str = "db";
+/// Name of the class version that has the image given by `--upgrade-from`.
+pub const PREVIOUS_VERSION: &str = "previous";
 /// Minimum interval between polls while waiting.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Interval at which a wait checks for a crash-looping engine.
@@ -156,9 +159,14 @@ impl Kit {
     /// Fails if the class or image is refused, or the wait fails.
     pub fn create_class(&self) -> Result<()> {
         let version = &self.claims.manifest.version;
+        let mut versions = vec![json!({"version": version, "image": "backlot/image-under-test:1"})];
+        if self.claims.upgrade_from.is_some() {
+            let image = format!("{PREVIOUS_IMAGE}:1");
+            versions.insert(0, json!({"version": PREVIOUS_VERSION, "image": image}));
+        }
         let class: DatabaseClass = serde_json::from_value(json!({
             "apiVersion": "backlot.dev/v1beta1", "kind": "DatabaseClass", "metadata": {"name": NAME},
-            "spec": {"versions": [{"version": version, "image": "backlot/image-under-test:1"}]},
+            "spec": {"versions": versions},
         }))?;
         self.world
             .server

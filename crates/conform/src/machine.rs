@@ -31,6 +31,9 @@ const PIDS_LIMIT: &str = "4096";
 
 type Key = (String, String);
 
+/// The repository under which the test class lists the image given by `--upgrade-from`.
+pub const PREVIOUS_IMAGE: &str = "backlot/previous-image";
+
 /// Runs pods as local containers.
 pub struct Machine {
     /// The container engine.
@@ -38,6 +41,8 @@ pub struct Machine {
     /// Name of the conformance run, used as the network name and as the prefix of container names.
     pub run: String,
     image: String,
+    /// The image for pods that name [`PREVIOUS_IMAGE`].
+    pub previous_image: Option<String>,
     agent: PathBuf,
     directories: Directories,
     server: ApiServer,
@@ -87,6 +92,7 @@ impl Machine {
             engine,
             run: run.to_owned(),
             image: image.to_owned(),
+            previous_image: None,
             agent: agent.to_owned(),
             directories: directories.clone(),
             server: server.clone(),
@@ -309,12 +315,15 @@ impl Machine {
             .chain(&limits);
         let mut arguments: Vec<String> = all.map(|&argument| argument.to_owned()).collect();
         let namespace = pod.namespace().unwrap_or_default();
+        let named = spec["containers"][0]["image"].as_str().unwrap_or_default();
+        let previous = self.previous_image.as_ref();
+        let previous = previous.filter(|_| named.starts_with(PREVIOUS_IMAGE));
         arguments.extend(pod::arguments(
             spec,
             &namespace,
             address,
             volumes,
-            &self.image,
+            previous.unwrap_or(&self.image),
         )?);
         Ok(arguments)
     }

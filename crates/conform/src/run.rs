@@ -12,7 +12,7 @@ use anyhow::{Context as _, Result, bail};
 use backlot_standard::log_event::LogEvent;
 use backlot_testkit::api_server::ApiServer;
 
-use crate::checks::{self, ALL, Check, InspectedImage, PLANNED, PlannedCheck};
+use crate::checks::{self, ALL, Check, InspectedImage};
 use crate::claims::Claims;
 use crate::directories::Directories;
 use crate::engine::Engine;
@@ -42,6 +42,8 @@ pub struct Options {
     pub link_members: u32,
     /// An engine-specific test program. See `checks/extra.rs`.
     pub extra: Option<PathBuf>,
+    /// An earlier image of the same engine, from which level 4 upgrades.
+    pub upgrade_from: Option<String>,
     /// Whether to keep containers and directories after the conformance run.
     pub keep: bool,
     /// Folder for results and logs.
@@ -101,6 +103,7 @@ pub fn run(options: &Options) -> Result<Results> {
         && options.level >= 1
     {
         claims.extra.clone_from(&options.extra);
+        claims.upgrade_from.clone_from(&options.upgrade_from);
         run_live_checks(&engine, options, claims, &mut results)?;
     }
     results.seconds = started.elapsed().as_secs_f64();
@@ -261,7 +264,7 @@ fn run_in_cluster(
     // Randomize UIDs, because the cluster UID separates this run's processes from a concurrent
     // run's.
     let server = ApiServer::in_world(rand::random());
-    let machine = Machine::new(
+    let mut machine = Machine::new(
         engine.clone(),
         run,
         &options.image,
@@ -269,6 +272,7 @@ fn run_in_cluster(
         directories,
         &server,
     )?;
+    machine.previous_image.clone_from(&options.upgrade_from);
     let world = World::start(server, machine, &options.results.join("operator.log"))?;
     let mut kit = Kit::new(
         engine.clone(),
@@ -294,21 +298,6 @@ fn run_in_cluster(
             if options.only.is_empty() || options.only.iter().any(|name| check.matches_name(name)) {
                 run_check(&mut kit, check, results);
             }
-        }
-        let concerns =
-            |later: &&PlannedCheck| later.level <= options.level && (later.concerns)(&kit.claims);
-        for later in PLANNED.iter().filter(concerns) {
-            let (check, reason) = (later.name.to_owned(), later.reason.to_owned());
-            report_outcome(
-                results,
-                Outcome {
-                    level: later.level,
-                    check,
-                    verdict: Verdict::NotClaimed,
-                    seconds: 0.0,
-                    reason,
-                },
-            );
         }
     }
     kit.world.machine(|machine| machine.save_logs());

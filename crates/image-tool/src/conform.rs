@@ -40,6 +40,10 @@ pub struct Arguments {
     /// names as arguments, leader first.
     #[arg(long)]
     extra: Option<PathBuf>,
+    /// An earlier image of the same engine. The upgrade tests (level 4) upgrade a database from it,
+    /// and are skipped without it.
+    #[arg(long, value_name = "IMAGE")]
+    upgrade_from: Option<String>,
     /// Keep containers and volumes for debugging.
     #[arg(long)]
     keep: bool,
@@ -83,6 +87,7 @@ pub fn run(arguments: &Arguments) -> ExitCode {
         only: arguments.only.clone(),
         link_members: arguments.link_members,
         extra,
+        upgrade_from: arguments.upgrade_from.clone(),
         keep: arguments.keep,
         results,
         timeout: Duration::from_secs(arguments.timeout),

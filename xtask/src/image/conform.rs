@@ -6,11 +6,13 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context as _, Result, bail};
+use backlot_e2e::profile::Profile;
 use serde_json::Value;
 
 use super::build::build_source;
 use super::engine::Engine;
 use super::process;
+use super::source::Source;
 use super::store::Store;
 use super::{binaries, packages, source};
 use crate::cargo::cargo;
@@ -27,12 +29,21 @@ pub struct Kit {
 }
 
 impl Kit {
-    /// Builds the kit and the agent.
+    /// Builds the kit and the agent, unless the folder `BACKLOT_BINARIES` provides them.
     ///
     /// # Errors
     ///
     /// Fails if the kit cannot be built or run, or reports a failure.
     pub fn ready(store: &Store) -> Result<Self> {
+        let engine = store.path("engine/podman");
+        if let Some(folder) = std::env::var_os("BACKLOT_BINARIES").map(PathBuf::from) {
+            let [program, agent] = ["backlot-image", "backlot-agent"].map(|it| folder.join(it));
+            return Ok(Self {
+                program,
+                agent,
+                engine,
+            });
+        }
         let [agent] = &binaries::build(&["backlot-agent".to_owned()])?[..] else {
             bail!("no agent was built")
         };
@@ -43,7 +54,7 @@ impl Kit {
         Ok(Self {
             program,
             agent: agent.clone(),
-            engine: store.path("engine/podman"),
+            engine,
         })
     }
 
@@ -100,6 +111,11 @@ pub fn conform(store: &Store, names: &[String], arguments: &[String]) -> Result<
             packages::ensure(&[("jq", "jq")])?;
             command.arg("--extra").arg(extra);
         }
+        if let Some(previous) = upgrade_source(&source, name, arguments)? {
+            let previous = build_source(store, &source::find(store, &previous)?.for_tests())?;
+            engine.give(&previous)?;
+            command.arg("--upgrade-from").arg(previous.by_content());
+        }
         let status = command.status();
         match status
             .with_context(|| format!("cannot start {}", kit.program.display()))?
@@ -115,6 +131,21 @@ pub fn conform(store: &Store, names: &[String], arguments: &[String]) -> Result<
     } else {
         bail!("not conformant: {}", failed.join("; "))
     }
+}
+
+/// Returns the image from which the upgrade check starts, if `arguments` include that check: the
+/// older version that `test/e2e.json` names, or else another build of the default version.
+fn upgrade_source(source: &Source, name: &str, arguments: &[String]) -> Result<Option<String>> {
+    let has = |part: &str| arguments.iter().any(|it| it.contains(part));
+    let is_selected = has("L4") || !(has("--only") || has("--level"));
+    if !is_selected || source.version.is_none() || name.contains('@') {
+        return Ok(None);
+    }
+    let has_profile = source.folder.join("test/e2e.json").is_file();
+    let profile = has_profile.then(|| Profile::read(name)).transpose()?;
+    let old = profile.and_then(|it| it.upgrade).map(|[old, _]| old);
+    let version = old.as_deref().unwrap_or(source::REBUILD);
+    Ok(Some(format!("{name}@{version}")))
 }
 
 /// Summarizes the failed checks for the final error, because often only the end of a long log is

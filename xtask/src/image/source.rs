@@ -22,7 +22,7 @@ const BINARIES_MARK: &str = "# binaries:";
 /// Entries of an image directory that are excluded from the build context.
 const NOT_IN_IMAGE: &[&str] = &["test", "README.md", versions::FILE];
 /// The pseudo-version for a second build of the default version, which has another digest.
-const REBUILD: &str = "rebuild";
+pub const REBUILD: &str = "rebuild";
 /// Directory of the simulated server that replaces an unavailable engine in tests.
 const STAND_IN: &str = "test/stand-in";
 
@@ -55,6 +55,8 @@ pub fn all(store: &Store) -> Result<Vec<Source>> {
         for folder in folders(&store.checkout().join(parent))? {
             if let Some(name) = folder.file_name().and_then(|name| name.to_str()) {
                 sources.push(Source::read(name.to_owned(), folder.clone()));
+                let applications = folder.join("test/applications");
+                sources.push(Source::read(format!("{name}-applications"), applications));
             }
         }
     }

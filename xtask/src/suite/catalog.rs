@@ -201,12 +201,12 @@ pub fn manifest(engine: &str) -> Result<serde_json::Value> {
     Ok(serde_norway::from_str(&fs::read_to_string(path)?)?)
 }
 
-/// One job per conformance level that the image claims. Level 0 is part of each; level 4 has no
-/// checks.
+/// One job per conformance level that the image claims. Level 0 is part of each.
 fn conformance(engine: &str) -> Result<Vec<Job>> {
     let manifest = manifest(engine)?;
     let mut levels = vec![1, 2];
     levels.extend(manifest["backup"].is_object().then_some(3));
+    levels.push(4);
     let links = &manifest["links"];
     let has_links = ["mirror", "stretch", "peer"]
         .iter()

@@ -84,6 +84,7 @@ impl InspectedImage {
             verbs,
             has_workload,
             extra: None,
+            upgrade_from: None,
         })
     }
 

@@ -18,6 +18,7 @@ mod parts;
 mod rotation;
 mod settings;
 mod tls;
+mod upgrade;
 
 use anyhow::Result;
 use backlot_standard::manifest::{Component, DurabilityLevel, Elections, Leadership};
@@ -49,18 +50,6 @@ impl Check {
     pub fn matches_name(&self, name: &str) -> bool {
         name == self.name || name == format!("L{}", self.level)
     }
-}
-
-/// A placeholder for a conformance check of a feature that the standard does not support yet.
-pub struct PlannedCheck {
-    /// Conformance level.
-    pub level: u8,
-    /// Name used in reports.
-    pub name: &'static str,
-    /// Why the check is unavailable.
-    pub reason: &'static str,
-    /// Whether the check would apply to the image.
-    pub concerns: fn(&Claims) -> bool,
 }
 
 const fn check(
@@ -126,6 +115,7 @@ pub const ALL: &[Check] = &[
     check(3, Three, "backups-can-be-killed", backup::skip_reason_for_three, backup::killed),
     check(3, Three, "backup-under-load-is-restored", backup::skip_reason_for_three, backup::under_load),
     check(3, One, "broken-streams-restore-nothing", backup::skip_reason, backup::broken_streams),
+    check(4, One, "upgrade-keeps-the-data", upgrade::skip_reason, upgrade::keeps_the_data),
     check(5, Unlinked, "target-with-data-is-refused", links::no_seed, |kit| with(kit, links::any_topology::target_with_data)),
     check(5, Unlinked, "mirror-is-seeded-and-takes-no-writes", links::no_mirror, |kit| with(kit, links::mirror::seeded)),
     check(5, Unlinked, "writes-pass-both-ways", links::one_writer, |kit| with(kit, links::joint::joined)),
@@ -141,18 +131,6 @@ pub const ALL: &[Check] = &[
     check(5, Linked, "unlinked-mirror-is-fenced-until-released", links::no_mirror, |kit| with(kit, links::mirror::unlinked)),
     check(5, Linked, "unlinked-ends-stand-alone", links::one_writer, |kit| with(kit, links::joint::unlinked)),
 ];
-
-/// Checks reserved for later versions of the standard.
-pub const PLANNED: &[PlannedCheck] = &[PlannedCheck {
-    level: 4,
-    name: "upgrades",
-    reason: "not testable yet: Backlot does not call the image's upgrade-plan command",
-    concerns: every,
-}];
-
-fn every(_: &Claims) -> bool {
-    true
-}
 
 fn elected_by_agents(claims: &Claims) -> bool {
     claims.manifest.elections == Elections::Agent

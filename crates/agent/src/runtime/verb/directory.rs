@@ -39,7 +39,7 @@ pub enum CallError {
         message: String,
     },
     /// A database object, such as a table or a queue, prevents the operation.
-    #[error("{}", shorten(format!("{}: {} {}", blocker.object, blocker.reason, blocker.hint)))]
+    #[error("{}", shorten(format!("{}: {}. {}", blocker.object, blocker.reason, blocker.hint)))]
     Blocked {
         /// The first database object that the verb reported as preventing the operation.
         blocker: Blocker,
