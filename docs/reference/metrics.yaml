@@ -65,9 +65,9 @@
     backlot_engine_start_time_seconds:
       description: Unix time at which the running engine started.
     backlot_engine_starts_total:
-      description: Number of engine starts.
+      description: Number of times the database engine was started.
     backlot_engine_crashes_total:
-      description: Number of unplanned engine exits.
+      description: Number of times the database engine exited unexpectedly.
     backlot_volume_used_bytes:
       labels: [volume]
       description: Disk space used on the volume's file system.

@@ -18,8 +18,8 @@ pub const USAGE: &str = "usage: backlot-agent install DIRECTORY | supervisor | i
   probe              exits with 0 if the agent's runtime responds
   status             prints the member's status and resource usage
   call VERB [--changing] [--kill-after-ms N] [KEY=VALUE...]
-                     calls a verb of this member once, as the agent would, and prints its result; KEY is a
-                     dotted path into the request, VALUE is JSON or else a string";
+                     runs the image's command /db/verbs/VERB once and prints its result; KEY is a
+                     dotted path into the request, and VALUE is parsed as JSON or used as a string";
 
 /// The subcommand to run.
 #[derive(Debug)]
@@ -167,7 +167,7 @@ pub enum ArgumentError {
     #[error("unknown command `{0}`")]
     Command(String),
     /// The flag is unknown or has no value.
-    #[error("unknown flag `{0}`, or its value is missing")]
+    #[error("cannot parse `{0}`: expected a supported flag followed by its value")]
     Flag(String),
     /// A value that does not parse.
     #[error("invalid value `{value}` for {flag}")]
@@ -346,7 +346,7 @@ mod tests {
         );
         assert_eq!(
             parse_line("supervisor --root").unwrap_err().to_string(),
-            "unknown flag `--root`, or its value is missing"
+            "cannot parse `--root`: expected a supported flag followed by its value"
         );
     }
 }

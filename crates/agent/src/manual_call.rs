@@ -37,7 +37,7 @@ enum ManualCallError {
     #[error("the image does not implement the `{}` command", .verb.name())]
     Unsupported { verb: Verb },
     #[error(
-        "{} modifies state and may overlap with a call by the agent: add --changing to confirm",
+        "the `{}` command modifies state and may overlap with a call by the agent: add --changing to confirm",
         .verb.name()
     )]
     Unconfirmed { verb: Verb },

@@ -32,10 +32,10 @@ use crate::kubectl::Kubectl;
 pub struct Arguments {
     #[command(flatten)]
     database_ref: DatabaseRef,
-    /// Which cluster to adopt, if several Databases of this name have left volumes.
+    /// Cluster UID of the Database to adopt. Required if several deleted Databases with this name have retained volumes.
     #[arg(long)]
     cluster_uid: Option<String>,
-    /// Namespace of the operator, whose pod defaults apply to the pod that reads a volume.
+    /// Namespace of the operator. Its pod defaults apply to the temporary pod that reads the retained volumes.
     #[arg(long, default_value = "backlot-system")]
     operator_namespace: String,
 }
@@ -145,7 +145,10 @@ impl Adoption {
         );
         for (claim, volume) in &self.retained.volumes {
             self.bind(claim, volume).await?;
-            println!("claim {claim}: volume {}", volume.name_any());
+            println!(
+                "PersistentVolumeClaim {claim} refers to the retained volume {}",
+                volume.name_any()
+            );
         }
         let mut secret = self.decrypt_secret().await?;
         match existing {
@@ -159,7 +162,7 @@ impl Adoption {
             Some(_) => {}
         }
         println!(
-            "Secret {name} is in place. Apply the manifest of Database {database}, without spec.restoreFrom."
+            "Secret {name} is in place. Apply the manifest of Database {database} without spec.restoreFrom to start it on the retained volumes."
         );
         Ok(())
     }
@@ -216,7 +219,7 @@ impl Adoption {
             .filter(|it| engines.contains(&*it.spec.manifest.engine));
         let image = usable.max_by_key(|it| class::is_record_of(it, &escrow.image));
         let image = &image
-            .context("no image of this engine is installed. Create its DatabaseClass first")?
+            .context("no image is installed for the database engine of the retained volumes. Create its DatabaseClass first")?
             .spec;
         let first = image
             .manifest

@@ -83,7 +83,7 @@ pub async fn list(client: Client, arguments: QueryArguments) -> Result<()> {
     let operator = deployments.get_opt("backlot-operator").await?;
     let operator = operator.and_then(|it| it.spec?.template.spec);
     let operator = operator.with_context(|| {
-        format!("--operator-namespace: no operator runs in {operator_namespace}")
+        format!("no operator runs in namespace {operator_namespace}. Set --operator-namespace to the namespace of Deployment backlot-operator")
     })?;
     let image = operator.containers.first().and_then(|it| it.image.as_ref());
     let pod = listing_pod(

@@ -167,7 +167,7 @@ impl DatabaseRef {
     pub async fn get_running(&self, client: &Client) -> Result<Database> {
         let (database, name) = (self.get(client).await?, &self.database);
         if database.spec.stopped {
-            bail!("{name} is stopped. To start it, run: kubectl backlot start {name}");
+            bail!("Database {name} is stopped. To start it, run: kubectl backlot start {name}");
         }
         Ok(database)
     }

@@ -26,10 +26,10 @@ const MAX_START_POLLS: u32 = 300;
 pub struct Arguments {
     #[command(flatten)]
     database_ref: DatabaseRef,
-    /// Namespace of the operator, whose pod defaults apply to the shell's pod.
+    /// Namespace of the operator. Its pod defaults apply to the pod that runs the database shell.
     #[arg(long, default_value = "backlot-system")]
     operator_namespace: String,
-    /// Arguments for the shell, after `--`.
+    /// Arguments to pass to the database shell, given after `--`.
     #[arg(last = true)]
     shell_args: Vec<String>,
 }
@@ -65,7 +65,7 @@ pub async fn connect(
     let (shell, name) = (&image.manifest.binding.shell, &database_ref.database);
     ensure!(
         !shell.is_empty(),
-        "the image of {name} has no shell. Connect with your own client, using Secret {name}-binding"
+        "the image of Database {name} has no shell. Connect with your own client, using Secret {name}-binding"
     );
     let platform = crate::platform::read(&client, &operator_namespace).await?;
     let api = database_ref.api::<Pod>(&client);
@@ -92,7 +92,7 @@ pub async fn connect(
     );
     let outcome = tokio::select! {
         outcome = timeout(limit, session) => outcome
-            .context("the shell session was ended because --timeout has passed")
+            .context("the shell session was ended because --timeout expired")
             .flatten(),
         _ = tokio::signal::ctrl_c() => Err(anyhow::anyhow!("interrupted")),
         _ = hangup.recv() => Err(anyhow::anyhow!("interrupted")),

@@ -20,7 +20,7 @@ use crate::table::{Output, display_value, table};
 pub struct Class {
     /// Name of the DatabaseClass.
     class: String,
-    /// Version of the class. Uses the default version if omitted.
+    /// Database version to describe. Defaults to the default version of the DatabaseClass.
     #[arg(long)]
     version: Option<String>,
 }
@@ -122,25 +122,36 @@ fn pass_through(rules: &PassThrough) -> String {
     };
     format!(
         "\nAll other settings are passed to the engine unchanged, in its own syntax.\n{}{}",
-        list("Managed by Backlot", &rules.reserved),
-        list("Only if the DatabaseClass allows them", &rules.restricted),
+        list(
+            "Settings that are managed by Backlot and cannot be set",
+            &rules.reserved
+        ),
+        list(
+            "Settings that can be set only if the DatabaseClass allows them",
+            &rules.restricted
+        ),
     )
 }
 
 /// Describes the features that the image supports, other than settings.
 fn capabilities(manifest: &Manifest) -> String {
-    let resize = manifest
-        .resize
-        .iter()
-        .map(|it| format!("Increasing {} needs no restart.", display_value(&json!(it))));
+    let resize = manifest.resize.iter().map(|it| {
+        format!(
+            "Increasing {} does not require a restart.",
+            display_value(&json!(it))
+        )
+    });
     let ranges = manifest.upgrade.ranges.iter().map(|range| {
         let point = point_of_no_return(range, &manifest.version).unwrap_or("none".to_owned());
-        format!("Upgrade from {}. Point of no return: {point}.", range.from)
+        format!(
+            "Upgrades from version {} are supported. Point of no return: {point}.",
+            range.from
+        )
     });
     let tasks = manifest
         .maintenance
         .iter()
-        .map(|it| format!("Task {}: {}.", it.name, it.description));
+        .map(|it| format!("Maintenance task {}: {}.", it.name, it.description));
     let tls = manifest.tls.iter().map(|_| "TLS is supported.".to_owned());
     let link = manifest.link().map(|(family, it)| {
         format!(
@@ -235,7 +246,7 @@ mod tests {
         });
         assert_eq!(
             capabilities(&serde_json::from_value(manifest).unwrap()),
-            "\nIncreasing cpu needs no restart.\nUpgrade from 1.0. Point of no return: none.\nTask compact: Gives room back.\n"
+            "\nIncreasing cpu does not require a restart.\nUpgrades from version 1.0 are supported. Point of no return: none.\nMaintenance task compact: Gives room back.\n"
         );
     }
 

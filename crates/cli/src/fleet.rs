@@ -62,15 +62,15 @@ struct Query {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// List the sites, with the reason for any that are unreachable.
+    /// List the Kubernetes clusters (sites) in the fleet, and show why any are unreachable.
     Sites,
     /// Show the resources that each namespace reserves now, or its usage in a month.
     Usage {
-        /// `last`, `this`, or e.g. 2026-11.
+        /// Month to show the usage for: `last`, `this`, or a value such as 2026-11.
         #[arg(long, value_parser = month)]
         month: Option<String>,
     },
-    /// Show a link between two Databases, or switch it over.
+    /// Show a replication link between two Databases, or switch over to the other Database.
     Link {
         /// Name of the DatabaseLink.
         name: String,
@@ -90,11 +90,11 @@ enum Command {
 enum Verb {
     /// Wait until the rollout is complete. Fails if it halts.
     Wait,
-    /// Stop updating further Databases.
+    /// Pause the rollout, so that no further Databases are updated.
     Pause,
     /// Resume a paused rollout.
     Resume,
-    /// Continue from the canaries to the remaining Databases.
+    /// Continue the rollout from the canary Databases to the remaining Databases.
     Promote,
     /// Retry the Databases whose update failed or was refused.
     Retry,
@@ -102,7 +102,7 @@ enum Verb {
     Rollback,
     /// Exclude a site, namespace or Database from the rollout.
     Skip {
-        /// SITE, SITE/NAMESPACE or SITE/NAMESPACE/NAME.
+        /// Site, namespace or Database to exclude, as SITE, SITE/NAMESPACE or SITE/NAMESPACE/NAME.
         place: String,
     },
 }
@@ -245,7 +245,7 @@ async fn list<K: Resource<DynamicType = ()> + Clone + DeserializeOwned>(
     match head.status {
         StatusCode::OK => Ok(serde_json::from_slice::<ObjectList<K>>(&body)?.items),
         StatusCode::NOT_FOUND => bail!(
-            "this cluster has no hub; choose another --context, or set the chart's hub.enabled"
+            "this cluster has no hub for fleet management. Select the hub cluster with --context, or set hub.enabled=true in the Helm chart"
         ),
         StatusCode::SERVICE_UNAVAILABLE => {
             bail!(
@@ -279,7 +279,7 @@ async fn rollout(
     };
     ensure!(
         order == RolloutCommand::Rollback || !is_finished(&rollout),
-        "{name} is complete; create another DatabaseRollout"
+        "DatabaseRollout {name} is complete; create another DatabaseRollout"
     );
     if let Some(why) = order.validation_error(&rollout) {
         bail!(why);

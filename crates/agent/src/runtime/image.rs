@@ -45,9 +45,9 @@ pub struct ImageError {
 enum ManifestProblem {
     #[error(transparent)]
     Unreadable(io::Error),
-    #[error("is a symbolic link; the manifest must be a file")]
+    #[error("the manifest is a symbolic link, but must be a file")]
     Symlink,
-    #[error("must be a file of at most {MANIFEST_BYTES} bytes")]
+    #[error("the manifest must be a file of at most {MANIFEST_BYTES} bytes")]
     WrongTypeOrSize,
     /// The manifest cannot be parsed. The parser's error is redacted, because it may quote the
     /// file.

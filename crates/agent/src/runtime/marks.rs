@@ -50,8 +50,7 @@ impl Runtime {
         if let Err(error) = disk::run_blocking(marked).await {
             log::event(
                 Level::Warn,
-                "cannot create a marker file on the volume to record the member's lifecycle \
-                 progress",
+                "cannot create a marker file on the member's volume. Check that the volume is writable and not full",
                 &[("mark", &name), ("error", &error)],
             );
         }

@@ -211,7 +211,7 @@ pub fn run(settings: Settings) -> ExitCode {
         .build();
     let executor = match executor {
         Ok(executor) => executor,
-        Err(error) => return fail("cannot start the async executor", &error),
+        Err(error) => return fail("the agent cannot start the async executor", &error),
     };
     let tasks = tokio::task::LocalSet::new();
     match tasks.block_on(&executor, serve(settings)) {
@@ -233,7 +233,7 @@ pub enum RuntimeError {
     Supervisor(std::io::Error),
     /// Required environment variables are missing.
     #[error(
-        "{} and {} must be set by the pod template",
+        "the environment variables {} and {} must be set by the pod template",
         layout::env::MEMBER,
         layout::env::CLUSTER_UID
     )]
@@ -346,7 +346,11 @@ fn start_tasks(runtime: &Rc<Runtime>, inbox: mpsc::Receiver<Envelope>) {
     runtime.supervisor.send(ToSupervisor::Ready);
     let identity: [(&str, &dyn std::fmt::Display); 2] =
         [("version", &crate::VERSION), ("run", &runtime.hello.run)];
-    log::event(Level::Info, "the runtime is ready", &identity);
+    log::event(
+        Level::Info,
+        "the agent's runtime process is ready",
+        &identity,
+    );
 }
 
 fn prepare_tmpfs(settings: &Settings) -> std::io::Result<()> {

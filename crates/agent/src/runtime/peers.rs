@@ -158,7 +158,7 @@ impl Link {
                 .map(|(_, member)| member.clone())
         };
         let member = member.ok_or_else(|| {
-            io::Error::other("the member is not listed in the operator's configuration")
+            io::Error::other("cannot connect to the peer: the member is not listed in the operator's configuration")
         })?;
         let reported = self.addresses.borrow().get(&self.to).copied();
         connect(&self.runtime, &member, reported).await

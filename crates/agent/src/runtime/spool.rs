@@ -110,7 +110,7 @@ pub async fn make(runtime: &Runtime) -> bool {
     if let Err(error) = disk::run_blocking(make).await {
         log::event(
             log::Level::Error,
-            "cannot create the spool directory for log archiving",
+            "cannot create the directory that holds transaction logs until they are archived",
             &[("error", &error)],
         );
     }
@@ -208,7 +208,7 @@ pub async fn wait_until_drained(runtime: &Runtime) {
     if tokio::time::timeout(DRAIN_TIMEOUT, drained).await.is_err() {
         log::event(
             log::Level::Error,
-            "the archiver did not confirm that it uploaded the last log segments",
+            "timed out waiting for the archiver to upload the last transaction log segments",
             &[],
         );
         // A follower has no writes that the leader's segments lack.

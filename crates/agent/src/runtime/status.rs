@@ -219,8 +219,7 @@ fn brief(report: &OperationReport) -> OperationReport {
     if size > OUTPUT_BYTES {
         report.result.output = None;
         report.result.warnings.push(format!(
-            "the operation's output has {size} bytes and is omitted from the member status; \
-             request the operation by its id to read the output"
+            "the operation's output has {size} bytes and is omitted from the member status because it is too large; request the operation from the agent by its ID to read the output"
         ));
     }
     report

@@ -86,7 +86,7 @@ pub fn discard_if_moved(state: &Path, identity: &Path) -> bool {
         _ => {}
     }
     if let Err(error) = disk::replace(&state.join(KUBERNETES_CA), &current) {
-        let message = "cannot save the Kubernetes cluster's CA on the volume";
+        let message = "cannot save the Kubernetes cluster's CA certificate on the volume";
         log::event(Level::Warn, message, &[("error", &error)]);
     }
     true

@@ -397,7 +397,7 @@ impl<'a> Supervisor<'a> {
             if (runtime.ready && silent) || late || runtime.is_broken() {
                 log::event(
                     Level::Error,
-                    "the agent's runtime process is unresponsive, killing it",
+                    "the agent's runtime process is unresponsive; killing it",
                     &[("pid", &runtime.pid)],
                 );
                 runtime.kill();

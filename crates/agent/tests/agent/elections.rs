@@ -177,7 +177,7 @@ fn the_only_voter_keeps_leading_when_its_runtime_crashes() {
     let engine = member.engine();
     kill(member.runtime(), Signal::SIGKILL).unwrap();
     member.wait("the next runtime knows its role", || {
-        member.log().matches("the runtime is ready").count() == 2
+        member.log().matches("runtime process is ready").count() == 2
             && member.status().role.is_some_and(|role| role.writable)
     });
     assert_eq!(member.engine(), engine);
@@ -241,7 +241,7 @@ fn a_leader_resigns_on_graceful_shutdown() {
     let first = group.wait_for_leader(None);
     assert_eq!(group.members[first].terminate(), Some(0));
     let log = group.members[first].log();
-    assert_eq!(log.matches("exiting the container").count(), 1, "{log}");
+    assert_eq!(log.matches("the container is exiting").count(), 1, "{log}");
     let second = group.wait_for_leader(Some(first));
     let election = group.members[second].status().election.unwrap();
     assert_eq!(election.leader, group.members[second].name, "{log}");

@@ -129,7 +129,7 @@ fn invalid_manual_calls_are_rejected_with_a_reason() {
         ),
         (
             &["join"],
-            "join modifies state and may overlap with a call by the agent: add --changing",
+            "the `join` command modifies state and may overlap with a call by the agent: add --changing",
         ),
         (
             &["health", "cluster=5"],

@@ -218,14 +218,14 @@ fn a_terminated_leader_serves_its_spool_until_the_archiver_has_the_tail() {
     assert_eq!(mover.get("/v1/log/0001").unwrap().body, "last");
     drop(mover.request("DELETE", "/v1/log-tail", "", b""));
     assert_eq!(member.exit_code(), Some(0));
-    assert!(!member.log().contains("did not confirm"));
+    assert!(!member.log().contains("waiting for the archiver"));
 }
 
 #[test]
 fn a_follower_does_not_wait_for_the_archiver() {
     let (mut member, _) = archived_member(false, 0);
     assert_eq!(member.terminate(), Some(0));
-    assert!(!member.log().contains("did not confirm"));
+    assert!(!member.log().contains("waiting for the archiver"));
 }
 
 #[test]

@@ -35,7 +35,7 @@ fn a_single_failed_poll_is_retried_and_keeps_the_status() {
     let log = |text: &str| member.log().contains(text);
     member.wait("the poll is retried", || {
         assert!(member.status().health.is_some(), "health was discarded");
-        log("role checks succeed again")
+        log("role checks are succeeding again")
     });
     assert!(log("role check of the engine failed"));
 }
@@ -65,7 +65,7 @@ fn an_engine_that_is_not_up_in_time_is_restarted() {
     member.send_view(&view(1, false));
     member.post(&operation("found", OperationAction::Verb(Verb::Found)));
     member.wait("a second start", || member.status().engine.starts >= 2);
-    assert!(member.log().contains("not up within startup.maxSeconds"));
+    assert!(member.log().contains("within the startup timeout"));
 }
 
 #[test]

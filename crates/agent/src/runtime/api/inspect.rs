@@ -28,7 +28,7 @@ pub fn run(settings: &Settings) -> ExitCode {
     let served = match executor {
         Ok(executor) => tokio::task::LocalSet::new().block_on(&executor, serve(settings)),
         Err(error) => Err(RuntimeError::Start {
-            what: "cannot start the async executor".to_owned(),
+            what: "the agent cannot start the async executor".to_owned(),
             error,
         }),
     };

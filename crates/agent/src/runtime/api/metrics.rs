@@ -23,7 +23,7 @@ impl Runtime {
         let started = started.map(|at| {
             (
                 "engine_start_time_seconds",
-                "When the engine was started.",
+                "Start time of the database engine, in seconds since the Unix epoch.",
                 at,
             )
         });
@@ -55,7 +55,7 @@ impl Runtime {
         [
             (
                 "engine_up",
-                "Whether the engine runs.",
+                "Whether the database engine is running.",
                 (state.phase() == EnginePhase::Running).into(),
             ),
             (
@@ -70,12 +70,12 @@ impl Runtime {
             ),
             (
                 "engine_starts_total",
-                "Number of engine starts.",
+                "Number of times the database engine was started.",
                 state.engine.starts.into(),
             ),
             (
                 "engine_crashes_total",
-                "Number of unplanned engine exits.",
+                "Number of times the database engine exited unexpectedly.",
                 state.counters.crashes,
             ),
             (
@@ -90,7 +90,7 @@ impl Runtime {
             ),
             (
                 "operations_running",
-                "Number of running operations.",
+                "Number of operations that the agent is running on this member.",
                 running.count() as u64,
             ),
             (
@@ -130,7 +130,7 @@ fn memory(runtime: &Runtime) -> String {
         let bytes = (String::new(), process::resident_bytes(pid).unwrap_or(0));
         metric(
             &format!("agent_{part}_resident_bytes"),
-            "Resident memory of the process.",
+            "Resident memory of the agent process, in bytes.",
             [bytes],
         )
     });

@@ -89,7 +89,10 @@ async fn data(
     // Validate the segment name, because the verb may use it in a path.
     let segment = call.params.get("segment");
     if segment.is_some_and(|name| !name.as_str().is_some_and(is_segment_name)) {
-        return Ok(error(StatusCode::BAD_REQUEST, "invalid log segment name"));
+        return Ok(error(
+            StatusCode::BAD_REQUEST,
+            "the request contains an invalid log segment name",
+        ));
     }
     if let Some(parameter) = call.params.get_mut("directory") {
         let directory =
@@ -133,18 +136,19 @@ fn refusal(runtime: &Runtime, verb: Verb) -> Option<(StatusCode, &'static str)> 
     };
     let leads = || fresh(state.role.as_ref(), manifest).is_some_and(|role| role.writable);
     let (is_allowed, why) = match verb {
-        Verb::Backup | Verb::Verify => (state.is_ready(manifest), "the engine is not ready"),
+        Verb::Backup | Verb::Verify => (
+            state.is_ready(manifest),
+            "cannot take or verify a backup: the engine is not ready",
+        ),
         Verb::RotateLog => (
             state.is_running() && state.log.is_some() && leads(),
-            "cannot rotate the log: this member is not the leader, or has no spool directory for \
-             log archiving",
+            "cannot rotate the transaction log: this member must be the running leader and have log archiving enabled",
         ),
         Verb::Restore if manifest.restores_running() => (
             state.view.as_ref().is_some_and(|held| held.view.restoring)
                 && !state.history.restored
                 && state.is_ready(manifest),
-            "cannot accept backup data: the cluster is not being restored, or the engine is \
-             not ready",
+            "cannot accept backup data: the database must be in the process of a restore, and its engine must be ready",
         ),
         Verb::Restore => (
             awaits_restore(&state, &runtime.member.id),

@@ -28,7 +28,7 @@ pub async fn body<T: DeserializeOwned>(request: Request<Incoming>) -> Result<T, 
     let Ok(Ok(collected)) = collected else {
         return Err(error(
             StatusCode::BAD_REQUEST,
-            "the request body is too large or timed out",
+            "cannot read the request body within the size and time limits",
         ));
     };
     serde_json::from_slice(&collected.to_bytes()).map_err(|problem| {

@@ -260,7 +260,7 @@ async fn install_view(runtime: &Rc<Runtime>, held: VerifiedView) {
     if let Some(error) = &error {
         log::event(
             Level::Error,
-            "the operator's configuration cannot be stored; trying again",
+            "cannot save the configuration from the operator on the volume; retrying",
             &[("error", error)],
         );
         save_later(runtime);

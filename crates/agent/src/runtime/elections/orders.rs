@@ -49,7 +49,7 @@ pub async fn run(runtime: Rc<Runtime>) {
         match execute(&runtime, &image, &order, action).await {
             Ok(()) => failures = 0,
             Err(error) => {
-                let message = "cannot change the engine's role to leader, follower or read-only";
+                let message = "cannot change the replication role of the database engine";
                 log::event(Level::Warn, message, &[("error", &error)]);
                 failures += 1;
                 let pause = MAX_BACKOFF.min(Duration::from_millis(50 << failures.min(6)));

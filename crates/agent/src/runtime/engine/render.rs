@@ -21,13 +21,13 @@ const PLACEHOLDER: &str = "${secret:";
 pub enum RenderError {
     /// The `render` verb returned no command line (`argv`) for the engine.
     #[error(
-        "the image's command render returned no argv (command line); the first element of argv \
+        "the image's render command returned no argv (command line); the first element of argv \
          must be the engine's executable"
     )]
     NoArgv,
     /// A file is outside the allowed directories.
     #[error(
-        "the image's command render returned the file `{path}`, which is not below /run/db{}",
+        "the image's render command returned the file `{path}`, which is not below /run/db{}",
         if *.volumes { " or on a volume" } else { "; files on a volume need `owner: engine`" }
     )]
     ForbiddenPath {
@@ -37,7 +37,7 @@ pub enum RenderError {
         volumes: bool,
     },
     /// A file whose fields contradict each other or do not parse.
-    #[error("the image's command render returned the file `{path}`: {problem}")]
+    #[error("the image's render command returned the file `{path}`: {problem}")]
     File {
         /// Path of the configuration file that the `render` verb returned.
         path: String,
@@ -61,8 +61,7 @@ pub enum FileError {
     AmbiguousSource,
     /// A file on a volume refers to a secret.
     #[error(
-        "the file contains a placeholder for a secret, but secrets are written below /run/db \
-         only"
+        "the file contains a placeholder for a secret, but secrets may be written below /run/db only"
     )]
     SecretOnVolume,
     /// The mode is not an octal number up to 0777.

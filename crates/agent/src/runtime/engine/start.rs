@@ -169,8 +169,7 @@ impl Runtime {
         let written = disk::run_blocking(move || disk::replace(&path, &bytes?)).await;
         if let Err(error) = written {
             // If the agent restarts before the engine follows, the data is cloned again.
-            let message = "cannot record in which election term the data was cloned; if the agent \
-                restarts, it may clone the data again";
+            let message = "cannot record on the volume that this member's data was cloned; if the agent restarts, it may clone the data again";
             log::event(Level::Warn, message, &[("error", &error)]);
         }
     }
@@ -384,7 +383,7 @@ impl Runtime {
         let bytes = serde_json::to_vec(&self.state.borrow().last_good);
         let written = disk::run_blocking(move || disk::replace(&path, &bytes?)).await;
         if let Err(error) = written {
-            let message = "cannot store the last known good settings";
+            let message = "cannot save the engine's last known good settings";
             log::event(Level::Warn, message, &[("error", &error)]);
         }
     }
@@ -436,7 +435,7 @@ impl Runtime {
         if self.state.borrow().engine.running.is_some() {
             log::event(
                 Level::Warn,
-                "the engine did not stop in time, killing it",
+                "the engine did not stop in time; killing it",
                 &[("event", &LogEvent::EngineStopTimedOut)],
             );
             self.supervisor.send(ToSupervisor::KillEngine);

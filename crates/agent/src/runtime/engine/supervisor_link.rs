@@ -417,8 +417,7 @@ impl Runtime {
         if let Err(error) = &written {
             log::event(
                 Level::Warn,
-                "cannot save the running engine's state to the file that the agent reads after \
-                 a restart",
+                "cannot save the state of the running engine, which the agent needs if it restarts",
                 &[("error", error)],
             );
         }

@@ -212,8 +212,7 @@ impl Tunnel {
         }
         if !routes.view.link.serves {
             return Err(Error::other(
-                "the linked Database sends no data: it is not the writer of the replication \
-                 link, or no LinkGrant allows it to send",
+                "the linked Database sends no data: it must be the writer of the replication link and have a LinkGrant with spec.send set to true",
             ));
         }
         let target = hello.member.or(routes.leader);
@@ -232,7 +231,7 @@ impl Tunnel {
             .and_then(|it| routes.members.get(&it))
             .filter(|_| !hello.forwarded);
         let name = name.ok_or_else(|| {
-            Error::other("the linked Database has no leader, or does not have the requested member")
+            Error::other("cannot forward the replication connection: the requested member or leader of the linked Database was not found")
         })?;
         let onward = Hello {
             cluster: hello.cluster.clone(),

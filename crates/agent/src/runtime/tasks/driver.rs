@@ -140,7 +140,7 @@ async fn execute(runtime: &Rc<Runtime>, step: Step) -> Wait {
         (Step::Exit, _) => {
             log::event(
                 Level::Info,
-                "the engine has stopped, exiting the container",
+                "the engine has stopped, so the container is exiting",
                 &[],
             );
             let _ = tokio::time::timeout(RESIGN_TIMEOUT, resigned(runtime)).await;
@@ -174,7 +174,7 @@ fn recheck_volume(runtime: &Runtime) -> Wait {
         identity::claim(&runtime.state_directory, runtime.is_volume, &runtime.member),
         Volume::Unusable { .. }
     ) {
-        restart_runtime("the volume is usable now, restarting the agent's runtime process");
+        restart_runtime("the volume is now usable; restarting the agent's runtime process");
     }
     Wait::For(VOLUME_RETRY)
 }
@@ -222,7 +222,7 @@ async fn is_volume_in_use(runtime: &Rc<Runtime>) -> bool {
     let was_in_use = std::mem::replace(&mut runtime.state.borrow_mut().volume_in_use, in_use);
     if was_in_use && !in_use {
         restart_runtime(
-            "the other container has released the volume, restarting the agent's runtime \
+            "the other container has released the volume; restarting the agent's runtime \
              process",
         );
     }

@@ -82,7 +82,7 @@ pub async fn assess(runtime: &Runtime, starts: u32, health: Option<&HealthOutput
         Some(Symptom::Silent)
             if leads && lasted >= timeout && peers_can_take_over(runtime).await =>
         {
-            "the engine's health checks fail"
+            "the engine's health checks are failing"
         }
         Some(Symptom::Stuck | Symptom::Busy | Symptom::Silent) | None => return,
     };

@@ -318,7 +318,7 @@ pub async fn attempt(runtime: &Rc<Runtime>, id: &str, bootstrapping: bool) -> Ve
     entry.report.attempts += 1;
     if let Err(error) = write(runtime, entry.clone()).await {
         let message = format!(
-            "the operation was not started because its attempt cannot be journaled on disk: \
+            "the operation was not started because the agent cannot record the attempt on disk: \
              {error}"
         );
         amend(runtime, id, |report| {

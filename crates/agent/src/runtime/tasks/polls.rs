@@ -80,7 +80,7 @@ pub async fn run(runtime: Rc<Runtime>) {
                 Level::Warn
             };
             let message = if error.is_empty() {
-                "the engine's periodic health and role checks succeed again"
+                "the engine's periodic health and role checks are succeeding again"
             } else {
                 "a periodic health or role check of the engine failed"
             };
@@ -319,8 +319,7 @@ fn record_health(
             state.engine.restart_reason = Some(HUNG);
         } else if late && !hung {
             state.engine.restart_reason = Some(
-                "the engine was not up within startup.maxSeconds, the startup timeout in the \
-                 image's manifest",
+                "the engine did not finish starting within the startup timeout (startup.maxSeconds in the image's manifest)",
             );
         }
         true

@@ -56,7 +56,7 @@ pub async fn lead(runtime: Rc<Runtime>) {
             Err(error) => {
                 log::event(
                     Level::Warn,
-                    "cannot change the engine's role to leader, follower or read-only",
+                    "cannot change the replication role of the database engine",
                     &[("error", &error)],
                 );
                 let blocked = Blocked {
@@ -108,7 +108,8 @@ async fn execute(
         Action::Nothing => return Ok(()),
         Action::RestartFenced => {
             runtime.update(|state| {
-                state.engine.restart_reason = Some("the engine is writable but not the leader");
+                state.engine.restart_reason =
+                    Some("the engine accepts writes although this member is not the leader");
             });
             return wait_for_stop(runtime).await;
         }
@@ -194,7 +195,7 @@ pub async fn configure(runtime: Rc<Runtime>) {
 /// Why a configuration change was not applied.
 #[derive(Debug, thiserror::Error)]
 enum ReconfigureError {
-    #[error("reconfigure: {0}")]
+    #[error("the image's reconfigure command failed: {0}")]
     Call(CallError),
     #[error("the engine does not serve the configured certificate")]
     WrongCertificate,

@@ -69,7 +69,10 @@ pub async fn answer(runtime: &Rc<Runtime>, request: &OperationRequest) -> Option
 async fn switch_over(runtime: &Rc<Runtime>, subject: Option<&str>) -> Result<(), Refusal> {
     let to = Some(voter(runtime, subject.unwrap_or_default())?);
     if !runtime.state.borrow().leads {
-        let message = format!("{} is not the leader", runtime.member.id);
+        let message = format!(
+            "cannot switch over: member {} is not the leader",
+            runtime.member.id
+        );
         return Err((Exit::Failed, "NotTheLeader", message));
     }
     let has = |verb| runtime.image.as_ref().is_ok_and(|image| image.has(verb));
@@ -104,7 +107,7 @@ async fn recover(runtime: &Rc<Runtime>, request: &OperationRequest) -> Result<()
         let register = state.register.as_ref();
         register.is_some_and(|register| register.voters == desired)
     };
-    let why = "cannot recover the quorum: the database has a leader, or an election is in progress";
+    let why = "cannot recover the quorum: the database has a leader or is electing one";
     submit(runtime, Input::Recover { voters }, is_done, why).await
 }
 
@@ -118,7 +121,7 @@ async fn force_leadership(runtime: &Runtime, term: u64) -> Result<(), Refusal> {
             return Err((
                 Exit::Failed,
                 "NotRunning",
-                format!("the engine of {member} is not running"),
+                format!("cannot recover the quorum: the engine of {member} is not running"),
             ));
         }
         runtime.update(|state| state.force_after_term = Some(term));

@@ -36,7 +36,7 @@ impl Runtime {
             return Outcome::failed(
                 Exit::Failed,
                 "ManifestInvalid",
-                "the image's manifest cannot be used",
+                "the image's manifest cannot be used because it is missing or invalid",
             );
         };
         let rule = image.manifest.rule(call.verb);

@@ -45,10 +45,10 @@ pub enum CallError {
         blocker: Blocker,
     },
     /// The verb did not succeed and reported no reason.
-    #[error("the image's command returned {0:?} without a reason")]
+    #[error("the image's command returned the status {0:?} without a reason")]
     NoReason(Exit),
     /// The verb succeeded, but its output cannot be parsed.
-    #[error("the output of the image's command violates the standard for database images: {0}")]
+    #[error("the output of the image's command violates the Database Image Standard: {0}")]
     InvalidOutput(serde_json::Error),
 }
 
@@ -241,7 +241,7 @@ fn read_outcome(verb: Verb, timeout: u32, end: Option<CallEnd>, result_file: &Pa
         return Outcome::failed(
             Exit::Unknown,
             "CallLost",
-            format!("the process that ran the image's command {verb} was killed"),
+            format!("the process that ran the image's {verb} command was killed"),
         );
     };
     if let Some(error) = end.start_error {
@@ -251,7 +251,7 @@ fn read_outcome(verb: Verb, timeout: u32, end: Option<CallEnd>, result_file: &Pa
         return Outcome::failed(
             Exit::Failed,
             "CannotStart",
-            format!("the image's command {verb} cannot be started: {error}"),
+            format!("the image's {verb} command cannot be started: {error}"),
         );
     }
     match end.killed {
@@ -267,13 +267,13 @@ fn read_outcome(verb: Verb, timeout: u32, end: Option<CallEnd>, result_file: &Pa
                 Exit::Unknown,
                 CANCELLED,
                 format!(
-                    "the image's command {verb} was cancelled, for example by a leader change or a shutdown"
+                    "the image's {verb} command was cancelled, for example by a leader change or a shutdown"
                 ),
             );
         }
         Some(Killed::ResultTooLarge) => {
             let message = format!(
-                "the image's command {verb} wrote a result of more than {RESULT_BYTES} bytes"
+                "the image's {verb} command wrote a result of more than {RESULT_BYTES} bytes"
             );
             return Outcome::failed(Exit::Unknown, "ResultTooLarge", message);
         }
@@ -300,7 +300,7 @@ fn read_outcome(verb: Verb, timeout: u32, end: Option<CallEnd>, result_file: &Pa
     if has_no_reason && is_over {
         log_undefined_exit_code(verb, end.code);
         let how = process::describe_end((end.code, end.signal));
-        let message = format!("{verb} ended with {how}: {}", end.tail);
+        let message = format!("the image's {verb} command ended with {how}: {}", end.tail);
         result.error = Some(VerbError {
             code: "VerbFailed".to_owned(),
             message,
@@ -320,7 +320,7 @@ fn log_undefined_exit_code(verb: &str, code: Option<i32>) {
     if let Some(code) = code.filter(is_undefined) {
         log::event(
             Level::Warn,
-            "the image's command exited with a code that the standard does not define",
+            "the image's command exited with a code that the Database Image Standard does not define",
             &[
                 ("event", &LogEvent::UndefinedExitCode),
                 ("verb", &verb),
@@ -334,7 +334,7 @@ fn log_undefined_exit_code(verb: &str, code: Option<i32>) {
 #[derive(Debug, thiserror::Error)]
 enum ResultFileError {
     #[error(
-        "the result file of the image's command has {bytes} bytes, at most {RESULT_BYTES} are \
+        "the result file of the image's command has {bytes} bytes, but at most {RESULT_BYTES} are \
          allowed"
     )]
     TooLarge { bytes: u64 },
@@ -342,7 +342,7 @@ enum ResultFileError {
     NotAFile,
     #[error("the result file of the image's command cannot be read: {0}")]
     Unreadable(io::Error),
-    #[error("the result of the image's command violates the standard for database images: {0}")]
+    #[error("the result of the image's command violates the Database Image Standard: {0}")]
     Invalid(serde_json::Error),
 }
 
