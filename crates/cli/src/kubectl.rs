@@ -23,7 +23,7 @@ pub struct Kubectl {
 
 fn spawn_error(error: std::io::Error) -> anyhow::Error {
     if error.kind() == ErrorKind::NotFound {
-        anyhow!("this command needs kubectl in your PATH")
+        anyhow!("this command needs kubectl in your PATH. Install kubectl and try again")
     } else {
         error.into()
     }

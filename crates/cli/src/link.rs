@@ -14,17 +14,17 @@ use crate::table::{Output, table};
 /// Subcommands of `backlot fleet link`.
 #[derive(Debug, Subcommand)]
 pub enum Verb {
-    /// Make the other Database the writer, without losing writes.
+    /// Move writes to the other Database of a DatabaseLink, without losing data.
     Switchover {
-        /// Site of the new writer, or `source` or `target`.
+        /// Database that will accept writes: the name of its site, `source` or `target`.
         to: String,
-        /// Force a failover, losing unreplicated writes. Takes the link's confirmation token.
+        /// Force a failover, losing unreplicated writes. Pass the token from `fleet link NAME`.
         #[arg(long, value_name = "TOKEN")]
         force: Option<String>,
     },
-    /// Discard the data of the Database that is not the writer, and copy the writer's data to it.
+    /// Delete all data of the replica Database, and replace it with a copy of the primary's data.
     Reseed {
-        /// The confirmation token shown by `fleet link NAME`.
+        /// Token that confirms the data loss, as shown by `fleet link NAME`.
         token: String,
     },
 }
@@ -55,7 +55,7 @@ pub async fn run(
 ) -> Result<()> {
     let link = api.get(name).await?;
     let status = link.status.as_ref().context(
-        "the hub has not processed this DatabaseLink yet. Check that the hub is running",
+        "the hub has not processed this DatabaseLink yet. Check that the hub is running in the current cluster",
     )?;
     let Some(verb) = verb else {
         return output.print(&link, |_| text(&link, status));
@@ -124,7 +124,7 @@ fn spec_patch(link: &DatabaseLink, status: &DatabaseLinkStatus, verb: &Verb) -> 
             };
             let [side] = Side::BOTH.into_iter().filter(is_named).collect::<Vec<_>>()[..] else {
                 bail!(
-                    "specify the new writer as source ({}) or target ({})",
+                    "cannot identify the Database to switch over to: specify the new writer as source ({}) or target ({})",
                     link.spec.source,
                     link.spec.target
                 );

@@ -72,32 +72,34 @@ impl ClusterCommand<DatabaseRef> {
 enum Command {
     /// Show the members, operations and conditions of a Database.
     Status(ClusterCommand<diagnostics::ShowArguments>),
-    /// Preview a change: which members restart or move, in which order, and whether it is refused.
+    /// Preview a Database change: whether it is allowed, and which members restart or move.
     Plan(ClusterCommand<plan::PlanArguments>),
-    /// Show the plan, then apply the file unless it would be refused.
+    /// Preview the changes in a file of Database manifests, and apply them if they are allowed.
     Apply(ClusterCommand<plan::ApplyArguments>),
-    /// Approve a pending plan and wait for it to complete.
+    /// Approve the pending change plan of a Database and wait for it to complete.
     Approve {
         #[command(flatten)]
         common: ClusterCommand<DatabaseRef>,
-        /// Hash of the plan, as shown by `plan` and `status`.
+        /// Hash of the change plan to approve, as shown by the `plan` and `status` commands.
         hash: String,
     },
-    /// List the settings of a class: allowed values, defaults, and whether they require a restart.
+    /// List the settings of a DatabaseClass, with allowed values, defaults and restart
+    /// requirements.
     Explain(ClusterCommand<explain::QueryArguments>),
-    /// Query Databases across sites, and control rollouts and links. Requires the hub's context.
+    /// Manage Databases, rollouts and replication links across clusters. Run it against the hub
+    /// cluster.
     Fleet(ClusterCommand<fleet::Arguments>),
-    /// Print a Grafana dashboard for the Databases of a type.
+    /// Print a Grafana dashboard for all Databases of one database type.
     Dashboard(ClusterCommand<explain::Class>),
     /// Wait until a Database matches its spec: ready with no change in progress, or stopped.
     Wait(ClusterCommand<DatabaseRef>),
-    /// Perform a rolling restart, replacing one pod at a time.
+    /// Perform a rolling restart of a Database, replacing one pod at a time.
     Restart(ClusterCommand<DatabaseRef>),
-    /// Make another member the leader, without losing writes.
+    /// Make another member the leader of a Database, without losing writes.
     Switchover {
         #[command(flatten)]
         common: ClusterCommand<DatabaseRef>,
-        /// The new leader. Defaults to the most up-to-date follower.
+        /// Member to promote to leader. Defaults to the most up-to-date follower.
         #[arg(long)]
         to: Option<String>,
     },
@@ -105,26 +107,27 @@ enum Command {
     Rebuild {
         #[command(flatten)]
         common: ClusterCommand<DatabaseRef>,
-        /// The member, e.g. orders-1.
+        /// Name of the member to replace, for example orders-1.
         member: String,
     },
-    /// Run a maintenance task. Use `explain` to list the available tasks.
+    /// Run a maintenance task on a Database. Use `explain` to list the available tasks.
     Maintain {
         #[command(flatten)]
         common: ClusterCommand<DatabaseRef>,
-        /// Name of the task.
+        /// Name of the maintenance task to run.
         task: String,
     },
-    /// Cancel the unfinished operations of a Database. Steps that are already running finish.
+    /// Cancel the unfinished operations of a Database. Running steps are not interrupted.
     Cancel {
         #[command(flatten)]
         common: ClusterCommand<DatabaseRef>,
-        /// Only cancel this DatabaseOperation.
+        /// Name of the DatabaseOperation to cancel. Defaults to all unfinished operations.
         operation: Option<String>,
     },
-    /// Open the engine's shell in a temporary pod, with the application's credentials.
+    /// Open the database's command-line client in a temporary pod, with the application's
+    /// credentials.
     Connect(ClusterCommand<connect::Arguments>),
-    /// Print the logs of all members, or of one.
+    /// Print the logs of one or all members of a Database.
     Logs(ClusterCommand<diagnostics::Logs>),
     /// Print the events of a Database and its members.
     Events(ClusterCommand<diagnostics::ShowArguments>),
@@ -132,20 +135,20 @@ enum Command {
     Top(ClusterCommand<diagnostics::ShowArguments>),
     /// Print a shell completion script.
     Completion {
-        /// The shell.
+        /// Shell for which to print the completion script.
         shell: Shell,
     },
-    /// Stop all members. Volumes and credentials are kept.
+    /// Stop all members of a Database. Volumes and credentials are kept.
     Stop(ClusterCommand<DatabaseRef>),
     /// Start a Database that is stopped.
     Start(ClusterCommand<DatabaseRef>),
-    /// Recreate the claims and the Secret of a Database from its retained volumes, for example
-    /// after its namespace was deleted. For administrators: it patches the volumes.
+    /// Recreate the PersistentVolumeClaims and the Secret of a Database from its retained volumes,
+    /// for example after its namespace was deleted. Requires permission to patch PersistentVolumes.
     Adopt(ClusterCommand<adopt::Arguments>),
     /// Back up a Database now and wait for the backup to complete.
     Backup(ClusterCommand<backups::BackupArguments>),
-    /// List the backups in a BackupStore, including those of deleted Databases and namespaces. For
-    /// administrators: it runs a pod in the operator's namespace.
+    /// List the backups in a BackupStore, including those of deleted Databases and namespaces.
+    /// Requires permission to run a pod in the operator's namespace.
     Backups(ClusterCommand<backups::QueryArguments>),
     /// Download one archived log segment without Kubernetes, for use as an engine's restore
     /// command.

@@ -79,7 +79,7 @@ struct SpecRefused(String);
 pub async fn set_stopped(client: Client, database_ref: DatabaseRef, stopped: bool) -> Result<()> {
     ensure!(
         !database_ref.get(&client).await?.spec.paused,
-        "spec.paused is set. Unset it first; nothing was changed"
+        "cannot stop or start the Database while spec.paused is set. Unset it first; nothing was changed"
     );
     let patch = Patch::Merge(json!({"spec": {"stopped": stopped.then_some(true)}}));
     let api = database_ref.api::<Database>(&client);
@@ -88,7 +88,7 @@ pub async fn set_stopped(client: Client, database_ref: DatabaseRef, stopped: boo
         .await?;
     ensure!(
         edited.spec.stopped == stopped,
-        "the installed Database CRD has no spec.stopped field. Apply the chart's crds/ directory"
+        "the installed Database CRD has no spec.stopped field. Update the CRDs by applying the Helm chart's crds/ directory"
     );
     let name = database_ref.database.clone();
     let outcome = wait(client, database_ref).await;
@@ -166,7 +166,7 @@ fn is_plan_blocked(database: &Database, status: &DatabaseStatus) -> bool {
 fn is_done(database: &Database) -> Result<bool> {
     ensure!(
         !database.spec.paused,
-        "spec.paused is set, so nothing changes until you unset it"
+        "spec.paused is set, so the operator does not reconcile the Database. Unset it to continue"
     );
     if database.spec.stopped {
         return Ok(is_stopped(database));

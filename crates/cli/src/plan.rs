@@ -20,13 +20,13 @@ use crate::table::Output;
 /// Arguments of `backlot plan`.
 #[derive(Args, Debug)]
 pub struct PlanArguments {
-    /// Show the pending changes of this existing Database.
+    /// Name of an existing Database whose pending changes to show.
     #[arg(value_parser = without_kind, required_unless_present = "filename", conflicts_with = "filename")]
     database: Option<String>,
     /// File with the Database manifests to preview, or - for standard input.
     #[arg(long, short)]
     filename: Option<PathBuf>,
-    /// Namespace of the Databases. Defaults to the namespace of the context.
+    /// Namespace of the Databases. Defaults to the namespace of the kubeconfig context.
     #[arg(long, short)]
     namespace: Option<String>,
     #[command(flatten)]
@@ -36,11 +36,11 @@ pub struct PlanArguments {
 /// Arguments of `backlot apply`.
 #[derive(Args, Debug)]
 pub struct ApplyArguments {
-    /// File with Database manifests, or - for standard input. The classes and namespaces must
-    /// exist.
+    /// File with Database manifests, or - for standard input. Their DatabaseClasses and
+    /// namespaces must exist.
     #[arg(long, short)]
     filename: PathBuf,
-    /// Namespace of the Databases. Defaults to the namespace of the context.
+    /// Namespace of the Databases. Defaults to the namespace of the kubeconfig context.
     #[arg(long, short)]
     namespace: Option<String>,
     /// Wait until every Database matches its spec.
@@ -116,7 +116,7 @@ pub async fn approve(client: Client, database_ref: DatabaseRef, hash: String) ->
     let pending = pending.with_context(|| format!("Database {name} has no pending plan"))?;
     ensure!(
         pending.hash == hash,
-        "the pending plan has a different hash. To review it, run: kubectl backlot plan {name}"
+        "the pending plan has a different hash from the one you specified, so it was not approved. To review it, run: kubectl backlot plan {name}"
     );
     let patch = Patch::Merge(json!({"metadata": {"annotations": {labels::APPROVED: hash}}}));
     database_ref

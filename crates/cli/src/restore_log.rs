@@ -18,21 +18,21 @@ const ABORT_RECOVERY: u8 = 255;
 /// Arguments of `backlot restore-log`.
 #[derive(Args, Debug)]
 pub struct Arguments {
-    /// A YAML file with the BackupStore, or a directory with the store's content.
+    /// Path to a BackupStore manifest in YAML, or to a directory that contains the backups.
     #[arg(long)]
     store: PathBuf,
-    /// A directory with one file for each entry of the store's Secret.
+    /// Directory with the credentials: one file for each key of the BackupStore's Secret.
     #[arg(long)]
     secret: PathBuf,
-    /// The source Database, as NAMESPACE/NAME.
+    /// Database whose archived log to read, as NAMESPACE/NAME.
     #[arg(long)]
     database: String,
-    /// Name or snapshot id of the backup from which recovery starts.
+    /// Name or snapshot ID of the backup from which recovery starts.
     #[arg(long)]
     backup: String,
-    /// Name of the segment.
+    /// Name of the archived log segment to download.
     segment: String,
-    /// The file to write.
+    /// Path to which the downloaded log segment is written.
     destination: PathBuf,
 }
 
@@ -72,7 +72,9 @@ fn download(arguments: &Arguments) -> Result<bool> {
         let manifest: BackupStore = serde_norway::from_slice(&manifest).with_context(invalid)?;
         match manifest.spec.location() {
             StoreLocation::Claim => {
-                bail!("--store: the store is a volume; pass the directory where it is mounted")
+                bail!(
+                    "--store: the BackupStore uses a PersistentVolumeClaim; pass the directory where it is mounted"
+                )
             }
             place => Store::open(runtime.handle(), &place, secret)?,
         }

@@ -59,7 +59,7 @@ impl Kit {
             &self.password()?,
             WORKLOAD_TIMEOUT,
         )
-        .context("writing failed")?;
+        .context("writing test records failed")?;
         self.records = records;
         Ok(())
     }
@@ -73,7 +73,7 @@ impl Kit {
     pub fn write_more(&mut self) -> Result<()> {
         let hosts = self.hosts(&self.bound_members());
         self.workload("write", 1, &hosts, &self.password()?, WORKLOAD_TIMEOUT)
-            .context("writing failed")?;
+            .context("writing test records failed")?;
         self.verify()?;
         self.write(self.records + 20)
     }
@@ -228,7 +228,7 @@ impl Kit {
         outcome: Result<T>,
     ) -> Result<()> {
         let checked = self.claims.manifest.refusals.check(expected, outcome);
-        checked.or_else(|why| bail!("{attempt}: {why}"))
+        checked.or_else(|why| bail!("the check of {attempt} failed: {why}"))
     }
 
     /// Waits for a client container, and kills it after `limit`.
@@ -263,7 +263,8 @@ impl Kit {
     /// Fails if the Database or its binding is missing or invalid.
     pub fn binding(&self) -> Result<BTreeMap<String, String>> {
         let status = self.database()?.status;
-        let status = status.context("the Database has no status")?;
+        let status =
+            status.context("the operator has not reported a status for the Database under test")?;
         let name = status
             .binding
             .context("the Database's status does not name its binding Secret (connection details)")?
@@ -278,7 +279,9 @@ impl Kit {
     /// Fails if the Secret is missing or a value is not UTF-8.
     pub fn entries(&self, name: &str) -> Result<BTreeMap<String, String>> {
         let secret: Option<Secret> = self.world.server.get(NAMESPACE, name);
-        let data = secret.context("the binding Secret is missing")?.data;
+        let data = secret
+            .context("the Database's binding Secret (connection details) is missing")?
+            .data;
         let entries = data.unwrap_or_default().into_iter();
         entries
             .map(|(key, value)| Ok((key, String::from_utf8(value.0)?)))

@@ -51,7 +51,7 @@ fn read(engine: &Engine, container: &str, content_of: &str) -> Result<Vec<Entry>
     let output = child
         .stdout
         .take()
-        .context("the export command has no stdout")?;
+        .context("cannot read the standard output of the container export command")?;
     let mut archive = tar::Archive::new(std::io::BufReader::new(output));
     let mut found: Vec<Entry> = vec![];
     let mut links = BTreeMap::new();

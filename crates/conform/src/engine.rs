@@ -171,9 +171,12 @@ impl Engine {
 /// Fails if the command cannot be started or exits with an error. The error includes the last line
 /// of stderr.
 pub fn capture(command: &mut Command) -> Result<String> {
-    let output = command
-        .output()
-        .with_context(|| format!("cannot start {}", command.get_program().display()))?;
+    let output = command.output().with_context(|| {
+        format!(
+            "cannot start the program {}",
+            command.get_program().display()
+        )
+    })?;
     if output.status.success() {
         return Ok(String::from_utf8_lossy(&output.stdout)
             .trim_end()

@@ -42,7 +42,9 @@ impl Hub {
                 }
                 let refused = reconcile(&server).err();
                 let mut lines = diagnostics(&server);
-                lines.extend(refused.map(|it| format!("retrying: {it}")));
+                lines.extend(refused.map(|it| {
+                    format!("retrying the DatabaseLink reconciliation after an error: {it}")
+                }));
                 for line in lines.iter().filter(|it| !before.contains(*it)) {
                     drop(writeln!(log, "{:.3} {line}", Timestamp::now()));
                 }
@@ -68,7 +70,7 @@ pub fn diagnostics(server: &ApiServer) -> Vec<String> {
         let status = link.status?;
         let it = status.decision?;
         Some(format!(
-            "link in epoch {}, {:?}, writer {:?}: {}",
+            "the DatabaseLink is in epoch {} and phase {:?}, and its writer is the {:?} Database: {}",
             it.epoch, it.phase, it.writer, status.summary
         ))
     });

@@ -133,7 +133,7 @@ impl Kit {
             }
             if Instant::now() > end {
                 bail!(
-                    "timed out after {} s waiting for: {what}. {}",
+                    "timed out after {} s waiting until {what}. {}",
                     limit.as_secs(),
                     self.diagnostics()
                 );
@@ -143,7 +143,7 @@ impl Kit {
                 if let Some(member) = self.crash_looping_member(start) {
                     let diagnostics = self.diagnostics();
                     bail!(
-                        "stopped waiting for: {what}. The engine of {member} is crash-looping. {diagnostics}"
+                        "the engine of member {member} is crash-looping, so the test stopped waiting until {what}. {diagnostics}"
                     );
                 }
             }
@@ -172,13 +172,13 @@ impl Kit {
             .server
             .create(&class)
             .map_err(|refused| anyhow!("{refused}"))?;
-        self.wait("the operator inspects the image", self.timeout, || {
+        self.wait("the operator has inspected the image", self.timeout, || {
             let class: Option<DatabaseClass> = self.world.server.get("", NAME);
             let condition = class.and_then(|class| class.status?.conditions.into_iter().next());
             match condition {
                 Some(ready) if ready.status == "True" => Ok(Some(())),
                 Some(ready) if ready.reason == "ImageRefused" => {
-                    bail!("the operator refuses the image: {}", ready.message)
+                    bail!("the operator rejected the image: {}", ready.message)
                 }
                 _ => Ok(None),
             }
@@ -540,7 +540,7 @@ impl Kit {
         let line = output.lines().last().unwrap_or_default();
         serde_json::from_str(line).with_context(|| {
             format!(
-                "{} on {member} returned invalid output: {line}",
+                "the image's `{}` command on member {member} returned invalid output: {line}",
                 verb.name()
             )
         })
@@ -566,7 +566,7 @@ impl Kit {
             .map(|error| format!("{}: {}", error.code, error.message));
         ensure!(
             response.exit == exit,
-            "{} on {member} returned {:?} instead of {exit:?} ({})",
+            "the image's `{}` command on member {member} returned {:?} instead of {exit:?} ({})",
             verb.name(),
             response.exit,
             output.unwrap_or_else(|| "without an error message".to_owned()),

@@ -116,7 +116,7 @@ impl Machine {
         let found = self.pods.iter().find(|((_, name), _)| name == pod);
         found
             .map(|(_, running)| running.container.as_str())
-            .with_context(|| format!("{pod} has no container"))
+            .with_context(|| format!("pod {pod} has no container"))
     }
 
     /// Returns the current IP address of a pod.
@@ -144,7 +144,7 @@ impl Machine {
     /// Fails if the pod has no container.
     pub fn memory(&self, pod: &str) -> Result<PathBuf> {
         let found = self.pods.iter().find(|((_, name), _)| name == pod);
-        let (_, running) = found.with_context(|| format!("{pod} has no container"))?;
+        let (_, running) = found.with_context(|| format!("pod {pod} has no container"))?;
         Ok(self.directories.memory.join("pods").join(&running.uid))
     }
 

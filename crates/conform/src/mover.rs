@@ -118,7 +118,11 @@ impl Mover<'_> {
     ///
     /// Fails if the job has no cluster, keys or members.
     pub fn member(&self) -> Result<Arc<dyn Member>> {
-        let cluster = self.task.clusters().first().context("no cluster")?;
+        let cluster = self
+            .task
+            .clusters()
+            .first()
+            .context("the backup or restore job does not specify a database cluster")?;
         let first = self.connect(cluster)?.members.into_iter().next();
         first.context("the backup or restore job lists no database members")
     }

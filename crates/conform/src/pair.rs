@@ -356,7 +356,7 @@ impl Pair {
     pub fn mirror_refuses_writes(&self) -> Result<()> {
         let written = self.on_mirror("write", 1, self.time_to_write(1)?)?;
         let attempt = format!(
-            "a write to {}, which is not the primary Database of the link",
+            "a write to the read-only replica Database {}",
             self.mirror.name
         );
         self.mirror
@@ -433,10 +433,17 @@ impl Kit {
     ///
     /// Fails if [`Kit::wait`] fails.
     pub fn wait_role(&self, role: LinkRole) -> Result<()> {
-        self.wait(&format!("{} is {role:?}", self.name), self.timeout, || {
-            let local_link = self.local_link().unwrap_or_default();
-            Ok((local_link.role == Some(role) && local_link.confirmed).then_some(()))
-        })
+        self.wait(
+            &format!(
+                "Database {} has the role {role:?} in its replication link",
+                self.name
+            ),
+            self.timeout,
+            || {
+                let local_link = self.local_link().unwrap_or_default();
+                Ok((local_link.role == Some(role) && local_link.confirmed).then_some(()))
+            },
+        )
     }
 }
 

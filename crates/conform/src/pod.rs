@@ -55,7 +55,12 @@ pub fn make_volumes(
         .context("the pod has no volume for the agent")?
         .join("backlot-agent");
     if !installed.exists() {
-        fs::copy(agent, &installed).with_context(|| format!("cannot copy {}", agent.display()))?;
+        fs::copy(agent, &installed).with_context(|| {
+            format!(
+                "cannot copy the agent binary {} into the pod",
+                agent.display()
+            )
+        })?;
         fs::set_permissions(&installed, fs::Permissions::from_mode(0o755))?;
     }
     Ok(volumes)
@@ -105,7 +110,7 @@ pub fn fill_secrets(
 ///
 /// # Errors
 ///
-/// Fails if the pod has no command or mounts an undefined volume.
+/// Fails if the pod's container specifies no command or mounts an undefined volume.
 pub fn arguments(
     spec: &Value,
     namespace: &str,
@@ -159,7 +164,9 @@ pub fn arguments(
         .flatten()
         .map(text)
         .collect();
-    let (program, rest) = command.split_first().context("the pod has no command")?;
+    let (program, rest) = command
+        .split_first()
+        .context("the pod's container specifies no command")?;
     arguments.extend(["--entrypoint".to_owned(), program.clone(), image.to_owned()]);
     arguments.extend(rest.iter().cloned());
     Ok(arguments)

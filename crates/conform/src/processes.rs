@@ -211,7 +211,7 @@ pub fn leaks(init_pid: i32, values: &[(String, String)]) -> BTreeSet<String> {
             for (name, value) in values {
                 if contains(&text, value.as_bytes()) {
                     found.insert(format!(
-                        "secret {name} appears in the {place} of {}",
+                        "secret {name} is exposed in /proc/PID/{place} of process {}",
                         String::from_utf8_lossy(program)
                     ));
                 }

@@ -71,7 +71,7 @@ pub fn run(options: &Options) -> Result<Results> {
     }
     if !options.agent.is_file() {
         bail!(
-            "the agent {} is not a file: pass the static binary with --agent",
+            "cannot find the agent binary at {}: pass the path of a statically linked backlot-agent with --agent",
             options.agent.display()
         );
     }
@@ -81,7 +81,11 @@ pub fn run(options: &Options) -> Result<Results> {
     let started = Instant::now();
     let engine = Engine::find(options.engine.as_deref())?;
     report::check_folder(&options.results)?;
-    print_line(&format!("{} with {}", options.image, engine.name()));
+    print_line(&format!(
+        "testing image {} with {}",
+        options.image,
+        engine.name()
+    ));
     let image = InspectedImage::of(&engine, &options.image)?;
     let mut results = Results {
         standard: backlot_standard::STANDARD.to_owned(),
@@ -195,7 +199,7 @@ fn run_static_checks(
             has_passed || !matches!(check, "image-is-for-this-machine" | "verbs-are-there");
     }
     if !is_usable && options.level > 0 {
-        print_line("  the image is not runnable: skipping levels above 0");
+        print_line("  skipping conformance levels above 0, because the image cannot be run");
     }
     is_usable.then_some(claims)
 }
@@ -239,7 +243,7 @@ fn run_live_checks(
     let directories = Directories::of(&run, &options.results);
     if options.keep {
         print_line(&format!(
-            "  kept: containers and network {run}, {} and {}",
+            "  keeping the containers and network of run {run}, and the directories {} and {}",
             directories.memory.display(),
             directories.disk.display()
         ));
@@ -335,7 +339,7 @@ fn run_check(kit: &mut Kit, check: &Check, results: &mut Results) {
         clear(kit);
         return report_outcome(
             results,
-            outcome(Verdict::NotTested, format!("setup failed: {error:#}")),
+            outcome(Verdict::NotTested, format!("test setup failed: {error:#}")),
         );
     }
     let started = Instant::now();
@@ -381,7 +385,9 @@ fn check_verb_results(kit: &Kit, level: u8) -> Result<()> {
                 .filter(|line| line.contains(&LogEvent::UndefinedExitCode.pattern()))
                 .find_map(parse_warning)
         {
-            bail!("{member} logged: {warning} (exit code not defined in SPEC 7.1)");
+            bail!(
+                "{member} logged: {warning} (the image standard does not define this exit code; see SPEC.md section 7.1)"
+            );
         }
     }
     Ok(())

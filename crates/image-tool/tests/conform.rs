@@ -66,9 +66,7 @@ fn unknown_check_and_missing_agent_fail_early() {
     assert!(stderr.contains("crash-loses-nothing"), "{stderr}");
     let stderr = startup_error(&conform(&["--agent", "/nowhere/agent"], "/usr/bin:/bin"));
     assert!(
-        stderr.contains(
-            "the agent /nowhere/agent is not a file: pass the static binary with --agent"
-        ),
+        stderr.contains("cannot find the agent binary at /nowhere/agent"),
         "{stderr}"
     );
 }

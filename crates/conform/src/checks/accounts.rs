@@ -20,7 +20,7 @@ pub fn skip_reason(claims: &Claims) -> Option<&'static str> {
     single(claims).or_else(|| {
         grants(claims, Access::Write)
             .is_empty()
-            .then_some("the manifest has no `accounts.grants[].workload`")
+            .then_some("the image's manifest declares no account grant for the test workload (`accounts.grants[].workload`)")
     })
 }
 
@@ -79,7 +79,9 @@ impl<'a> User<'a> {
                 .filter(|it| it.status == "True" && output.contains(fragment))
                 .map(drop))
         });
-        waited.with_context(|| format!("DatabaseAccount status: {output}"))?;
+        waited.with_context(|| {
+            format!("the DatabaseAccount did not reach the expected state (last status: {output})")
+        })?;
         let secret = self.get().and_then(|it| it.status?.binding);
         let mut binding = self.kit.entries(
             &secret
@@ -142,7 +144,11 @@ pub fn grants_are_enforced(kit: &mut Kit) -> Result<()> {
     user.expect_access(&reader, "verify")?;
     let (hosts, more) = (kit.hosts(&kit.bound_members()), kit.records + 1);
     let wrote = kit.workload_as(&reader, ("write", more), &hosts, REFUSAL_TIMEOUT);
-    kit.expect_refusal(Refusal::Authorization, "a write with a Read grant", wrote)?;
+    kit.expect_refusal(
+        Refusal::Authorization,
+        "a write by a read-only account",
+        wrote,
+    )?;
     let found = kit.workload("verify", more, &hosts, &kit.password()?, kit.timeout);
     let found = found.unwrap_or_else(|error| error.to_string());
     ensure!(
@@ -173,10 +179,13 @@ pub fn passwords_overlap(kit: &mut Kit) -> Result<()> {
              be valid",
     )?;
     user.expect_access(&new, "write")
-        .context("login failed with the new password")?;
+        .context("login failed with the account's new password after the rotation")?;
     user.edit(|it| it.spec.rotation.overlap = Some("0s".to_owned()))?;
     user.expect_access(&user.wait_ready("can connect")?, "write")?;
-    user.expect_locked_out(&old, "a login with the old password")?;
+    user.expect_locked_out(
+        &old,
+        "a login with the account's old password after the rotation",
+    )?;
     user.delete()?;
     kit.passwords.extend([old.password, new.password]);
     Ok(())

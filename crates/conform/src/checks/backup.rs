@@ -30,7 +30,8 @@ const MAX_ATTEMPTS: usize = 4;
 /// Returns the reason to skip the backup checks, if any.
 pub fn skip_reason(claims: &Claims) -> Option<&'static str> {
     let has_none = claims.manifest.backup.is_none();
-    super::no_workload(claims).or(has_none.then_some("the manifest has no `backup`"))
+    super::no_workload(claims)
+        .or(has_none.then_some("the image's manifest declares no backup method"))
 }
 
 /// Returns the reason to skip the backup checks that need three members, if any.
@@ -101,7 +102,7 @@ pub fn under_load(kit: &mut Kit) -> Result<()> {
         let written = load
             .join()
             .map_err(|_| anyhow!("the thread that writes test records panicked"))?;
-        outcome.and(written.context("writing during a backup failed"))
+        outcome.and(written.context("writing test records failed during a backup"))
     })?;
     let size = min_members(&kit.claims);
     recreate_from_backup(kit, &backup, size)?;
@@ -170,7 +171,7 @@ fn send_broken_streams(
             .and_then(|_| call("end", None, &mut |_| Ok(())))
         {
             Ok(_) => bail!(
-                "`restore` reported success after only {} of {} bytes",
+                "the image's `restore` command reported success after receiving only {} of the backup's {} bytes",
                 length.unwrap_or(0),
                 stream.len()
             ),
@@ -191,11 +192,11 @@ fn send_broken_streams(
         drop(send(last, &mut interrupted_stream));
     }
     kit.wait(
-        "`restore` accepts a complete backup",
+        "the image's `restore` command accepts a complete backup",
         kit.timeout,
         || match send_first(streams.len()) {
             Err(error) if is_final(&error) => Err(error.context(
-                "`restore` rejected a complete backup after earlier attempts were interrupted",
+                "the image's `restore` command rejected a complete backup after earlier attempts were interrupted",
             )),
             outcome => Ok(outcome.ok()),
         },

@@ -17,7 +17,10 @@ pub fn names_the_members(kit: &mut Kit) -> Result<()> {
     let known: Vec<&str> = hosts.chain([service.as_str()]).collect();
     let uri = entry("uri");
     let addresses = addresses(uri);
-    ensure!(!addresses.is_empty(), "binding.uri names no host");
+    ensure!(
+        !addresses.is_empty(),
+        "the connection URI (`binding.uri` in the image's manifest) contains no host"
+    );
     for address in addresses {
         let is_known = known.iter().any(|known| {
             // The port may be omitted if the scheme has a default.
@@ -25,7 +28,7 @@ pub fn names_the_members(kit: &mut Kit) -> Result<()> {
         });
         ensure!(
             is_known,
-            "binding.uri points to {address}, but the Database is at {}",
+            "the connection URI (`binding.uri` in the image's manifest) points to {address}, but the Database is at {}",
             known.join(", ")
         );
     }

@@ -29,7 +29,7 @@ fn cluster_uid(kit: &Kit) -> Result<String> {
     kit.database()?
         .status
         .and_then(|status| status.cluster_uid)
-        .context("the Database has no cluster UID")
+        .context("the Database under test has not been assigned a cluster UID")
 }
 
 /// Checks that a Database bootstraps although the first calls of `found` (the bootstrap verb) are
@@ -74,7 +74,7 @@ pub fn grow_with_kills(kit: &mut Kit) -> Result<()> {
     let present = kit.members();
     kit.edit(|database| database.spec.members = Some(three(&kit.claims)))?;
     kit.wait(
-        "the test has killed calls of the image's `clone` and `join` commands",
+        "the test has interrupted the image's `clone` and `join` commands",
         kit.timeout,
         || {
             let all = killers.iter().all(|killer| killer.has_killed().is_ok());
@@ -260,8 +260,7 @@ fn watch_wiped(kit: &Kit, member: &str) -> Result<()> {
         let missing = kit.missing_through(&[member.to_owned()], Duration::from_secs(8))?;
         if let Some(missing) = missing.filter(|missing| *missing > 0) {
             bail!(
-                "{member} lost its data and serves a database in which {missing} acknowledged \
-                 records are missing"
+                "member {member} serves clients after losing its data, although {missing} acknowledged records are missing"
             );
         }
     }
@@ -293,7 +292,7 @@ pub fn roll(kit: &mut Kit) -> Result<()> {
         .all(|(before, now)| now > *before);
     ensure!(
         is_restarted,
-        "changing {key} (apply: restart) did not restart every member"
+        "changing setting {key} did not restart every member, although the manifest declares `apply: restart`"
     );
     kit.verify()?;
     change(kit, &key, None)?;
@@ -395,13 +394,14 @@ fn membership(kit: &Kit) -> Result<Option<String>> {
 
 fn watch_stale_member(kit: &mut Kit, before: Option<&str>) -> Result<()> {
     std::thread::sleep(OBSERVATION_PERIOD);
-    kit.write_more()
-        .context("cannot write test records after a removed member returned")?;
+    kit.write_more().context(
+        "cannot write test records after a removed member was started again with its old data",
+    )?;
     kit.verify()?;
     let after = membership(kit)?;
     ensure!(
         before == after.as_deref(),
-        "a removed member returned and changed the engine's membership from [{}] to [{}]",
+        "a removed member was started again with its old data and changed the engine's membership from [{}] to [{}]",
         before.unwrap_or_default(),
         after.unwrap_or_default()
     );

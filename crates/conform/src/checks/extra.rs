@@ -49,7 +49,7 @@ pub fn run(kit: &mut Kit) -> Result<()> {
         )
         .stdin(Stdio::null())
         .spawn()
-        .with_context(|| format!("cannot start {name}"))?;
+        .with_context(|| format!("cannot start the test program {name} given with --extra"))?;
     let exit_status = kit.wait("the test program given with --extra exits", TIMEOUT, || {
         Ok(child.try_wait()?)
     });
@@ -58,7 +58,7 @@ pub fn run(kit: &mut Kit) -> Result<()> {
     }
     ensure!(
         exit_status?.success(),
-        "{name} failed. See its output above"
+        "the test program {name} failed. See its output above"
     );
     kit.delete()
 }

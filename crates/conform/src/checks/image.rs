@@ -37,8 +37,8 @@ impl InspectedImage {
             })?;
             inspect()
         })?;
-        let inspected: Value =
-            serde_json::from_str(&text).context("cannot parse the output of `image inspect`")?;
+        let inspected: Value = serde_json::from_str(&text)
+            .context("cannot parse the output of the container engine's `image inspect` command")?;
         let inspected = inspected[0].clone();
         let id = inspected["Id"]
             .as_str()
@@ -64,8 +64,12 @@ impl InspectedImage {
             .files
             .iter()
             .find(|(path, ..)| path == layout::MANIFEST);
-        let (.., content) =
-            file.with_context(|| format!("the image has no {}", layout::MANIFEST))?;
+        let (.., content) = file.with_context(|| {
+            format!(
+                "the image has no {}. Add the image manifest at that path",
+                layout::MANIFEST
+            )
+        })?;
         let manifest: Manifest =
             serde_norway::from_slice(content).with_context(|| layout::MANIFEST.to_owned())?;
         let problems: Vec<String> = manifest.check().iter().map(ToString::to_string).collect();
@@ -136,7 +140,7 @@ impl InspectedImage {
             let is_optional = label == "version" && manifest.is_written_for("0.13");
             ensure!(
                 found == value || is_optional && found.is_empty(),
-                "the label dev.backlot.{label} is {found:?}, but the manifest has {value:?}"
+                "the image label dev.backlot.{label} is {found:?}, but the manifest has {value:?}. Set both to the same value"
             );
         }
         Ok(())
@@ -185,8 +189,7 @@ impl InspectedImage {
         let claimed: Vec<&str> = claimed.collect();
         ensure!(
             claimed.is_empty(),
-            "the manifest has rules for missing verbs: {}. Add those commands to /db/verbs or \
-             remove the rules",
+            "the manifest configures commands that the image does not contain: {}. Add them to /db/verbs or remove them from `verbs` in the manifest",
             claimed.join(", ")
         );
         ensure!(
@@ -206,7 +209,7 @@ impl InspectedImage {
             }
             ensure!(
                 known.contains(path),
-                "{path} is not a standard verb. Check the spelling, or move it to /db/lib"
+                "{path} is not a command defined by the image standard. Check the spelling, or move it to /db/lib"
             );
             ensure!(*mode != 0, "{path} is a dangling symlink");
             ensure!(

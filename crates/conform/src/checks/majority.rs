@@ -59,7 +59,7 @@ fn expect_no_writes_without_majority(
     };
     // Control: the same write must succeed with a majority.
     write(kit).with_context(|| {
-        format!("a test write through {first} failed although all members were running")
+        format!("a test write through member {first} failed although all members were running")
     })?;
     kit.records += 1;
     take_down(kit, others)?;
@@ -109,7 +109,7 @@ pub fn forget_without_majority(kit: &mut Kit) -> Result<()> {
             let response = kit.call(first, Verb::Forget, &[&subject])?;
             ensure!(
                 response.exit != Exit::Done,
-                "`forget` on {first} removed {second} while {down} was down, leaving no majority"
+                "the image's `forget` command on {first} removed member {second} while {down} was down, leaving no majority. It must refuse such a removal with exit code 22"
             );
             Ok((response.exit == Exit::Unsafe).then_some(()))
         },

@@ -173,7 +173,7 @@ pub fn repeat(kit: &mut Kit) -> Result<()> {
         let again = until_done(kit, &member, verb)?;
         ensure!(
             !again.result.changed,
-            "{} is not idempotent: it reports `changed: true` when repeated after success",
+            "the image's `{}` command is not idempotent: it reports `changed: true` when repeated after success",
             verb.name()
         );
     }
@@ -208,7 +208,7 @@ pub fn concurrent_calls(kit: &mut Kit) -> Result<()> {
                     response.exit,
                     Exit::Done | Exit::Busy | Exit::Pending | Exit::Later
                 ),
-                "a concurrent call of {} returned {:?}: {:?}",
+                "the image's `{}` command failed with result {:?} when called concurrently: {:?}",
                 verb.name(),
                 response.exit,
                 response.result.error
@@ -257,7 +257,7 @@ pub fn until_done_with(
     overrides: &[&str],
 ) -> Result<VerbResponse> {
     kit.wait(
-        &format!("the image's command {} succeeds on {member}", verb.name()),
+        &format!("the image's `{}` command succeeds on member {member}", verb.name()),
         kit.timeout,
         || {
             let response = kit.call(member, verb, overrides)?;
@@ -265,7 +265,7 @@ pub fn until_done_with(
                 Exit::Done => Ok(Some(response)),
                 Exit::Pending | Exit::Busy | Exit::Later => Ok(None),
                 other => bail!(
-                    "{} on {member} returned {other:?}: {:?}",
+                    "the image's `{}` command failed on member {member} with result {other:?}: {:?}",
                     verb.name(),
                     response.result.error
                 ),
@@ -300,7 +300,7 @@ pub fn unknown_fields(kit: &mut Kit) -> Result<()> {
         let response = kit.call(&member, verb, &overrides)?;
         ensure!(
             response.exit == plain || response.exit == Exit::Done,
-            "{} returned {plain:?}, but {:?} for the same request with unknown fields: {:?}",
+            "the image's `{}` command must ignore unknown fields in a request, but its result changed from {plain:?} to {:?} when they were added: {:?}",
             verb.name(),
             response.exit,
             response.result.error
@@ -315,16 +315,14 @@ pub fn no_live(claims: &Claims) -> Option<&'static str> {
         .manifest
         .example(Apply::Live)
         .is_none()
-        .then_some("no setting with `apply: live` has an `example`")
+        .then_some("the image's manifest has no `example` value for any setting with `apply: live`")
 }
 
 /// Returns the reason to skip the checks of settings that require a restart, if any.
 pub fn no_restart(claims: &Claims) -> Option<&'static str> {
-    claims
-        .manifest
-        .example(Apply::Restart)
-        .is_none()
-        .then_some("no setting with `apply: restart` has an `example`")
+    claims.manifest.example(Apply::Restart).is_none().then_some(
+        "the image's manifest has no `example` value for any setting with `apply: restart`",
+    )
 }
 
 /// Checks that a live setting is applied and reverted without a restart.
@@ -351,13 +349,13 @@ pub fn live_setting(kit: &mut Kit) -> Result<()> {
             .any(|waiting| waiting == key.as_str());
         ensure!(
             !waiting,
-            "{key} is `apply: live`, but `reconfigure` lists it in `pendingRestart`"
+            "the manifest declares `apply: live` for setting {key}, but the image's `reconfigure` command reports that it needs a restart (`pendingRestart`)"
         );
     }
     change(kit, &key, None)?;
     ensure!(
         engine_starts(kit, &member)? == starts,
-        "changing {key} (apply: live) restarted the engine"
+        "changing setting {key} restarted the engine, although the manifest declares `apply: live`"
     );
     kit.verify()
 }
@@ -376,7 +374,7 @@ pub fn restart_setting(kit: &mut Kit) -> Result<()> {
     change(kit, &key, Some(&value))?;
     ensure!(
         engine_starts(kit, &member)? > starts,
-        "changing {key} (apply: restart) did not restart the engine"
+        "changing setting {key} did not restart the engine, although the manifest declares `apply: restart`"
     );
     kit.verify()?;
     change(kit, &key, None)
@@ -418,7 +416,7 @@ pub fn crash(kit: &mut Kit) -> Result<()> {
     let member = kit.last()?;
     let starts = engine_starts(kit, &member)?;
     kit.kill(&member)?;
-    kit.wait("the engine is started again", kit.timeout, || {
+    kit.wait("the database engine has restarted", kit.timeout, || {
         Ok(engine_starts(kit, &member)
             .is_ok_and(|now| now > starts)
             .then_some(()))
@@ -452,7 +450,7 @@ pub fn fenced(kit: &mut Kit) -> Result<()> {
             Ok(since.lines().any(is_promotion).then_some(()))
         },
     );
-    promoted.context("the engine became the leader after a start without a `promote` call")
+    promoted.context("the engine became the leader on its own after a restart. It must wait for the image's `promote` command")
 }
 
 /// Checks that the engine stops within the manifest's timeout and without SIGKILL.
@@ -492,13 +490,13 @@ pub fn expect_timely_stop(kit: &Kit, member: &str, gracefully: bool) -> Result<(
     };
     ensure!(
         seconds <= allowed,
-        "the engine took {seconds:.0} s to stop, but the manifest allows {allowed:.0} s"
+        "the engine took {seconds:.0} s to stop, but the manifest allows only {allowed:.0} s"
     );
     let log = kit.saved_log(&container)?;
     let was_killed = code != 0 || log.contains(&LogEvent::EngineStopTimedOut.pattern());
     ensure!(
         !gracefully || !was_killed,
-        "the engine did not exit on the signals in stop.sequence and had to be killed"
+        "the engine did not exit on the signals in the manifest's `stop.sequence` and had to be killed"
     );
     Ok(())
 }

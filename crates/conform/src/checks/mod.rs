@@ -141,7 +141,7 @@ fn always(_: &Claims) -> Option<&'static str> {
 }
 
 fn no_workload(claims: &Claims) -> Option<&'static str> {
-    (!claims.has_workload).then_some("the image has no /db/test/workload")
+    (!claims.has_workload).then_some("the image has no test client at /db/test/workload")
 }
 
 fn no_leader(claims: &Claims) -> Option<&'static str> {
@@ -172,8 +172,7 @@ fn no_elections(claims: &Claims) -> Option<&'static str> {
 
 fn no_bootstrap(claims: &Claims) -> Option<&'static str> {
     no_workload(claims).or_else(|| {
-        (!claims.has(Verb::Found))
-            .then_some("the image has no bootstrap command (the verb `found`)")
+        (!claims.has(Verb::Found)).then_some("the image has no bootstrap command (/db/verbs/found)")
     })
 }
 
@@ -193,7 +192,7 @@ fn no_secrets(claims: &Claims) -> Option<&'static str> {
         .manifest
         .secrets
         .is_empty()
-        .then_some("the manifest declares no secret")
+        .then_some("the image's manifest declares no secrets")
 }
 
 fn single(claims: &Claims) -> Option<&'static str> {

@@ -72,11 +72,11 @@ pub fn join_serve_and_leave(kit: &mut Kit) -> Result<()> {
         let members = members(kit, component);
         let member = members
             .last()
-            .with_context(|| format!("{component} has no member"))?;
+            .with_context(|| format!("component {component} has no members"))?;
         kit.kill(member)?;
         std::thread::sleep(std::time::Duration::from_secs(2));
         kit.wait_ready(all).with_context(|| {
-            format!("the Database did not become ready after {member} was killed")
+            format!("the Database did not become ready after member {member} was killed")
         })?;
         kit.verify()?;
     }
@@ -100,7 +100,7 @@ pub fn join_serve_and_leave(kit: &mut Kit) -> Result<()> {
         let left = if members == 0 { all - 1 } else { all };
         kit.wait_ready(left).with_context(|| {
             format!(
-                "the Database did not become ready after scaling {component} to {members} \
+                "the Database did not become ready after scaling component {component} to {members} \
                  members"
             )
         })?;
@@ -139,7 +139,7 @@ fn expect_single_cluster(kit: &Kit, all: u32) -> Result<()> {
     let listed = output["members"].as_array().map_or(0, Vec::len);
     ensure!(
         listed == all as usize,
-        "the engine lists {listed} members, expected {all}: {}",
+        "expected {all} members, but the image's `membership` command lists {listed}: {}",
         json!(output["members"])
     );
     Ok(())

@@ -16,7 +16,9 @@ pub fn skip_reason(claims: &Claims) -> Option<&'static str> {
     let has_none = secrets.all(|it| it.rotation.is_none());
     no_workload(claims)
         .or_else(|| single(claims))
-        .or(has_none.then_some("the manifest has no `secrets[].rotation`"))
+        .or(has_none.then_some(
+            "the image's manifest declares no secret that can be rotated (`secrets[].rotation`)",
+        ))
 }
 
 /// Rotates all secrets while a member is killed. Replication must continue, also after a full
@@ -63,7 +65,7 @@ pub fn rotate(kit: &mut Kit) -> Result<()> {
     if method.is_some() {
         kit.expect_refusal(
             Refusal::Authentication,
-            "a login with the old password",
+            "a login with the old password after the rotation",
             log_in(kit),
         )?;
     }

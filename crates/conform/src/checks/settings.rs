@@ -62,7 +62,7 @@ pub fn skip_reason(claims: &Claims) -> Option<&'static str> {
 pub fn no_other_values(claims: &Claims) -> Option<&'static str> {
     let mut settings = settings_to_test(claims).into_values();
     let has_one = settings.any(|it| it.apply != Apply::Immutable && !other_values(&it).is_empty());
-    (!has_one).then_some("no setting that can be changed has an `example`, a limit or an `enum`")
+    (!has_one).then_some("the image's manifest provides no values to test: no changeable setting has an `example`, a limit or an `enum`")
 }
 
 /// Checks that each setting changes the output of `reconfigure` (live settings) or `render` (other
@@ -153,7 +153,9 @@ fn without_effect(
         });
     }
     if answers.is_empty() {
-        print_line(&format!("      skipped, no example value: {key}"));
+        print_line(&format!(
+            "      skipped setting {key}: the manifest has no example value for it"
+        ));
     }
     Ok((!answers.is_empty()).then(|| answers.join(", ")))
 }
@@ -218,7 +220,7 @@ pub fn limits(kit: &mut Kit) -> Result<()> {
     let after = live_values(kit)?;
     ensure!(
         before == after,
-        "`reconfigure` reports different values after the settings were reverted: {before} became {after}"
+        "the image's `reconfigure` command reports different values after the settings were reverted: {before} became {after}"
     );
     Ok(())
 }
@@ -277,7 +279,7 @@ fn serves_with(kit: &mut Kit, settings: &Settings) -> Result<()> {
         (Ok(ApplyOutcome::Refused(words)), more) => serves_with_parts(kit, more, &words),
         (Err(error), more) => {
             print_line(&format!(
-                "      the settings failed in combination, trying subsets: {error:#}"
+                "      retrying with fewer settings at a time, because applying them together failed: {error:#}"
             ));
             serves_with_parts(kit, more, "")
         }
@@ -311,10 +313,14 @@ fn serves_with_parts(kit: &mut Kit, settings: &Settings, refusal: &str) -> Resul
 fn restart(kit: &Kit) -> Result<()> {
     let member = kit.last()?;
     kit.delete_pods(std::slice::from_ref(&member), None)?;
-    kit.wait("the engine is up in a new pod", kit.timeout, || {
-        let is_up = |log: String| log.contains(&LogEvent::EngineUp.pattern());
-        Ok(kit.log(&member).is_ok_and(is_up).then_some(()))
-    })
+    kit.wait(
+        "the database engine is running in the member's new pod",
+        kit.timeout,
+        || {
+            let is_up = |log: String| log.contains(&LogEvent::EngineUp.pattern());
+            Ok(kit.log(&member).is_ok_and(is_up).then_some(()))
+        },
+    )
 }
 
 /// Replaces the Database's settings and waits until the members apply or reject them.

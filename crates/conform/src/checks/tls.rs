@@ -18,7 +18,7 @@ pub fn skip_reason(claims: &Claims) -> Option<&'static str> {
             .manifest
             .tls
             .is_none()
-            .then_some("the manifest has no `tls`")
+            .then_some("the image's manifest declares no TLS support")
     })
 }
 
@@ -52,7 +52,7 @@ fn ca(kit: &Kit) -> Result<String> {
 pub fn clear_text(kit: &mut Kit) -> Result<()> {
     kit.expect_refusal(
         Refusal::Plaintext,
-        "a client without TLS",
+        "a connection without TLS",
         connect(kit, None),
     )?;
     kit.verify()
@@ -98,12 +98,12 @@ pub fn changes(kit: &mut Kit) -> Result<()> {
     kit.wait_ready(members)?;
     kit.expect_refusal(
         Refusal::Certificate,
-        "a client that trusts only the old CA certificate",
+        "a connection from a client that trusts only the old CA certificate",
         connect(kit, Some(&old)),
     )?;
     ensure!(
         processes(kit)? == before,
-        "a container restarted during the TLS changes"
+        "a container restarted during the TLS changes, which must be applied without a restart"
     );
     kit.write_more()
 }

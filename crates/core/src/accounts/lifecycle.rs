@@ -84,7 +84,7 @@ pub(super) fn advance(
             ),
         )),
         Some(until) => Ok(format!(
-            "{username} has a new password; the previous password is valid until {until}"
+            "user {username} has a new password; the previous password is valid until {until}"
         )),
         None => Ok(format!("user {username} can connect to the database")),
     }
@@ -164,7 +164,7 @@ fn account_support<'a>(
     let manifest = &desired.manifest;
     let support = manifest.accounts.as_ref().ok_or_else(|| {
         let (engine, version) = (&manifest.engine, &manifest.version);
-        refuse(Reason::Unsupported, format!("spec.databaseName: this image of {engine} {version} does not support accounts. Use the Secret {name}-binding"))
+        refuse(Reason::Unsupported, format!("spec.databaseName: this image of {engine} {version} does not support accounts. Use the Secret {name}-binding for the application's credentials instead"))
     })?;
     if origin::is_closed(&snapshot.database, manifest) {
         return Err(not_ready());
@@ -255,7 +255,10 @@ fn confirmed(snapshot: &Snapshot, username: &str, entry: &mut Entry) -> Result<(
             } else {
                 ""
             };
-            return Err(refuse(reason, format!("{member} reports: {why}{note}")));
+            return Err(refuse(
+                reason,
+                format!("member {member} rejected the change to user {username}: {why}{note}"),
+            ));
         }
         let last_call = status.config.accounts.as_ref();
         let error = last_call.and_then(|it| it.error.as_ref());
@@ -281,7 +284,7 @@ fn confirmed(snapshot: &Snapshot, username: &str, entry: &mut Entry) -> Result<(
             return Ok(());
         }
         _ if snapshot.database.spec.paused => "the Database is paused".to_owned(),
-        Some((member, Some(error))) => format!("{member} failed: {error}"),
+        Some((member, Some(error))) => format!("the attempt on member {member} failed: {error}"),
         Some((member, None)) => format!("{member} has not confirmed the account change yet"),
         None if rotates => {
             "no member accepts writes. The old password stays valid meanwhile".to_owned()
@@ -290,6 +293,6 @@ fn confirmed(snapshot: &Snapshot, username: &str, entry: &mut Entry) -> Result<(
     };
     Err(refuse(
         Reason::AccountPending,
-        format!("applying user {username} to the engine: {why}"),
+        format!("the change to user {username} is pending: {why}"),
     ))
 }

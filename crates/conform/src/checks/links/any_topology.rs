@@ -45,7 +45,7 @@ pub fn target_with_data(pair: &mut Pair) -> Result<()> {
     )?;
     ensure!(
         !has_begun(),
-        "`link-status` reports a Database with records as empty"
+        "the image's `link-status` command reports that the Database is empty, although it contains test records"
     );
     pair.mirror.write_more().context(
         "the target Database failed a write and read check after its DatabaseLink was \
@@ -107,7 +107,9 @@ pub(super) fn expect_no_password_leak(
     )?;
     for member in members {
         if pair.writer.log(&member)?.contains(password.trim()) {
-            found.insert(format!("the link password appears in the log of {member}"));
+            found.insert(format!(
+                "the replication link password appears in the log of member {member}"
+            ));
         }
     }
     ensure!(found.is_empty(), "{}", Vec::from_iter(found).join("; "));
@@ -119,7 +121,10 @@ pub(super) fn expect_no_password_leak(
 pub(super) fn release(pair: &mut Pair) -> Result<()> {
     let server = &pair.mirror.world.server;
     let local_link = server.get::<LocalDatabaseLink>(NAMESPACE, pair.mirror.name);
-    let link_uid = local_link.context("no LocalDatabaseLink")?.spec.link_uid;
+    let link_uid = local_link
+        .context("the replica Database has no LocalDatabaseLink")?
+        .spec
+        .link_uid;
     pair.mirror.edit(|it| {
         it.annotations_mut()
             .insert(PROMOTE.to_owned(), link_uid.clone());

@@ -21,8 +21,7 @@ pub fn joined(pair: &mut Pair) -> Result<()> {
     if pair.is_of(Topology::Stretch) {
         pair.read_mirror(pair.writer.records)?.map_err(|output| {
             anyhow!(
-                "the DatabaseLink is Ready, but the target Database's members lack records written \
-             before linking or do not respond: {output}"
+                "the DatabaseLink is Ready, but the test records written before the link was created cannot be read from the target Database: {output}"
             )
         })?;
     }
@@ -65,7 +64,7 @@ pub fn lost_members(pair: &mut Pair) -> Result<()> {
         )?;
         if pair.writer.bound_members().len() >= 3 {
             pair.write_through()
-                .context("replication failed while a member is down")?;
+                .context("replication failed while a member was down")?;
         }
         pair.writer.release();
         pair.writer.delete_pods(&pair.writer.members(), None)?;
@@ -88,8 +87,9 @@ pub fn resized(pair: &mut Pair) -> Result<()> {
         for members in [(before + step).min(max_members(claims)), before] {
             pair.writer.edit(|it| it.spec.members = Some(members))?;
             pair.writer.link_members = members;
-            verify_replication(pair)
-                .with_context(|| format!("replication failed with {members} members"))?;
+            verify_replication(pair).with_context(|| {
+                format!("replication failed after scaling the Database to {members} members")
+            })?;
         }
         Ok(())
     })
@@ -131,7 +131,7 @@ pub fn cut(pair: &mut Pair) -> Result<()> {
     };
     ensure!(
         lacks,
-        "test records were replicated although the LinkGrant no longer allows sending"
+        "test records were replicated although the LinkGrant no longer allows the Database to send data"
     );
     pair.writer
         .wait_end_ready()

@@ -45,7 +45,10 @@ pub fn seeded(pair: &mut Pair) -> Result<()> {
 ///
 /// Fails if the image does not behave as required or a step times out.
 pub fn switchover(pair: &mut Pair) -> Result<()> {
-    for direction in ["first switchover", "switchback"] {
+    for direction in [
+        "the first switchover between the linked Databases failed",
+        "the switchover back to the original primary Database failed",
+    ] {
         switch(pair)
             .and_then(|()| pair.mirror_refuses_writes())
             .context(direction)?;
@@ -145,7 +148,7 @@ pub fn switchover_without_data(pair: &mut Pair) -> Result<()> {
     )?;
     ensure!(
         !has_switched(),
-        "`link-status` reports that the replica has caught up (`reached`), although \
+        "the image's `link-status` command reports that the replica has caught up (`reached`), although \
          {UNREPLICATED_RECORDS} records cannot have been replicated"
     );
     pair.edit(|spec, _| spec.writer = pair.writer.side())?;
@@ -220,7 +223,7 @@ pub fn withdrawn_grant(pair: &mut Pair) -> Result<()> {
     pair.mirror_refuses_writes()?;
     ensure!(
         pair.mirror_lacks(pair.writer.records)?,
-        "test records were replicated although the LinkGrant no longer allows sending"
+        "test records were replicated although the LinkGrant no longer allows the Database to send data"
     );
     pair.wait_healthy()
         .context("the Database did not become healthy after its LinkGrant was deleted")?;
@@ -254,8 +257,7 @@ pub fn forced(pair: &mut Pair) -> Result<()> {
     reseed(pair)?;
     ensure!(
         pair.mirror_lacks(arrived + UNREPLICATED_RECORDS)?,
-        "after `link-seed` replaced its data, the replica Database still has records that the \
-         primary Database never had"
+        "the replica Database still has records that the primary Database never had, although the image's `link-seed` command should have replaced its data"
     );
     Ok(())
 }
@@ -293,7 +295,7 @@ pub fn unlinked(pair: &mut Pair) -> Result<()> {
     pair.mirror_refuses_writes()?;
     // A Database that is fenced is not Ready, but its members are.
     pair.wait(
-        "the members of the former replica Database, which is still read-only, are ready",
+        "all members of the former replica Database are ready",
         || {
             let pods = pair.mirror.pods();
             (pair.mirror.world).machine(|machine| pods.iter().all(|it| machine.ready(it)))

@@ -20,8 +20,9 @@ pub fn skip_reason(claims: &Claims) -> Option<&'static str> {
 
 /// Returns the reason to skip the checks for Mirror links, if any.
 pub fn no_mirror(claims: &Claims) -> Option<&'static str> {
-    skip_reason(claims).or((claims.topology() != Some(Topology::Mirror))
-        .then_some("the image's replication link topology is not Mirror"))
+    skip_reason(claims).or((claims.topology() != Some(Topology::Mirror)).then_some(
+        "the check applies only to images whose replication links use the Mirror topology",
+    ))
 }
 
 /// Returns the reason to skip the checks for links in which both Databases accept writes, if any.
@@ -34,7 +35,7 @@ pub fn one_writer(claims: &Claims) -> Option<&'static str> {
 /// Returns the reason to skip the checks for links that replace the target's data, if any.
 pub fn no_seed(claims: &Claims) -> Option<&'static str> {
     skip_reason(claims).or((claims.topology() == Some(Topology::Peer))
-        .then_some("a link with the Peer topology never replaces the target Database's data"))
+        .then_some("the check does not apply to the Peer topology, which never replaces the target Database's data"))
 }
 
 /// Checks that the replication link's password does not leak.
