@@ -22,7 +22,7 @@
   ready: {members: 3}
   edit: {config: {colour: "red"}}
   expected:
-    - 'InvalidSetting: spec.config.colour: unknown setting. All settings: kubectl get databaseimage acme-agent-1.2.3-00 -o yaml'
+    - 'InvalidSetting: spec.config.colour: unknown setting. To list all settings, run kubectl get databaseimage acme-agent-1.2.3-00 -o yaml'
 - shape: agent
   edit: {config: {max-connections: "many"}}
   expected:
@@ -47,11 +47,11 @@
   ready: {members: 3}
   edit: {config: {page-size: "large"}}
   expected:
-    - 'SettingImmutable: spec.config.page-size: `large` refused: it cannot change after the cluster was bootstrapped with `small`. Revert the change'
+    - 'SettingImmutable: spec.config.page-size: `large` refused: this setting cannot change after the cluster was bootstrapped with `small`. Revert the change'
 - shape: leaderless
   edit: {durability: "Quorum"}
   expected:
-    - 'InvalidDurability: spec.durability: Quorum refused: acme-ring offers none; remove the field'
+    - 'InvalidDurability: spec.durability: Quorum refused: acme-ring offers no durability levels; remove the field'
 - shape: quorum
   edit: {durability: "Async"}
   expected:
@@ -59,7 +59,7 @@
 - shape: agent
   edit: {durability: "Quorum", members: 2}
   expected:
-    - 'InvalidDurability: spec.durability: Quorum refused with 2 members of data: the loss of either would stop writes. Use 3 members, or Async'
+    - 'InvalidDurability: spec.durability: Quorum refused with 2 members of component data: the loss of either would stop writes. Use 3 members, or set spec.durability to Async'
 - shape: agent
   ready: {members: 3}
   edit: {storage: {size: "512Mi"}}
@@ -94,27 +94,27 @@
   ready: {members: 3}
   edit: {resources: {limits: {memory: "32Mi"}}}
   expected:
-    - 'MemoryTooSmall: spec.resources.limits.memory: 32Mi refused: acme-agent needs at least 64Mi per member of data'
+    - 'MemoryTooSmall: spec.resources.limits.memory: 32Mi refused: acme-agent needs at least 64Mi per member of component data'
 - shape: agent
   edit: {components: [{name: data, resources: {limits: {memory: 7}}}]}
   expected:
-    - 'MemoryTooSmall: spec.components[data].resources.limits.memory: 7 refused: acme-agent needs at least 64Mi per member of data'
+    - 'MemoryTooSmall: spec.components[data].resources.limits.memory: 7 refused: acme-agent needs at least 64Mi per member of component data'
 - shape: agent
   ready: {members: 3}
   edit: {components: [{name: dta, members: 2}]}
   expected:
-    - 'ComponentNotFound: spec.components[dta]: acme-agent has no such component; it has data'
+    - 'ComponentNotFound: spec.components[dta]: acme-agent has no such component. Use one of: data'
 - shape: agent
   ready: {members: 3}
   edit: {placement: {tolerations: [{key: databases, operator: Exists}, {key: node-role.kubernetes.io/control-plane, operator: Exists}]}}
   expected:
-    - 'InvalidPlacement: spec.placement.tolerations[1]: node-role.kubernetes.io/control-plane refused: members would run on control-plane nodes. Name the taints of the nodes that are meant for databases, or ask an administrator to set the chart value controlPlaneNodes'
+    - 'InvalidPlacement: spec.placement.tolerations[1]: node-role.kubernetes.io/control-plane refused: members would run on control-plane nodes. Tolerate only the taints of the nodes that are meant for databases, or ask an administrator to set the chart value controlPlaneNodes'
 - shape: agent
   edit: {placement: {nodeSelector: {nö: fast, disk: fast, example.com/disk: 'very fast'}}}
   expected:
-    - 'InvalidPlacement: spec.placement.nodeSelector: `example.com/disk: very fast` refused: not a valid label or taint. Use only letters, digits, -, _ and .'
-    - 'InvalidPlacement: spec.placement.nodeSelector: `nö: fast` refused: not a valid label or taint. Use only letters, digits, -, _ and .'
+    - 'InvalidPlacement: spec.placement.nodeSelector: `example.com/disk: very fast` refused: not a valid label or taint. Use only letters, digits, ''-'', ''_'' and ''.'''
+    - 'InvalidPlacement: spec.placement.nodeSelector: `nö: fast` refused: not a valid label or taint. Use only letters, digits, ''-'', ''_'' and ''.'''
 - shape: agent
   edit: {placement: {tolerations: [{operator: Exists}]}}
   expected:
-    - 'InvalidPlacement: spec.placement.tolerations[0]: every taint refused: members would run on control-plane nodes. Name the taints of the nodes that are meant for databases, or ask an administrator to set the chart value controlPlaneNodes'
+    - 'InvalidPlacement: spec.placement.tolerations[0]: a toleration for every taint refused: members would run on control-plane nodes. Tolerate only the taints of the nodes that are meant for databases, or ask an administrator to set the chart value controlPlaneNodes'

@@ -73,7 +73,7 @@ async fn load(client: &Client) -> Result<[Tls; 2]> {
     let data = secret.data.unwrap_or_default();
     let entry = |key: &str| {
         data.get(key)
-            .with_context(|| format!("the Secret {SECRET} has no {key}"))
+            .with_context(|| format!("the Secret {SECRET} is missing the key {key}"))
     };
     let tls = |verifier, allowed_names| -> Result<Tls> {
         let chain =
@@ -148,7 +148,7 @@ async fn front_proxy(client: &Client) -> Result<(Arc<dyn ClientCertVerifier>, Ve
         .unwrap_or_default();
     let ca_bundle = data.get("requestheader-client-ca-file");
     let ca_bundle = ca_bundle.context(
-        "the API server has no aggregation layer: it needs --requestheader-client-ca-file",
+        "the API server has no aggregation layer configured: start kube-apiserver with --requestheader-client-ca-file",
     )?;
     let mut roots = RootCertStore::empty();
     for certificate in CertificateDer::pem_slice_iter(ca_bundle.as_bytes()) {

@@ -9,15 +9,16 @@ use clap::Parser;
 use tokio::signal::unix::{SignalKind, signal};
 use tracing_subscriber::EnvFilter;
 
-/// Manages Databases across sites. Set `BACKLOT_LOG` to filter the log.
+/// Manages Databases across sites (Kubernetes clusters). Set `BACKLOT_LOG` to filter the log.
 #[derive(Parser)]
 #[command(version)]
 enum Command {
-    /// Run the hub.
+    /// Run the hub, which manages Databases in multiple Kubernetes clusters.
     Serve(Settings),
     /// Open a reverse tunnel to a hub that cannot reach this cluster's API server.
     Dial {
-        /// Directory with the files url, site, token, ca.crt and optionally serverName. The files
+        /// Directory with the settings for connecting to the hub, in files named url, site, token,
+        /// ca.crt and optionally serverName. The files
         /// are read on every connection attempt.
         folder: PathBuf,
     },

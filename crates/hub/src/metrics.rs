@@ -69,7 +69,7 @@ impl Metrics {
         );
         registry.register(
             "site_requests",
-            "Requests from the hub to sites (managed Kubernetes clusters)",
+            "Number of requests from the hub to sites (managed Kubernetes clusters)",
             self.requests.clone(),
         );
         register_links(&mut registry, links);

@@ -48,7 +48,7 @@ pub(super) fn switch_over(
         }
         if leader != *from || step.status.epoch != Some(group.record.epoch) {
             let why = format!(
-                "{leader} was elected instead of {to}, which lacked data or did not respond"
+                "{leader} was elected instead of {to}, which was behind in replication or did not respond"
             );
             return Refused(Reason::DifferentLeaderElected, why);
         }
@@ -118,7 +118,7 @@ fn successor(
         let names = desired.unwrap_or("a follower");
         Waits(
             Reason::MembersNotReady,
-            format!("{names} must be healthy first"),
+            format!("waiting for {names} to become healthy before the switchover"),
         )
     })
 }
@@ -267,8 +267,7 @@ fn term_to_replace(
     if has_majority(group) && waited.is_none_or(|seconds| seconds < limit) {
         step.status.election_start_time.get_or_insert(Time(now));
         let why = format!(
-            "a majority of the members is running, and has {limit} seconds to elect a leader \
-             without data loss"
+            "a majority of the members is running; waiting up to {limit} seconds for them to elect a leader without data loss"
         );
         return Err(Waits(Reason::Electing, why));
     }
@@ -341,7 +340,7 @@ fn surviving_members<'a>(
     } else {
         format!(
             "{unaccounted} is unreachable: it may still accept writes, or hold writes that no other \
-             member has. Bring it back. Only if its machine is permanently off, delete its Node \
+             member has. Make the member reachable again. Only if its machine is permanently powered off, delete its Node \
              object and wait a few minutes"
         )
     };

@@ -90,7 +90,9 @@ pub(super) fn maintain(
     if let Some(unhealthy) = members.iter().find(|member| !group.is_healthy(member)) {
         return Waits(
             Reason::MembersNotReady,
-            format!("{unhealthy} must be healthy first"),
+            format!(
+                "waiting for {unhealthy} to become healthy before running the maintenance task"
+            ),
         );
     }
     let can_run =

@@ -113,7 +113,10 @@ pub fn step(facts: Facts<'_>, operation: &DatabaseOperation) -> Step {
         (Some(progress), _) => progress,
         (None, Some(ahead)) => Waits(
             Reason::Queued,
-            format!("waiting for databaseoperation/{}", ahead.name_any()),
+            format!(
+                "waiting for databaseoperation/{} to finish",
+                ahead.name_any()
+            ),
         ),
         // Do not dispatch again: a withdrawn request would appear to be complete.
         (None, None) if previous == Reason::Cancelling => Waits(
@@ -263,11 +266,11 @@ fn active<'a>(
         ),
         Some((_, Some(desired))) if desired.paused => Waits(
             Reason::Paused,
-            format!("the operation cannot run while spec.paused of {name} is set"),
+            format!("the operation cannot run while spec.paused is set on Database {name}"),
         ),
         Some((_, Some(desired))) if desired.stopped => Waits(
             Reason::Stopped,
-            format!("the operation cannot run while spec.stopped of {name} is set"),
+            format!("the operation cannot run while spec.stopped is set on Database {name}"),
         ),
         Some((snapshot, Some(desired))) => return Ok((snapshot, desired)),
     })

@@ -51,7 +51,7 @@ pub(super) fn request_rebuild(
     });
     Waits(
         Reason::Rebuilding,
-        format!("the rebuild of {name} is requested"),
+        format!("the rebuild of member {name} has been requested"),
     )
 }
 
@@ -78,7 +78,7 @@ pub(super) fn rebuild_progress(
         let members = groups.iter().flat_map(|group| &group.record.members);
         let names: Vec<_> = members.map(|it| &*it.name).collect();
         return Complete(format!(
-            "{name} was replaced; members are {}",
+            "{name} was replaced; the members are now {}",
             names.join(", ")
         ));
     }

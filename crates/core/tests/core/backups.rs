@@ -261,7 +261,7 @@ fn retained_data_is_not_mistaken_for_a_restore() {
             .world
             .refusals()
             .concat()
-            .contains("has left its data")
+            .contains("with this name still exists")
     );
 }
 

@@ -93,7 +93,7 @@ fn immutable_setting_is_fixed_before_bootstrap() {
     assert_eq!(
         world.refusals(),
         [
-            "SettingImmutable: spec.config.page-size: `small` refused: it cannot change after the \
+            "SettingImmutable: spec.config.page-size: `small` refused: this setting cannot change after the \
              cluster was bootstrapped with `large`. Revert the change"
         ]
     );

@@ -116,7 +116,7 @@ fn disallowed_exposure_is_removed_even_while_paused() {
         assert!(
             validation.refusals[0]
                 .message
-                .contains("this installation allows []")
+                .contains("this installation allows only the types []")
         );
         for write in reconcile::plan(&snapshot, &validation).writes {
             world.write(&snapshot.database, &write);
@@ -223,7 +223,7 @@ fn invalid_exposure_is_rejected_by_field() {
         (
             None,
             json!({"type": "LoadBalancer"}),
-            "sourceRanges: list the networks that may connect",
+            "sourceRanges: required for type LoadBalancer; list the networks that may connect",
         ),
         (
             None,

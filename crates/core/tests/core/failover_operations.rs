@@ -111,7 +111,8 @@ fn blocked_switchover_times_out() {
     let mut resource = operation(&json!({"switchover": {"to": "orders-1"}}));
     resource.metadata.creation_timestamp = Some(from(json!(world.snapshot().now)));
     step(&world, &mut resource);
-    let waits = "False MembersNotReady: orders-1 must be healthy first";
+    let waits =
+        "False MembersNotReady: waiting for orders-1 to become healthy before the switchover";
     assert_eq!(condition_text(&resource, "Complete"), waits);
     world.wait(2);
     step(&world, &mut resource);

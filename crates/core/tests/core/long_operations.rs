@@ -23,7 +23,7 @@ fn healthy_leader_is_rebuilt_once() {
         world.settle_with_crashes(1);
         assert_eq!(
             world.run_to_completion(&mut rebuild),
-            "True Complete: orders-0 was replaced; members are orders-1, orders-2, orders-3"
+            "True Complete: orders-0 was replaced; the members are now orders-1, orders-2, orders-3"
         );
     }
 }
@@ -110,7 +110,7 @@ fn queued_operation_does_not_time_out() {
     assert_eq!(
         outcome,
         format!(
-            "False Queued: waiting for databaseoperation/{}",
+            "False Queued: waiting for databaseoperation/{} to finish",
             first.metadata.name.as_ref().unwrap()
         )
     );

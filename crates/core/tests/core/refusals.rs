@@ -82,8 +82,8 @@ volumes: [{name: data, path: /data}]
     assert_eq!(
         world.refusals(),
         [
-            "InvalidSetting: spec.config.colour: unknown setting. All settings: kubectl get databaseimage acme-two-1.2.3-00 -o yaml",
-            "InvalidDurability: spec.durability: Async refused: acme-two offers none; remove the field"
+            "InvalidSetting: spec.config.colour: unknown setting. To list all settings, run kubectl get databaseimage acme-two-1.2.3-00 -o yaml",
+            "InvalidDurability: spec.durability: Async refused: acme-two offers no durability levels; remove the field"
         ]
     );
 }
@@ -95,7 +95,7 @@ fn a_name_that_is_too_long_is_refused_also_without_admission_rules() {
     assert_eq!(
         world.refusals(),
         [
-            "NameTooLong: metadata.name: 33 characters; at most 32 are allowed. Create the Database under a \
+            "NameTooLong: metadata.name: the name has 33 characters; at most 32 are allowed. Create the Database under a \
              shorter name"
         ]
     );

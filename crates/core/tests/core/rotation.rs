@@ -150,7 +150,7 @@ fn rotation_proceeds_in_steps_and_the_old_password_expires_after_the_overlap() {
     assert!(
         fixture
             .message()
-            .ends_with("step Trust: orders-1 has not confirmed the new credentials"),
+            .ends_with("(step Trust): orders-1 has not confirmed the new credentials"),
         "{}",
         fixture.message()
     );
@@ -213,7 +213,7 @@ fn cutover_rotation_requires_zero_overlap() {
     assert!(
         fixture
             .message()
-            .contains("(can be rotated only with overlap: 0s)"),
+            .contains("(can be rotated only with spec.rotation.overlap: 0s)"),
         "{}",
         fixture.message()
     );
@@ -260,7 +260,7 @@ fn scheduled_rotation_stays_ready_and_images_that_cannot_finish_it_are_rejected(
     let mut older = Shape::Quorum.with_tls_and_accounts();
     older.pinned += "-older";
     fixture.world.publish(older);
-    assert!(fixture.world.refusals()[0].contains("this image cannot finish"));
+    assert!(fixture.world.refusals()[0].contains("the new image cannot finish"));
     fixture.world.publish(image);
     fixture
         .world

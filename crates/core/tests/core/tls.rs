@@ -47,7 +47,7 @@ fn newer_image_does_not_enable_tls_on_an_existing_database() {
             .starts_with("False Unsupported")
     );
     world.edit(json!({"tls": {"mode": "Required"}}));
-    assert!(world.refusals()[0].contains("has no TLS"));
+    assert!(world.refusals()[0].contains("does not support TLS"));
     world.edit(json!({"tls": null}));
     world.publish(Shape::Quorum.with_tls_and_accounts());
     world.settle();

@@ -81,7 +81,7 @@ async fn get_object<K: Served>(
     let site = name.rsplit('.').next().unwrap_or_default();
     if !access.can_see(site, &namespace).await? {
         let message = format!(
-            "{} may not get fleetsites/{site} in the namespace {namespace}",
+            "user {} is not allowed to get fleetsites/{site} in the namespace {namespace}",
             access.name()
         );
         return Err(Failure::new(StatusCode::FORBIDDEN, message));

@@ -92,12 +92,14 @@ impl<K: Selectable> Selection<K> {
         let fields = terms.map(field).collect::<Option<_>>().ok_or_else(|| {
             let paths: Vec<_> = known.iter().map(|(path, _)| *path).collect();
             Failure::bad_request(format!(
-                "fieldSelector: use = or != with {}",
+                "invalid fieldSelector: use = or != with one of these fields: {}",
                 paths.join(", ")
             ))
         })?;
         let labels = labels(&options.label_selector).ok_or_else(|| {
-            Failure::bad_request("labelSelector: use e.g. a=b,c!=d,e in (f,g),!h")
+            Failure::bad_request(
+                "invalid labelSelector: use a selector such as a=b,c!=d,e in (f,g),!h",
+            )
         })?;
         Ok(Self {
             namespace: namespace.to_owned(),

@@ -295,8 +295,11 @@ async fn class_with_manifest(
     };
     let own = existing.and_then(class_version).and_then(image_of);
     let image = own.or_else(|| image_of(&class.spec.default_version()?.version));
-    let image = image
-        .ok_or_else(|| Failure::bad_request(format!("the class {name} has no usable image")))?;
+    let image = image.ok_or_else(|| {
+        Failure::bad_request(format!(
+            "the class {name} has no usable image. Check the status of the DatabaseClass"
+        ))
+    })?;
     let manifest = Api::<DatabaseImage>::all(client.clone())
         .get(&image)
         .await?
@@ -347,7 +350,7 @@ fn sizes(class: &DatabaseClass, manifest: &Manifest) -> Vec<Field> {
     let members = main.map(|it| format!("Default: {}", it.members.default));
     let memory = main.map(|it| {
         format!(
-            "Per member; at least {}",
+            "Memory limit per member; at least {}",
             format_bytes(it.minimum_memory_bytes)
         )
     });
@@ -374,13 +377,13 @@ fn sizes(class: &DatabaseClass, manifest: &Manifest) -> Vec<Field> {
             "/spec/resources/limits/cpu",
             "CPU",
             Kind::Quantity,
-            "Per member, e.g. 500m",
+            "CPU limit per member, e.g. 500m",
         ),
         Field::new(
             "/spec/storage/size",
             "Storage",
             Kind::Quantity,
-            "Per volume, e.g. 20Gi",
+            "Size of each volume, e.g. 20Gi",
         ),
     ]
 }

@@ -72,10 +72,10 @@ pub(super) async fn usage(
     );
     let content = html! {
         (alerts(warnings))
-        (table("Reserved now", columns::FOOTPRINT, columns::footprints(databases.iter().map(|it| &**it))))
+        (table("Currently reserved resources", columns::FOOTPRINT, columns::footprints(databases.iter().map(|it| &**it))))
         @for month in shown {
             @let rows = all.iter().filter(|it| it.spec.month == month).map(|it| (format!("{}/{}", it.site(), it.namespace_or_empty()), columns::usage(it)));
-            (named_table(&format!("Reserved in {month}"), "Site and namespace", &columns::USAGE, rows))
+            (named_table(&format!("Resources reserved in {month}"), "Site and namespace", &columns::USAGE, rows))
         }
         p.counts { @for Reverse(month) in known { a href={ "/usage?month=" (month) } { (month) } } }
     };

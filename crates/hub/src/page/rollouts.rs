@@ -158,7 +158,7 @@ fn controls(rollout: &DatabaseRollout) -> Markup {
     ];
     let place = Field::new(
         "place",
-        "Site, site/namespace or site/namespace/name",
+        "Databases to skip (site, site/namespace or site/namespace/name)",
         Kind::Text,
         "",
     );
@@ -201,8 +201,8 @@ fn fields() -> [(&'static str, Vec<Field>); 3] {
     use Kind::{Flag, List, Number, Pairs, Text};
     let (field, list, pairs) = (
         Field::new,
-        "Comma-separated. Default: all",
-        "Lines of key=value",
+        "Comma-separated list of names. Default: all",
+        "One key=value pair per line",
     );
     let default_hint = |value: &dyn std::fmt::Display| format!("Default: {value}");
     let change_fields = vec![
@@ -247,11 +247,21 @@ fn fields() -> [(&'static str, Vec<Field>); 3] {
             Number,
             &default_hint(&Limits::default().total),
         ),
-        field("/spec/maxConcurrent/perSite", "Per site", Number, ""),
-        field("/spec/maxConcurrent/perZone", "Per zone", Number, ""),
+        field(
+            "/spec/maxConcurrent/perSite",
+            "Max concurrent per site",
+            Number,
+            "",
+        ),
+        field(
+            "/spec/maxConcurrent/perZone",
+            "Max concurrent per zone",
+            Number,
+            "",
+        ),
         field(
             "/spec/maxConcurrent/perNamespace",
-            "Per namespace",
+            "Max concurrent per namespace",
             Number,
             "",
         ),

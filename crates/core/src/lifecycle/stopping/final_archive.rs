@@ -20,7 +20,7 @@ pub(crate) const TIMEOUT: SignedDuration = SignedDuration::from_mins(2);
 pub(crate) const WAITING: &str = "waiting up to 2 minutes for the last log segments to be archived";
 pub(crate) const NOT_ARCHIVED_MESSAGE: &str = "the last writes may be missing from the \
     BackupStore: the members stopped before their log was archived, or before a required backup \
-    was taken. If the volumes still exist, check the store and start the Database";
+    was taken. If the volumes still exist, check that the BackupStore is reachable, then start the Database to archive those writes";
 
 /// Whether the image supports transaction log archiving and the Database needs a log archiver.
 pub(crate) fn applies(database: &Database, manifest: &Manifest) -> bool {

@@ -29,7 +29,7 @@ fn why_not_allowed(draft: &Draft<'_>, kind: ExposureType) -> Option<String> {
                 .to_owned()
         }
         _ => format!(
-            "this installation allows {:?}. An administrator can add the requested type to \
+            "this installation allows only the types {:?}. An administrator can add the requested type to \
              the chart value exposure.types",
             policy.types
         ),
@@ -85,7 +85,7 @@ fn why_unusable(draft: &Draft<'_>, kind: ExposureType) -> Option<String> {
              the field"
         )),
         AddressKind::Address if kind != ExposureType::PodAddress => Some(format!(
-            "{engine} redirects clients to pod addresses. Use PodAddress"
+            "{engine} redirects clients to pod addresses. Use PodAddress as the exposure type"
         )),
         AddressKind::Address | AddressKind::Advertised => None,
     }
@@ -95,12 +95,12 @@ fn bad_ranges(exposure: &Exposure) -> Vec<String> {
     let (kind, ranges) = (exposure.kind, &exposure.source_ranges);
     let why = match (kind, ranges.is_empty()) {
         (ExposureType::LoadBalancer, true) => {
-            "list the networks that may connect, e.g. [10.0.0.0/8]".to_owned()
+            "required for type LoadBalancer; list the networks that may connect, e.g. [10.0.0.0/8]"
+                .to_owned()
         }
         (ExposureType::NodePort | ExposureType::PodAddress | ExposureType::TLSRoute, false) => {
             format!(
-                "client address ranges cannot be enforced with {kind:?}. Use a firewall, or \
-                 LoadBalancer"
+                "client address ranges cannot be enforced with {kind:?}. Remove the field and use a firewall, or use type LoadBalancer"
             )
         }
         _ => {
@@ -151,7 +151,7 @@ pub(super) fn is_possible(draft: &Draft<'_>) -> Vec<Refusal> {
     let manifest = &draft.image.manifest;
     if lacks_tls && manifest.discovery.iter().any(|it| it.needs_tls) {
         all.push(format!(
-            "spec.exposure: without TLS {} redirects clients to names that resolve only inside \
+            "spec.exposure: without TLS, {} redirects clients to names that resolve only inside \
              Kubernetes. Set spec.tls.mode to Required",
             manifest.engine
         ));

@@ -17,7 +17,7 @@ pub(super) fn name_fits(draft: &Draft<'_>) -> Vec<Refusal> {
         refuse(
             Reason::NameTooLong,
             format!(
-                "metadata.name: {length} characters; at most 32 are allowed. Create the \
+                "metadata.name: the name has {length} characters; at most 32 are allowed. Create the \
                  Database under a shorter name"
             ),
         )
@@ -39,7 +39,7 @@ pub(super) fn components_are_known(draft: &Draft<'_>) -> Vec<Refusal> {
             refuse(
                 Reason::ComponentNotFound,
                 format!(
-                    "spec.components[{component}]: {} has no such component; it has {}",
+                    "spec.components[{component}]: {} has no such component. Use one of: {}",
                     manifest.engine,
                     known.join(", ")
                 ),
@@ -111,7 +111,7 @@ pub(super) fn durability_is_offered(draft: &Draft<'_>) -> Vec<Refusal> {
         let levels = manifest.durability.iter();
         let known: Vec<_> = levels.map(|claim| format!("{:?}", claim.level)).collect();
         let known = if known.is_empty() {
-            "none; remove the field".to_owned()
+            "no durability levels; remove the field".to_owned()
         } else {
             known.join(", ")
         };
@@ -129,8 +129,8 @@ pub(super) fn durability_is_offered(draft: &Draft<'_>) -> Vec<Refusal> {
         refusals.push(refuse(
             Reason::InvalidDurability,
             format!(
-                "spec.durability: Quorum refused with 2 members of {}: the loss of either would \
-                 stop writes. Use 3 members, or Async",
+                "spec.durability: Quorum refused with 2 members of component {}: the loss of either would \
+                 stop writes. Use 3 members, or set spec.durability to Async",
                 small.component.name
             ),
         ));

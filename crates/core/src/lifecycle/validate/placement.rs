@@ -53,7 +53,7 @@ pub(super) fn has_valid_label_syntax(draft: &Draft<'_>) -> Vec<Refusal> {
             Reason::InvalidPlacement,
             format!(
                 "spec.placement.{field}: `{name}: {value}` refused: not a valid label or taint. \
-                 Use only letters, digits, -, _ and ."
+                 Use only letters, digits, '-', '_' and '.'"
             ),
         )
     };
@@ -70,7 +70,7 @@ pub(super) fn is_allowed(draft: &Draft<'_>) -> Vec<Refusal> {
     let refusal = |(index, toleration): (usize, &Toleration)| {
         let key = toleration.key.as_deref().unwrap_or_default();
         let what = if key.is_empty() {
-            "every taint"
+            "a toleration for every taint"
         } else {
             CONTROL_PLANE.into_iter().find(|taint| *taint == key)?
         };
@@ -78,7 +78,7 @@ pub(super) fn is_allowed(draft: &Draft<'_>) -> Vec<Refusal> {
             Reason::InvalidPlacement,
             format!(
                 "spec.placement.tolerations[{index}]: {what} refused: members would run on control-plane \
-                 nodes. Name the taints of the nodes that are meant for databases, or ask an administrator \
+                 nodes. Tolerate only the taints of the nodes that are meant for databases, or ask an administrator \
                  to set the chart value controlPlaneNodes"
             ),
         ))
@@ -108,7 +108,8 @@ const HARMLESS: [&str; 3] = [
     "kubectl.kubernetes.io/default-container",
 ];
 
-const INVALID_ENTRY: &str = "keys and label values may contain only letters, digits, -, _ and .";
+const INVALID_ENTRY: &str =
+    "keys and label values may contain only letters, digits, '-', '_' and '.'";
 
 /// Whether Kubernetes, a network plugin, a mesh or a container runtime (`io.*`) acts on this key.
 fn is_reserved(key: &str) -> bool {

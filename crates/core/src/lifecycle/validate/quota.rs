@@ -61,7 +61,7 @@ fn disallowed_class(draft: &Draft<'_>, quota: &DatabaseQuota) -> Option<String> 
         allowed.join(", ")
     };
     Some(format!(
-        "spec.className: {class} refused: DatabaseQuota {name} allows {allowed}"
+        "spec.className: {class} refused: DatabaseQuota {name} allows {allowed}. Use an allowed class, or ask an administrator to add this class to the quota"
     ))
 }
 

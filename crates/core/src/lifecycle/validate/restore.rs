@@ -30,7 +30,7 @@ pub(super) fn is_possible(draft: &Draft<'_>) -> Vec<Refusal> {
             .to_owned()
     } else if Some(&draft.identity.cluster_uid) != database.metadata.uid.as_ref() {
         format!(
-            "spec.restoreFrom: an earlier Database of this name has left its data. To adopt that \
+            "spec.restoreFrom: data from an earlier Database with this name still exists. To adopt that \
              data, remove the field. To restore, choose another name, or first delete the earlier \
              Database's claims and Secret {}",
             names::cluster_secret(&database.name_any())
@@ -49,7 +49,7 @@ pub(super) fn is_possible(draft: &Draft<'_>) -> Vec<Refusal> {
     } else if from.target_position.is_some()
         && (from.backup_name.is_none() || from.target_time.is_some())
     {
-        "spec.restoreFrom.targetPosition: set backupName to a backup that ended before this position, and remove targetTime"
+        "spec.restoreFrom.targetPosition: this field requires backupName and cannot be combined with targetTime; set backupName to a backup that ended before this position, and remove targetTime"
             .to_owned()
     } else if from.target_position.is_some() && !restores_positions(&draft.image.manifest) {
         format!(

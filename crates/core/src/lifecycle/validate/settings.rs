@@ -28,7 +28,7 @@ pub(super) fn are_known_and_valid(draft: &Draft<'_>) -> Vec<Refusal> {
     let refusal = |part: &ComponentDraft<'_>, key: &str, error: &SettingError| {
         let more = match error {
             SettingError::Unknown { nearest: None } => {
-                format!(". All settings: kubectl get databaseimage {image} -o yaml")
+                format!(". To list all settings, run kubectl get databaseimage {image} -o yaml")
             }
             SettingError::Unknown { nearest: Some(_) }
             | SettingError::InvalidKey
@@ -92,7 +92,7 @@ pub(super) fn check_immutable(
                 refusals.push(refuse(
                     Reason::SettingImmutable,
                     format!(
-                        "{field}: `{current}` refused: it cannot change after the cluster was \
+                        "{field}: `{current}` refused: this setting cannot change after the cluster was \
                          bootstrapped with {original}. Revert the change"
                     ),
                 ));

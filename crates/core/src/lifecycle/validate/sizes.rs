@@ -111,7 +111,7 @@ pub(super) fn memory_is_enough(draft: &Draft<'_>) -> Vec<Refusal> {
         refuse(
             Reason::MemoryTooSmall,
             format!(
-                "{field}: {text} refused: {engine} needs at least {minimum} per member of {name}"
+                "{field}: {text} refused: {engine} needs at least {minimum} per member of component {name}"
             ),
         )
     };

@@ -42,11 +42,11 @@ pub(super) fn is_offered(draft: &Draft<'_>) -> Vec<Refusal> {
     let why = match tls.mode {
         _ if manifest.tls.is_some() => None,
         _ if status.is_some_and(|it| it.stage != Stage::Disabled || !it.applied) => Some(format!(
-            "mode: this image of {image} has no TLS. Revert to the running image, and set \
+            "mode: this image of {image} does not support TLS. Revert to the running image, and set \
              spec.tls.mode to Disabled first"
         )),
         Some(TlsMode::Required | TlsMode::Optional) => Some(format!(
-            "mode: this image of {image} has no TLS. Remove the field"
+            "mode: this image of {image} does not support TLS. Remove the field"
         )),
         Some(TlsMode::Disabled) | None => None,
     };
@@ -71,7 +71,7 @@ pub(super) fn rotation_is_possible(draft: &Draft<'_>) -> Vec<Refusal> {
         secret.and_then(|it| crate::security::credentials::unfinished(it, &draft.image.manifest));
     let unfinished = unfinished.map(|name| {
         format!(
-            "rotation: {name} is being rotated, and this image cannot finish that rotation. \
+            "rotation: credential {name} is being rotated, and the new image cannot finish that rotation. \
              Members keep their current image until the rotation completes"
         )
     });

@@ -223,7 +223,9 @@ impl<'a> Context<'a> {
             );
             return Err((
                 Reason::Diverged,
-                format!("{detail}. To replace the mirror's data, set spec.reseed: {confirmation}"),
+                format!(
+                    "{detail}. To discard the mirror's data and copy it again from the writable Database, set spec.reseed: {confirmation}"
+                ),
             ));
         }
         self.applied(side.other())?;

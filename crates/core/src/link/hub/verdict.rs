@@ -149,7 +149,9 @@ fn ready(context: &Context<'_>) -> Result<String, Blocker> {
     let not_ready = |reason: Reason, message: String| Err((reason, message));
     let or_force = |it| with_failover_hint(context, it);
     let lag = context.lag().cloned().unwrap_or_default();
-    let healthy_message = |direction| format!("{from} {direction} {to}, lag {lag}");
+    let healthy_message = |preposition, conjunction| {
+        format!("replicating {preposition} {from} {conjunction} {to}, lag {lag}")
+    };
     check_requests(context)?;
     match context.decision.phase {
         Phase::Proposed if spec.writer != writer => not_ready(
@@ -198,8 +200,7 @@ fn ready(context: &Context<'_>) -> Result<String, Blocker> {
             context.applied(writer).map_err(or_force)?;
             let other = split_brain(context).unwrap_or_else(|| {
                 format!(
-                    "{to} is fenced (blocked from accepting writes). Save its unreplicated \
-                     data, then set spec.reseed: {confirmation}"
+                    "{to} is fenced (blocked from accepting writes). Reseeding erases its data. Save its unreplicated data, then set spec.reseed: {confirmation}"
                 )
             });
             not_ready(
@@ -217,11 +218,11 @@ fn ready(context: &Context<'_>) -> Result<String, Blocker> {
         Phase::Mirroring => context
             .replicating_mirror()
             .map_err(or_force)
-            .map(|_| healthy_message("to")),
+            .map(|_| healthy_message("from", "to")),
         Phase::Joined => context
             .check_bidirectional()
             .map_err(|it| with_promotion_hint(context, it))
-            .map(|()| healthy_message("and")),
+            .map(|()| healthy_message("between", "and")),
     }
 }
 

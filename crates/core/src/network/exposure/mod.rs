@@ -259,6 +259,7 @@ fn unconfirmed(
         }
     }
     let own = advertised(snapshot, desired, group, name)?;
-    (config.and_then(|it| it.advertised.as_ref()) != Some(&own))
-        .then(|| format!("{name} will advertise {own} to clients after its next restart"))
+    (config.and_then(|it| it.advertised.as_ref()) != Some(&own)).then(|| {
+        format!("{name} will advertise the address {own} to clients after its next restart")
+    })
 }

@@ -212,9 +212,9 @@ impl Rotation<'_> {
         let kept = self.desired.manifest.secrets.iter();
         let kept = kept.filter(|it| !names.contains(&it.name)).map(|it| {
             let cause = match it.rotation {
-                None => "not supported by the image",
+                None => "rotation is not supported by the image",
                 Some(Method::Cutover) if self.is_bound(&it.name) => {
-                    "can be rotated only with overlap: 0s"
+                    "can be rotated only with spec.rotation.overlap: 0s"
                 }
                 Some(_) => "included in the next rotation",
             };
@@ -241,7 +241,7 @@ impl Rotation<'_> {
             Phase::Trust | Phase::Switch | Phase::Retire => "the agents' keys".to_owned(),
             _ => self.record.names.join(", "),
         };
-        let progress = format!("rotation of {progress}, step {phase:?}");
+        let progress = format!("rotating {progress} (step {phase:?})");
         let Some(view) = view(self.secret) else {
             self.generate_credentials(phase, plan);
             return self.report_progress(progress, plan);
