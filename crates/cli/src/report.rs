@@ -99,7 +99,7 @@ notes: []
 "
         );
         report.preview.stops = Some(true);
-        assert!(text(&report).starts_with("cart: ALL MEMBERS STOP"));
+        assert!(text(&report).starts_with("cart: all members will stop"));
         report.preview = Preview::default();
         assert_eq!(text(&report), "cart: nothing changes for its members\n");
         report.refused = vec!["spec.members: 0 refused".into()];

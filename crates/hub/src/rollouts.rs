@@ -169,7 +169,8 @@ async fn dry_run(
         target.version = rollout::version_with(&class, image);
         if target.version.is_none() {
             return Ok(DryRun::Refused(format!(
-                "the class {} at {site} has no version with this image; add such a version to the \
+                "DatabaseClass {} at site {site} has no version with this image; add such a \
+                 version to the \
                  DatabaseClass, then retry the rollout",
                 class.name_any()
             )));

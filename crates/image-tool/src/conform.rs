@@ -29,11 +29,12 @@ pub struct Arguments {
     /// Highest level: 0 static, 1 one member, 2 three members, 3 backup, 4 upgrades, 5 links.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u8).range(0..=5))]
     level: u8,
-    /// Run these checks only, e.g. --only crash-loses-nothing,stops-within-its-timeout; or those of a
+    /// Run only the named checks, e.g. --only crash-loses-nothing,stops-within-its-timeout; or those of a
     /// level, e.g. --only L5.
     #[arg(long, value_delimiter = ',')]
     only: Vec<String>,
-    /// Members per Database in level 5. Fewer members run faster but cover less.
+    /// Number of members per Database in the replication link checks (level 5). With fewer
+    /// members, the checks finish sooner but cover fewer cases.
     #[arg(long, default_value_t = 3, requires = "only")]
     link_members: u32,
     /// An engine-specific test program to run against three members. It receives their container
@@ -44,10 +45,10 @@ pub struct Arguments {
     /// and are skipped without it.
     #[arg(long, value_name = "IMAGE")]
     upgrade_from: Option<String>,
-    /// Keep containers and volumes for debugging.
+    /// Keep the test containers and volumes after the run, for debugging.
     #[arg(long)]
     keep: bool,
-    /// Folder for results.json, junit.xml and logs.
+    /// Output directory for results.json, junit.xml and logs.
     #[arg(long, default_value = "conform-results")]
     results: PathBuf,
     /// Timeout for each wait within a check, in seconds.

@@ -19,7 +19,8 @@ pub struct Report {
 ///
 /// Fails if the file cannot be read.
 pub fn check(file: &Path) -> Result<Report> {
-    let text = std::fs::read_to_string(file).with_context(|| format!("read {}", file.display()))?;
+    let text =
+        std::fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))?;
     let manifest: Manifest = match serde_norway::from_str(&text) {
         Ok(manifest) => manifest,
         Err(error) => {
@@ -38,7 +39,7 @@ pub fn check(file: &Path) -> Result<Report> {
         let (engine, version, settings) =
             (&manifest.engine, &manifest.version, manifest.config.len());
         let text = format!(
-            "{}: {engine} {version} conforms to standard {}; {settings} settings",
+            "{}: {engine} {version} conforms to standard {} and declares {settings} settings",
             file.display(),
             manifest.standard
         );
@@ -80,7 +81,7 @@ binding: {type: acme, port: client, uri: "acme://{host}:{port}"}
         assert!(
             report
                 .text
-                .ends_with("acme 2.11.3 conforms to standard 0.1; 0 settings"),
+                .ends_with("acme 2.11.3 conforms to standard 0.1 and declares 0 settings"),
             "{}",
             report.text
         );

@@ -284,7 +284,7 @@ fn bootstrap_step(facts: &Facts<'_>) -> Option<Step> {
         ) => {
             let message =
                 "cannot bootstrap the database: the volume already contains data; move the \
-                 data, or delete the claim if it is not needed"
+                 data, or delete the PersistentVolumeClaim if it is not needed"
                     .to_owned();
             Some(refuse(BlockReason::DataNotFresh, message))
         }
@@ -346,16 +346,21 @@ fn step_for_data(data: DataState, facts: &Facts<'_>, member: &Member, group: &Gr
     let joining = member.state == MemberState::Joining;
     match data {
         DataState::Existing | DataState::Unreadable if facts.needs_copy => Step::Clone,
-        DataState::Existing => Step::Start { bootstrapping: false },
+        DataState::Existing => Step::Start {
+            bootstrapping: false,
+        },
         // These members start early, but only the bootstrap member may initialize the group.
         DataState::Fresh | DataState::Incomplete
             if !group.founded && joining && facts.bootstraps_together =>
         {
-            Step::Start { bootstrapping: false }
+            Step::Start {
+                bootstrapping: false,
+            }
         }
-        DataState::Fresh | DataState::Incomplete if !group.founded => {
-            blocked(BlockReason::WaitingForBootstrap, bootstrap_wait_message(member, group))
-        }
+        DataState::Fresh | DataState::Incomplete if !group.founded => blocked(
+            BlockReason::WaitingForBootstrap,
+            bootstrap_wait_message(member, group),
+        ),
         DataState::Fresh | DataState::Incomplete | DataState::Stale
             if member.state == MemberState::New =>
         {
@@ -369,7 +374,9 @@ fn step_for_data(data: DataState, facts: &Facts<'_>, member: &Member, group: &Gr
             )
         }
         DataState::Fresh if joining && facts.can_clone => Step::Clone,
-        DataState::Fresh if joining => Step::Start { bootstrapping: false },
+        DataState::Fresh if joining => Step::Start {
+            bootstrapping: false,
+        },
         DataState::Fresh => blocked(
             BlockReason::DataMissing,
             format!(
@@ -391,18 +398,23 @@ fn step_for_data(data: DataState, facts: &Facts<'_>, member: &Member, group: &Gr
         ),
         DataState::Retired => blocked(
             BlockReason::RetiredMember,
-            "the data belongs to a member that was removed from the cluster; give the member an \
+            "the volume's data belongs to a member that was removed from the cluster; give the \
+             member an \
              empty volume to rejoin"
                 .to_owned(),
         ),
         DataState::Foreign => blocked(
             BlockReason::ForeignVolume,
-            "the data belongs to another cluster, member or version; give the member its own volume"
+            "the volume's data belongs to another cluster, member or version; give the member \
+             its own volume"
                 .to_owned(),
         ),
         DataState::Unreadable => blocked(
             BlockReason::UnreadableData,
-            format!("the data cannot be read and is left untouched; repair it, or {REPLACE}"),
+            format!(
+                "the volume's data cannot be read and is left untouched; repair it, or \
+                {REPLACE}"
+            ),
         ),
     }
 }

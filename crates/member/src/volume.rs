@@ -57,8 +57,8 @@ impl Volume {
     /// Returns the state of a volume that contains `file` but no identity file.
     pub fn unstamped(file: &str) -> Self {
         let message = format!(
-            "the volume contains `{file}` but has no identity stamp (the file that names its \
-             owner); give the member an empty volume, or restore the stamp"
+            "the volume contains `{file}` but has no identity stamp (the file that records which \
+             member owns the volume); give the member an empty volume, or restore that file"
         );
         Self::Foreign { message }
     }

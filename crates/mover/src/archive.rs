@@ -369,9 +369,13 @@ fn rotate<'a>(
         }
     }
     match (leaders.pop(), leaders.pop()) {
-        (None, _) => bail!("no member could rotate the log: {}", refusals.join("; ")),
+        (None, _) => bail!(
+            "no member could rotate the log for archiving: {}",
+            refusals.join("; ")
+        ),
         (Some(one), Some(other)) => bail!(
-            "both {} and {} claim to be the leader",
+            "both {} and {} claim to be the leader, so the transaction log cannot be rotated for \
+             archiving",
             one.0.name(),
             other.0.name()
         ),
@@ -379,7 +383,7 @@ fn rotate<'a>(
             let rotated: RotateLogOutput = serde_json::from_value(output)?;
             ensure!(
                 is_segment_name(&rotated.segment),
-                "{} returned an invalid log segment name",
+                "member {} returned an invalid log segment name",
                 leader.name()
             );
             Ok((leader, rotated))

@@ -132,12 +132,12 @@ fn write(
     } = upload(repository)?;
     // Round up, because this backup cannot restore a time before its completion.
     let finished = Timestamp::from_second(now().as_second() + 1)?;
-    ensure!(draft.bytes > 0, "{member} returned an empty backup");
+    ensure!(draft.bytes > 0, "member {member} returned an empty backup");
     let output: BackupOutput = serde_json::from_value(output)?;
     let is_valid_name = output.log_from.as_deref().is_none_or(is_segment_name);
     ensure!(
         is_valid_name,
-        "{member} returned an invalid log segment name"
+        "member {member} returned an invalid log segment name"
     );
     ensure!(
         Log::of(access, &access.uid)?.generation == log.generation,

@@ -39,7 +39,8 @@ impl Gap {
             |time| format!("The last time that can be restored from backup {backup} is {time}"),
         );
         format!(
-            "log segment {} is missing or damaged; members discard segments when their volume is nearly full. {reachable}",
+            "log segment {} is missing or damaged in the log archive (members discard segments \
+             that are not yet archived when their volume is nearly full). {reachable}",
             self.segment
         )
     }

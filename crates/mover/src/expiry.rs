@@ -48,7 +48,10 @@ pub(crate) fn free_space(
     now: Timestamp,
 ) -> Result<()> {
     // A new handle, because threads of the failed upload may still report errors to the old one.
-    let repository = Repository::open(access)?.context("the backup repository is missing")?;
+    let repository = Repository::open(access)?.context(
+        "cannot delete old backups: the backup \
+        repository is missing",
+    )?;
     let own = own_backups(access, &repository, request)?;
     if let Some(newest) = own.last().filter(|_| request.keep.is_some()) {
         let expired = expired(&own, request, is_over_quota, now);

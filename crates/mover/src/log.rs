@@ -255,7 +255,10 @@ impl Log {
     pub fn read(&self, object: &str) -> Result<Vec<u8>> {
         let store = &self.store;
         self.try_read(object)?.with_context(|| {
-            format!("{store}/{object} is damaged, or was encrypted with a different password")
+            format!(
+                "log archive object {store}/{object} is damaged, or was encrypted with a \
+                different password"
+            )
         })
     }
 
@@ -287,13 +290,14 @@ impl Log {
                 self.key
                     .seal_in_place_append_tag(unique, self.associated_data(object), &mut sealed)
             })
-            .map_err(|_| anyhow!("{object} cannot be encrypted"))?;
+            .map_err(|_| anyhow!("log archive object {object} cannot be encrypted"))?;
         self.store
             .write_within_quota(object, vec![nonce.to_vec().into(), sealed.into()])?;
         let read = self.read(object).and_then(|read| {
             ensure!(
                 read == content,
-                "{object} had different content when read back; check the backup store"
+                "log archive object {object} had different content when read back; check the \
+                 backup store"
             );
             Ok(())
         });

@@ -190,7 +190,10 @@ fn segments(
     end: Option<&Mark>,
 ) -> Result<Vec<(String, String)>> {
     let Some(end) = end else { return Ok(vec![]) };
-    let first = first.context("the image did not report the first log segment to replay")?;
+    let first = first.context(
+        "the image's backup command did not report the first log segment \
+        to replay",
+    )?;
     let mut segments = log.segments(first.min(&end.segment))?;
     segments.retain(|name, _| *name <= end.segment);
     ensure!(

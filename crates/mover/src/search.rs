@@ -53,7 +53,8 @@ pub(crate) fn permitted(
         .is_some_and(|it| is_explicit(choice) || it.record.is_restored);
     ensure!(
         foreign.is_empty() || is_clear,
-        "{} has backups of an earlier namespace with the same name. To restore those, ask an \
+        "backup store {} has backups of an earlier namespace with the same name. To restore \
+         those, ask an \
          administrator to add the namespace as both `fromNamespace` and `toNamespace` to \
          spec.restoreGrants of the BackupStore. To restore a backup of the current namespace, set \
          `backupName` or `targetTime`",
@@ -262,7 +263,7 @@ fn choose<'a>(all: &'a [Snapshot], choice: &Choice) -> Result<&'a Snapshot, Refu
         let newest: Vec<_> = all.iter().rev().take(5).map(label).collect();
         return Err(Refused(format!(
             "spec.restoreFrom: no backup matches (use `volumeSnapshotName` for a volume \
-             snapshot). The oldest is {}, the newest are {}",
+             snapshot). The oldest backup is {}, and the newest are {}",
             all.first().map(label).unwrap_or_default(),
             newest.join(", ")
         )));
@@ -295,7 +296,8 @@ fn choose<'a>(all: &'a [Snapshot], choice: &Choice) -> Result<&'a Snapshot, Refu
     }
     if *engine != choice.engine {
         return Err(Refused(format!(
-            "spec.className: {name} is a backup of {engine}, not of {}",
+            "spec.className: {name} is a backup of {engine}, not of {}; choose a class with the \
+             same engine as the backup",
             choice.engine
         )));
     }

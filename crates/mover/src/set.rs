@@ -74,8 +74,8 @@ fn upload_shares(
     for (share, part) in draft.parts[1..].iter().enumerate() {
         if part.output["share"] != share {
             let error = anyhow!(
-                "{} returned the wrong part of a backup that is split across members; expected \
-                 the part with `share` {share}",
+                "member {} returned the wrong part of a backup that is split across members; \
+                 expected part number {share} in the `share` field of the backup command's output",
                 members[share].name()
             );
             return Err(error.context(StreamFailed(share + 1)));
@@ -103,7 +103,8 @@ fn begin(first: &dyn Member, method: &str, members: usize) -> Result<(Vec<u8>, S
     let is_valid = !head.is_empty() && (1..=members).contains(&parsed.shares) && is_valid_name;
     ensure!(
         is_valid,
-        "{} returned an invalid response to the `begin` call that starts a multi-member backup \
+        "member {} returned an invalid response to the `begin` call that starts a multi-member \
+         backup \
          (standard/SPEC.md §5.6)",
         first.name()
     );
@@ -119,7 +120,8 @@ fn read_part(member: &dyn Member, params: &Value) -> Result<(Vec<u8>, Value)> {
         .read_to_end(&mut bytes)?;
     ensure!(
         (length as u64) < MAX_BUFFERED_BYTES,
-        "the backup part {} must be smaller than 64 MiB",
+        "the {} part of a multi-member backup, as written by the image's backup command, must be \
+         smaller than 64 MiB",
         params["part"]
     );
     Ok((bytes, stream.output()?))

@@ -17,7 +17,8 @@ async fn main() -> anyhow::Result<()> {
         .with_current_span(false)
         .init();
     if let Err(error) = raise_open_files() {
-        tracing::warn!(%error, "cannot raise the open file limit; each member needs one connection");
+        tracing::warn!(%error, "cannot raise the open file limit; the operator needs one \
+        connection per database member and may run out of file descriptors");
     }
     backlot_operator::run(settings)
         .await

@@ -27,7 +27,7 @@ pub struct Settings {
     /// IP address of the operator's pod. Other replicas use it to check that the leader is alive.
     #[arg(long, env = "BACKLOT_POD_IP", default_value = "127.0.0.1")]
     pub pod_ip: String,
-    /// Image with the agent, for the init container of new pods.
+    /// Container image that provides the Backlot agent. Used for the init container of new pods.
     #[arg(long, env = "BACKLOT_AGENT_IMAGE")]
     pub agent_image: String,
     /// DNS domain of the Kubernetes cluster.
@@ -54,8 +54,7 @@ pub struct Settings {
     /// Listen address for /healthz, /readyz and /metrics.
     #[arg(long, env = "BACKLOT_LISTEN", default_value = "[::]:8080")]
     pub listen: SocketAddr,
-    /// Maximum number of Databases reconciled concurrently. Workers mostly wait for network
-    /// responses.
+    /// Maximum number of Databases reconciled concurrently.
     #[arg(long, env = "BACKLOT_WORKERS", default_value_t = 64)]
     pub workers: usize,
     /// Log filter, e.g. info or `backlot_operator=debug`.

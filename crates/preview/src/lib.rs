@@ -135,7 +135,7 @@ fn volume_size_note(database: &Database, inspections: &Inspections) -> Option<St
         .filter(|used| *used > size)?;
     let (used, size) = (format_bytes(used >> 20 << 20), format_bytes(size));
     Some(format!(
-        "WARNING: a member uses {used}, which may not fit into volumes of {size}."
+        "WARNING: a member uses {used} of storage, which may not fit into volumes of {size}."
     ))
 }
 

@@ -37,9 +37,10 @@ impl Report {
         match (&preview.changes[..], &preview.steps[..]) {
             _ if !self.refused.is_empty() => format!("the spec of {database} would be refused:"),
             _ if !self.proceeds() => format!(
-                "{database}: ALL MEMBERS STOP; volumes are kept. Other changes are deferred until the Database starts."
+                "{database}: all members will stop, making the database unavailable; volumes are \
+                 kept. Other changes are deferred until the Database starts."
             ),
-            ([], []) if preview.stops.is_some() => format!("{database}: all members start"),
+            ([], []) if preview.stops.is_some() => format!("{database}: all members will start"),
             ([], []) => format!("{database}: nothing changes for its members"),
             ([], _) => {
                 format!("{database}: no new changes, but steps from earlier changes are pending")
@@ -121,7 +122,7 @@ fn row(report: &Report, step: &Step, number: usize) -> [String; 6] {
     let writes = match step.write_gap {
         WriteGap::None => "continue",
         WriteGap::Handover => "wait for a new leader",
-        WriteGap::Restart => "writes STOP during the restart",
+        WriteGap::Restart => "stop during the restart",
     };
     let copies = copies.map_or("-".to_owned(), |bytes| {
         format!("up to {}", format_approximate(*bytes))

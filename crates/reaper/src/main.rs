@@ -50,7 +50,8 @@ async fn main() -> Result<()> {
     tracing_subscriber::fmt().json().init();
     network_namespaces(&directory)?;
     sockets::self_test(Path::new(NODE_NAMESPACE)).context(
-        "cannot abort connections on this node. That needs the capabilities NET_ADMIN and \
+        "cannot abort connections on this node. Aborting connections requires the capabilities \
+         NET_ADMIN and \
          SYS_ADMIN, and Linux 5.4 or later with CONFIG_INET_DIAG_DESTROY",
     )?;
     let (read_services, current) = watch::channel(ReadServices::default());
@@ -86,8 +87,13 @@ async fn main() -> Result<()> {
 }
 
 fn network_namespaces(directory: &Path) -> Result<Vec<PathBuf>> {
-    let entries =
-        fs::read_dir(directory).with_context(|| format!("read {}", directory.display()))?;
+    let entries = fs::read_dir(directory).with_context(|| {
+        format!(
+            "cannot read the network namespace \
+            directory {}",
+            directory.display()
+        )
+    })?;
     let pods = entries.flatten().map(|entry| entry.path());
     Ok(pods.chain([NODE_NAMESPACE.into()]).collect())
 }

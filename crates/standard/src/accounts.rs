@@ -133,7 +133,10 @@ pub fn is_identifier(name: &str) -> bool {
 #[derive(Debug, thiserror::Error)]
 pub enum UsernameError {
     /// The name is not a lowercase letter followed by up to 39 lowercase letters, digits or `_`.
-    #[error("`{0}` must be a lowercase letter followed by at most 39 of a-z, 0-9 and _")]
+    #[error(
+        "`{0}` must be a lowercase letter followed by at most 39 lowercase letters, digits \
+        or underscores"
+    )]
     NotIdentifier(String),
     /// The image reserves the name.
     #[error("`{0}` is reserved by this database type. Choose another name")]
@@ -171,7 +174,10 @@ pub enum GrantError {
     #[error("name: `{0}` may contain only letters, digits and _ . : / - *")]
     InvalidPattern(String),
     /// The name is not a lowercase letter followed by up to 39 lowercase letters, digits or `_`.
-    #[error("name: `{0}` must be a lowercase letter followed by at most 39 of a-z, 0-9 and _")]
+    #[error(
+        "name: `{0}` must be a lowercase letter followed by at most 39 lowercase letters, \
+        digits or underscores"
+    )]
     NotIdentifier(String),
 }
 

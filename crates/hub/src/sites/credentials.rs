@@ -58,7 +58,7 @@ pub(super) async fn from_kubeconfig(text: &str, settings: &Settings) -> Result<(
     // Discard the parser's error, which could quote credentials.
     let file = Kubeconfig::from_yaml(text)
         .ok()
-        .context("the kubeconfig cannot be read; test it with kubectl")?;
+        .context("the site's kubeconfig cannot be read; test it with kubectl")?;
     let current = || {
         let context = file
             .contexts
@@ -204,15 +204,23 @@ async fn run_plugin(exec: &ExecConfig, cluster: &Cluster, plugins: &Path) -> Res
         )
     })?;
     let output = timeout(PLUGIN_TIMEOUT, child.wait_with_output()).await;
-    let output = output
-        .ok()
-        .with_context(|| format!("the credential plugin {name} timed out"))??;
+    let output = output.ok().with_context(|| {
+        format!(
+            "the credential plugin {name} timed out; check that the hub can \
+            reach the plugin's identity provider"
+        )
+    })??;
     ensure!(
         output.status.success(),
         "the credential plugin {name} has failed; see the hub's log for its error output"
     );
     let credential = serde_json::from_slice::<ExecCredential>(&output.stdout).ok();
     Ok(credential
-        .with_context(|| format!("the credential plugin {name} did not print an ExecCredential"))?
+        .with_context(|| {
+            format!(
+                "the credential plugin {name} did not print an ExecCredential \
+            object on standard output"
+            )
+        })?
         .status)
 }

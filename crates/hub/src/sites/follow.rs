@@ -128,7 +128,7 @@ fn entry(site: &str, item: &Item<Database>) -> Result<FleetDatabase> {
     let key = Key::of(item);
     ensure!(
         is_dns_label(&key.namespace) && is_dns_label(&key.name),
-        "the site lists {key}, which is not a valid Database name"
+        "the site's API server returned the name {key}, which is not a valid Database name"
     );
     Ok(item.0.as_ref().map_or_else(
         |_| summary::unreadable(site, item.meta()),
@@ -162,7 +162,8 @@ impl Budget {
             && let Some((largest, _)) = self.namespaces.iter().max_by_key(|(_, bytes)| **bytes)
         {
             bail!(
-                "the site's Databases exceed the hub's size limit; the largest namespace is {largest}"
+                "the site's Databases exceed the hub's size limit; check the Databases in \
+                 namespace {largest}, which account for the most data"
             );
         }
         Ok(entry)

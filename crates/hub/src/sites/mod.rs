@@ -145,8 +145,9 @@ impl Sites {
             Connection::Invalid { message, .. } => bail!("{message}"),
         };
         let followed = timeout(lifetime, follow::follow(&self.hub, site, client, listed_at)).await;
-        followed
-            .ok()
-            .context("the authentication plugin's credentials expire too soon")?
+        followed.ok().context(
+            "the credentials from the site's credential plugin expire too soon; \
+                configure the plugin to issue longer-lived credentials",
+        )?
     }
 }

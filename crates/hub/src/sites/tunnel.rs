@@ -68,7 +68,7 @@ impl Tunnels {
             )
         };
         let (sender, connection) = timeout(TUNNEL_TIMEOUT, opened).await.ok().context(
-            "the site has not opened a tunnel; see the log of backlot-dial at the site",
+            "the site has not opened a tunnel to the hub; see the log of backlot-dial at the site",
         )??;
         // Dropping the set aborts the connection task, even if the site never closes its end.
         let mut driver = tokio::task::JoinSet::new();
@@ -159,7 +159,7 @@ fn load_config(folder: &Path) -> Result<(Client, String)> {
     let entry = |key: &str| {
         let text = std::fs::read_to_string(folder.join(key));
         text.map(|it| it.trim().to_owned()).with_context(|| {
-            format!("the Secret that configures the tunnel to the hub has no {key}")
+            format!("the Secret that configures the tunnel to the hub has no {key} entry")
         })
     };
     let mut config = Config::new(entry("url")?.parse()?);
@@ -191,13 +191,17 @@ pub async fn dial(hub: &Client, site: &str, local: &Client) -> Result<()> {
         .context("the connection to the hub timed out")??;
     match response.status() {
         StatusCode::SWITCHING_PROTOCOLS => tracing::info!("tunnel established"),
-        StatusCode::UNAUTHORIZED => bail!("the hub has no site {site} with this token"),
+        StatusCode::UNAUTHORIZED => bail!(
+            "the hub has no site {site} with this token; check the \
+            site name and the token in the tunnel Secret"
+        ),
         StatusCode::CONFLICT => {
             bail!(
-                "the hub has another tunnel for {site}; if this persists, check whether two clusters use this site name"
+                "the hub has another tunnel for site {site}; if this persists, check whether two \
+                 clusters use this site name"
             )
         }
-        other => bail!("the hub responded with {other}"),
+        other => bail!("the hub responded with {other} to the request to open a tunnel"),
     }
     let tunnel = hyper::upgrade::on(response).await?;
     let local = local.clone();

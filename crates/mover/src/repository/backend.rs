@@ -75,10 +75,7 @@ impl Backend {
     fn record_failure<T>(&self, result: Result<T>) -> RusticResult<T> {
         result.map_err(|error| {
             lock(&self.failure).get_or_insert(error);
-            RusticError::new(
-                ErrorKind::Backend,
-                "a request to the backup store has failed",
-            )
+            RusticError::new(ErrorKind::Backend, "a request to the backup store failed")
         })
     }
 
@@ -276,7 +273,13 @@ impl ReadBackend for Backend {
             FileType::Config => self.config(),
             _ => self.intact_copy(kind, id),
         };
-        let lost = || format!("{}/{} is damaged or missing", self.store, path(kind, id));
+        let lost = || {
+            format!(
+                "backup repository object {}/{} is damaged or missing",
+                self.store,
+                path(kind, id)
+            )
+        };
         self.record_failure(content.and_then(|content| content.with_context(lost)))
     }
 

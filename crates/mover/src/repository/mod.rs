@@ -166,7 +166,8 @@ impl Repository {
             .map_err(|error| backend.explain(&error))
             .with_context(|| {
                 format!(
-                    "the repository {} cannot be opened with the store's password",
+                    "the repository {} cannot be opened with the store's password; check the \
+                     password in the BackupStore's Secret",
                     access.store
                 )
             })?;

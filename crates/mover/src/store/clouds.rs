@@ -25,8 +25,9 @@ pub fn credential(folder: &Path, name: &str) -> Result<String> {
     let text = std::fs::read_to_string(folder.join(name));
     let missing = || {
         format!(
-            "the Secret that the BackupStore names is missing, or has no `{name}` (with \
-             perNamespaceCredentials, check the Secret named SECRET.NAMESPACE)"
+            "the BackupStore's credentials Secret is missing, or has no `{name}` key. Create the \
+             Secret or add the key. With perNamespaceCredentials, the Secret's name ends with a \
+             dot and the Database's namespace"
         )
     };
     let text = text.ok().with_context(missing)?;
@@ -112,7 +113,8 @@ pub(super) fn gcs(gcs: &Gcs, folder: &Path) -> Result<Arc<dyn ObjectStore>> {
     // The library's error would quote the key.
     let invalid_key = || {
         format!(
-            "`{SERVICE_ACCOUNT_KEY}` of the store's Secret is not the JSON file of a service account's key"
+            "`{SERVICE_ACCOUNT_KEY}` in the BackupStore's Secret is not a Google Cloud service \
+             account key in JSON format"
         )
     };
     Ok(Arc::new(bucket.build().ok().with_context(invalid_key)?))

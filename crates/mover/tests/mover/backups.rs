@@ -77,7 +77,10 @@ fn failed_restore_reports_the_cause() {
     assert!(why(&fixture, json!({})).contains("no backup of shop/orders"));
     fixture.set_data(&noise(2, 5000));
     fixture.back_up("first", 1).unwrap();
-    assert!(why(&fixture, json!({"time": "2020-01-01T00:00:00Z"})).contains("The oldest is first"));
+    assert!(
+        why(&fixture, json!({"time": "2020-01-01T00:00:00Z"}))
+            .contains("The oldest backup is first")
+    );
     assert!(why(&fixture, json!({"engine": "other"})).contains("is a backup of acme"));
     let packs = fixture.store.below("shop/orders/data");
     let (pack, _) = packs

@@ -72,7 +72,7 @@ pub enum CallError {
     },
     /// An earlier or the current call to the agent is still in progress. Repeat the request later
     /// to get the response.
-    #[error("the agent has not responded yet")]
+    #[error("the member's agent has not responded yet")]
     Late,
     /// The agent rejected the request.
     #[error("the member's agent refused the request {path} ({status}): {message}")]

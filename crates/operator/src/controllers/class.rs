@@ -59,7 +59,10 @@ pub enum ClassError {
     #[error("cannot build the image inspection pod: {0}")]
     Object(#[from] serde_json::Error),
     /// The Secret with the TLS keys for image inspection pods is unusable.
-    #[error("Secret {IDENTITY}: {0}. Delete the Secret so that the operator recreates it")]
+    #[error(
+        "cannot load the TLS keys for image inspection from Secret {IDENTITY}: {0}. Delete \
+        the Secret so that the operator recreates it"
+    )]
     Identity(IdentityError),
 }
 

@@ -101,12 +101,13 @@ impl Default for Metrics {
         };
         registry.register(
             "databases",
-            "Databases by class and Ready condition",
+            "Number of Databases by class and Ready condition",
             metrics.databases.clone(),
         );
         registry.register(
             "databases_protected",
-            "Databases by the reason of their Protected condition; BackedUp means healthy",
+            "Number of Databases by the reason of their Protected condition; BackedUp means \
+             healthy",
             metrics.protection.clone(),
         );
         for (name, help, family) in metrics.per_database_gauges() {
@@ -114,12 +115,12 @@ impl Default for Metrics {
         }
         registry.register(
             "reconciles",
-            "Reconciles by controller and outcome",
+            "Total number of reconciles by controller and outcome",
             metrics.passes.clone(),
         );
         registry.register(
             "api_requests",
-            "Requests to the Kubernetes API by method",
+            "Total number of requests to the Kubernetes API by method",
             metrics.requests.clone(),
         );
         registry.register(

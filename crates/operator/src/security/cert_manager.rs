@@ -146,8 +146,10 @@ impl<'a> Request<'a> {
             Some("Failed" | "Denied") => message.unwrap_or_default().to_owned(),
             _ if age < ISSUE_TIMEOUT => return Ok(None),
             _ => {
-                let why = message
-                    .unwrap_or("the request is not approved, or cert-manager is not running");
+                let why = message.unwrap_or(
+                    "the request is not approved, or cert-manager is not running; \
+                        check the request's Approved condition and the cert-manager pods",
+                );
                 return Err(IssuerError::NotSigned(format!(
                     "{issuer} has not signed CertificateRequest {name}: {why}"
                 )));
@@ -257,7 +259,8 @@ fn explain(error: &kube::Error) -> String {
         }
         kube::Error::Api(status) if status.code == 403 => {
             format!(
-                "{}. Backlot's chart needs the value certManager: true",
+                "{}. To grant this permission, set certManager: true in the values of the \
+                 Backlot Helm chart",
                 status.message
             )
         }

@@ -34,7 +34,7 @@ pub const OPERATOR_KEY: &str = "operator.key";
 #[derive(Debug, thiserror::Error)]
 pub enum PkiError {
     /// Generating, parsing or signing failed.
-    #[error("certificate: {0}")]
+    #[error("cannot generate, parse or sign a certificate: {0}")]
     Certificate(#[from] rcgen::Error),
     /// An entry of the Secret is missing or unreadable.
     #[error("entry {0} of the Database's cluster Secret is missing or unreadable")]

@@ -55,7 +55,7 @@ impl Manifest {
             if !(16..=128).contains(&secret.generate.length) {
                 errors.add(
                     format!("secrets[{index}].generate.length"),
-                    "must be 16 to 128",
+                    "must be between 16 and 128",
                 );
             }
         }
@@ -76,7 +76,7 @@ impl Manifest {
             {
                 errors.add(
                     format!("verbs.{}.timeoutSeconds", verb.name()),
-                    "must be 1 to 86400",
+                    "must be between 1 and 86400",
                 );
             }
         }
@@ -121,7 +121,10 @@ impl Manifest {
         }
         for name in &self.upgrade.order {
             if self.component(name).is_none() {
-                errors.add("upgrade.order", format!("`{name}` is not a component"));
+                errors.add(
+                    "upgrade.order",
+                    format!("`{name}` is not a component of this manifest"),
+                );
             }
         }
         for (index, task) in self.maintenance.iter().enumerate() {
@@ -193,7 +196,7 @@ impl Manifest {
                 errors.add(
                     format!("{field}.ids"),
                     format!(
-                        "the member IDs overlap those of `{}`; use disjoint ranges",
+                        "the member IDs overlap those of component `{}`; use disjoint ranges",
                         other.name
                     ),
                 );
@@ -302,7 +305,13 @@ impl Manifest {
             let reserved = ["/db", "/backlot", "/run/db", "/dev", "/proc", "/sys"];
             let inside = |base: &str| path == base || path.starts_with(&format!("{base}/"));
             if !path.starts_with('/') || path == "/" || path.contains("..") {
-                errors.add(field, format!("`{path}` must be an absolute path below /"));
+                errors.add(
+                    field,
+                    format!(
+                        "`{path}` must be an absolute path below / that does \
+                    not contain `..`"
+                    ),
+                );
             } else if reserved.iter().any(|base| inside(base)) {
                 errors.add(
                     field,
@@ -478,7 +487,10 @@ impl Errors {
         let mut seen = BTreeSet::new();
         for name in names {
             if !seen.insert(name) {
-                self.add(field, format!("`{name}` appears twice"));
+                self.add(
+                    field,
+                    format!("`{name}` appears twice; names must be unique"),
+                );
             }
         }
     }

@@ -123,8 +123,9 @@ pub(crate) async fn publish_retained<A>(operator: &Operator<A>, key: &Key) {
     let secret = names::cluster_secret(&key.name);
     let note = format!(
         "volumes {} and Secret {secret} are retained (deletionPolicy was Retain, or was set to \
-         Delete too late). A new Database {} of the same class reuses them. To free the space, \
-         create that Database with deletionPolicy Delete, then delete the Database",
+         Delete too late). A new Database {} of the same class reuses them. To permanently \
+         delete the data, create that Database with deletionPolicy Delete, then delete the \
+         Database",
         claims.join(", "),
         key.name
     );

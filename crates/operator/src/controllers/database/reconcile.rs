@@ -261,7 +261,7 @@ async fn decide<A: Agents>(operator: &Operator<A>, key: &Key, snapshot: &mut Sna
     if is_edited && !is_working && !plan.writes.is_empty() && !snapshot.database.spec.stopped {
         plan.activities.push(working(
             Reason::Applying,
-            "Kubernetes objects are being updated",
+            "the Database's Kubernetes objects are being updated",
         ));
     }
     let status = status::status(snapshot, &validation, &plan);
