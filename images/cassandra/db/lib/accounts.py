@@ -17,9 +17,13 @@ def target(kind, name):
         name = f"app.{name}"
     form = r"\w+\.(\w+|\w*\*)" if kind == "tables" else r"\w{1,48}"
     if not re.fullmatch(form, name, re.ASCII):
-        raise ValueError(f"{kind} {name}: use KEYSPACE.TABLE, with * only at the end")
+        raise ValueError(
+            f"invalid grant on {kind} {name}: use KEYSPACE.TABLE, with * only at the end"
+        )
     if is_internal(name.partition(".")[0]):
-        raise ValueError(f"{kind} {name}: system keyspaces cannot be granted. Remove the grant")
+        raise ValueError(
+            f"invalid grant on {kind} {name}: system keyspaces cannot be granted. Remove the grant"
+        )
     return name
 
 

@@ -90,12 +90,17 @@ def health():
         report("unknown", "NotSeeded", link.UNSEEDED, ready=False)
     if link.note("closed"):
         why = (
-            "waiting for all members of the link's target to stream their data from the source."
+            "waiting for all members of the replica Database to stream their data from the source."
             " If this persists after the link is deleted, recreate the Database"
         )
         report("unknown", "WaitingForData", why, ready=False)
     if now != "NORMAL" or not ask("isNativeTransportRunning"):
-        report("unknown", "NotServing", f"not accepting clients in mode {now.lower()}", ready=False)
+        report(
+            "unknown",
+            "NotServing",
+            f"Cassandra is not accepting clients (operation mode: {now.lower()})",
+            ready=False,
+        )
     relocation.record_addresses()
     up = list(ring().values())
     message = f"{sum(up)} of {len(up)} members are up"
@@ -144,7 +149,10 @@ def prepare():
         holds("unreadable" if is_used else "fresh", "the volume has no Cassandra data")
     wait_for_room(DATA)
     if not is_used and env["DB_FOUNDED"] != "true":
-        holds("fresh", "bootstrap did not finish, so the default login may still be enabled")
+        holds(
+            "fresh",
+            "bootstrap did not finish, so Cassandra's default superuser may still be enabled",
+        )
     if os.path.exists(HOST):
         with open(HOST, encoding="utf-8") as file:
             host = file.read().strip()
@@ -234,7 +242,7 @@ def settle(hosts, size):
     A replica is added only after the previous one is repaired, and removed only after the others
     are. Every quorum therefore contains every write that a quorum acknowledged."""
     if link.note("closed"):
-        later("the link's initial copy is still running", 10)
+        later("waiting for the DatabaseLink's initial data copy to finish", 10)
     wanted, is_left, altered = min(3, size), size < len(hosts), []
     made = ask("madeKeyspaces")  # created for accounts or DatabaseObjects
     # system_auth grows last and shrinks first, so only a user sets a factor below its factor.
@@ -260,7 +268,7 @@ def settle(hosts, size):
                 cql(f'ALTER KEYSPACE "{name}" WITH {COPIES % min(now + 1, wanted)}')
             altered.append(name)
     if altered and wanted > 1:
-        in_progress(f"changing the replication factor of {', '.join(altered)}")
+        in_progress(f"changing the replication factor of keyspaces {', '.join(altered)}")
     return altered
 
 
@@ -340,7 +348,7 @@ def join():
         ask("resumeBootstrap")
         in_progress("bootstrap streaming failed and is being resumed")
     if mode() != "NORMAL" or not ask("isNativeTransportRunning"):
-        in_progress(f"joining the ring (mode {mode().lower()})")
+        in_progress(f"this member is joining the ring (operation mode: {mode().lower()})")
     if peers and ask("getLocalHostId") not in remote_host_ids():
         in_progress("waiting for another member to list this member in the ring")
     hosts = ring()
@@ -357,22 +365,33 @@ def leave():
     if now in ("LEAVING", "DECOMMISSIONED"):
         others = remote_host_ids()
         if now == "LEAVING" or not others or ask("getLocalHostId") in others:
-            in_progress(f"leaving the ring (mode {now.lower()})")
+            in_progress(f"this member is leaving the ring (operation mode: {now.lower()})")
         done()
     hosts = ring()
     left = len(hosts) - 1
     if not left:
-        refuse((SELF, "it is the last member", "delete the Database instead"))
+        refuse((SELF, "the last member cannot be removed", "delete the Database instead"))
     if not all(hosts.values()):
-        refuse((SELF, "another member is down", "recover or remove that member first"))
+        refuse(
+            (
+                SELF,
+                "this member cannot be decommissioned while another member is down",
+                "recover or remove the unavailable member first",
+            )
+        )
     own = (*OWN, *ask("madeKeyspaces"))
     wide = [it for it, now in copies().items() if now > left and (it not in own or now > 3)]
     if wide:
         why = f"its replication factor exceeds the {left} members that would remain"
-        refuse(*((f"keyspace {it}", why, "lower it with ALTER KEYSPACE") for it in wide))
+        refuse(
+            *(
+                (f"keyspace {it}", why, "lower the replication factor with ALTER KEYSPACE")
+                for it in wide
+            )
+        )
     settle(hosts, left)
     ask("decommission", False)
-    in_progress("waiting for the decommission to propagate")
+    in_progress("waiting for the other members to detect this member's decommission")
 
 
 def forget():
@@ -386,9 +405,18 @@ def forget():
     lost = [it for it, now in copies().items() if 0 < now <= down and it in used]
     if lost:
         why = f"all its replicas may be on the {down} members that are down"
-        refuse(*((f"keyspace {it}", why, "recover them, or drop the keyspace") for it in lost))
+        refuse(
+            *(
+                (
+                    f"keyspace {it}",
+                    why,
+                    "recover those members, or drop the keyspace to discard its data",
+                )
+                for it in lost
+            )
+        )
     ask("removeNode", host)
-    in_progress("waiting for removenode to propagate")
+    in_progress("waiting for nodetool removenode to remove the member from the ring")
 
 
 def named(hosts):
@@ -409,8 +437,16 @@ def can_disrupt():
     down = {it["id"] or it["engineId"] for it in there if not it["up"]}
     asked = env.get("DB_PARAM_MEMBERS", SELF).split()
     allowed = [one for one in asked if down <= {one} and len(there) > 1][:1]
-    why = f"members are down: {', '.join(down)}" if down else "no other member can serve clients"
-    blockers = [] if allowed else [(asked[0], why, "wait, or add members")]
+    why = (
+        f"these members are down: {', '.join(down)}"
+        if down
+        else "no other member can serve clients"
+    )
+    blockers = (
+        []
+        if allowed
+        else [(asked[0], why, "wait for all members to be up" if down else "add members")]
+    )
     done(output={"allowed": allowed}, blockers=blockers)
 
 
@@ -442,7 +478,8 @@ def encrypt():
         ask("takeCertificate")
         if tls.served() != given:
             later(
-                "the client port is not serving the new certificate, or is at its connection limit",
+                "cannot confirm that the client port serves the new TLS certificate. If "
+                "this persists, check whether the port has reached its connection limit",
                 1,
             )
         changed = True

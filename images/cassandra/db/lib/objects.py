@@ -21,7 +21,10 @@ def object():
     before = soon("keyspaceId", name, True)
     if act in ("create", "apply") and before == "":
         fail(
-            20, "NotOfApp", f"keyspace {name} is not owned by app. As admin, GRANT ALL on it to app"
+            20,
+            "NotOfApp",
+            f"keyspace {name} is not owned by role app. Log in as admin and run "
+            f"GRANT ALL ON KEYSPACE {name} TO app",
         )
     if act in ("create", "apply") and before is None:
         soon("makeKeyspace", name, True)

@@ -76,5 +76,9 @@ def refuse_copy(key_file):
         return
     for address in sorted(stored)[:PROBED_MEMBERS]:
         if has_peer_key(address, key_file):
-            reason = f"is a copy from a Cassandra cluster that is still running at {address}"
-            refuse(("the volume", reason, "stop the original, or use spec.restoreFrom instead"))
+            reason = (
+                f"its data is a copy from a Cassandra cluster that is still running at {address}"
+            )
+            refuse(
+                ("the volume", reason, "stop the original cluster, or use spec.restoreFrom instead")
+            )

@@ -5,7 +5,8 @@
 
 # ask METHOD PATH [OPTION…]: calls that server without a timeout and sets `reply`. Exits on errors.
 ask() {
-  reply=$(api localhost "$@" -m 0) || fail 30 ConsulRefused "$1 $2 failed: ${reply:-Consul exited}"
+  reply=$(api localhost "$@" -m 0) ||
+    fail 30 ConsulRefused "Consul API request $1 $2 failed: ${reply:-Consul exited}"
 }
 
 # begin FOLDER: starts the server, and waits until it accepts the admin token.

@@ -40,7 +40,8 @@ find_server() {
 
 # remove NAME: removes the server `id` from Raft, and frees its name for reuse.
 remove() {
-  api "$via" DELETE "operator/raft/peer?id=$id" || [ $? = 22 ] || later "$via is not responding"
+  api "$via" DELETE "operator/raft/peer?id=$id" || [ $? = 22 ] ||
+    later "Consul on $via is not responding"
   api "$via" PUT "agent/force-leave/$1?prune" || :
 }
 

@@ -66,7 +66,11 @@ def manager(folder, command, *options):
         if room.free < min(room.total // 10, 1 << 30):
             process.kill()
             process.wait()
-            fail(30, "NoRoom", "not enough disk space for the archive; increase spec.storage.size")
+            fail(
+                30,
+                "NoRoom",
+                "not enough disk space for the backup archive; increase spec.storage.size",
+            )
         time.sleep(0.1)
     if process.returncode:
         fail(30, "ManagerFailed", f"cbbackupmgr {command} failed: {log_path.read_text()[-300:]}")
@@ -96,7 +100,10 @@ def backup():
         # cbbackupmgr skips unreachable members.
         (made,) = json.loads(manager(MADE, "info", "--json"))["repos"][0]["backups"]
         if not made["complete"] or buckets.keys() != forms(seen).keys():
-            later("a member was unreachable, or a bucket was created or deleted, during the backup")
+            later(
+                "the backup is incomplete and will be retried. All members must stay "
+                "reachable, and no bucket may be created or deleted while it runs"
+            )
         try:
             (MADE / "buckets.json").write_text(json.dumps(buckets))
             stream = Summed()
@@ -113,11 +120,15 @@ def backup():
 def restore():
     steps = {"backup": receive, "end": accept}
     if env["DB_PARAM_PART"] not in steps:
-        fail(20, "UnknownPart", f"unknown restore part: {env['DB_PARAM_PART']}")
+        fail(
+            20,
+            "UnknownPart",
+            f"cannot restore part {env['DB_PARAM_PART']!r}: expected 'backup' or 'end'",
+        )
     try:
         steps[env["DB_PARAM_PART"]]()
     except (OSError, ValueError, tarfile.TarError) as error:
-        fail(30, "RestoreFailed", f"the backup is damaged or cannot be written: {error}")
+        fail(30, "RestoreFailed", f"cannot unpack the backup onto the volume: {error}")
     done(True)
 
 
@@ -140,7 +151,7 @@ def receive():
     while stream.read(65536):
         pass
     if stream.tail != stream.sum.digest():
-        raise ValueError("checksum mismatch")
+        raise ValueError("the backup is corrupt: checksum mismatch")
     ARRIVING.rename(WHOLE)
 
 
@@ -173,7 +184,11 @@ def load(seen):
     """Loads the backup and waits until it is persisted. Runs before the app user is created."""
     if env.get("DB_VOLUME_RESTORED") == "true" and not LOADED.exists():
         if not RESTORED.exists():
-            fail(30, "RestoredDataGone", "the restored data is missing; restore again")
+            fail(
+                30,
+                "RestoredDataGone",
+                "the restored data is missing from the volume. Restore the backup again",
+            )
         if LOADING.exists():
             # Collections left by an interrupted attempt would conflict with this one.
             for name in seen.buckets():
@@ -210,7 +225,7 @@ def make_buckets(seen, buckets):
             seen.post(BUCKETS, {**form, "name": name})
     for name, it in seen.buckets().items():
         if {node["status"] for node in it["nodes"]} != {"healthy"}:
-            pending(f"creating the bucket {name}", 0.8)
+            pending(f"waiting for bucket {name} to become ready", 0.8)
     return levels
 
 

@@ -139,7 +139,10 @@ def sending(uuid):
         since = now
     MARK.write_text(f"{sent} {left} {since}")
     if now - since >= STALL_SECONDS:
-        return "Stalled", message or f"XDCR has sent none of {left} changes for {now - since} s"
+        return (
+            "Stalled",
+            message or f"XDCR has sent none of its {left} pending changes for {now - since} s",
+        )
     # While clients write, something is always left.
     keeps_up = left == 0 or (before and sent >= was_sent + was_left)
     return "Replicating" if keeps_up else "CatchingUp", message
@@ -153,7 +156,7 @@ def status():
     if not env.get("DB_LINK_ROLE") or SELF not in seen.nodes or SELF in seen.idle:
         done(output={})
     if not SERVES:
-        report("Connecting", "the link is disconnected")
+        report("Connecting", "the DatabaseLink is disconnected")
     # Only one member does this, to avoid duplicate remote references.
     is_first = seen.has_majority and SELF == min(seen.nodes.keys() - seen.idle)
     set_address(seen.nodes[SELF])

@@ -117,25 +117,47 @@ def health():
     if not own:
         report("unknown", "NotAMember", "the node has not joined a cluster yet")
     if not seen.has_majority:
-        report("noQuorum", "NoMajority", f"cannot reach {', '.join(seen.away)}")
+        report(
+            "noQuorum",
+            "NoMajority",
+            f"Couchbase has no quorum: cannot reach {', '.join(seen.away)}",
+        )
     if own["clusterMembership"] != "active":
         # Only `post-start` recovers a member that was failed over while it was running.
         is_forgotten = int(own["uptime"]) > 180 and not seen.is_moving and not seen.away
         process = "hung" if is_forgotten else "up"
-        report("degraded", "NotActive", "the node is failed over or still joining", process, False)
+        report(
+            "degraded",
+            "NotActive",
+            "the Couchbase node is not an active cluster member: it was "
+            "failed over or is still joining",
+            process,
+            False,
+        )
     if own["status"] != "healthy":
         report("degraded", "WarmingUp", "the node is loading its data", ready=False)
     if seen.idle:
-        report("degraded", "MembersMissing", f"unavailable nodes: {', '.join(seen.idle)}")
+        report(
+            "degraded",
+            "MembersMissing",
+            f"these Couchbase nodes are unavailable: {', '.join(seen.idle)}",
+        )
     if not seen.is_balanced:
-        report("degraded", "NotBalanced", "a rebalance is running or required")
+        report(
+            "degraded",
+            "NotBalanced",
+            "the Couchbase cluster is unbalanced until a rebalance completes",
+        )
     report("ok")
 
 
 def prepare():
     if os.path.exists("/opt/couchbase/var/lib/couchbase/config/config.dat"):
         holds("existing")
-    holds("unreadable" if env["DB_VOLUME_STARTED"] == "true" else "fresh", "config.dat is missing")
+    holds(
+        "unreadable" if env["DB_VOLUME_STARTED"] == "true" else "fresh",
+        "Couchbase's configuration file config.dat is missing from the volume",
+    )
 
 
 def quotas():
@@ -179,7 +201,7 @@ def found():
         form |= {"replicaNumber": 0, "durabilityMinLevel": "persistToMajority"}
         seen.post("/pools/default/buckets", form)
     if {node["status"] for node in seen.buckets()["app"]["nodes"]} != {"healthy"}:
-        pending("creating the bucket app", 0.8)
+        pending("waiting for the default bucket 'app' to become ready", 0.8)
     backups().load(seen)
     user = {"password": secret("app"), "roles": "bucket_full_access[app]"}
     call("PUT", "/settings/rbac/users/local/app", user)
@@ -257,10 +279,10 @@ def spread(seen, leaving=None):
     may_change = bucket and (not wanted or len(bucket["nodes"]) > 1)
     if may_change and bucket["replicaNumber"] != wanted:
         seen.post(BUCKET, {"replicaNumber": wanted})
-        pending("changing the number of replicas", 0.05)
+        pending("changing the replica count of bucket 'app'", 0.05)
     if leaving or seen.idle or not seen.is_balanced:
         start_rebalance(seen, leaving)
-        pending("the rebalance was started", 0.1)
+        pending("a Couchbase rebalance has started", 0.1)
 
 
 def rebalance():
@@ -296,7 +318,10 @@ def forget():
     left = len(seen.nodes) - 1
     for bucket, it in seen.buckets().items():
         if bucket != "app" and it["replicaNumber"] >= left:
-            reason = f"its {it['replicaNumber']} replicas need more than {left} members"
+            reason = (
+                f"its replica count is {it['replicaNumber']}, which requires more than "
+                f"the {left} members that would remain"
+            )
             refuse((f"bucket {bucket}", reason, "reduce the bucket's replica count first"))
     spread(seen, name)
 

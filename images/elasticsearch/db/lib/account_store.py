@@ -103,4 +103,4 @@ def reconcile():
             if call("/_security/user/_privileges", seconds=20, login=sentinel)["indices"]:
                 done(new, {"refused": refused})
         sleep(0.5)
-    later("the server has not reloaded its user and role files yet")
+    later("Elasticsearch has not reloaded its user and role files yet")

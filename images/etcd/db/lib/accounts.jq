@@ -58,7 +58,8 @@ def plan:
       ($logins[] | select($isMixed and (.isThere | not))
         | {(.username): "passwords cannot be set until all members run the new etcd version"}),
       ($accounts[] | {(.username): (
-        (.grants[]? | select(is_pattern | not) | "keys \(.name): * is allowed only at the end"),
+        (.grants[]? | select(is_pattern | not)
+          | "invalid grant on keys \(.name): * is allowed only at the end"),
         ((.twins - (.twins - $unmanaged))[]
           | "etcd user \(.) already exists and is not managed by Backlot. Choose another name"))})
     ] | add // {})

@@ -90,7 +90,7 @@ declined() { later "etcd rejected the request: $(printf '%s' "$1" | jq -r '.erro
 link_() {
   [ "${DB_LINK_ROLE-}" ] || done_ false '{}'
   [ -S /run/db/link.sock ] || [ "$DB_LINK_ROLE" != Unlinked ] || done_ false '{}'
-  [ -S /run/db/link.sock ] || fail 21 Unsupported "this etcd build does not support links"
+  [ -S /run/db/link.sock ] || fail 21 Unsupported "this etcd build does not support DatabaseLinks"
   response=$(
     printf '{"id": "%s", "role": "%s", "epoch": %s, "serves": %s, "token": "%s", "password": %s}' \
       "$DB_LINK_ID" "$DB_LINK_ROLE" "$DB_LINK_EPOCH" "$DB_LINK_SERVES" "${DB_LINK_TOKEN-}" \

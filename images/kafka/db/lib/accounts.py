@@ -86,7 +86,9 @@ def granted(user, grant):
     resource, operations = RIGHTS[access, kind]
     stem = name.removesuffix("*")
     if "*" in stem:
-        raise ValueError(f"{kind} {name}: Kafka supports * only at the end of a name")
+        raise ValueError(
+            f"invalid grant on {kind} {name}: Kafka supports * only at the end of a name"
+        )
     if resource == TOPIC and (name in INTERNAL or not re.fullmatch(r"[\w.-]{0,249}", stem)):
         raise ValueError(f"topic name {name} is invalid or reserved. Remove the grant")
     target = (stem, PREFIX) if stem and stem != name else (name, LITERAL)

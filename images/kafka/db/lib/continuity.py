@@ -80,7 +80,7 @@ class Continuity:
             # A restarted leader's high watermark can lag, so only the end of its log is proof.
             saved, partition = own.noted(key, 0), (name, index)
             if end < saved and own.offsets([partition], LATEST, None)[partition] < saved:
-                raise RolledBack(f"this mirror has lost records of topic {name}")
+                raise RolledBack(f"this replica Database has lost records of topic {name}")
             if end > saved:
                 self.mirror_ends[key] = end
 
@@ -89,14 +89,14 @@ class Continuity:
         self.verify_mirror(own)
         for key, end in self.peer.offsets(self.keys(), LATEST).items():
             if end <= self.last_copied(own, key):
-                raise RolledBack(f"the peer has lost records of topic {key[0]}")
+                raise RolledBack(f"the source Database has lost records of topic {key[0]}")
         deadline = monotonic() + PASS_SECONDS
         while self.unverified and monotonic() < deadline:
             key = self.unverified[-1]
             if saved := self.saved_header(own, key):
                 found = self.fetch_header(key, saved.first + saved.span)
                 if found and not is_same_batch(saved, found):
-                    raise RolledBack(f"the peer has lost records of topic {key[0]}")
+                    raise RolledBack(f"the source Database has lost records of topic {key[0]}")
             self.unverified.pop()
         return not self.unverified
 

@@ -63,7 +63,9 @@ class Cluster(Source):
         stable = self.offsets(self.keys, LATEST, True)
         for key, end in self.offsets(self.keys, LATEST, None).items():
             if stable[key] != end:
-                raise Refused(f"topic {key[0]} has an open transaction or unreplicated records")
+                raise Refused(
+                    f"topic {key[0]} has records that are not yet committed or fully replicated"
+                )
         return stable
 
     def token(self, ends):

@@ -153,7 +153,7 @@ def structure(fields, data):
         if name == "message" and values["error"]:
             raise Refused(f"Kafka error {values['error']}: {values['message']}", values["error"])
         if name == "code" and values[name]:
-            raise Refused(f"Kafka error {values[name]}", values[name])
+            raise Refused(f"Kafka returned error code {values[name]}", values[name])
     data.read(1)  # the number of tagged fields: Kafka sends none here
     return values
 

@@ -27,7 +27,7 @@ def converge(step, link):
     """Repeats a step until it has nothing left to do. Returns whether anything changed."""
     cluster, changed, deadline = Cluster(link, Client(), Client), False, monotonic() + 10
     while True:
-        why = "this broker has not received the link change yet"
+        why = "this broker has not received the DatabaseLink change yet"
         try:
             if not step(cluster):
                 return changed
@@ -116,7 +116,7 @@ def seed(link):
     def clear(cluster):
         present = acls(cluster.client)
         if claim(cluster, present) or COPIES in present or not present >= FENCE:
-            later("waiting for client writes to be blocked before seeding the mirror", 1)
+            later("waiting for client writes to be blocked before seeding the replica Database", 1)
         # Delete the journal first and recreate it last, because nothing is mirrored without it.
         names = [it for it in cluster.topics if it.startswith(LINK_TOPIC_PREFIX)] + list(
             cluster.selected

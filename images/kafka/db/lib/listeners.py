@@ -72,8 +72,9 @@ def reload_certificate(client):
             return changed, given
         if monotonic() > deadline:
             later(
-                "the client listeners are not serving the new certificate yet, or have reached "
-                "their connection limit"
+                "cannot confirm that the client listeners serve the new TLS "
+                "certificate. If this persists, check "
+                "whether they have reached their connection limit"
             )
         client.call("IncrementalAlterConfigs", resources=[own], check=False)
         changed = True

@@ -104,7 +104,7 @@ def health():
         report(
             "unknown",
             "Fenced",
-            "this node is fenced or has not caught up with the cluster metadata",
+            "this Kafka node is not ready: it is fenced or behind on cluster metadata",
         )
     # Only one member needs to check all partitions.
     partitions = client.partitions().items() if SELF == min(serving) else []
@@ -247,7 +247,7 @@ def join():
         client.call("AddRaftVoter", timeout=20000, **voter)
         pending("adding the node to the controller quorum", 0.6)
     if IS_BROKER and SELF not in client.brokers():
-        pending("the broker is still fenced", 0.9)
+        pending("waiting for the Kafka controller to unfence the broker", 0.9)
     done(output={"engineId": volume()})
 
 
@@ -283,9 +283,18 @@ def forget():
     for (topic, _), it in client.partitions().items():
         if number in it["replicas"] and it["leader"] < 0:
             reason = f"only node {number} has the latest records of an offline partition"
-            refuse((f"topic {topic}", reason, "bring the node back, or delete the topic"))
+            refuse(
+                (
+                    f"topic {topic}",
+                    reason,
+                    "bring the node back, or delete the topic to discard its data",
+                )
+            )
     if number in client.brokers():
-        later(f"node {number} is still running, or its broker session has not expired")
+        later(
+            f"cannot remove Kafka node {number} until it has stopped and "
+            "its broker session has expired"
+        )
     remove_voter(client, quorum, number, env["DB_SUBJECT_ENGINE_ID"])
     if is_known := number in client.brokers(True):
         client.call("UnregisterBroker", id=number)
@@ -448,7 +457,11 @@ def link_seed():
     from link import seed
 
     if not IS_BROKER or env.get("DB_LINK_ROLE") != "Seeding":
-        fail(20, "NotSeeding", "link-seed requires a broker whose link role is Seeding")
+        fail(
+            20,
+            "NotSeeding",
+            "the link-seed verb can run only on a broker with DB_LINK_ROLE=Seeding",
+        )
     seed(request()["link"])
     done(True)
 

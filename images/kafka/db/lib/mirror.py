@@ -56,7 +56,9 @@ def follow(own, peer, maker):
         own.write({FOLLOWS: epoch})
     elif follows != epoch or epoch < last:
         if epoch <= last:
-            raise Diverged("the peer did not record the offsets at which it was promoted")
+            raise Diverged(
+                "the source Database did not record the offsets at which it was promoted"
+            )
         maker.stop()
         own.delete([it for it in own.topics if it.startswith(f"{own.journal}_")])
         notes = {}
@@ -70,7 +72,7 @@ def follow(own, peer, maker):
         if not own.noted(key):
             own.write({key: topic["id"]})
         if own.noted(key) != topic["id"]:
-            raise Diverged(f"the peer's topic {name} was deleted and recreated")
+            raise Diverged(f"topic {name} was deleted and recreated in the source Database")
     return connector
 
 
@@ -153,11 +155,11 @@ class Worker:
             self.own.refresh()
             if COPIES not in acls(self.own.client) or self.own.journal not in self.own.topics:
                 self.maker.stop(0)
-                raise Refused("the brokers have not applied the Mirror role")
+                raise Refused("the brokers are not configured as a DatabaseLink replica yet")
             self.own.read()
             if why := self.own.noted(DIVERGED):
                 raise Diverged(why)
-            waiting_for = "the peer"
+            waiting_for = "the source Database"
             self.peer = self.peer or Cluster(self.link, dial("127.2.0.1"), dial)
             self.peer.refresh()
             if self.peer.journal not in self.peer.topics:
@@ -168,11 +170,17 @@ class Worker:
             return self.copy(self.own, self.peer)
         except Diverged as error:
             self.maker.stop()
-            return {"flow": "Diverged", "message": f"{error}. Back up the mirror before a reseed."}
+            return {
+                "flow": "Diverged",
+                "message": (
+                    f"{error}. Reseeding replaces this replica Database's "
+                    "data, so back it up first."
+                ),
+            }
         except (OSError, Refused, RecordsDeleted, BackupError) as error:
             if monotonic() > self.reached_at + UNREACHABLE_SECONDS:
                 self.maker.stop(1)
-            self.own, self.peer = self.own if waiting_for == "the peer" else None, None
+            self.own, self.peer = self.own if waiting_for == "the source Database" else None, None
             return {"flow": "Connecting", "message": f"waiting for {waiting_for}: {error}"}
 
     def offline_topics(self, peer):
@@ -201,7 +209,10 @@ class Worker:
         connector = follow(own, peer, self.maker)
         offline = self.offline_topics(peer)
         if not self.verify_source(own, peer, connector, offline):
-            return {"flow": "Connecting", "message": "verifying the peer's partitions"}
+            return {
+                "flow": "Connecting",
+                "message": "verifying that the source Database still has the replicated records",
+            }
         if not self.link.get("token"):  # Clients wait during a switchover.
             self.continuity.save(own)
         self.maker.run(own, connector, offline)

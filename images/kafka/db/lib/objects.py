@@ -58,7 +58,10 @@ def reconcile(client):
     if is_done(found := read(client, name, wanted)):
         return False, found
     if client.is_fenced():
-        later("a link makes this cluster read-only. Declare the topic at the writable site")
+        later(
+            "this Database is read-only because of a DatabaseLink. Declare "
+            "the topic on the primary Database"
+        )
     if act != "drop":
         apply(client, name, wanted, found)
     else:

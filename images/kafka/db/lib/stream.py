@@ -40,7 +40,10 @@ class Writer:
     def put(self, kind, data=None, **fields):
         data = json.dumps(fields, sort_keys=True).encode() if data is None else data
         if len(data) > LARGEST_BYTES:
-            raise BackupError(f"a record batch of {len(data)} bytes is too large to be restored")
+            raise BackupError(
+                f"a record batch of {len(data)} bytes exceeds the backup "
+                f"format's limit of {LARGEST_BYTES} bytes"
+            )
         for part in FRAME.pack(kind, len(data)), data:
             self.sum.update(part)
             self.file.write(part)

@@ -122,7 +122,7 @@ def health():
         report(
             "unknown",
             "NotInSync",
-            "the member is in initial sync, is recovering or was removed from the replica set",
+            "the member is not PRIMARY or SECONDARY. Check its state with rs.status()",
         )
     if "primary" not in reply:
         report(
@@ -142,7 +142,7 @@ def health():
         report(
             "degraded",
             "MembersMissing",
-            f"members are unreachable, or neither PRIMARY nor SECONDARY: {', '.join(down)}",
+            f"these members are not available as PRIMARY or SECONDARY: {', '.join(down)}",
         )
     report("ok")
 
