@@ -74,7 +74,7 @@ def wanted(unmanaged_users):
     users, roles, refused = {}, {}, {}
     for name, grants in accounts.declared():
         if taken := sorted({f"{name}_a", f"{name}_b"} & unmanaged_users):
-            refused[name] = f"an unmanaged user {taken[0]} already exists: choose another name"
+            refused[name] = f"unmanaged user {taken[0]} already exists: choose another account name"
             continue
         cluster, indices = [MAIN_ACTION, *(f"indices:data/{it}" for it in MULTI_INDEX)], []
         roles[ROLE + name] = {"cluster_permissions": cluster, "index_permissions": indices}
@@ -179,7 +179,7 @@ def reconcile():
     """The cluster manager writes. Other members wait for its update, and write after a delay."""
     state, begun, changed = observe(), monotonic(), False
     manager = state["nodes"].get(state.get("cluster_manager_node"), {}).get("name")
-    why = "this member has not loaded these accounts yet"
+    why = "this member has not loaded the updated accounts yet"
     while monotonic() < begun + 30:
         may_write = manager == env["DB_SELF_ID"] or monotonic() > begun + 10
         try:

@@ -20,7 +20,9 @@ writes() { case ${DB_LINK_ROLE-} in Fenced | Seeding | Mirror) return 1 ;; esac 
 serves() {
   case ${DB_LINK_ROLE-}:${DB_LINK_SERVES-} in Writer:true | Fenced:true) ;; *) return 1 ;; esac
 }
-must_write() { writes || later "the link does not allow this database to accept writes yet" 5; }
+must_write() {
+  writes || later "the DatabaseLink does not allow this database to accept writes yet" 5
+}
 # leads: true after `promote` or `link-follow`. `fence`, `follow` and a restart clear the marker.
 leads() { [ ! -e /data/db/standby.signal ] || grep -qx '# leads' /run/db/upstream.conf; }
 

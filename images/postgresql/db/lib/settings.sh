@@ -67,7 +67,8 @@ hba() {
 }
 # configuration: writes postgresql.conf and pg_hba.conf to $DB_SCRATCH and validates the settings.
 configuration() {
-  [ "$memory" -ge 134217728 ] || fail 20 TooLittleMemory "PostgreSQL needs at least 128Mi of memory"
+  [ "$memory" -ge 134217728 ] || fail 20 TooLittleMemory \
+    "PostgreSQL needs at least 128Mi of memory. Raise spec.resources.limits.memory"
   hba > "$DB_SCRATCH/pg_hba.conf"
   cat > "$DB_SCRATCH/postgresql.conf" << CONF
 shared_buffers = $((memory / 4))B

@@ -105,7 +105,7 @@ is_relayed() { case "$master_host ${master_port-}" in "$STILL" | "$MIRROR") ;; *
 leave_relay() {
   is_relayed || return 0
   reply=$(redis localhost 5 "REPLICAOF $NO_LEADER") ||
-    later "Redis cannot stop replicating from the link: $reply" 1
+    later "Redis cannot stop replicating from the linked Database: $reply" 1
   require_state
 }
 

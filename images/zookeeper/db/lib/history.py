@@ -22,7 +22,7 @@ def pieces(file, size):
     while size > 0:
         piece = file.read(min(size, 1 << 16))
         if not piece:
-            raise Broken("the data is truncated")
+            raise Broken("the snapshot or transaction log is truncated")
         size -= len(piece)
         yield piece
 
@@ -41,7 +41,7 @@ def sealed(snapshot):
         tail += piece
         total, tail = zlib.adler32(tail[:-13], total), tail[-13:]
     if tail != pack(">qic", total, 1, b"/"):
-        raise Broken("the snapshot is corrupt or changed while it was being read")
+        raise Broken("the snapshot failed checksum verification")
 
 
 def newest_snapshot():
@@ -99,7 +99,7 @@ def spans(after, last, sessions):
                 sessions.discard(session)
             if after == last:
                 return found, sessions
-    raise Broken(f"the transaction log ends at zxid {after:#x}, before {last:#x}")
+    raise Broken(f"the transaction log ends at zxid {after:#x}, before the expected zxid {last:#x}")
 
 
 def closing(sessions, last):

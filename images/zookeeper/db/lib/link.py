@@ -59,7 +59,7 @@ def state():
     server.connect(f"{ORDER}.sock")
     status = parse(b"".join(iter(lambda: server.recv(4096), b"")).decode())
     if status.get("order") != order():
-        later("ZooKeeper has not applied its link role yet. Check the server log")
+        later("ZooKeeper has not applied its role in the DatabaseLink yet. Check the server log")
     if status.get("synced") == "true" and os.path.exists(RELEASED):
         os.unlink(RELEASED)
     return status

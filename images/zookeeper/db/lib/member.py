@@ -146,11 +146,17 @@ def health():
         report("unknown", "Loading", "ZooKeeper is loading its data", "starting")
     except ConnectionError:
         cluster = "degraded" if mode_from_metrics() else "unknown"
-        report(cluster, "TooManyConnections", "new connections are rejected. Increase maxCnxns")
+        report(
+            cluster,
+            "TooManyConnections",
+            "ZooKeeper is rejecting new connections. Increase spec.config.maxCnxns",
+        )
     except OSError as error:
         report("unknown", "NoAnswer", str(error), "hung")
     if not mode and content(ORDER) == "FENCED":
-        report("unknown", "Fenced", "the link has fenced this member, so it rejects clients")
+        report(
+            "unknown", "Fenced", "the DatabaseLink has fenced this member, so it rejects clients"
+        )
     if not mode and is_guest():
         report("unknown", "NoSource", "the observer is not in sync with the source's leader")
     if not mode and reaches_majority():
@@ -164,14 +170,20 @@ def health():
         report("unknown", "NotAMember", "the server follows the leader but is not a voting member")
     synced = int(numbers.get("zk_synced_followers", len(voters))) + 1
     if synced < len(voters):
-        report("degraded", "MembersMissing", f"{synced} of {len(voters)} members are in sync")
+        report("degraded", "MembersMissing", f"only {synced} of {len(voters)} members are in sync")
     if is_inconsistent:
-        report("degraded", "DigestMismatch", "the data digest differs between members")
+        report(
+            "degraded",
+            "DigestMismatch",
+            "the data digest differs between members, so their data is inconsistent",
+        )
     if STAGE != "Disabled":  # polls still succeed when the TLS port is at its limit
         with open("/run/db/settings", encoding="utf-8") as file:
             if 0 < int(parse(file.read())["maxCnxns"]) < int(stats["Connections"]):
                 report(
-                    "degraded", "TooManyConnections", "connection limit reached. Increase maxCnxns"
+                    "degraded",
+                    "TooManyConnections",
+                    "connection limit reached. Increase spec.config.maxCnxns",
                 )
     report("ok")
 

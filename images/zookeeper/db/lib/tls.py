@@ -37,4 +37,4 @@ def certificate():
         if served() == given:
             return sha256(given).hexdigest()
         sleep(0.3)
-    later("the TLS port does not serve the new certificate yet, or has reached maxCnxns")
+    later("waiting for the TLS port to serve the new certificate. If this persists, check maxCnxns")

@@ -75,17 +75,17 @@ check_source_history() {
   # shellcheck disable=SC2086
   set -- $reply
   standby=$1 their_timeline=$3 their_lsn=$4 end=$(bytes "$4")
-  [ "$2" = "$system" ] || diverged "the source has a different system identifier"
+  [ "$2" = "$system" ] || diverged "the source has a different system identifier than the mirror"
   [ "${5-}" ] || flow Connecting "the source has no leader with a replication slot for this mirror"
 
   history=
   [ "$their_timeline" = 1 ] || history=$(peer -c "TIMELINE_HISTORY $their_timeline" 2> errors) ||
-    flow Connecting "cannot connect to the source"
+    flow Connecting "cannot read the source's timeline history"
   for number in "$timeline" "$their_timeline"; do
     known=$(cat "/data/db/pg_wal/$(printf %08X "$number").history" 2> /dev/null) || :
     case ${history#* } in
       "$known"*) ;;
-      *) report_mismatch "the source has a different timeline history" ;;
+      *) report_mismatch "the source has a different timeline history than the mirror" ;;
     esac
   done
   [ "$standby:$their_timeline" != "off:$timeline" ] || [ "$wal_end" -le "$end" ] || report_rollback

@@ -120,7 +120,7 @@ def check(name, index):
     if settings.get("mode") == "time_series":
         reject_index(name, "uses index.mode time_series")
     if "stream" in index and not engine.CAN_RESTORE_DATA_STREAMS:
-        reject_index(name, "is part of a data stream, which this distribution cannot recreate")
+        reject_index(name, "is part of a data stream, which this engine cannot restore")
 
 
 @contextmanager
@@ -274,7 +274,7 @@ def flush(folder):
 def pieces(stream):
     """Splits a backup into single records and batches of one index's documents."""
     if stream.readline(len(HEAD)) != HEAD:
-        raise ValueError("it is empty, or was created by a different engine or a newer image")
+        raise ValueError("the backup does not start with a header that this image supports")
     total, piece, kind, start = sha256(HEAD), bytearray(), None, b""
     for one in stream:
         is_document = kind == "index" and one.startswith(b"{")
@@ -293,7 +293,7 @@ def pieces(stream):
             start = line("documents", name, body.get("stream"))
             yield one
         total.update(one)
-    raise ValueError("it is truncated")
+    raise ValueError("the backup is truncated")
 
 
 def restore():
@@ -316,7 +316,7 @@ def restore():
             os.rename(RECEIVED, PIECES)
         flush("/data")
     except (OSError, ValueError, TypeError, AttributeError) as error:
-        fail(30, "RestoreFailed", f"the backup is invalid or cannot be written to disk: {error}")
+        fail(30, "RestoreFailed", f"cannot unpack the backup: {error}")
     done(True)
 
 
@@ -366,7 +366,9 @@ def load_documents(name, stream, rows):
             kept = {"index": name, **item, "identity": json.loads(identity), "source": source}
             call_json("PUT", f"/{REJECTED}/_doc/{sha256(name.encode() + row).hexdigest()}", kept)
         elif item["status"] >= 300 and not (stream and item["status"] == 409):
-            raise (Busy if item["status"] in (429, 503) else Refused)(f"index {name}: {item}")
+            raise (Busy if item["status"] in (429, 503) else Refused)(
+                f"cannot restore a document to index {name}: {item}"
+            )
 
 
 def source_default():
@@ -404,12 +406,19 @@ def restore_settings(name, wanted):
 def load():
     """Loads the backup during `found`. The empty directory remains as a completion marker."""
     if not os.path.isdir(PIECES):
-        fail(30, "BackupMissing", f"{PIECES} is missing. Delete this Database and restore again")
+        fail(
+            30,
+            "BackupMissing",
+            f"the unpacked backup {PIECES} is missing. Delete this Database and restore again",
+        )
     left, end = sorted(os.listdir(PIECES)), time.monotonic() + 45
 
     def check_deadline():
         if time.monotonic() > end:
-            pending(f"{int(file)} parts of the backup are loaded", int(file) / (int(left[-1]) + 1))
+            pending(
+                f"restoring the backup: {int(file)} parts are loaded",
+                int(file) / (int(left[-1]) + 1),
+            )
 
     # The bootstrap member temporarily holds the shards of all members.
     call_json("PUT", "/_cluster/settings", {"transient": {"cluster.max_shards_per_node": 100000}})
@@ -440,7 +449,7 @@ def load():
 def verify():
     metadata, names, _ = list_indices()
     if REJECTED in names:
-        why = f"some documents were rejected by their index mapping; they are stored in {REJECTED}"
+        why = f"some documents were rejected by their index mapping; find them in index {REJECTED}"
         fail(30, "DocumentsRejected", why)
     for _ in lines(metadata, names):
         pass

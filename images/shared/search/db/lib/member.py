@@ -44,7 +44,7 @@ def as_admin(request):
                 return request(login)
         except Denied:
             pass
-    raise Denied("401 the server rejected all admin passwords available to this member")
+    raise Denied("401 Unauthorized: the server rejected every admin password on this member")
 
 
 def dial(host, trusted):
@@ -105,7 +105,7 @@ def check_binding():
     try:
         call("/", login=login_of("app", "current"), seconds=1)
     except Denied:
-        remedy = "To issue a new one, set spec.rotation.requestId with overlap: 0s."
+        remedy = "To issue a new password, set spec.rotation.requestId with overlap: 0s."
         warn(f"The server rejects the password in the binding Secret. {remedy}")
     except (OSError, Refused):
         pass  # Other failures prove nothing about the password.
@@ -128,12 +128,16 @@ def health():
         why = f"no {engine.LEADER_TITLE} is elected: a majority of voting members must be connected"
         report("noQuorum" if is_member else "unknown", engine.NO_LEADER_REASON, why)
     if not engine.is_writable(state["blocks"]):
-        report("unknown", "Blocked", "the cluster has a global block or is recovering its state")
+        report(
+            "unknown",
+            "Blocked",
+            "a global cluster block prevents writes. See GET /_cluster/state/blocks",
+        )
     try:
         dial("127.0.0.1", None).close()
     except OSError as error:
         report(
-            "unknown", "NoRelay", f"the client proxy is down or at its connection limit: {error}"
+            "unknown", "NoRelay", f"the client proxy is not accepting connections: {error}"
         )
     if state["nodes"][state[LEADER_NODE]]["name"] == env["DB_SELF_ID"]:
         check_binding()

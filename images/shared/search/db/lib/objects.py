@@ -65,14 +65,19 @@ def drop():
         call(f"{PATH}?{TIMEOUT}", "DELETE", seconds=6)
     except Refused as error:
         if "in use by" in str(error):
-            refuse((f"template {NAME}", "is used by a data stream", "delete the stream first"))
+            reason = "the template is used by a data stream"
+            refuse((f"template {NAME}", reason, "Delete the data stream first"))
         raise
 
 
 def reconcile():
     template, found = read()
     if NAME == "copies" or NAME.startswith("backlot-") or template.get("_meta", {}).get("managed"):
-        fail(20, "Reserved", f"{NAME} is reserved for a built-in template. Choose another name")
+        fail(
+            20,
+            "Reserved",
+            f"the name {NAME} is reserved for a built-in template. Choose another name",
+        )
     id, values = found.get("id"), wanted if ACT == "apply" or not template else {}
     if ACT == "drop" and id and id == env.get("DB_PARAM_ID"):
         drop()
