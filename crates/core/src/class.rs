@@ -149,8 +149,7 @@ fn first_problem(manifest: &Manifest, verbs: &[String]) -> Option<String> {
         let mut needed = needed.chain(backup.spool.as_ref().map(|_| Verb::RotateLog));
         if let Some(verb) = needed.find(|verb| !verbs.iter().any(|known| known == verb.name())) {
             return Some(format!(
-                "the image's directory /db/verbs lacks {}, which the manifest's backup \
-                 section requires",
+                "the image is missing the executable /db/verbs/{}, which the manifest's backup section requires. Add the executable or correct the manifest",
                 verb.name()
             ));
         }
@@ -192,7 +191,7 @@ fn first_problem(manifest: &Manifest, verbs: &[String]) -> Option<String> {
     };
     if let Some((verb, _)) = declared.into_iter().find(lacks) {
         return Some(format!(
-            "the image's directory /db/verbs lacks {}, which the manifest requires",
+            "the image is missing the executable /db/verbs/{}, which its manifest requires. Add the executable or correct the manifest",
             verb.name()
         ));
     }
@@ -203,8 +202,7 @@ fn first_problem(manifest: &Manifest, verbs: &[String]) -> Option<String> {
         .collect();
     (!missing.is_empty()).then(|| {
         format!(
-            "the image's directory /db/verbs lacks {}; every image must have render, health \
-             and role",
+            "the image is missing required executables in /db/verbs: {}. Every image must provide `render`, `health` and `role`",
             missing.join(", ")
         )
     })
@@ -247,7 +245,7 @@ pub fn image_of<I: Deref<Target = DatabaseImage>>(
         return refused(
             Reason::VersionNotFound,
             format!(
-                "spec.version: {desired} has no version {chosen}; it has {}",
+                "spec.version: DatabaseClass {desired} has no version {chosen}; it has {}",
                 known.join(", ")
             ),
         );
@@ -263,7 +261,7 @@ pub fn image_of<I: Deref<Target = DatabaseImage>>(
     if let Some(error) = &inspected.error {
         return refused(
             Reason::ImageRefused,
-            format!("image {} refused: {error}", version.image),
+            format!("image {} was refused: {error}", version.image),
         );
     }
     let pinned = inspected.pinned_image.as_deref().unwrap_or_default();
@@ -275,7 +273,10 @@ pub fn image_of<I: Deref<Target = DatabaseImage>>(
         })),
         None => refused(
             Reason::ImageNotInspected,
-            format!("image {} is waiting to be inspected again", version.image),
+            format!(
+                "image {} is waiting to be inspected again by the operator",
+                version.image
+            ),
         ),
     }
 }

@@ -136,7 +136,9 @@ impl Facts<'_> {
                 None,
                 Err(refuse(
                     Reason::DropRefused,
-                    format!("{description} still exists"),
+                    format!(
+                        "{description} still exists in the database after the attempt to drop it"
+                    ),
                 )),
             ),
             (ObjectAction::Drop, _) => return self.finalize(false),
@@ -293,7 +295,7 @@ impl Facts<'_> {
                 .join(" and ");
             let kinds = if kinds.is_empty() { "none" } else { &kinds };
             return Err(refused(format!(
-                "type: unknown type `{}`; this image of {} supports {kinds}",
+                "type: unknown type `{}`; this image of {} supports these object types: {kinds}",
                 spec.type_, manifest.engine
             )));
         };

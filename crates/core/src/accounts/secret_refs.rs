@@ -105,7 +105,7 @@ pub(super) fn password(
             .iter()
             .all(|it| it.is_ascii_alphanumeric() || b"-_.".contains(it));
     is_valid.then(|| Some(String::from_utf8_lossy(value).into_owned())).ok_or_else(|| {
-        refused(format!("the key {key} of Secret {name} must have {MIN_PASSWORD_LENGTH} to {MAX_PASSWORD_LENGTH} letters, digits, `-`, `_` or `.`, and start with a letter or digit. Use a Secret with at most {MAX_KEYS} keys"))
+        refused(format!("the password in key {key} of Secret {name} must have {MIN_PASSWORD_LENGTH} to {MAX_PASSWORD_LENGTH} letters, digits, `-`, `_` or `.`, and start with a letter or digit. The password is read only from a Secret with at most {MAX_KEYS} keys"))
     })
 }
 

@@ -116,7 +116,10 @@ pub(crate) fn plan(snapshot: &Snapshot, restore: &InPlace) -> Plan {
                  Database to this Database",
             )
         }
-        Phase::TransferStatus(_) => working(Reason::Restoring, "the restored members are starting"),
+        Phase::TransferStatus(_) => working(
+            Reason::Restoring,
+            "the restored members are starting on the data from the backup",
+        ),
         Phase::Abandon => working(
             Reason::Restoring,
             "the in-place restore was abandoned because the temporary Database with the restored \

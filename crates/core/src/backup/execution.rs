@@ -149,7 +149,10 @@ pub(super) fn method(subject: Subject<'_>) -> Result<&Method, Refusal> {
 
 pub(super) fn is_running(subject: Subject<'_>) -> Result<(), Refusal> {
     if stopping::is_stopped(subject.database()) {
-        return Err(refuse(Reason::Stopped, "the Database is stopped"));
+        return Err(refuse(
+            Reason::Stopped,
+            "the Database is stopped and must be started before it can be backed up",
+        ));
     }
     Ok(())
 }
@@ -210,7 +213,7 @@ fn start_mover(
     if run.is_none() && is_busy(facts, store) {
         // The start timeout does not apply while the backup waits for a slot.
         let why = format!(
-            "waiting for a slot: BackupStore {} allows {} concurrent backups",
+            "waiting for a slot: BackupStore {} allows {} concurrent backups, and that limit is reached",
             store.name_any(),
             store.spec.max_concurrent_backups
         );
@@ -374,7 +377,7 @@ fn summary(taken: &BackupResult, warning: Option<String>) -> String {
     let seconds = seconds_between(taken.start_time.0, taken.completion_time.0);
     let warning = warning.map(|why| format!("; warning: {why}"));
     format!(
-        "backed up {all} in {seconds} s, {new} added to the store{}",
+        "backed up {all} in {seconds} s, with {new} added to the store{}",
         warning.unwrap_or_default()
     )
 }

@@ -57,7 +57,7 @@ pub(super) fn advance(facts: &Facts<'_>, subject: Option<Subject<'_>>, step: &mu
             (None, None, _) => Waits(
                 Reason::NotObserved,
                 format!(
-                    "spec.databaseName: {} does not exist or cannot be restored now; see its conditions",
+                    "spec.databaseName: {} does not exist or cannot be restored now. Check the name and the Database's conditions",
                     operation.spec.database_name
                 ),
             ),
@@ -416,14 +416,13 @@ fn check_preconditions(subject: Subject<'_>, restore: &Restore) -> Result<(), Re
         "the Database has a pending plan (an unapproved spec change), which the restored \
          members would apply; approve the plan or revert the edit"
     } else if !matches!(snapshot.image, ImageFacts::Usable(_)) || !validation.refusals.is_empty() {
-        "the Database's spec is refused, or its class no longer offers its version; see the \
-         Database's conditions"
+        "the Database's spec is refused, or its class no longer offers its version; see the Database's conditions for the cause"
     } else if origin.is_some_and(|it| it.mask_name.is_some()) {
         "the Database is a masked copy and must stay masked; restore into a new Database"
     } else if from.mask_statements.is_some() || from.mask_name.is_some() {
         "spec.restore.from: an in-place restore cannot apply a mask; restore into a new Database"
     } else if desired.paused || snapshot.objects.secret.is_none() {
-        "the Database is paused, or its Secret is missing"
+        "the Database is paused, or its Secret is missing. An in-place restore requires an unpaused Database and its cluster Secret"
     } else if needs_client_restart && restore.acknowledge_client_restart != Some(true) {
         "running clients of this engine can stop working after an in-place restore; create a DatabaseOperation with \
          spec.restore.acknowledgeClientRestart: true, and restart the applications when it is complete"

@@ -21,7 +21,10 @@ use crate::planning::build;
 const RETRY_SECONDS: i64 = 300;
 
 fn in_progress() -> Refusal {
-    refuse(Reason::Masking, "the data is restored and is being masked")
+    refuse(
+        Reason::Masking,
+        "the data is restored and is being masked before clients can connect",
+    )
 }
 
 /// Looks up the data masking image `from.mask_name` in the BackupStore, and returns its name and
@@ -34,7 +37,7 @@ pub(super) fn named<'a>(
         store.spec.masks.get_key_value(name).ok_or_else(|| {
             let all: Vec<_> = store.spec.masks.keys().map(String::as_str).collect();
             let (store, all) = (store.name_any(), all.join(", "));
-            let message = format!("spec.restoreFrom.maskName: {name} is not in spec.masks of BackupStore {store} ({all})");
+            let message = format!("spec.restoreFrom.maskName: {name} is not in spec.masks of BackupStore {store} (available masks: [{all}])");
             refuse(Reason::MaskNotFound, message)
         })
     };

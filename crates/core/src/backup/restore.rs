@@ -132,7 +132,7 @@ fn count_failure(status: &mut DatabaseStatus, at: Timestamp, why: &str) -> Refus
     } else {
         refuse(
             Reason::RestoreFailed,
-            format!("the restore gave up after {count} attempts: {why}"),
+            format!("the restore failed after {count} attempts: {why}"),
         )
     }
 }

@@ -224,7 +224,10 @@ fn check_backups(
             format!("the backup due at {due} is not complete{why}"),
         ));
     }
-    Ok(format!("last backup at {}", newest.completion_time.0))
+    Ok(format!(
+        "the last backup completed at {}",
+        newest.completion_time.0
+    ))
 }
 
 fn check_archive(
@@ -313,7 +316,9 @@ fn check_verification(
         let name = verification::verification_name(subject.database());
         return Err(refuse(
             Reason::VerificationOverdue,
-            format!("restore verification is overdue; see Database {name}"),
+            format!(
+                "restore verification is overdue; see Database {name}, the temporary Database that tests the restore"
+            ),
         ));
     }
     Ok(

@@ -250,7 +250,9 @@ fn create_snapshot(
         |leader: &&MemberStatus| subject.ready_members().any(|it| it.member == leader.member);
     let why = match routes::leader(subject.snapshot, desired).filter(is_ready) {
         _ if facts.volume_snapshots.is_none() => NOT_LISTED_MESSAGE.to_owned(),
-        None => "no leader is ready to have its volume snapshotted".to_owned(),
+        None => {
+            "no leader is ready, and a volume snapshot must be taken from the leader".to_owned()
+        }
         Some(leader) => {
             let claims = names::claims(&desired.manifest, &leader.member);
             let spec = VolumeSnapshotSpec {
@@ -335,7 +337,7 @@ fn track_snapshot(
             log_from: None,
         });
         return Ok(State::Complete(format!(
-            "volume snapshot of {} at {}",
+            "took a volume snapshot of {} at {}",
             content.member, moment.0
         )));
     }
@@ -363,7 +365,8 @@ fn track_snapshot(
     Ok(match status.error {
         _ if has_changed => State::Open(
             Reason::Waiting,
-            "the leader has changed during the volume snapshot".to_owned(),
+            "the leader has changed during the volume snapshot, so the snapshot is discarded"
+                .to_owned(),
         ),
         Some(error) => State::Open(Reason::Waiting, error.message),
         None => State::Open(
@@ -469,7 +472,7 @@ pub(super) fn chosen(
         })?;
     let moment = snapshot
         .moment()
-        .ok_or_else(|| refused("the snapshot is not complete"))?
+        .ok_or_else(|| refused("the snapshot is not complete and cannot be restored yet"))?
         .0;
     let cut_by = snapshot.cut_by().unwrap_or(moment);
     let (min_size, sizes) = (size(snapshot), desired.components.iter());

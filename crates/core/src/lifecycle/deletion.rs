@@ -90,31 +90,32 @@ fn archive_log(snapshot: &Snapshot, cluster_uid: &str, plan: &mut Plan) -> Optio
     }
     // Events are published only with a change of the status.
     if final_archive::has_drain_failed(snapshot) {
-        return stop_pods(snapshot, cluster_uid, "the Database is deleted", plan)
+        return stop_pods(snapshot, cluster_uid, "the Database is being deleted", plan)
             .map(|_| final_archive::NOT_ARCHIVED_MESSAGE.to_owned());
     }
     // A pod on a dead node must not block the deletion.
     if snapshot.now.duration_since(requested_at) > final_archive::TIMEOUT * 2 {
         return None;
     }
-    stop_pods(snapshot, cluster_uid, "the Database is deleted", plan)
+    stop_pods(snapshot, cluster_uid, "the Database is being deleted", plan)
 }
 
 /// Deletes the pods, then the claims, then the Secret. Returns a message while any of them remains.
 fn delete_everything(snapshot: &Snapshot, cluster_uid: &str, plan: &mut Plan) -> Option<String> {
     let objects = &snapshot.objects;
-    if let Some(remaining) = stop_pods(snapshot, cluster_uid, "the Database is deleted", plan) {
+    if let Some(remaining) = stop_pods(snapshot, cluster_uid, "the Database is being deleted", plan)
+    {
         return Some(remaining);
     }
     let claims = objects
         .claims
         .iter()
         .filter(|claim| belongs_to(*claim, cluster_uid));
-    let why = "the Database is deleted and its deletionPolicy is Delete";
+    let why = "the Database is being deleted and its deletionPolicy is Delete";
     let claims = delete(Kind::Claim, claims, why, plan);
     if claims > 0 {
         let claims = counted(claims, "volume", "volumes");
-        return Some(format!("deleting {claims} once no longer in use"));
+        return Some(format!("waiting for {claims} to be released and deleted"));
     }
     let secret = objects
         .secret

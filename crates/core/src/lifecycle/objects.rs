@@ -289,8 +289,7 @@ fn claims(group: &Group<'_>, next: &GroupStatus, member: &MemberRecord, plan: &m
             plan.activities.push(stuck(
                 Reason::VolumeTerminating,
                 format!(
-                    "volume claim {name} of {} was deleted and will be removed as soon as its \
-                     pod is. Save its data while the member is running",
+                    "volume claim {name} of {} was deleted and will be removed when the pod is deleted. Save its data while the member is running",
                     member.name
                 ),
             ));
@@ -325,7 +324,7 @@ fn pod(group: &Group<'_>, next: &GroupStatus, member: &MemberRecord, plan: &mut 
     } else if pods::has_ended(pod) && may_delete_pod {
         plan.writes.push(Write::Delete {
             target: Target::of(Kind::Pod, pod),
-            why: "the pod has terminated; it is replaced, and its volume is kept",
+            why: "the pod has terminated and is being replaced; its volume is kept",
         });
     } else if pods::revision(pod) != member.revision
         && !group.may_be_needed(member)
@@ -342,7 +341,7 @@ fn pod(group: &Group<'_>, next: &GroupStatus, member: &MemberRecord, plan: &mut 
         // `change::replacing` reports the lost node.
     } else if let Some(why) = pods::persistent_startup_problem(pod, group.snapshot.now) {
         let claim = volumes::why_unbound(group, name, &why).unwrap_or_default();
-        let message = format!("pod {name}: {why}{claim}");
+        let message = format!("pod {name} is not starting: {why}{claim}");
         plan.activities.push(stuck(Reason::PodNotStarting, message));
     } else if label(pod, labels::COMPONENT) != Some(component) {
         let key = labels::COMPONENT;

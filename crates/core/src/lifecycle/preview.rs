@@ -448,7 +448,7 @@ fn exposure(desired: &Desired) -> String {
 fn growth(desired: &Desired) -> String {
     let show = |it: Growth| {
         format!(
-            "{} at {} % up to {}",
+            "add {} at {} % full, up to {}",
             format_bytes(it.step),
             it.threshold,
             format_bytes(it.max)

@@ -150,7 +150,7 @@ fn invalid_spec_is_rejected_before_it_reaches_the_engine() {
     for (spec, words) in [
         (
             json!({"type": "queue"}),
-            "spec.type: unknown type `queue`; this image of acme-quorum supports topic",
+            "spec.type: unknown type `queue`; this image of acme-quorum supports these object types: topic",
         ),
         (
             json!({"name": "__offsets"}),

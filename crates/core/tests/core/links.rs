@@ -190,7 +190,7 @@ fn status_and_routes_follow_the_role() {
                 1..=3,
                 "Mirror",
                 "True Mirror",
-                "Ready: read-only mirror of west/shop/orders",
+                "Ready: the Database is a read-only mirror of west/shop/orders",
                 [0, 3],
             ),
             (4..=5, "Writer", "True", "Ready", [1, 2]),

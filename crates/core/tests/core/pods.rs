@@ -63,7 +63,7 @@ fn unschedulable_pod_is_reported_with_its_storage_class() {
     let plan = world.plan();
     assert_eq!(
         plan.activities[0].message,
-        "pod orders-1: pod has unbound immediate PersistentVolumeClaims. Claim orders-1 has no \
+        "pod orders-1 is not starting: pod has unbound immediate PersistentVolumeClaims. Claim orders-1 has no \
          volume yet. Check that StorageClass `fsat` exists and can provision one. See kubectl describe pvc \
          orders-1"
     );

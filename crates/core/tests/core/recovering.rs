@@ -348,7 +348,7 @@ fn engine_health_is_reported_in_conditions() {
     (0..10).for_each(|_| drop(world.step()));
     assert_eq!(
         world.condition("Progressing"),
-        "True RestartPending: 3 members are waiting for a restart; only 2 of 4 voters would be up, 3 are needed. \
+        "True RestartPending: 3 members are waiting for a restart; only 2 of 4 voters would be up, but a quorum requires 3. \
          Recover the other members first"
     );
     assert!(world.condition("Degraded").contains("EngineDegraded"));

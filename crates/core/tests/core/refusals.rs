@@ -220,17 +220,17 @@ fn unusable_images_report_the_reason() {
         [
             "ClassNotFound: spec.className: there is no DatabaseClass acme. List them: kubectl get \
              databaseclasses",
-            "VersionNotFound: spec.version: acme has no version 3; it has 1, 2",
+            "VersionNotFound: spec.version: DatabaseClass acme has no version 3; it has 1, 2",
             "ImageNotInspected: image acme:1 is being inspected",
-            "ImageRefused: image acme:1 refused: it has no /db/manifest.yaml",
-            "ImageRefused: image acme:1 refused: the image requires standard `1.3`, but this operator supports 0.13. \
+            "ImageRefused: image acme:1 was refused: it has no /db/manifest.yaml",
+            "ImageRefused: image acme:1 was refused: the image requires standard `1.3`, but this operator supports 0.13. \
              Upgrade the operator, or use an image for 0.13",
-            "ImageRefused: image acme:1 refused: the image's manifest violates the standard: ports[0].name: \
+            "ImageRefused: image acme:1 was refused: the image's manifest violates the standard: ports[0].name: \
              `Client` must be 1 to 32 lowercase letters, digits or dashes, starting with a \
              letter; binding.port: `client` is not listed in `ports`",
-            "ImageRefused: image acme:1 refused: the image's manifest is not valid: missing field `engine`",
-            "ImageRefused: image acme:1 refused: the image's directory /db/verbs lacks health, role; every image must \
-             have render, health and role",
+            "ImageRefused: image acme:1 was refused: the image's manifest is not valid: missing field `engine`",
+            "ImageRefused: image acme:1 was refused: the image is missing required executables in /db/verbs: health, role. Every image must \
+             provide `render`, `health` and `role`",
             "usable: 1",
         ]
     );

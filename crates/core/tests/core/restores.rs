@@ -181,7 +181,7 @@ fn an_impossible_restore_ends_until_the_spec_is_edited() {
     }
     fixture.assert(
         "Restored",
-        "False RestoreFailed: the restore gave up after 5 attempts: no answer",
+        "False RestoreFailed: the restore failed after 5 attempts: no answer",
     );
     assert_eq!(fixture.task(), None);
     fixture.world.edit(json!({"storage": {"size": "10Gi"}}));
@@ -235,7 +235,7 @@ fn a_backup_that_does_not_fit_one_volume_protects_nothing() {
     fixture.settle();
     fixture.assert(
         "Protected",
-        "False NotRestorable: the newest backup has 500 MiB",
+        "False NotRestorable: the newest backup is 500 MiB",
     );
     fixture.world.edit(json!({"storage": {"size": "2Gi"}}));
     fixture.world.settle();

@@ -219,7 +219,7 @@ fn only_a_list_that_can_be_trusted_proves_that_a_member_left() {
             ),
             (
                 listed(&[others[0], others[1], (None, "e-orders-2")]),
-                "Leaving: orders-2 is leaving",
+                "Leaving: orders-2 is leaving the database cluster",
             ),
         ] {
             let plan = leaving(shape, &list);
@@ -294,8 +294,8 @@ fn voters_that_are_not_known_to_be_up_are_not_counted() {
     let plan = leaving(Shape::Quorum, &listed(&votes));
     assert!(
         reasons(&plan).iter().any(|reason| reason
-            == "ScaleDownBlocked: cannot remove orders-2: only 2 of the 4 remaining voters are up, 3 are \
-                needed. Recover the other members first"),
+            == "ScaleDownBlocked: cannot remove orders-2: only 2 of the 4 remaining voters are up, but a quorum \
+                requires 3. Recover the other members first"),
         "{:?}",
         reasons(&plan)
     );

@@ -246,7 +246,7 @@ fn outdated_database_reports_the_upgrade_command() {
                 version("3", "deprecated")
             ]),
             None,
-            r#"False NewerVersion: the DatabaseClass has a newer default version: kubectl patch db orders -n default --type merge -p '{"spec":{"version":"2"}}'"#,
+            r#"False NewerVersion: the DatabaseClass has a newer default version. To upgrade, run: kubectl patch db orders -n default --type merge -p '{"spec":{"version":"2"}}'"#,
         ),
         (
             json!([version("1", "deprecated"), version("2", "-")]),

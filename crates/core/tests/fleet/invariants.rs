@@ -97,7 +97,7 @@ proptest! {
         world.connect("east", true);
         world.connect("west", true);
         if !rolls_back_early {
-            prop_assert_eq!(world.run(20), "RolledOut: 12 done, 0 unchanged, 0 skipped");
+            prop_assert_eq!(world.run(20), "RolledOut: 12 done, 0 unchanged, 0 skipped among the selected Databases");
             prop_assert_eq!(world.changed(), DATABASES);
         }
         world.order(&RolloutCommand::Rollback);

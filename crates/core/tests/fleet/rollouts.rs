@@ -28,13 +28,13 @@ fn summary_reports_each_wave_and_soak() {
     assert_eq!(
         summaries,
         [
-            "Updating: wave 1: east/team-0/db-0",
+            "Updating: updating Database east/team-0/db-0 in wave 1",
             "Soaking: updated databases must stay healthy until 2026-01-05T00:02:00Z",
-            "Updating: wave 2: east/team-2/db-2 and 1 more",
+            "Updating: updating Database east/team-2/db-2 and 1 more in wave 2",
             "Soaking: updated databases must stay healthy until 2026-01-05T00:03:30Z",
-            "Updating: wave 3: west/team-0/db-3",
+            "Updating: updating Database west/team-0/db-3 in wave 3",
             "Soaking: updated databases must stay healthy until 2026-01-05T00:05:00Z",
-            "RolledOut: 4 done, 0 unchanged, 0 skipped",
+            "RolledOut: 4 done, 0 unchanged, 0 skipped among the selected Databases",
         ]
     );
 }
@@ -101,7 +101,7 @@ fn ineligible_databases_do_not_block_others() {
         &json!({"spec": {"changes": {"maintenanceWindow": {"schedule": "0 2 * * SUN", "duration": "1h"}}}}),
     );
     world.refusing.push(at(2));
-    assert_settles(&mut world, "3 are left", 3);
+    assert_settles(&mut world, "3 databases are left", 3);
     assert_eq!(
         [0, 1, 2].map(|it| world.phase(it)),
         [Phase::Pending, Phase::Pending, Phase::Refused]
@@ -151,7 +151,11 @@ fn rollback_preserves_external_changes_and_recreated_databases() {
     world.order(&RolloutCommand::Skip {
         place: at(2).to_string(),
     });
-    assert_settles(&mut world, "RolledBack: 1 done, 1 unchanged, 1 skipped", 2);
+    assert_settles(
+        &mut world,
+        "RolledBack: 1 done, 1 unchanged, 1 skipped among the selected Databases",
+        2,
+    );
     assert_eq!(world.databases[&at(0)].spec.config["cache"], "7".into());
     world.rollout.spec.skip.clear();
     assert_settles(&mut world, "RolledBack: 2 done", 1);
@@ -250,7 +254,7 @@ fn unapplied_setting_blocks_rollback_and_rollout() {
     world.order(&RolloutCommand::Rollback);
     assert_settles(
         &mut world,
-        "Refused: 1 is left; east/team-0/db-0: setting cache keeps its value",
+        "Refused: 1 database is left; east/team-0/db-0: setting cache keeps its value",
         0,
     );
     world.rollout = World::new(0, &json!({})).rollout;
@@ -311,7 +315,7 @@ fn refused_canaries_halt_the_rollout_and_a_mistyped_skip_is_rejected() {
     world.refusing.push(at(1));
     assert_settles(
         &mut world,
-        "Refused: 3 are left; west/team-1/db-1: no way",
+        "Refused: 3 databases are left; west/team-1/db-1: no way",
         0,
     );
     for place in ["wset", "west/team", "team-1/db-1"] {

@@ -70,7 +70,7 @@ async fn roll_out_and_back(write: u64, fault: Fault) -> bool {
     roll_out(&world, &json!({"config": {"greeting": "hi"}}));
     assert_eq!(
         run(&mut world).await,
-        "RolledOut: 2 done, 0 unchanged, 0 skipped",
+        "RolledOut: 2 done, 0 unchanged, 0 skipped among the selected Databases",
         "{write} {fault:?}"
     );
     assert_eq!(
@@ -83,7 +83,7 @@ async fn roll_out_and_back(write: u64, fault: Fault) -> bool {
         .unwrap();
     assert_eq!(
         run(&mut world).await,
-        "RolledBack: 2 done, 0 unchanged, 0 skipped",
+        "RolledBack: 2 done, 0 unchanged, 0 skipped among the selected Databases",
         "{write} {fault:?}"
     );
     assert_eq!(
@@ -124,7 +124,7 @@ async fn refused_change_is_neither_written_nor_retried() {
         roll_out(&world, &change);
         let summary = run(&mut world).await;
         assert!(
-            summary.starts_with("Refused: 2 are left") && summary.contains(fragment),
+            summary.starts_with("Refused: 2 databases are left") && summary.contains(fragment),
             "{summary}"
         );
         world.connection.clear_record();

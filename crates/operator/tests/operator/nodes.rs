@@ -27,7 +27,8 @@ fn assert_ready_with_data(world: &World) {
 async fn an_image_pull_failure_is_reported_and_other_members_serve() {
     let mut world = three_members(json!({})).await;
     let (_, image) = node_and_image(&world);
-    let message = format!("pod orders-1: ImagePullBackOff: image {image} cannot be pulled");
+    let message =
+        format!("pod orders-1 is not starting: ImagePullBackOff: image {image} cannot be pulled");
     world.cluster.faults.unpullable.insert(image);
     world
         .server

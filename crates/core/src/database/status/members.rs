@@ -158,7 +158,9 @@ fn describe_exit(exit: &EngineExit) -> String {
         (_, Some(9)) => {
             "the engine was killed; check its log and whether it ran out of memory".to_owned()
         }
-        (_, Some(signal)) => format!("signal {signal}; see the member's log"),
+        (_, Some(signal)) => {
+            format!("the engine was terminated by signal {signal}; see the member's log")
+        }
         (code, None) => format!(
             "exit code {}; see the member's log",
             code.unwrap_or_default()

@@ -115,7 +115,7 @@ fn readable(snapshot: &Snapshot, link: &LinkRecord) -> Verdict {
             "Available",
             true,
             Reason::Mirror,
-            format!("read-only mirror of {peer}"),
+            format!("the Database is a read-only mirror of {peer}"),
         )
     } else {
         verdict(

@@ -33,19 +33,22 @@ pub(super) fn up_to_date(snapshot: &Snapshot, desired: &Desired, plan: &Plan) ->
     Some(match command {
         _ if is_behind => outdated(
             Reason::Upgrading,
-            format!("the update to {} is in progress", desired.manifest.version),
+            format!(
+                "the update to version {} is in progress",
+                desired.manifest.version
+            ),
         ),
         Some(command) if is_deprecated => outdated(
             Reason::Deprecated,
-            format!("{current} is deprecated: {command}"),
+            format!("version {current} is deprecated. To upgrade, run: {command}"),
         ),
         None if is_deprecated => outdated(
             Reason::Deprecated,
-            format!("{current} is deprecated, and the class has no later version"),
+            format!("version {current} is deprecated, and the class has no later version"),
         ),
         Some(command) => outdated(
             Reason::NewerVersion,
-            format!("the DatabaseClass has a newer default version: {command}"),
+            format!("the DatabaseClass has a newer default version. To upgrade, run: {command}"),
         ),
         None if is_kept => outdated(
             Reason::NewerVersion,

@@ -89,7 +89,7 @@ impl Values {
                 .keys()
                 .find(|key| self.config.contains_key(*key))?;
             Some(format!(
-                "spec.components[{name}].config.{key} overrides the setting"
+                "spec.components[{name}].config.{key} overrides the setting that the rollout changes"
             ))
         })
     }

@@ -43,7 +43,10 @@ pub(super) fn evaluate(context: &Context<'_>, target: &mut Target, may_edit: boo
         return mark_unreachable(target);
     }
     let Some(database) = context.database(target) else {
-        return target.end(Phase::Unchanged, "the database was deleted");
+        return target.end(
+            Phase::Unchanged,
+            "the database was deleted during the rollout",
+        );
     };
     if database.state().truncated {
         let hold = target

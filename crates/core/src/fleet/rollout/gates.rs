@@ -122,7 +122,7 @@ fn window_is_closed(context: &Context<'_>, status: &DatabaseRolloutStatus) -> Op
     has_remaining_targets(context, status)?;
     Some(paused(
         Reason::WaitingForMaintenanceWindow,
-        format!("the maintenance window opens at {opens}"),
+        format!("the rollout is waiting until the maintenance window opens at {opens}"),
     ))
 }
 
@@ -137,7 +137,15 @@ fn is_updating(context: &Context<'_>, status: &DatabaseRolloutStatus) -> Option<
     } else {
         String::new()
     };
-    let message = format!("wave {}: {first_address}{more}", status.wave);
+    let action = if context.spec.rollback {
+        "rolling back"
+    } else {
+        "updating"
+    };
+    let message = format!(
+        "{action} Database {first_address}{more} in wave {}",
+        status.wave
+    );
     Some(if context.spec.rollback {
         working(Reason::RollingBack, message)
     } else {
@@ -210,7 +218,7 @@ fn has_remaining_targets(
         .flat_map(|it| context.in_phase(status, it))
         .collect();
     let first = left.iter().min_by_key(|it| it.message.is_none())?;
-    let count = counted(left.len(), "is left", "are left");
+    let count = counted(left.len(), "database is left", "databases are left");
     let lacks_canary = canaries_missing(context, status) > 0
         && !selects_everything(&context.spec.canaries.label_selector);
     let mut next = left
@@ -258,7 +266,9 @@ fn has_pending_site(context: &Context<'_>, status: &DatabaseRolloutStatus) -> Op
     };
     Some(working(
         Reason::Blocked,
-        format!("site {site} {state}, so its Databases are unknown. Wait, or skip the site"),
+        format!(
+            "site {site} {state}, so its Databases are unknown. Wait for the site to connect, or skip the site"
+        ),
     ))
 }
 

@@ -23,7 +23,7 @@ pub(super) fn write(
     let done = due.iter().filter(|it| it.phase == Phase::Done).count();
     let unchanged = status.targets.len() - due.len() - skipped.len();
     let result = format!(
-        "{done} done, {unchanged} unchanged, {} skipped",
+        "{done} done, {unchanged} unchanged, {} skipped among the selected Databases",
         skipped.len()
     );
     status.progress = format!("{done}/{}", due.len());

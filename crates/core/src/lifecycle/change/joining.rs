@@ -32,7 +32,10 @@ pub(super) fn join(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan) -
         let names: Vec<_> = pending.iter().map(|member| member.name.as_str()).collect();
         plan.activities.push(working(
             Reason::WaitingForMembers,
-            format!("waiting for {}", names.join(", ")),
+            format!(
+                "waiting for {} to join the database cluster",
+                names.join(", ")
+            ),
         ));
     }
     if pending.is_empty() {
@@ -237,7 +240,10 @@ fn continue_join(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan, cha
         ),
         other => working(
             Reason::Joining,
-            format!("{name} is joining{}", progress_suffix(other)),
+            format!(
+                "{name} is joining the database cluster{}",
+                progress_suffix(other)
+            ),
         ),
     });
     plan.operations.push(group.operation(
@@ -303,10 +309,12 @@ fn mark_joined(
     }
     plan.events.push(Event {
         reason: Reason::MemberJoined,
-        message: format!("{name} joined"),
+        message: format!("{name} joined the database cluster"),
     });
-    plan.activities
-        .push(working(Reason::Joining, format!("{name} joined")));
+    plan.activities.push(working(
+        Reason::Joining,
+        format!("{name} joined the database cluster"),
+    ));
 }
 
 /// Returns the engine's own member ID from the output of the image's `found` (bootstrap) or `join`

@@ -144,7 +144,7 @@ pub(super) fn removal_quorum_blocker(group: &Group<'_>, list: &MembershipOutput)
     let majority = remaining.len() / 2 + 1;
     (up < majority).then(|| {
         format!(
-            "only {up} of the {} remaining voters are up, {majority} are needed. Recover the \
+            "only {up} of the {} remaining voters are up, but a quorum requires {majority}. Recover the \
              other members first",
             remaining.len()
         )
@@ -174,7 +174,7 @@ pub(super) fn restart_quorum_blocker(
     let (all, majority) = (voters.len(), voters.len() / 2 + 1);
     (all > 2 && up < majority).then(|| {
         format!(
-            "only {up} of {all} voters would be up, {majority} are needed. Recover the other \
+            "only {up} of {all} voters would be up, but a quorum requires {majority}. Recover the other \
              members first"
         )
     })

@@ -31,7 +31,10 @@ impl fmt::Display for Misplacement {
             Self::Size(bytes) => write!(to, "volumes of {}", format_bytes(*bytes)),
             Self::Class(class) => write!(to, "StorageClass {class}"),
             Self::Nodes => write!(to, "other nodes"),
-            Self::Unsure(_) => write!(to, "other nodes, unless they can access its volumes"),
+            Self::Unsure(_) => write!(
+                to,
+                "new volumes, unless the selected nodes can access its current volumes"
+            ),
         }
     }
 }

@@ -266,7 +266,7 @@ pub(super) fn remove(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan)
     if is_marking && !is_any_departing {
         plan.activities.push(working(
             Reason::ScalingDown,
-            "a member is marked for removal",
+            "a member is marked for removal from the database cluster",
         ));
     }
     if is_marking || is_any_departing {
@@ -403,7 +403,9 @@ fn call(
 ) {
     let (name, verb_name) = (&member.name, verb.name());
     let Some(place) = group.executor_for(verb, name) else {
-        let why = format!("cannot remove {name}: no member is available to run {verb_name}");
+        let why = format!(
+            "cannot remove {name}: no member is available to run the image's `{verb_name}` command"
+        );
         plan.activities.push(stuck(Reason::ScaleDownBlocked, why));
         return;
     };
@@ -429,7 +431,10 @@ fn call(
         ),
         other => working(
             Reason::Leaving,
-            format!("{name} is leaving{}", progress_suffix(other)),
+            format!(
+                "{name} is leaving the database cluster{}",
+                progress_suffix(other)
+            ),
         ),
     });
     if is_recorded {

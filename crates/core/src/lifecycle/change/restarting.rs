@@ -114,7 +114,7 @@ fn continue_restart(
     } else if group.is_healthy(name) && !group.is_catching_up(change) {
         return None;
     }
-    let why = keys.map_or_else(String::new, |keys| format!(" for {keys}"));
+    let why = keys.map_or_else(String::new, |keys| format!(" to apply {keys}"));
     let left = context.waiting - usize::from(!is_same_run);
     let all = group.record.members.len();
     let message = format!("restarting {name}{why}; {left} of {all} members still need a restart");
@@ -417,7 +417,9 @@ fn settings_are_being_applied(context: &RestartContext<'_>) -> Option<Activity> 
 /// Blocks the restart if the member's claim is terminating: only its pod keeps the claim alive.
 fn claim_is_terminating(context: &RestartContext<'_>) -> Option<Activity> {
     let name = &context.member.name;
-    let why = format!("the volume of {name} was deleted and would be lost with its pod");
+    let why = format!(
+        "the volume of {name} was deleted and would be lost with its pod, so the pod is not restarted"
+    );
     let is_deleted = context.group.is_volume_deleted(name);
     is_deleted.then(|| restart_pending(context, &why))
 }
@@ -544,7 +546,7 @@ fn record_change(context: &RestartContext<'_>, next: &mut GroupStatus) -> Activi
     working(
         Reason::Restarting,
         format!(
-            "restarting {name} for {}; {left} of {all} members still need a restart",
+            "restarting {name} to apply {}; {left} of {all} members still need a restart",
             keys.unwrap_or_default()
         ),
     )

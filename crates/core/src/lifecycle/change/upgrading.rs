@@ -27,7 +27,7 @@ pub fn point_of_no_return(range: &UpgradeRange, to: &str) -> Option<String> {
         PointOfNoReturn::None => return None,
         PointOfNoReturn::FirstMember => format!("when the first member runs {to}"),
         PointOfNoReturn::LastMember => format!("when the last member runs {to}"),
-        PointOfNoReturn::UpgradeStep => format!("the last step, after all members run {to}"),
+        PointOfNoReturn::UpgradeStep => format!("at the last step, after all members run {to}"),
     };
     Some(format!("{when}: {}", range.why.trim_end_matches('.')))
 }
@@ -164,7 +164,10 @@ pub(super) fn why_halted(group: &Group<'_>) -> Option<Activity> {
 fn point_of_no_return_event(upgrade: &UpgradeRecord) -> Event {
     Event {
         reason: Reason::PointOfNoReturnPassed,
-        message: format!("members can no longer be rolled back to {}", upgrade.from),
+        message: format!(
+            "members can no longer be rolled back to version {}",
+            upgrade.from
+        ),
     }
 }
 
@@ -195,7 +198,7 @@ pub(super) fn finish(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan)
     }
     next.upgrade = None;
     let message = format!(
-        "all members run {to}{}",
+        "all members run version {to}{}",
         if is_reverted { " again" } else { "" }
     );
     plan.events.push(Event {

@@ -4,4 +4,4 @@ records:
 activities:
 - 'Working Deleting: waiting for 1 pod to stop'
 writes:
-- 'delete Pod orders-0 (uid uid-orders-0): the Database is deleted'
+- 'delete Pod orders-0 (uid uid-orders-0): the Database is being deleted'

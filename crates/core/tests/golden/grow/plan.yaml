@@ -6,7 +6,7 @@ records:
 - orders-4 joining incarnation - engineId -
 - orders-5 new incarnation - engineId -
 activities:
-- 'Working WaitingForMembers: waiting for orders-4, orders-5'
+- 'Working WaitingForMembers: waiting for orders-4, orders-5 to join the database cluster'
 writes:
 - apply Secret orders-binding
 - create Claim orders-4

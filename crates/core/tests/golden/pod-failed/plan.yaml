@@ -4,7 +4,7 @@ records:
 - orders-1 joined incarnation inc-1 engineId e-1
 - orders-2 joined incarnation inc-2 engineId e-2
 writes:
-- 'delete Pod orders-2 (uid uid-orders-2): the pod has terminated; it is replaced, and its volume is kept'
+- 'delete Pod orders-2 (uid uid-orders-2): the pod has terminated and is being replaced; its volume is kept'
 view:
 - 'data-0: bootstrapped true, bootstrap member orders-0, leader none, 3 of 3, joining [], leaving []'
 - orders-0 joined at `10.0.0.0` incarnation `inc-0`

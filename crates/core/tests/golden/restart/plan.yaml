@@ -5,7 +5,7 @@ records:
 - orders-2 joined incarnation inc-2 engineId e-2
 - 'Restart orders-1: executor orders-1, operation restart/orders-1/boot-1/1'
 activities:
-- 'Working Restarting: restarting orders-1 for max-connections; 3 of 3 members still need a restart'
+- 'Working Restarting: restarting orders-1 to apply max-connections; 3 of 3 members still need a restart'
 view:
 - 'data-0: bootstrapped true, bootstrap member orders-0, leader none, 3 of 3, joining [], leaving []'
 - orders-0 joined at `10.0.0.0` incarnation `inc-0`
