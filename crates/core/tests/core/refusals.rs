@@ -88,6 +88,55 @@ volumes: [{name: data, path: /data}]
     );
 }
 
+/// A ready Database whose image passes settings through. Its class allows the restricted setting
+/// `hook-command`, and denies `debug-*`.
+fn pass_through_world() -> World {
+    let mut image = Shape::Agent.image();
+    let mut manifest = (*image.manifest).clone();
+    let rules = json!({"reserved": ["port"], "restricted": ["*-command"]});
+    manifest.pass_through = serde_json::from_value(rules).unwrap();
+    image.manifest = manifest.into();
+    let policy = json!({"allow": ["hook-command", "port"], "deny": ["debug-*"]});
+    image.settings_policy = serde_json::from_value(policy).unwrap();
+    let mut world = World::of(image, json!({"members": 3}));
+    world.settle();
+    world
+}
+
+fn pass_through_refusals() -> Vec<String> {
+    let mut world = pass_through_world();
+    let config = json!({"port": "1", "archive-command": "sh", "debug-level": "9", "cache": "1 GB"});
+    world.edit(json!({"config": config}));
+    world.refusals()
+}
+
+#[test]
+fn only_reserved_restricted_and_denied_settings_are_refused() {
+    let refusals = pass_through_refusals();
+    let keys = ["archive-command", "debug-level", "port"];
+    assert_eq!(refusals.len(), keys.len(), "{refusals:?}");
+    for (refusal, key) in refusals.iter().zip(keys) {
+        assert!(
+            refusal.contains(&format!("spec.config.{key}:")),
+            "{refusal}"
+        );
+    }
+}
+
+#[test]
+fn an_undeclared_setting_reaches_every_member_unchanged() {
+    let mut world = pass_through_world();
+    let config = json!({"cache": "1 GB", "hook-command": "true"});
+    world.edit(json!({"config": config}));
+    world.settle();
+    assert!(world.condition("Ready").starts_with("True"));
+    let agents = world.snapshot().agents;
+    assert_eq!(agents.len(), 3);
+    for status in agents.values() {
+        assert_eq!(json!(status.known().unwrap().config.applied), config);
+    }
+}
+
 #[test]
 fn a_name_that_is_too_long_is_refused_also_without_admission_rules() {
     let mut world = World::new(Shape::Agent, json!({}));
@@ -394,6 +443,7 @@ fn bad_input_documentation_matches_the_messages() {
     let mut messages: Vec<String> = cases().into_iter().flat_map(|case| case.expected).collect();
     messages.extend(image_refusals());
     messages.extend(obstacles());
+    messages.extend(pass_through_refusals());
     messages.extend(crate::adoption::refusals());
     let mut world = World::ready(Shape::Agent, json!({}));
     ask_for_a_new_version(&mut world);
