@@ -21,6 +21,9 @@ spec:
     - jsonPath: .status.versionsSummary
       name: Versions
       type: string
+    - jsonPath: .status.tier
+      name: Tier
+      type: string
     - jsonPath: .status.conditions[?(@.type=="Ready")].status
       name: Ready
       type: string
@@ -58,6 +61,22 @@ spec:
                   - name
                   type: object
                 type: array
+              settings:
+                description: Adjusts which engine settings Databases of this class may have in `spec.config`. By default, the image's own rules apply.
+                properties:
+                  allow:
+                    description: Restricted settings that users may set. Such settings can give a Database's author control of its pods, or weaken durability. Settings that the image reserves cannot be allowed.
+                    items:
+                      type: string
+                    maxItems: 256
+                    type: array
+                  deny:
+                    description: Settings that users may not set. Takes precedence over `allow`. A Database that already has such a setting keeps running with it, but accepts no edit until the setting is removed.
+                    items:
+                      type: string
+                    maxItems: 256
+                    type: array
+                type: object
               versions:
                 description: Available versions, ordered from oldest to newest.
                 items:
@@ -70,6 +89,14 @@ spec:
                       description: Container image reference. A tag is resolved once and pinned by digest. Changing the reference updates all Databases on this version.
                       maxLength: 512
                       minLength: 1
+                      type: string
+                    tier:
+                      description: 'How thoroughly the image has been tested: Stable, Preview or Untested. It is informational, and unset by default.'
+                      enum:
+                      - Stable
+                      - Preview
+                      - Untested
+                      nullable: true
                       type: string
                     version:
                       description: Name that a Database uses in `spec.version`, for example "15" or "15.18".
@@ -145,6 +172,14 @@ spec:
                 format: int64
                 nullable: true
                 type: integer
+              tier:
+                description: Support tier of the default version.
+                enum:
+                - Stable
+                - Preview
+                - Untested
+                nullable: true
+                type: string
               versions:
                 description: Inspection result for each version.
                 items:
