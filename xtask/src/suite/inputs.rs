@@ -37,7 +37,13 @@ pub fn hash(root: &Path, pathspecs: &[String], settings: &str) -> Result<String>
         if !path.exists() {
             continue;
         }
-        let content = fs::read(&path).with_context(|| format!("cannot read {name}"))?;
+        let content = if path.is_dir() {
+            // A link to a directory that two images share.
+            let target = path.canonicalize()?.display().to_string();
+            self::hash(root, &[target], "")?.into_bytes()
+        } else {
+            fs::read(&path).with_context(|| format!("cannot read {name}"))?
+        };
         let is_executable = path.metadata()?.permissions().mode() & 0o100 != 0;
         hash.update(format!("\n{name} {is_executable} {}\n", content.len()));
         hash.update(content);
