@@ -21,7 +21,7 @@ pub enum LockError {
     /// Another process holds the lock.
     #[error(
         "another container is still using this volume, usually the container of a force-deleted \
-         pod. The member continues automatically when that container exits. If it does not exit, \
+         pod. The member starts automatically when that container exits. If it does not exit, \
          stop it on its node or restart the node"
     )]
     InUse,

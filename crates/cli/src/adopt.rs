@@ -139,9 +139,7 @@ impl Adoption {
             existing
                 .as_ref()
                 .is_none_or(|it| belongs_to(it, &self.retained.cluster_uid)),
-            "Secret {name} belongs to a different database than the retained volumes. If Database \
-             {database} was recreated empty, first delete that Database, its volume claims and \
-             the Secret"
+            "Secret {name} belongs to a different database than the retained volumes. If Database {database} was recreated and holds no data that you need, delete that Database, its volume claims and the Secret, which discards its data. Then run this command again"
         );
         for (claim, volume) in &self.retained.volumes {
             self.bind(claim, volume).await?;
@@ -234,10 +232,12 @@ impl Adoption {
             match view.map(|view| escrow.open(&view.recovery_key?)) {
                 Ok(Some(secret)) => return Ok(secret),
                 Ok(None) => eprintln!(
-                    "warning: the volume of {member} has an outdated key, which cannot decrypt \
+                    "warning: the volume of member {member} has an outdated key, which cannot decrypt \
                      the saved copy of the Database's Secret"
                 ),
-                Err(error) => eprintln!("warning: cannot read the volume of {member}: {error:#}"),
+                Err(error) => {
+                    eprintln!("warning: cannot read the volume of member {member}: {error:#}")
+                }
             }
         }
         bail!(

@@ -119,7 +119,7 @@ async fn print(pods: &Api<Pod>, name: &str) -> Result<()> {
                     .flatten()
                     .find_map(|it| it.message);
                 bail!(
-                    "the pod {name} did not start: {}",
+                    "cannot list the backups because the pod {name} did not start: {}",
                     message.unwrap_or_default()
                 )
             }

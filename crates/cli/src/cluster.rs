@@ -31,7 +31,7 @@ pub struct PlanBlocked;
 impl std::fmt::Display for PlanBlocked {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         formatter
-            .write_str("the planned change to the Database is waiting for approval or for a backup")
+            .write_str("the planned change to the Database is waiting for approval or for a backup. For details, run: kubectl backlot status NAME")
     }
 }
 

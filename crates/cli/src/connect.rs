@@ -65,7 +65,7 @@ pub async fn connect(
     let (shell, name) = (&image.manifest.binding.shell, &database_ref.database);
     ensure!(
         !shell.is_empty(),
-        "the image of Database {name} has no shell. Connect with your own client, using Secret {name}-binding"
+        "the image of Database {name} has no shell (database command-line client). Connect with your own client, using Secret {name}-binding"
     );
     let platform = crate::platform::read(&client, &operator_namespace).await?;
     let api = database_ref.api::<Pod>(&client);

@@ -137,7 +137,7 @@ fn pass_through(rules: &PassThrough) -> String {
 fn capabilities(manifest: &Manifest) -> String {
     let resize = manifest.resize.iter().map(|it| {
         format!(
-            "Increasing {} does not require a restart.",
+            "Increasing the {} resource of a member does not require a restart.",
             display_value(&json!(it))
         )
     });
@@ -155,7 +155,7 @@ fn capabilities(manifest: &Manifest) -> String {
     let tls = manifest.tls.iter().map(|_| "TLS is supported.".to_owned());
     let link = manifest.link().map(|(family, it)| {
         format!(
-            "Replication links with the {family:?} topology use {}.",
+            "DatabaseLinks are supported. Topology: {family:?}. Replication mechanism: {}.",
             it.mechanism
         )
     });
@@ -172,7 +172,7 @@ fn capabilities(manifest: &Manifest) -> String {
         let keys = keys.collect::<Vec<_>>().join(", ");
         let keys = if keys.is_empty() { "none" } else { &keys };
         format!(
-            "Objects of the kind {kind}: {}. Settings: {keys}.",
+            "DatabaseObjects of type {kind} are supported: {}. Settings: {keys}.",
             it.description
         )
     });
@@ -225,7 +225,7 @@ fn range(setting: &Setting) -> String {
     match (setting.minimum.map(show), setting.maximum.map(show)) {
         _ if !setting.allowed.is_empty() => setting.allowed.join("|"),
         (Some(min), Some(max)) => format!("{min} to {max}"),
-        (Some(min), None) => format!("from {min}"),
+        (Some(min), None) => format!("at least {min}"),
         (None, Some(max)) => format!("up to {max}"),
         (None, None) => "-".to_owned(),
     }
@@ -246,7 +246,7 @@ mod tests {
         });
         assert_eq!(
             capabilities(&serde_json::from_value(manifest).unwrap()),
-            "\nIncreasing cpu does not require a restart.\nUpgrades from version 1.0 are supported. Point of no return: none.\nMaintenance task compact: Gives room back.\n"
+            "\nIncreasing the cpu resource of a member does not require a restart.\nUpgrades from version 1.0 are supported. Point of no return: none.\nMaintenance task compact: Gives room back.\n"
         );
     }
 
@@ -262,7 +262,7 @@ mod tests {
             text(settings.iter()),
             "\
 SETTING   TYPE       VALUES          DEFAULT   APPLIED   DESCRIPTION
-cache     bytes      from 1Mi        64Mi      live      Kept in memory
+cache     bytes      at least 1Mi    64Mi      live      Kept in memory
 mode      string     fast|safe       -         restart
 pause     duration   1ms to 1000ms   -         restart
 "

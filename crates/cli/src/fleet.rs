@@ -124,7 +124,7 @@ pub async fn run(client: Client, arguments: Arguments) -> Result<()> {
     let now = Timestamp::now();
     ensure!(
         command.is_none() || filters.is_empty(),
-        "filters only apply to the list of Databases. Remove the filter or the subcommand"
+        "filters only apply to the list of Databases and cannot be combined with a subcommand. Remove the filter or the subcommand"
     );
     match command {
         None => {
@@ -279,7 +279,7 @@ async fn rollout(
     };
     ensure!(
         order == RolloutCommand::Rollback || !is_finished(&rollout),
-        "DatabaseRollout {name} is complete; create another DatabaseRollout"
+        "DatabaseRollout {name} is complete and can only be rolled back. To make further changes, create another DatabaseRollout"
     );
     if let Some(why) = order.validation_error(&rollout) {
         bail!(why);

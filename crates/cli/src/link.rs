@@ -40,7 +40,7 @@ const TRANSIENT_REASONS: [Reason; 7] = [
     Reason::WaitingForSite,
 ];
 
-const PENDING_SWITCHOVER_HINT: &str = "A requested switchover stays pending and starts as soon as possible. To cancel it, switch over to the current writer.";
+const PENDING_SWITCHOVER_HINT: &str = "A requested switchover stays pending and starts as soon as possible. To cancel it, switch over to the Database that currently accepts writes.";
 
 /// Shows a DatabaseLink, or runs the subcommand `verb` on it and waits for the result.
 ///
@@ -109,9 +109,7 @@ fn spec_patch(link: &DatabaseLink, status: &DatabaseLinkStatus, verb: &Verb) -> 
     let topology = link.spec.topology;
     ensure!(
         topology == Topology::Mirror,
-        "cannot switch over or reseed: both Databases of a {topology:?} link accept writes. If \
-         a Stretch link has lost its source, delete the LocalDatabaseLink of the target and \
-         confirm the promotion"
+        "cannot switch over or reseed: both Databases of a {topology:?} link accept writes. For a Stretch link that has lost its source Database, see docs/how-to/replication/recover-stretch.md"
     );
     let (token, spec) = match verb {
         Verb::Reseed { token } => (

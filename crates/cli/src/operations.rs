@@ -93,11 +93,11 @@ pub async fn set_stopped(client: Client, database_ref: DatabaseRef, stopped: boo
     let name = database_ref.database.clone();
     let outcome = wait(client, database_ref).await;
     if stopped {
-        return outcome.inspect(|()| println!("{name} is stopped"));
+        return outcome.inspect(|()| println!("Database {name} is stopped"));
     }
     outcome.map_err(|error| {
         if error.is::<SpecRefused>() {
-            error.context(format!("{name} is starting with the last accepted spec"))
+            error.context(format!("Database {name} is starting with the last accepted spec because the current spec was refused"))
         } else {
             error
         }
@@ -120,7 +120,7 @@ pub async fn wait(client: Client, database_ref: DatabaseRef) -> Result<()> {
         let database = database_ref.get(&client).await?;
         ensure!(
             database.spec.stopped == stopped,
-            "spec.stopped was changed by another client during the wait"
+            "spec.stopped was changed by another client while this command was waiting. Check the status of the Database"
         );
         let status = database.status.as_ref();
         let current = status.filter(|it| it.observed_generation == database.metadata.generation);

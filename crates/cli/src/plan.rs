@@ -20,7 +20,7 @@ use crate::table::Output;
 /// Arguments of `backlot plan`.
 #[derive(Args, Debug)]
 pub struct PlanArguments {
-    /// Name of an existing Database whose pending changes to show.
+    /// Name of an existing Database. Its pending changes are shown.
     #[arg(value_parser = without_kind, required_unless_present = "filename", conflicts_with = "filename")]
     database: Option<String>,
     /// File with the Database manifests to preview, or - for standard input.

@@ -24,7 +24,7 @@ pub struct Arguments {
     /// Directory with the credentials: one file for each key of the BackupStore's Secret.
     #[arg(long)]
     secret: PathBuf,
-    /// Database whose archived log to read, as NAMESPACE/NAME.
+    /// Database that the archived log belongs to, as NAMESPACE/NAME.
     #[arg(long)]
     database: String,
     /// Name or snapshot ID of the backup from which recovery starts.
@@ -90,6 +90,6 @@ fn download(arguments: &Arguments) -> Result<bool> {
         return Ok(false);
     };
     fs::write(destination, content)
-        .with_context(|| format!("cannot write {}", destination.display()))?;
+        .with_context(|| format!("cannot write the log segment to {}", destination.display()))?;
     Ok(true)
 }

@@ -64,7 +64,10 @@ pub async fn print(
 }
 
 fn warning_line(warning: &backlot_api::database::Warning) -> String {
-    format!("Warning from {}: {}", warning.member, warning.message)
+    format!(
+        "Warning from member {}: {}",
+        warning.member, warning.message
+    )
 }
 
 fn text(overview: &Overview, wide: bool) -> String {

@@ -228,7 +228,7 @@ impl Kit {
         outcome: Result<T>,
     ) -> Result<()> {
         let checked = self.claims.manifest.refusals.check(expected, outcome);
-        checked.or_else(|why| bail!("the check of {attempt} failed: {why}"))
+        checked.or_else(|why| bail!("expected the database to reject {attempt}: {why}"))
     }
 
     /// Waits for a client container, and kills it after `limit`.

@@ -108,7 +108,7 @@ fn read(bytes: &[u8], cluster_uid: &str, member: &str) -> Volume {
         Ok(stamp) => Volume::stamped(stamp, cluster_uid, member),
         Err(error) => Volume::Foreign {
             message: format!(
-                "the volume's identity file, which names its owner, cannot be read: {error}"
+                "the volume's identity file, which records the member that owns the volume, cannot be read: {error}"
             ),
         },
     }

@@ -171,7 +171,7 @@ impl Runtime {
                 refused.as_ref().map(|refused| {
                     let keys = refused.keys.join(", ");
                     format!(
-                        "the engine does not start with the changed settings {keys}, so it uses \
+                        "the engine does not start with the changed settings ({keys}), so it uses \
                          its previous settings: {}",
                         refused.message
                     )
@@ -219,7 +219,7 @@ fn brief(report: &OperationReport) -> OperationReport {
     if size > OUTPUT_BYTES {
         report.result.output = None;
         report.result.warnings.push(format!(
-            "the operation's output has {size} bytes and is omitted from the member status because it is too large; request the operation from the agent by its ID to read the output"
+            "the operation's output ({size} bytes) is omitted from the member status because it is too large; request the operation from the agent by its ID to read the output"
         ));
     }
     report

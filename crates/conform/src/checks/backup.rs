@@ -59,7 +59,7 @@ pub fn killed(kit: &mut Kit) -> Result<()> {
     let mut first = member.backup(&params)?;
     first.read(&mut [0]).map(drop)?;
     read_all_streams(kit, &*member)
-        .context("a backup failed when the test ran it concurrently with another backup, after aborting several earlier backups")?;
+        .context("a backup failed while another backup was in progress. The test had also aborted several earlier backups")?;
     drop(first);
     kit.write_more()?;
 

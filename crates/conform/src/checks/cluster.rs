@@ -161,7 +161,7 @@ pub fn failover(kit: &mut Kit) -> Result<()> {
     serve_without(kit, &dead)?;
     ensure!(
         leader(kit).is_some_and(|now| now != dead),
-        "expected a leader other than {dead} after the failover"
+        "no other member became the leader after the test killed the leader {dead}"
     );
     Ok(())
 }
@@ -471,7 +471,7 @@ pub fn secrets(kit: &mut Kit) -> Result<()> {
             .iter()
             .filter(|(_, value)| log.contains(value.as_str()));
         found.extend(
-            leaked.map(|(name, _)| format!("secret {name} appears in the log of {member}")),
+            leaked.map(|(name, _)| format!("secret {name} appears in the log of member {member}")),
         );
     }
     ensure!(

@@ -66,7 +66,7 @@ impl InspectedImage {
             .find(|(path, ..)| path == layout::MANIFEST);
         let (.., content) = file.with_context(|| {
             format!(
-                "the image has no {}. Add the image manifest at that path",
+                "the image has no {} file. Add the image manifest at that path",
                 layout::MANIFEST
             )
         })?;
@@ -211,7 +211,10 @@ impl InspectedImage {
                 known.contains(path),
                 "{path} is not a command defined by the image standard. Check the spelling, or move it to /db/lib"
             );
-            ensure!(*mode != 0, "{path} is a dangling symlink");
+            ensure!(
+                *mode != 0,
+                "the image's command {path} is a dangling symlink. Point it to an executable in the image"
+            );
             ensure!(
                 mode & 0o5 == 0o5,
                 "{path} has mode {mode:o}: all users must be able to read and execute it"

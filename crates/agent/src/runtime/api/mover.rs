@@ -98,8 +98,7 @@ async fn data(
         let directory =
             snapshot_source::directory(&runtime.state_directory, &runtime.member.cluster_uid);
         if !tokio::fs::try_exists(&directory).await? {
-            let why = "cannot restore from a volume snapshot: this volume was not made from a \
-                 snapshot";
+            let why = "cannot restore from a volume snapshot: this volume was not made from a snapshot. Check the dataSource of its PersistentVolumeClaim";
             return Ok(error(StatusCode::CONFLICT, why));
         }
         let used = snapshot_source::used(&runtime.state_directory, &runtime.member.cluster_uid);

@@ -189,7 +189,7 @@ fn get_view(runtime: &Runtime) -> Response<Body> {
         Some(held) => json(StatusCode::OK, &held.signed),
         None => error(
             StatusCode::NOT_FOUND,
-            "no configuration received from the operator yet",
+            "the agent has not received its configuration from the operator yet",
         ),
     }
 }
@@ -336,7 +336,7 @@ async fn post_election_message(
     if !is_sender {
         return error(
             StatusCode::FORBIDDEN,
-            "the client certificate does not match the sender of the election message",
+            "the client certificate does not match the sender of the leader election message",
         );
     }
     // A full queue drops the message. Elections tolerate message loss.

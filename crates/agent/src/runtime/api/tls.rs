@@ -76,7 +76,7 @@ enum IdentityProblem {
     Pem(#[from] rustls::pki_types::pem::Error),
     #[error("{0}")]
     Der(x509_parser::nom::Err<x509_parser::error::X509Error>),
-    #[error("the file contains no certificate")]
+    #[error("the PEM file contains no certificate")]
     NoCertificate,
     #[error("the CA's key is not an Ed25519 key")]
     UnsupportedCaKey,

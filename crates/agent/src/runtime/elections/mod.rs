@@ -365,8 +365,7 @@ impl Elector {
             (
                 BlockReason::HistoryReplaced,
                 "this member's data predates a forced recovery of the database, so the member \
-                 cannot vote or lead. Bring the last leader back, or create a \
-                 DatabaseOperation with spec.recoverQuorum.member",
+                 cannot vote or lead. Bring the last leader back. If that is impossible, create a DatabaseOperation with spec.recoverQuorum.member, which can lose writes",
             )
         } else if self.participant.awaits_rebuild() {
             (

@@ -37,7 +37,9 @@ pub enum RenderError {
         volumes: bool,
     },
     /// A file whose fields contradict each other or do not parse.
-    #[error("the image's render command returned the file `{path}`: {problem}")]
+    #[error(
+        "the image's render command returned the file `{path}`, which cannot be written: {problem}"
+    )]
     File {
         /// Path of the configuration file that the `render` verb returned.
         path: String,

@@ -41,7 +41,7 @@ const CORRUPT_STARTS: u32 = 3;
 /// Why the engine was not started.
 #[derive(Debug, thiserror::Error)]
 enum StartError {
-    #[error("no configuration received from the operator yet")]
+    #[error("the agent has not received its configuration from the operator yet")]
     NoView,
     #[error(transparent)]
     Call(#[from] CallError),

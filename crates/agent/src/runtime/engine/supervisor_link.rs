@@ -247,7 +247,7 @@ fn describe_failed_start(exit: &EngineExit) -> String {
     let last = lines[lines.len().saturating_sub(LAST_LINES)..].join("; ");
     match (last.is_empty(), exit.signal) {
         (true, Some(9)) => {
-            "the engine was killed during startup without output; check whether it ran out of memory"
+            "the engine was killed during startup and produced no output; check whether it ran out of memory"
                 .to_owned()
         }
         (true, _) => format!("the engine exited with {end} during startup, without output"),

@@ -43,8 +43,9 @@ pub async fn run(runtime: Rc<Runtime>) {
         tunnel_error.clone(),
     ) {
         runtime.update(|state| {
-            state.link.tunnel_error =
-                Some(format!("the replication tunnel cannot listen: {error}"));
+            state.link.tunnel_error = Some(format!(
+                "the replication tunnel cannot listen for connections: {error}"
+            ));
         });
         tokio::time::sleep(RETRY_DELAY).await;
     }

@@ -207,12 +207,12 @@ impl Tunnel {
     ) -> io::Result<Box<dyn Stream>> {
         if hello.cluster != routes.cluster_uid {
             return Err(Error::other(
-                "the replication link's address belongs to a different Database",
+                "the replication link's address belongs to a different Database. Check spec.endpoint in the LinkGrant",
             ));
         }
         if !routes.view.link.serves {
             return Err(Error::other(
-                "the linked Database sends no data: it must be the writer of the replication link and have a LinkGrant with spec.send set to true",
+                "the linked Database is not allowed to send data: it must be the writer of the replication link and have a LinkGrant with spec.send set to true",
             ));
         }
         let target = hello.member.or(routes.leader);
@@ -289,8 +289,7 @@ async fn dial(routes: &Routes, address: &str, hello: &Hello) -> io::Result<Box<d
         let handshake = connector.connect(ServerName::from(TO_LEADER), stream).await;
         let mut stream = handshake.map_err(|_| {
             Error::other(
-                "TLS handshake failed: the linked Database may lack the current key of the \
-                 replication link",
+                "TLS handshake failed: the linked Database may not have received the current TLS key of the replication link yet",
             )
         })?;
         write(&mut stream, hello).await?;

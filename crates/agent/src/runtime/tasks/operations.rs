@@ -162,7 +162,7 @@ async fn answer(
             &mut report,
             Exit::EngineState,
             "EngineNotRunning",
-            "the engine is not running".to_owned(),
+            "the operation cannot run because the engine is not running".to_owned(),
         );
         return report;
     }

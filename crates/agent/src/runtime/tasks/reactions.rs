@@ -197,7 +197,9 @@ pub async fn configure(runtime: Rc<Runtime>) {
 enum ReconfigureError {
     #[error("the image's reconfigure command failed: {0}")]
     Call(CallError),
-    #[error("the engine does not serve the configured certificate")]
+    #[error(
+        "the engine does not serve the configured certificate after reloading its TLS configuration"
+    )]
     WrongCertificate,
 }
 

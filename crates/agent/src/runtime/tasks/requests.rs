@@ -121,7 +121,7 @@ async fn force_leadership(runtime: &Runtime, term: u64) -> Result<(), Refusal> {
             return Err((
                 Exit::Failed,
                 "NotRunning",
-                format!("cannot recover the quorum: the engine of {member} is not running"),
+                format!("cannot recover the quorum: the engine of member {member} is not running"),
             ));
         }
         runtime.update(|state| state.force_after_term = Some(term));
@@ -132,7 +132,7 @@ async fn force_leadership(runtime: &Runtime, term: u64) -> Result<(), Refusal> {
         return Ok(());
     }
     let message = format!(
-        "{member} has not become the leader. If the Database still has no leader, create a new \
+        "cannot recover the quorum: member {member} has not become the leader. If the Database still has no leader, create a new \
          DatabaseOperation"
     );
     Err((Exit::Failed, "NotTheLeader", message))

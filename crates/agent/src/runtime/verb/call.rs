@@ -137,7 +137,7 @@ impl Runtime {
         let state = self.state.borrow();
         let (Some(held), Ok(image)) = (&state.view, &self.image) else {
             return Err(io::Error::other(
-                "no configuration received from the operator yet",
+                "the agent has not received its configuration from the operator yet",
             ));
         };
         let context = RequestContext {

@@ -284,7 +284,7 @@ fn read_outcome(verb: Verb, timeout: u32, end: Option<CallEnd>, result_file: &Pa
             [("verb", &verb), ("processes", &end.leftovers)];
         log::event(
             Level::Warn,
-            "the image's command left processes behind; they were killed",
+            "the image's command left processes behind when it exited; the agent killed them",
             &fields,
         );
     }

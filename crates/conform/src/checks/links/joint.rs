@@ -32,8 +32,8 @@ pub fn joined(pair: &mut Pair) -> Result<()> {
 /// with the source.
 fn at_each_end(pair: &mut Pair, work: impl Fn(&mut Pair) -> Result<()>) -> Result<()> {
     for end in [
-        "the check failed on the source Database",
-        "the check failed on the target Database",
+        "the replication link test failed on the source Database",
+        "the replication link test failed on the target Database",
     ] {
         work(pair).context(end)?;
         pair.swap_roles(pair.writer.records);
@@ -101,7 +101,7 @@ fn write_unreplicated(pair: &mut Pair) -> Result<()> {
     verify_replication(pair)?;
     pair.writer.grant(false, &[])?;
     pair.wait(
-        "the disconnected target Database stops reporting Replicating",
+        "the disconnected target Database stops reporting the Replicating state",
         || {
             let flow = pair.mirror.local_link().and_then(|it| it.replication_state);
             flow.is_some_and(|it| it != ReplicationState::Replicating) && pair.is("Ready", "False")

@@ -128,7 +128,7 @@ pub fn switchover_without_data(pair: &mut Pair) -> Result<()> {
             (it.epoch, it.phase) = (it.epoch + 1, Phase::Switching);
         }
     };
-    pair.wait("the switchover begins", || {
+    pair.wait("the switchover between the linked Databases begins", || {
         server.edit_status("", LINK, begin).is_ok()
     })?;
     let has_switched =
@@ -161,7 +161,7 @@ pub fn switchover_without_data(pair: &mut Pair) -> Result<()> {
 /// records to the primary Database.
 fn write_unreplicated(pair: &mut Pair) -> Result<()> {
     pair.wait(
-        "the disconnected replica Database stops reporting Replicating",
+        "the disconnected replica Database stops reporting the Replicating state",
         || {
             let flow = pair.mirror.local_link().and_then(|it| it.replication_state);
             flow.is_some_and(|it| it != ReplicationState::Replicating) && pair.is("Ready", "False")
@@ -197,7 +197,7 @@ pub fn lost_members(pair: &mut Pair) -> Result<()> {
         )?;
         pair.writer.release();
         verify_replication(pair)
-            .with_context(|| format!("replication failed after {victim} was killed"))?;
+            .with_context(|| format!("replication failed after member {victim} was killed"))?;
     }
     pair.mirror_refuses_writes()
 }
