@@ -131,7 +131,7 @@ impl Results {
     pub fn summary(&self) -> String {
         let level = match (self.only.is_empty(), self.level()) {
             (true, Some(level)) => format!("passes level {level}"),
-            (true, None) => "passes no level".to_owned(),
+            (true, None) => "does not pass any level".to_owned(),
             (false, _) => "ran selected checks (no level awarded)".to_owned(),
         };
         format!(

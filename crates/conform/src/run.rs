@@ -325,7 +325,7 @@ fn run_check(kit: &mut Kit, check: &Check, results: &mut Results) {
     }
     // Record the check as untested. If it were omitted, its level could still be awarded.
     if is_interrupted() {
-        let reason = "not set up: the run was interrupted".to_owned();
+        let reason = "check not run: the test run was interrupted".to_owned();
         return report_outcome(results, outcome(Verdict::NotTested, reason));
     }
     if let Some(stage) = kit.broken_stage.filter(|stage| *stage <= check.stage) {

@@ -416,7 +416,7 @@ pub fn class_status(
         (None, Some(_), _) => (Reason::ImageRefused, errors.join("; ")),
         (None, None, true) => (
             Reason::NoVersions,
-            "no version is usable in this DatabaseClass".to_owned(),
+            "this DatabaseClass has no usable version; check spec.versions".to_owned(),
         ),
         (None, None, false) => (
             Reason::Inspected,

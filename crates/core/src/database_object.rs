@@ -170,9 +170,12 @@ impl Facts<'_> {
             (ObjectAction::Read, None) if is_same => (None, Ok(())),
             (ObjectAction::Read, why) => (
                 None,
-                Err(drifted(why.unwrap_or(
-                    "was re-created in the engine, not by this DatabaseObject".to_owned(),
-                ))),
+                Err(drifted(
+                    why.unwrap_or(
+                        "was dropped and re-created in the engine outside this DatabaseObject"
+                            .to_owned(),
+                    ),
+                )),
             ),
         };
         self.update_status(

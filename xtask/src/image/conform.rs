@@ -156,7 +156,7 @@ fn failures(results: &Path) -> Result<String> {
     for outcome in found["outcomes"].as_array().into_iter().flatten() {
         let of = |field: &str| outcome[field].as_str().unwrap_or_default().trim();
         // Omit follow-up failures, which would hide the cause.
-        let is_cause = !of("reason").starts_with("not set up");
+        let is_cause = !of("reason").starts_with("check not run");
         if is_cause && matches!(of("verdict"), "failed" | "notTested") {
             failures.push(format!("{}: {}", of("check"), of("reason")));
         }

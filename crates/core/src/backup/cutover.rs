@@ -129,8 +129,7 @@ pub(crate) fn plan(snapshot: &Snapshot, restore: &InPlace) -> Plan {
         Phase::Interrupted => stuck(
             Reason::RestoreInterrupted,
             "the temporary Database of the in-place restore was removed during the switch to \
-             the restored data. Go back to the old data \
-             (docs/how-to/backup/restore-in-place.md)",
+             the restored data. To return to the data from before the restore, follow docs/how-to/backup/restore-in-place.md",
         ),
     };
     plan.activities.push(activity);
@@ -156,7 +155,7 @@ fn transfer_secret(
     }
     if !secret.is_some_and(|secret| belongs_to(secret, &restore.replaces)) {
         let message = format!(
-            "Secret {name} is missing or belongs to a different database. Restore it from a backup"
+            "Secret {name} is missing or belongs to a different database. Restore the Secret from a backup"
         );
         return stuck(Reason::SecretMissing, message);
     }

@@ -57,7 +57,7 @@ pub(super) fn advance(facts: &Facts<'_>, subject: Option<Subject<'_>>, step: &mu
             (None, None, _) => Waits(
                 Reason::NotObserved,
                 format!(
-                    "spec.databaseName: {} does not exist or cannot be restored now. Check the name and the Database's conditions",
+                    "spec.databaseName: Database {} does not exist or cannot be restored now. Check the name and the Database's conditions",
                     operation.spec.database_name
                 ),
             ),
@@ -301,8 +301,7 @@ fn track_staging(
         ));
     }
     if is_backing_up(facts) {
-        let message = "the switch to the restored data waits for a running backup; delete the \
-             DatabaseBackup to switch now";
+        let message = "the switch to the restored data is waiting for a running backup to finish; to cancel that backup and switch now, delete its DatabaseBackup";
         return Ok(Waits(Reason::Restoring, message.to_owned()));
     }
     write_status(subject, step, |status| {
@@ -422,7 +421,7 @@ fn check_preconditions(subject: Subject<'_>, restore: &Restore) -> Result<(), Re
     } else if from.mask_statements.is_some() || from.mask_name.is_some() {
         "spec.restore.from: an in-place restore cannot apply a mask; restore into a new Database"
     } else if desired.paused || snapshot.objects.secret.is_none() {
-        "the Database is paused, or its Secret is missing. An in-place restore requires an unpaused Database and its cluster Secret"
+        "an in-place restore requires an unpaused Database and its cluster Secret. Check that spec.paused is not set on the Database and that the Secret exists"
     } else if needs_client_restart && restore.acknowledge_client_restart != Some(true) {
         "running clients of this engine can stop working after an in-place restore; create a DatabaseOperation with \
          spec.restore.acknowledgeClientRestart: true, and restart the applications when it is complete"

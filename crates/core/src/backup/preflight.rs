@@ -98,7 +98,7 @@ pub(super) fn is_restorable(facts: &Facts<'_>, subject: Subject<'_>) -> Result<(
         Some(((backup, log), max)) if backup.saturating_add(log) > max => Err(refuse(
             Reason::NotRestorable,
             format!(
-                "the newest backup is {} MiB{} and is too large to restore: a restore loads all \
+                "the newest backup is {} MiB{}, which is too large to restore: a restore loads all \
                  data into one member, and a volume of {} can restore at most {} MiB. Raise \
                  spec.storage.size",
                 backup.saturating_add(log).div_ceil(1 << 20),

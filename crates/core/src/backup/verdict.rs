@@ -108,7 +108,7 @@ pub(super) fn update_stopped_status(
             .iter()
             .all(|it| backup_result(it).is_none())
     {
-        let message = "the current data has no backup; start the Database to take one";
+        let message = "the Database is stopped and its current data has no backup; start the Database to take one";
         return subject.set_condition(status, (PROTECTED, false, Reason::NoBackupYet, message));
     }
     if let Err(Refusal { reason, message }) = presence::verdict(facts, subject) {
@@ -271,13 +271,12 @@ fn check_archive(
         }
         Some(LogState::Current) => Err(refuse(
             Reason::NoBackupYet,
-            "no backup has been taken since log archiving started",
+            "no backup has been taken since log archiving started, so point-in-time recovery is not possible yet",
         )),
         Some(LogState::Behind(until)) => {
             let until = Timestamp::from_second(until).unwrap_or_default();
             let message = format!(
-                "the transaction log since {until} is not archived, and is discarded if the \
-                 members' volumes fill up. See {hint}"
+                "the transaction log since {until} is not archived, and will be discarded if the members' volumes fill up. See {hint}"
             );
             Err(refuse(Reason::LogArchiveLagging, message))
         }
@@ -300,7 +299,10 @@ fn check_verification(
     if let Some(failed) = verification::last(facts, subject).filter(|last| last.status == "False") {
         return Err(refuse(
             Reason::VerificationFailed,
-            format!("a backup could not be restored: {}", failed.message),
+            format!(
+                "backup verification (a test restore into a temporary Database) failed: {}",
+                failed.message
+            ),
         ));
     }
     let own = subject.own_backups(facts);

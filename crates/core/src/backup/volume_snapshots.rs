@@ -466,7 +466,7 @@ pub(super) fn chosen(
         .and_then(|it| Some((it, it.content()?)))
         .ok_or_else(|| {
             refused(&format!(
-                "this namespace has no snapshot {name} of {source}; see kubectl get \
+                "this namespace has no snapshot {name} of Database {source}; see kubectl get \
                  databasebackups"
             ))
         })?;

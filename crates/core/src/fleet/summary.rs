@@ -151,8 +151,7 @@ pub fn truncated(mut entry: FleetDatabase) -> FleetDatabase {
         .iter_mut()
         .for_each(|all| all.retain(|key, _| key == labels::SITE));
     entry.spec.config.clear();
-    let message = "the summary is truncated because it, or the total of all summaries in its \
-        namespace, exceeds the hub's size limit";
+    let message = "this Database's status is truncated to fit the hub's size limits per Database and per namespace. Read the full status at the Database's site";
     entry.status = Some(FleetDatabaseStatus {
         summary: message.to_owned(),
         footprint: entry.state().footprint,

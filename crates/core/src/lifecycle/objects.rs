@@ -408,7 +408,7 @@ fn create_pod(group: &Group<'_>, next: &GroupStatus, member: &MemberRecord, plan
         plan.activities.push(working(
             Reason::ImageNotInspected,
             format!(
-                "{}: waiting for image {} to be inspected again",
+                "cannot create the pod of {} until the operator has inspected image {} again",
                 member.name, revision.image
             ),
         ));

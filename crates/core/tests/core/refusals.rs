@@ -345,7 +345,9 @@ fn bootstrap_failure(exit: Exit, result: VerbResult) -> Vec<String> {
 fn failed_verb_is_reported_with_its_own_message() {
     assert_eq!(
         bootstrap_failure(Exit::Unknown, VerbResult::default()),
-        ["BootstrapFailed: orders-0: the operation ended with Unknown after 5 attempts"]
+        [
+            "BootstrapFailed: orders-0: the image's command did not succeed after 5 attempts (last result: Unknown)"
+        ]
     );
     let error = VerbError {
         code: "DiskFull".into(),

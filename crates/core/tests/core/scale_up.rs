@@ -109,7 +109,7 @@ fn member_ids_stay_within_the_engine_range() {
     assert!(
         world
             .condition("Degraded")
-            .starts_with("True NoFreeOrdinal: 1 member of data cannot be added")
+            .starts_with("True NoFreeOrdinal: 1 member of component data cannot be added")
     );
 }
 

@@ -254,7 +254,7 @@ fn unapplied_setting_blocks_rollback_and_rollout() {
     world.order(&RolloutCommand::Rollback);
     assert_settles(
         &mut world,
-        "Refused: 1 database is left; east/team-0/db-0: setting cache keeps its value",
+        "Refused: 1 database is left to update; east/team-0/db-0: setting cache keeps its value",
         0,
     );
     world.rollout = World::new(0, &json!({})).rollout;
@@ -315,7 +315,7 @@ fn refused_canaries_halt_the_rollout_and_a_mistyped_skip_is_rejected() {
     world.refusing.push(at(1));
     assert_settles(
         &mut world,
-        "Refused: 3 databases are left; west/team-1/db-1: no way",
+        "Refused: 3 databases are left to update; west/team-1/db-1: no way",
         0,
     );
     for place in ["wset", "west/team", "team-1/db-1"] {

@@ -146,7 +146,7 @@ pub(super) fn available(
     let mut activities = plan.activities.iter();
     if let Some(missing_votes) = activities.find(|it| it.reason == Reason::VotesMissing) {
         level = format!(
-            "{level}, with fewer voters than desired: {}",
+            "{level}; there are fewer voters than desired: {}",
             missing_votes.message
         );
     }

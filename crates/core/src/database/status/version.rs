@@ -61,7 +61,7 @@ pub(super) fn up_to_date(snapshot: &Snapshot, desired: &Desired, plan: &Plan) ->
             "UpToDate",
             true,
             Reason::UpToDate,
-            format!("members run the up-to-date version {current}"),
+            format!("the members run version {current}, which is up to date"),
         ),
     })
 }

@@ -237,7 +237,7 @@ fn evaluate_done(context: &Context<'_>, target: &mut Target, database: &FleetDat
     } else if target.hold != Some(Hold::Unhealthy) {
         target.hold_for(
             Hold::Waiting,
-            &format!("the database is {health}, so the effect of the update is unknown"),
+            &format!("the database's health is {health}, so the effect of the update is unknown"),
         );
     }
 }

@@ -98,9 +98,9 @@ fn describe_target(target: &Target) -> String {
 fn has_failed(context: &Context<'_>, status: &DatabaseRolloutStatus) -> Option<Activity> {
     let message = describe_target(context.in_phase(status, Phase::Failed).next()?);
     let next_steps = if context.spec.rollback {
-        "Retry, or skip the database"
+        "Retry the rollback, or skip the database"
     } else {
-        "Roll back, retry, or skip the database"
+        "Roll back the rollout, retry the update, or skip the database"
     };
     Some(stuck(
         Reason::Halted,
@@ -218,7 +218,11 @@ fn has_remaining_targets(
         .flat_map(|it| context.in_phase(status, it))
         .collect();
     let first = left.iter().min_by_key(|it| it.message.is_none())?;
-    let count = counted(left.len(), "database is left", "databases are left");
+    let count = counted(
+        left.len(),
+        "database is left to update",
+        "databases are left to update",
+    );
     let lacks_canary = canaries_missing(context, status) > 0
         && !selects_everything(&context.spec.canaries.label_selector);
     let mut next = left
@@ -234,8 +238,7 @@ fn has_remaining_targets(
             working(
                 Reason::Blocked,
                 format!(
-                    "{count}, and no database that matches spec.canaries.labelSelector can \
-                     start its update"
+                    "{count}, but the rollout must update a canary first, and no database that matches spec.canaries.labelSelector can start its update"
                 ),
             )
         } else {

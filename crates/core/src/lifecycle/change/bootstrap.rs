@@ -65,12 +65,12 @@ fn join_root_component(
         admit(group, next, plan);
         working(
             Reason::Joining,
-            format!("{title} is joining the cluster that {root_name} bootstrapped"),
+            format!("{title} is joining the cluster that component {root_name} bootstrapped"),
         )
     } else {
         working(
             Reason::WaitingForComponent,
-            format!("{title} is waiting for {root_name} to be bootstrapped"),
+            format!("{title} is waiting for component {root_name} to be bootstrapped"),
         )
     }
 }
@@ -104,7 +104,7 @@ fn choose(
     if let Some(waits_for) = pending_dependency(group) {
         return Err(working(
             Reason::WaitingForComponent,
-            format!("{title} is waiting for {waits_for} to be bootstrapped"),
+            format!("{title} is waiting for component {waits_for} to be bootstrapped"),
         ));
     }
     // Check joining components too: any data on their volumes belongs to an earlier cluster.

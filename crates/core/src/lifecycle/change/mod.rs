@@ -113,7 +113,7 @@ pub(crate) fn failure_message(report: &OperationReport) -> String {
                 .exit
                 .map_or_else(|| "no response".to_owned(), |exit| format!("{exit:?}"));
             format!(
-                "the operation ended with {exit} after {} attempts",
+                "the image's command did not succeed after {} attempts (last result: {exit})",
                 report.attempts
             )
         }

@@ -255,7 +255,7 @@ pub(super) fn advance(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan
             (None, None) => {
                 next.changes.push(Change::new(ChangeKind::Move, name));
                 let message = format!(
-                    "replacing {name} to move it to {why}; the move is pending for {}",
+                    "replacing {name} to move it to {why} ({} left to move)",
                     counted(due.len(), "member", "members")
                 );
                 plan.events.push(Event {

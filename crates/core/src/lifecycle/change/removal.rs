@@ -328,7 +328,7 @@ fn next_step(group: &Group<'_>, member: &MemberRecord) -> Step {
                 Reason::ScaleDownUnsupported,
                 format!(
                     "cannot remove {name}: the image of {engine} does not support removing a \
-                     member. Revert the number of members"
+                     member. Set the number of members back to its previous value"
                 ),
             ))
         } else {

@@ -80,7 +80,7 @@ pub(crate) fn prove_loss(
 pub(crate) enum UnconfirmedLoss {
     #[error("the member's volume claim still exists, but has lost its Backlot labels")]
     ClaimUnlabeled,
-    #[error("checking whether the member's volume claim exists")]
+    #[error("the operator is still checking whether the member's volume claim exists")]
     QueryPending,
     #[error("{0}")]
     QueryFailed(String),

@@ -418,7 +418,7 @@ fn settings_are_being_applied(context: &RestartContext<'_>) -> Option<Activity> 
 fn claim_is_terminating(context: &RestartContext<'_>) -> Option<Activity> {
     let name = &context.member.name;
     let why = format!(
-        "the volume of {name} was deleted and would be lost with its pod, so the pod is not restarted"
+        "the volume claim of {name} is being deleted, and restarting the pod would destroy its data, so the pod is not restarted"
     );
     let is_deleted = context.group.is_volume_deleted(name);
     is_deleted.then(|| restart_pending(context, &why))

@@ -97,8 +97,8 @@ pub(crate) fn grow(
         stuck(
             Reason::NoFreeOrdinal,
             format!(
-                "{} of {} cannot be added: every ordinal from {first} to {last} is used by a \
-                 member or a retained volume. Delete the claims that are not needed",
+                "{} of component {} cannot be added: every ordinal from {first} to {last} is used by a \
+                 member or a retained volume. Delete the retained volume claims whose data is no longer needed",
                 counted(missing, "member", "members"),
                 component.name
             ),

@@ -185,7 +185,10 @@ pub(super) fn finish(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan)
     if let Some(unhealthy) = group.cluster_members().find(|member| !is_ready(member)) {
         plan.activities.push(working(
             Reason::Upgrading,
-            format!("the upgrade completes when {} is healthy", unhealthy.name),
+            format!(
+                "waiting for {} to become healthy before completing the upgrade",
+                unhealthy.name
+            ),
         ));
         return Progress::Busy;
     }

@@ -60,8 +60,7 @@ pub(crate) fn stop(snapshot: &Snapshot, desired: &Desired, plan: &mut Plan) -> A
         return stuck(
             Reason::VolumeTerminating,
             format!(
-                "cannot stop the Database: volume claim {claim} was deleted and would be lost \
-                 with its pod. Save its data, then delete the pod"
+                "cannot stop the Database: volume claim {claim} is being deleted, and its data would be lost with its pod. Save its data, then delete the pod"
             ),
         );
     }

@@ -162,10 +162,14 @@ pub(super) fn is_possible(draft: &Draft<'_>) -> Vec<Refusal> {
                 .to_owned(),
         );
     } else if is_clear {
-        let or = if mode.is_some() { "Required, or " } else { "" };
+        let or = if mode.is_some() {
+            "Required, or to "
+        } else {
+            ""
+        };
         all.push(format!(
             "spec.exposure: passwords and data would leave Kubernetes in clear text. Set \
-             spec.tls.mode to {or}Disabled if that is intended"
+             spec.tls.mode to {or}Disabled if clear text is intended"
         ));
     }
     all.into_iter()

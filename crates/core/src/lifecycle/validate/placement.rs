@@ -192,7 +192,13 @@ pub(super) fn grants_no_privileges(draft: &Draft<'_>) -> Vec<Refusal> {
         refusals.extend(problem.map(|why| refusal("podMetadata.annotations", key, why)));
     }
     let zone = placement.zone_label.iter().filter(|it| !is_label_name(it));
-    refusals.extend(zone.map(|it| refusal("placement.zoneLabel", it, "not a valid label key")));
+    refusals.extend(zone.map(|it| {
+        refusal(
+            "placement.zoneLabel",
+            it,
+            "not a valid label key. Use a node label such as topology.kubernetes.io/zone",
+        )
+    }));
     let priority = placement
         .priority_class_name
         .iter()
