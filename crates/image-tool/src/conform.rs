@@ -26,7 +26,8 @@ pub struct Arguments {
     /// to backlot-agent next to this executable.
     #[arg(long, env = "BACKLOT_AGENT")]
     agent: Option<PathBuf>,
-    /// Highest level: 0 static, 1 one member, 2 three members, 3 backup, 4 upgrades, 5 links.
+    /// Highest conformance level to test: 0 (static checks), 1 (one member), 2 (three members),
+    /// 3 (backups), 4 (upgrades) or 5 (replication links).
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u8).range(0..=5))]
     level: u8,
     /// Run only the named checks, e.g. --only crash-loses-nothing,stops-within-its-timeout; or those of a

@@ -27,9 +27,9 @@ enum Command {
     },
     /// Scaffold a new database type. The result passes level 0 of `backlot-image conform`.
     NewType {
-        /// Name of the engine: a-z, 0-9 and -.
+        /// Name of the database engine. It may contain a-z, 0-9 and -.
         name: String,
-        /// Parent directory for the new type.
+        /// Parent directory in which to create the files of the new database type.
         #[arg(long = "in", default_value = ".")]
         parent: PathBuf,
     },

@@ -398,15 +398,14 @@ fn step_for_data(data: DataState, facts: &Facts<'_>, member: &Member, group: &Gr
         ),
         DataState::Retired => blocked(
             BlockReason::RetiredMember,
-            "the volume's data belongs to a member that was removed from the cluster; give the \
-             member an \
-             empty volume to rejoin"
+            "the volume's data belongs to a member that was removed from the cluster; to let the \
+             member rejoin, replace the volume with an empty one"
                 .to_owned(),
         ),
         DataState::Foreign => blocked(
             BlockReason::ForeignVolume,
-            "the volume's data belongs to another cluster, member or version; give the member \
-             its own volume"
+            "the volume's data belongs to another cluster, member or version, so the engine is \
+             not started; mount the volume that was created for this member"
                 .to_owned(),
         ),
         DataState::Unreadable => blocked(

@@ -241,10 +241,10 @@ pub fn store_tail(
     };
     let access = environment.connect(cluster)?;
     let log = Log::of(&access, &access.uid)?;
-    let last = log
-        .marks(0)?
-        .pop()
-        .context("the log archive has no recovery timestamp yet")?;
+    let last = log.marks(0)?.pop().context(
+        "the log archive has no recovery point yet, so the latest recoverable time is \
+            unknown",
+    )?;
     // This prevents archiving with a wrong password.
     ensure!(
         log.is_authentic(&last)?,

@@ -35,8 +35,16 @@ impl Gap {
     /// segment.
     pub fn describe(&self, backup: &str) -> String {
         let reachable = self.reachable.map_or(
-            format!("Only backup {backup} itself can be restored, not any later point in time"),
-            |time| format!("The last time that can be restored from backup {backup} is {time}"),
+            format!(
+                "Backup {backup} can be restored, but point-in-time recovery to a later time \
+                is not possible from it"
+            ),
+            |time| {
+                format!(
+                    "Point-in-time recovery from backup {backup} is possible only up to \
+                {time}"
+                )
+            },
         );
         format!(
             "log segment {} is missing or damaged in the log archive (members discard segments \
@@ -55,7 +63,7 @@ pub(crate) fn describe_fork(log: &Log, backup: &Record) -> Result<(Timestamp, St
         .unwrap_or(backup.taken.completion_time.0);
     let message = format!(
         "the history of the database has forked, for example in a forced recovery. Backup {} can be restored up \
-         to {reachable}; a later state needs a backup that was taken after the fork",
+         to {reachable}; to restore a later state, use a backup that was taken after the fork",
         backup.name
     );
     Ok((reachable, message))

@@ -262,8 +262,8 @@ fn choose<'a>(all: &'a [Snapshot], choice: &Choice) -> Result<&'a Snapshot, Refu
     let Some(snapshot) = fitting.last().copied() else {
         let newest: Vec<_> = all.iter().rev().take(5).map(label).collect();
         return Err(Refused(format!(
-            "spec.restoreFrom: no backup matches (use `volumeSnapshotName` for a volume \
-             snapshot). The oldest backup is {}, and the newest are {}",
+            "spec.restoreFrom: no backup matches the requested name or time. The oldest backup \
+             is {}, and the newest are {}. To restore a volume snapshot, set `volumeSnapshotName`",
             all.first().map(label).unwrap_or_default(),
             newest.join(", ")
         )));
@@ -289,7 +289,8 @@ fn choose<'a>(all: &'a [Snapshot], choice: &Choice) -> Result<&'a Snapshot, Refu
     if let Some(predecessor) = predecessor.filter(|_| !is_explicit(choice) && !is_restored) {
         return Err(Refused(format!(
             "spec.restoreFrom: the Database was re-created without its data, so the newest backup, {}, may be empty. \
-             The last backup of the earlier Database is {}. Set `backupName` or `targetTime`; `backlot backups` lists both",
+             The last backup of the earlier Database is {}. Set `backupName` or `targetTime` to \
+             choose a backup. To list the backups, run `backlot backups`",
             label(snapshot),
             label(predecessor)
         )));

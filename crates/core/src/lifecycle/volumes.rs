@@ -140,9 +140,13 @@ pub(crate) fn grow(
         let obstacle = refusal.or_else(|| timeout_message(group, member, claim));
         plan.activities.push(match obstacle {
             Some(why) => stuck(Reason::VolumeResizeFailed, format!("{message}, but {why}")),
-            None if needs_remount(group.snapshot, &member.name, claim) => {
-                working(Reason::VolumeExpanding, format!("{message} with a new pod"))
-            }
+            None if needs_remount(group.snapshot, &member.name, claim) => working(
+                Reason::VolumeExpanding,
+                format!(
+                    "{message}; the expansion finishes when \
+                    the member restarts with a new pod"
+                ),
+            ),
             None => working(Reason::VolumeExpanding, message),
         });
     }

@@ -43,7 +43,8 @@ pub(crate) fn plan_blocker(
             .flat_map(|it| [" Point of no return: ", it, "."])
             .collect();
         let message = format!(
-            "run kubectl backlot approve {name} {hash} -n {namespace} to apply: {change}.{point}"
+            "run kubectl backlot approve {name} {hash} -n {namespace} to apply these changes: \
+             {change}.{point}"
         );
         return Some(paused(Reason::WaitingForApproval, message));
     }
@@ -71,7 +72,8 @@ pub(crate) fn backup_blocker(
         .zip(duration(age).ok())
         .is_some_and(|(last, age)| snapshot.now.duration_since(last.0) <= age);
     let message = format!(
-        "{change} requires a backup not older than {age}. Run kubectl backlot backup {name} -n {namespace}"
+        "the pending change ({change}) requires a backup not older than {age}. Run kubectl \
+         backlot backup {name} -n {namespace}"
     );
     (!is_fresh).then(|| paused(Reason::WaitingForBackup, message))
 }

@@ -391,7 +391,8 @@ fn write(
     }
     let delete = Write::Delete {
         target: Target::of(Kind::Slice, live),
-        why: "the EndpointSlice's address family is immutable and must change",
+        why: "the EndpointSlice's address family is immutable, so the EndpointSlice must be \
+            recreated to change it",
     };
     vec![delete, Write::Create(object)]
 }

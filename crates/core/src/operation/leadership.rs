@@ -48,7 +48,8 @@ pub(super) fn switch_over(
         }
         if leader != *from || step.status.epoch != Some(group.record.epoch) {
             let why = format!(
-                "{leader} was elected instead of {to}, which was behind in replication or did not respond"
+                "{leader} was elected instead of {to}. Check that {to} is healthy and has caught \
+                 up with replication, then retry the switchover"
             );
             return Refused(Reason::DifferentLeaderElected, why);
         }
@@ -149,7 +150,10 @@ pub(super) fn recover_quorum(
             )),
             (Some(leader), None) => Refused(
                 Reason::RecoveryNotNeeded,
-                format!("{leader} is the leader; quorum is not lost"),
+                format!(
+                    "quorum recovery is not needed: {leader} is the leader, and quorum is \
+                    not lost"
+                ),
             ),
         };
     }
@@ -201,11 +205,15 @@ fn force_leader(
     match group.acting_leader() {
         Some(leader) if leader == member && step.status.target_leader.is_some() => {
             return Complete(format!(
-                "{member} is the leader; the other members copy its data"
+                "{member} is now the leader, and the other members replace their data with a \
+                 copy of its data"
             ));
         }
         Some(leader) => {
-            let why = format!("{leader} is the leader. Use a switchover to choose another one");
+            let why = format!(
+                "quorum recovery is not needed: {leader} is the leader. Use a \
+                switchover to choose another leader"
+            );
             return Refused(Reason::RecoveryNotNeeded, why);
         }
         None => {}

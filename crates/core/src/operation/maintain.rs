@@ -65,7 +65,8 @@ pub(super) fn maintain(
             }
             Some((_, OperationState::Running)) | None => {
                 let message = format!(
-                    "{member} is running maintenance task {name}{}; members done: {}",
+                    "{member} is running maintenance task {name}{}; the task has completed on {} \
+                     of the members",
                     progress_suffix(report),
                     status.completed_members.len()
                 );

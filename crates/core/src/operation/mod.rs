@@ -222,7 +222,7 @@ fn abort_reason(
         return (facts.now > end).then(|| {
             (
                 Some(Reason::DeadlineExceeded),
-                format!("the operation was not completed by {end}"),
+                format!("the operation was not completed by {end}, the deadline in spec.notAfter"),
             )
         });
     }

@@ -36,7 +36,10 @@ pub(super) fn request_rebuild(
     if !group.is_healthy(name) && record.members.len() == 1 {
         return Refused(
             Reason::Unsupported,
-            format!("{name} is unhealthy, and no other member has its data. Restore a backup"),
+            format!(
+                "cannot rebuild {name}: it is unhealthy, and no other member has its data. \
+                Restore a backup"
+            ),
         );
     }
     if let Some(why) = move_blocker(group).filter(|_| group.is_healthy(name)) {

@@ -77,9 +77,9 @@ where
         // copy.
         fields.remove("clusterUid");
     }
-    let message = "the request is not repeated, because this resource was restored from a backup \
-        of its namespace that was taken while the request was in progress. Create another one if \
-        it is still needed";
+    let message = "the request is not repeated, because this resource was restored from a \
+        namespace backup that was taken while the request was in progress. If the request is \
+        still needed, create a new resource for it";
     let interrupted = [("Complete", "False"), ("Failed", "True")].map(|(kind, status)| {
         json!({"type": kind, "status": status, "reason": Reason::Interrupted, "message": message, "lastTransitionTime": Time(now)})
     });

@@ -140,7 +140,10 @@ pub(crate) fn advance(
     });
     if is_bootstrapped && !(applied && stage == goal(tls.mode)) {
         let detail = unconfirmed.map_or_else(String::new, |member| {
-            format!("; {member} has not confirmed TLS state {:?}", tls.stage)
+            format!(
+                "; {member} has not confirmed step {:?} of the change",
+                tls.stage
+            )
         });
         plan.activities.push(working(
             Reason::TlsChanging,

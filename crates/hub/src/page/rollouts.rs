@@ -217,7 +217,7 @@ fn fields() -> [(&'static str, Vec<Field>); 3] {
             "/spec/change/image",
             "Image",
             Text,
-            "Container image to use instead of a version",
+            "Container image to roll out, as an alternative to an engine version",
         ),
         field("/spec/change/config", "Settings", Pairs, pairs),
     ];

@@ -73,8 +73,10 @@ pub(super) async fn from_kubeconfig(text: &str, settings: &Settings) -> Result<(
             .find(|it| Some(&it.name) == context.user.as_ref())?;
         cluster.cluster.clone().zip(user.auth_info.clone())
     };
-    let (cluster, user) =
-        current().context("the kubeconfig needs a current-context with a cluster and a user")?;
+    let (cluster, user) = current().context(
+        "the site's kubeconfig needs a current-context with a cluster and a \
+            user",
+    )?;
     connect(&cluster, user, &settings.plugins).await
 }
 
@@ -86,7 +88,7 @@ pub(super) async fn from_profile(
 ) -> Result<(Client, Duration)> {
     let offers = Vec::<NamedCluster>::deserialize(offers)
         .ok()
-        .context("the ClusterProfile has no status.accessProviders")?;
+        .context("cannot connect to the site: its ClusterProfile has no status.accessProviders")?;
     let file = tokio::fs::read(
         settings
             .clusterprofile_provider_file
@@ -131,7 +133,8 @@ async fn connect(
     );
     ensure!(
         user.auth_provider.is_none(),
-        "auth-provider is not supported; use exec"
+        "auth-provider is not supported in a site's kubeconfig; use an exec credential plugin \
+         instead"
     );
     let has_tls = cluster
         .server
@@ -174,7 +177,8 @@ async fn run_plugin(exec: &ExecConfig, cluster: &Cluster, plugins: &Path) -> Res
     let name = exec.command.as_deref().unwrap_or_default();
     ensure!(
         !name.contains('/'),
-        "exec.command must name a program from the chart's hub.plugins, without a path"
+        "the credential plugin's exec.command must name a program from the chart's hub.plugins, \
+         without a path"
     );
     let cluster = exec
         .provide_cluster_info

@@ -12,7 +12,8 @@ use super::Store;
 /// A write does not fit into the quota. Sizes are in MiB.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "the namespace's quota is exhausted ({used} of {limit} MiB used). Reduce spec.backup.retention, turn \
+    "the namespace's backup storage quota is exhausted ({used} of {limit} MiB used). Reduce \
+     spec.backup.retention, turn \
      spec.backup.logArchive off to discard the archived log, or ask an administrator to raise spec.quota of the \
      BackupStore"
 )]

@@ -63,7 +63,7 @@ pub enum CallError {
         why: String,
     },
     /// The call was interrupted or timed out. The agent may or may not have executed it.
-    #[error("the member's agent sent no response to {path}: {why}")]
+    #[error("the member's agent sent no valid response to the request {path}: {why}")]
     Lost {
         /// URL path of the request to the agent.
         path: String,

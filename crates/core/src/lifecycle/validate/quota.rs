@@ -77,8 +77,9 @@ fn excesses(draft: &Draft<'_>, quota: &DatabaseQuota, reserved: Footprint) -> Ve
                 quota.name_any(),
             );
             Some(format!(
-                "{field}: a total of {requested} refused: DatabaseQuota {name} allows {limit}, and \
-             other Databases use {others}. Request less, or ask for a larger quota"
+                "{field}: a total of {requested} refused: DatabaseQuota {name} allows {limit}, \
+                 and other Databases use {others}. Request less, or ask an administrator to \
+                 raise the quota"
             ))
         };
     // Fail closed: a negative or overflowing limit counts as zero.

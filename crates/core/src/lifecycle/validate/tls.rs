@@ -42,8 +42,8 @@ pub(super) fn is_offered(draft: &Draft<'_>) -> Vec<Refusal> {
     let why = match tls.mode {
         _ if manifest.tls.is_some() => None,
         _ if status.is_some_and(|it| it.stage != Stage::Disabled || !it.applied) => Some(format!(
-            "mode: this image of {image} does not support TLS. Revert to the running image, and set \
-             spec.tls.mode to Disabled first"
+            "mode: this image of {image} does not support TLS. Revert to the running image, set \
+             spec.tls.mode to Disabled, and then change the image"
         )),
         Some(TlsMode::Required | TlsMode::Optional) => Some(format!(
             "mode: this image of {image} does not support TLS. Remove the field"

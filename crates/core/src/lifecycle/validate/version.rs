@@ -186,7 +186,9 @@ fn line_change_blocker(snapshot: &Snapshot, from: &Manifest, to: &Manifest) -> O
         let is_reversible =
             upgrade_range.is_some_and(|it| it.point_of_no_return == PointOfNoReturn::None);
         return (!is_reversible).then(|| {
-            "this downgrade is not supported; restore a backup taken with that version".to_owned()
+            "this downgrade is not supported; to return to the older version, restore a backup \
+             that was taken with it"
+                .to_owned()
         });
     }
     if to.upgrade.from(&from.version).is_some() {

@@ -147,9 +147,9 @@ impl<'a> Context<'a> {
             (Some(at_site), Some(pinned)) if at_site != pinned => Err(self.blocker(
                 side,
                 Reason::Replaced,
-                "this is not the Database that was linked for replication. Make the Database that \
-                 has the data writable with a forced failover or a promotion, then create a new \
-                 link from that Database",
+                "this is not the Database that was linked for replication. Use a forced failover \
+                 or a promotion to enable writes on the Database that has the data, then create \
+                 a new link from that Database",
             )),
             _ => Ok(status),
         }
@@ -286,7 +286,7 @@ impl<'a> Context<'a> {
             && self.status.abandoned_generation == self.link.metadata.generation
         {
             let message = "the switchover timed out before all members confirmed that they had received \
-                 all data. Revert spec.writer, then retry, if necessary with a higher \
+                 all data. Revert spec.writer, then retry. If the timeout recurs, raise \
                  spec.switchoverTimeoutSeconds";
             return Err(self.blocker(mirror, Reason::SwitchoverAbandoned, message));
         }
@@ -315,7 +315,7 @@ impl<'a> Context<'a> {
             mirror,
             Reason::Lagging,
             format!(
-                "the replication lag is {lag}, but spec.maxLagSeconds is {}",
+                "the replication lag is {lag}, but spec.maxLagSeconds allows at most {} seconds",
                 spec.max_lag_seconds
             ),
         ))

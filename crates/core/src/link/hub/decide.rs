@@ -204,8 +204,9 @@ pub(super) fn check_reseed(context: &Context<'_>) -> Result<(), Blocker> {
         return Err(context.blocker(
             writer.other(),
             Reason::ReseedRefused,
-            "only a mirror can be reseeded (have its data replaced with a new copy), but the \
-             Database is not a mirror, or spec.writer names it as the writer",
+            "only a mirror can be reseeded (have its data replaced with a new copy), and only \
+             after replication has started. Check the link's status, and that spec.writer names \
+             the Database that currently accepts writes",
         ));
     }
     context.applied(writer)?;

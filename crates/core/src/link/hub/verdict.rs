@@ -200,7 +200,9 @@ fn ready(context: &Context<'_>) -> Result<String, Blocker> {
             context.applied(writer).map_err(or_force)?;
             let other = split_brain(context).unwrap_or_else(|| {
                 format!(
-                    "{to} is fenced (blocked from accepting writes). Reseeding erases its data. Save its unreplicated data, then set spec.reseed: {confirmation}"
+                    "{to} is fenced (blocked from accepting writes). Resuming replication erases \
+                     its data and replaces it with a new copy. Save its unreplicated data, then \
+                     set spec.reseed: {confirmation}"
                 )
             });
             not_ready(

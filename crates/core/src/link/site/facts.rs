@@ -332,8 +332,9 @@ impl<'a> Facts<'a> {
         Err((
             Reason::NotGranted,
             format!(
-                "a LinkGrant with databaseName {name}, peer {peer} and {permission}: true is \
-                 required. If several LinkGrants name this peer, only the oldest applies"
+                "the link is not permitted: a LinkGrant with databaseName {name}, peer {peer} \
+                 and {permission}: true is required. If several LinkGrants name this peer, \
+                 only the oldest applies"
             ),
         ))
     }

@@ -112,8 +112,8 @@ fn new_record(facts: &Facts<'_>) -> Result<LinkRecord, Refusal> {
         return refuse(
             Reason::Replaced,
             "this is not the Database that was linked for replication, or its Secret was lost. \
-             Make the Database that has the data writable with a forced failover or a promotion, \
-             then create a new link from that Database",
+             Use a forced failover or a promotion to enable writes on the Database that has the \
+             data, then create a new link from that Database",
         );
     }
     end.supported_mechanism(spec)?;

@@ -129,7 +129,8 @@ fn check_spec(facts: &Facts<'_>, end: &LinkedDatabase, record: &LinkRecord) -> R
     if spec.decision.phase == Phase::Ended && record.role() != LinkRole::Seeding {
         return Err((
             Reason::LinkDeleted,
-            "the DatabaseLink was deleted. A promotion loses unreplicated writes. To make this copy writable, delete this LocalDatabaseLink and confirm the promotion"
+            "the DatabaseLink was deleted. Promoting this Database loses unreplicated writes. To \
+             make this copy writable, delete this LocalDatabaseLink and confirm the promotion"
                 .to_owned(),
         ));
     }

@@ -88,7 +88,7 @@ pub(super) fn unreachable(snapshot: &Snapshot, name: &str) -> Option<String> {
         match conditions.clone().find(|it| it.type_ == kind) {
             Some(it) if it.status == "True" => None,
             Some(it) => Some(format!(
-                "the Gateway rejected TLSRoute {name}: {} {}",
+                "the Gateway rejected TLSRoute {name}: {}: {}",
                 it.reason, it.message
             )),
             None => Some(format!("the Gateway has not accepted TLSRoute {name} yet")),

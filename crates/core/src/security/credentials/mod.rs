@@ -216,7 +216,7 @@ impl Rotation<'_> {
                 Some(Method::Cutover) if self.is_bound(&it.name) => {
                     "can be rotated only with spec.rotation.overlap: 0s"
                 }
-                Some(_) => "included in the next rotation",
+                Some(_) => "it will be included in the next rotation",
             };
             format!("; skipped {} ({cause})", it.name)
         });
@@ -238,7 +238,9 @@ impl Rotation<'_> {
 
     fn continue_phase(&self, phase: Phase, plan: &mut Plan) -> String {
         let progress = match phase {
-            Phase::Trust | Phase::Switch | Phase::Retire => "the agents' keys".to_owned(),
+            Phase::Trust | Phase::Switch | Phase::Retire => {
+                "the member agents' TLS keys".to_owned()
+            }
             _ => self.record.names.join(", "),
         };
         let progress = format!("rotating {progress} (step {phase:?})");

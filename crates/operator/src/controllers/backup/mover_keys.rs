@@ -36,8 +36,8 @@ pub(crate) async fn keyring<A>(
     let password = password.0.trim_ascii();
     ensure!(
         password.len() >= MIN_PASSWORD_BYTES,
-        "BackupStore {store} needs a Secret {name} in namespace {namespace}, with a `{PASSWORD}` of at least \
-         {MIN_PASSWORD_BYTES} characters"
+        "BackupStore {store} needs a Secret {name} in namespace {namespace}, with a `{PASSWORD}` \
+         entry of at least {MIN_PASSWORD_BYTES} characters"
     );
     let mut keys = Keyring::new();
     // A cluster without a Secret gets no keys, and does not block the other clusters.
