@@ -181,4 +181,4 @@ def run(verbs, lost=(), refused=()):
         later(f"the database engine is not responding: {error}")
     except refused as error:
         fail(31, "EngineError", str(error))
-    fail(31, "NoAnswer", f"the verb {env['DB_VERB']} returned no result")
+    fail(31, "NoAnswer", f"the image's command `{env['DB_VERB']}` returned no result")

@@ -130,7 +130,7 @@ pub async fn run_with(
     tokio::spawn(update_gauges(operator, leadership.subscribe(), metrics));
 
     terminated.await;
-    tracing::info!("shutting down; databases keep running");
+    tracing::info!("the operator is shutting down; databases keep running");
     leadership.release().await;
     Ok(())
 }

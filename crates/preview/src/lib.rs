@@ -59,7 +59,7 @@ pub async fn plan(
     let groups = database.status.iter().flat_map(|it| &it.groups);
     if !database.spec.stopped && inspections.len() < groups.map(|it| it.members.len()).sum() {
         report.notes.push(
-            "Some members could not be queried. Settings from an earlier change may cause additional restarts."
+            "Some members could not be queried. Settings from an earlier change may cause additional restarts that this preview does not list."
                 .to_owned(),
         );
         if let Some(status) = &mut database.status {

@@ -81,7 +81,7 @@ impl Report {
             let fallback = if preview.warnings.is_empty() {
                 "none"
             } else {
-                "the edit can be reverted, but that does not undo the effects that the \
+                "none. However, reverting the edit does not undo the effects that the \
                  warnings describe"
             };
             let point = preview.point_of_no_return.as_deref().unwrap_or(fallback);

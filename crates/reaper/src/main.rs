@@ -104,7 +104,7 @@ fn in_each_namespace(directory: &Path, mut sweep: impl FnMut(&SocketTable) -> Re
     let namespaces = network_namespaces(directory).inspect_err(|error| tracing::warn!("{error:#}"));
     for namespace in namespaces.unwrap_or_default() {
         if let Err(error) = SocketTable::enter(&namespace).and_then(|table| sweep(&table)) {
-            tracing::warn!(?namespace, %error, "cannot check this pod's connections");
+            tracing::warn!(?namespace, %error, "cannot check the connections in a pod's network namespace");
         }
     }
 }

@@ -29,7 +29,7 @@ pub enum Refusal {
 pub enum UnexpectedOutcome {
     /// The client succeeded.
     #[error(
-        "expected the database to reject the test client ({expected:?}), but the client \
+        "expected the database to reject the test client (reason: {expected:?}), but the client \
          succeeded"
     )]
     Succeeded {
@@ -38,7 +38,7 @@ pub enum UnexpectedOutcome {
     },
     /// The client failed for another reason.
     #[error(
-        "expected the database to reject the test client ({expected:?}), but the client failed \
+        "expected the database to reject the test client (reason: {expected:?}), but the client failed \
          with: {output}"
     )]
     OtherFailure {

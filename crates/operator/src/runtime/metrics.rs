@@ -178,7 +178,7 @@ impl Metrics {
             ),
             (
                 "database_certificate_expiration_timestamp_seconds",
-                "Expiry time of the server certificate of each Database",
+                "Expiry time of the server certificate of each Database, in Unix seconds",
                 &self.certificate_expiry,
             ),
         ]

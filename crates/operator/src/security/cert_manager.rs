@@ -36,7 +36,7 @@ pub enum IssuerError {
 /// Why an issued certificate is not usable.
 #[derive(Debug, thiserror::Error)]
 enum CertificateError {
-    #[error("the issuer's response has no CA certificate, which clients must trust")]
+    #[error("the issuer's response has no CA certificate, which clients need to verify the server")]
     MissingCa,
     #[error("the certificate cannot be parsed ({0})")]
     Pem(nom::Err<PEMError>),

@@ -41,7 +41,7 @@ pub(crate) async fn fingerprint(
     let pem = secret.data.as_ref().and_then(|it| it.get(CERTIFICATE));
     let Some(certificate) = pem.and_then(|it| CertificateDer::from_pem_slice(&it.0).ok()) else {
         tracing::error!(
-            "Secret {SECRET} has no {CERTIFICATE}, so member metrics cannot be scraped. Delete the Secret and restart the operator"
+            "Secret {SECRET} has no valid certificate in {CERTIFICATE}, so member metrics cannot be scraped. Delete the Secret and restart the operator"
         );
         // An empty fingerprint matches no certificate. `None` would open the engines' own metrics
         // ports.

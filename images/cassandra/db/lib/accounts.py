@@ -18,7 +18,8 @@ def target(kind, name):
     form = r"\w+\.(\w+|\w*\*)" if kind == "tables" else r"\w{1,48}"
     if not re.fullmatch(form, name, re.ASCII):
         raise ValueError(
-            f"invalid grant on {kind} {name}: use KEYSPACE.TABLE, with * only at the end"
+            f"invalid grant on {kind} {name}: use KEYSPACE for a keyspace or KEYSPACE.TABLE for a "
+            "table. Only a table name can end in *"
         )
     if is_internal(name.partition(".")[0]):
         raise ValueError(

@@ -10,7 +10,7 @@ DATA = "/data/cassandra"
 ID = env.get("DB_LINK_ID")
 UNSEEDED = (
     "the volume contains data that was not replicated through this DatabaseLink. Replace the "
-    "member, or recreate the Database and the DatabaseLink"
+    "member, which discards that data"
 )
 
 
@@ -67,8 +67,9 @@ def learn_site():
         write(f"{DATA}/guest", rows[0].data_center.partition("-")[2])
     elif ID:  # an unlinked Database does not wait for this
         hint = (
-            ". If the link's initial copy cannot finish without this member's lost volume, "
-            "recreate the Database and the DatabaseLink"
+            ". Check the other members. If this volume was lost before the DatabaseLink finished "
+            "its initial copy, recreate this replica Database and the DatabaseLink, which "
+            "discards the data copied so far"
         )
         is_guest = env["DB_LINK_ROLE"] == "Guest"
         later(

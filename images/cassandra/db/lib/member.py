@@ -64,7 +64,7 @@ def ring():
 def settled():
     """Returns the ring. Retries later unless this member is in it and none joins or leaves."""
     if mode() != "NORMAL" or ask("isMoving"):
-        later("a member is joining or leaving the ring")
+        later("waiting for a member to finish joining or leaving the Cassandra ring")
     return ring()
 
 
@@ -90,8 +90,9 @@ def health():
         report("unknown", "NotSeeded", link.UNSEEDED, ready=False)
     if link.note("closed"):
         why = (
-            "waiting for all members of the replica Database to stream their data from the source."
-            " If this persists after the link is deleted, recreate the Database"
+            "waiting for all members of the replica Database to stream their data from the "
+            "source. If the DatabaseLink was deleted before the copy finished, recreate this "
+            "Database, which discards the incomplete copy"
         )
         report("unknown", "WaitingForData", why, ready=False)
     if now != "NORMAL" or not ask("isNativeTransportRunning"):
@@ -103,7 +104,7 @@ def health():
         )
     relocation.record_addresses()
     up = list(ring().values())
-    message = f"{sum(up)} of {len(up)} members are up"
+    message = f"only {sum(up)} of {len(up)} members are up"
     if sum(up) <= len(up) // 2:  # requests that need fewer replicas still succeed
         report("noQuorum", "MembersMissing", message, ready=True)
     if ask("isDiskFull"):  # An intact ring stays "ok", because adding a member is one remedy.
@@ -143,7 +144,7 @@ def prepare():
                 (
                     SELF,
                     f"its volume is empty, but its old host ID {host} is still in the ring",
-                    "remove that host ID with nodetool removenode first",
+                    "Remove that host ID with nodetool removenode first",
                 )
             )
         holds("unreadable" if is_used else "fresh", "the volume has no Cassandra data")
@@ -370,22 +371,28 @@ def leave():
     hosts = ring()
     left = len(hosts) - 1
     if not left:
-        refuse((SELF, "the last member cannot be removed", "delete the Database instead"))
+        refuse(
+            (
+                SELF,
+                "the last member cannot be removed",
+                "To remove it and its data, delete the Database instead",
+            )
+        )
     if not all(hosts.values()):
         refuse(
             (
                 SELF,
                 "this member cannot be decommissioned while another member is down",
-                "recover or remove the unavailable member first",
+                "Recover or remove the unavailable member first",
             )
         )
     own = (*OWN, *ask("madeKeyspaces"))
     wide = [it for it, now in copies().items() if now > left and (it not in own or now > 3)]
     if wide:
-        why = f"its replication factor exceeds the {left} members that would remain"
+        why = f"its replication factor exceeds the number of members that would remain ({left})"
         refuse(
             *(
-                (f"keyspace {it}", why, "lower the replication factor with ALTER KEYSPACE")
+                (f"keyspace {it}", why, "Lower the replication factor with ALTER KEYSPACE")
                 for it in wide
             )
         )
@@ -399,18 +406,18 @@ def forget():
     if host not in hosts:
         done()
     if hosts[host]:
-        later(f"{env['DB_SUBJECT_ID']} is still up. Stop it before removing it", 5)
+        later(f"cannot remove member {env['DB_SUBJECT_ID']} from the ring while it is still up", 5)
     down = len(hosts) - sum(hosts.values())
     used = [it["name"] for it in cql("SELECT JSON keyspace_name AS name FROM system_schema.tables")]
     lost = [it for it, now in copies().items() if 0 < now <= down and it in used]
     if lost:
-        why = f"all its replicas may be on the {down} members that are down"
+        why = f"all its replicas may be on members that are down ({down} of {len(hosts)})"
         refuse(
             *(
                 (
                     f"keyspace {it}",
                     why,
-                    "recover those members, or drop the keyspace to discard its data",
+                    "Recover those members, or drop the keyspace to discard its data",
                 )
                 for it in lost
             )
@@ -445,7 +452,7 @@ def can_disrupt():
     blockers = (
         []
         if allowed
-        else [(asked[0], why, "wait for all members to be up" if down else "add members")]
+        else [(asked[0], why, "Wait for all members to be up" if down else "Add members first")]
     )
     done(output={"allowed": allowed}, blockers=blockers)
 
@@ -455,12 +462,12 @@ def maintain():
     if task not in ("repair", "cleanup", "upgradesstables"):
         fail(20, "UnknownTask", f"unknown maintenance task: {task}")
     if not all(settled().values()) and task == "repair":
-        later("repair requires all members to be up", 10)
+        later("waiting for all members to be up before running the repair task", 10)
     error = reply("task", task, env["DB_OPERATION_ID"]).get("error")
     if error == "is in progress":
-        in_progress(f"{task} {error}")
+        in_progress(f"maintenance task {task} {error}")
     if error:
-        fail(30, "TaskFailed", f"{task}: {error}")
+        fail(30, "TaskFailed", f"maintenance task {task} failed: {error}")
     done(True)
 
 
@@ -500,12 +507,12 @@ def provide(owners):
     missing, error, end = sorted(owners.keys() - copies().keys()), "is in progress", time() + 20
     while missing and error == "is in progress" and time() < end:
         error = reply("makeKeyspaces", missing).get("error")
-    why = error or "it was dropped concurrently"
+    why = error or "another client dropped it during creation"
+    if error == "is in progress":
+        why = "creation is in progress and requires a majority of members to be up"
     lacking = owners.keys() - copies().keys()
     return missing, {
-        name: f"keyspace {it} is not created yet ({why}). A majority of members must be up"
-        for it in lacking
-        for name in owners[it]
+        name: f"keyspace {it} is not created yet: {why}" for it in lacking for name in owners[it]
     }
 
 
@@ -523,7 +530,10 @@ def account():
     # Accounts do not depend on the ring, so a failure to list roles does not block them.
     roles = reply("cql", "", "SELECT JSON role FROM system_auth.roles").get("value", [])
     for name in wanted.keys() & {loads(it)["role"] for it in roles}:
-        refused[name] = f"an unmanaged Cassandra role {name} already exists. Choose another name"
+        refused[name] = (
+            f"Cassandra role {name} already exists and is not managed by Backlot. Choose another "
+            "name"
+        )
     owners = {}
     for name in wanted.keys() - refused.keys():
         for grant in wanted[name]["grants"]:

@@ -80,5 +80,10 @@ def refuse_copy(key_file):
                 f"its data is a copy from a Cassandra cluster that is still running at {address}"
             )
             refuse(
-                ("the volume", reason, "stop the original cluster, or use spec.restoreFrom instead")
+                (
+                    "the volume",
+                    reason,
+                    "Stop the original cluster, or use spec.restoreFrom to restore a backup "
+                    "instead",
+                )
             )

@@ -136,7 +136,11 @@ def receive():
     own = re.search("^version: (.*)", Path("/db/manifest.yaml").read_text(), re.M)[1]
     written = env.get("DB_PARAM_VERSION", own)
     if [*map(int, written.split(".")[:2])] > [*map(int, own.split(".")[:2])]:
-        fail(21, "NewerVersion", f"Couchbase {own} cannot restore a backup from version {written}")
+        fail(
+            21,
+            "NewerVersion",
+            f"Couchbase {own} cannot restore a backup from the newer version {written}",
+        )
     shutil.rmtree(ASIDE, ignore_errors=True)
     stream = Summed()
     with tarfile.open(fileobj=stream, mode="r|") as tar:
@@ -161,8 +165,8 @@ def accept():
         needed = sum(it["ramQuota"] for name, it in buckets.items() if name != "app")
         if needed > data - app:
             text = (
-                "the backup's additional buckets do not fit in memory: memoryQuota must be "
-                f"{needed} MiB more than bucketRamQuota"
+                "the backup's additional buckets do not fit in memory: the setting memoryQuota "
+                f"must be at least {needed} MiB more than bucketRamQuota"
             )
             fail(20, "MemoryTooSmall", text)
         settle(WHOLE, RESTORED)
@@ -234,7 +238,7 @@ def unwritten():
     metrics = call("GET", "/metrics", seconds=30)
     counts = re.findall(r"^kv_ep_(?:queue_size|flusher_todo) ?\{.*\} (\S+)", metrics, re.M)
     if not counts:
-        later("Couchbase does not report its disk write queue yet")
+        later("waiting for Couchbase to report whether the restored data is written to disk")
     return sum(map(float, counts))
 
 

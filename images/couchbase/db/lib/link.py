@@ -132,7 +132,8 @@ def sending(uuid):
     before = [*map(int, MARK.read_text().split())] if MARK.exists() else []
     MARK.unlink(missing_ok=True)
     if stats.get("pipeline_status") != RUNNING or stats.get("changes_left", -1) < 0:
-        return "Stalled" if errors else "Connecting", message or "XDCR is starting or paused"
+        message = message or "cross data center replication (XDCR) is not running yet"
+        return "Stalled" if errors else "Connecting", message
     sent, left, now = stats["docs_processed"], stats["changes_left"], int(monotonic())
     was_sent, was_left, since = before or (0, 0, now)
     if sent != was_sent or not (left and was_left):
@@ -180,5 +181,12 @@ def status():
     # XDCR skips documents in collections that the peer lacks, and counts them as processed.
     if missing := sorted(collections(call("GET", f"{BUCKET}/scopes")) - theirs):
         names = ", ".join(missing)[:300]
-        report("Stalled", f"create these missing collections in the linked Database: {names}", lag)
+        report(
+            "Stalled",
+            (
+                "some collections cannot be replicated because the linked Database does not have "
+                f"them. Create them there: {names}"
+            ),
+            lag,
+        )
     report(*sending(uuid), lag)

@@ -115,7 +115,7 @@ def health():
         report("unknown", "NoAccess", str(error))
     own = seen.nodes.get(SELF)
     if not own:
-        report("unknown", "NotAMember", "the node has not joined a cluster yet")
+        report("unknown", "NotAMember", "the Couchbase node has not joined a cluster yet")
     if not seen.has_majority:
         report(
             "noQuorum",
@@ -135,7 +135,7 @@ def health():
             False,
         )
     if own["status"] != "healthy":
-        report("degraded", "WarmingUp", "the node is loading its data", ready=False)
+        report("degraded", "WarmingUp", "the Couchbase node is loading its data", ready=False)
     if seen.idle:
         report(
             "degraded",
@@ -217,7 +217,9 @@ def post_start():
     seen = inside()
     state = seen.nodes.get(SELF, {}).get("clusterMembership", "removed")
     if state == "inactiveFailed" and seen.is_moving:
-        later("the node was failed over, and will be recovered after the current rebalance")
+        later(
+            "the Couchbase node was failed over and will be recovered after the current rebalance"
+        )
     if state.startswith("inactive") and not seen.is_moving:
         start_rebalance(seen)
     done()
@@ -234,12 +236,12 @@ def join():
         remove(seen, SELF)
     if not node:
         if own.nodes:
-            later("waiting for the node to detect its removal from the cluster")
+            later("waiting for the Couchbase node to detect its removal from the cluster")
         # addNode requires TLS. The credentials are those that `claim` set.
         form = {"hostname": f"https://{SELF}:18091", "services": SERVICES}
         form |= {"user": "backlot", "password": secret("system")}
         seen.post("/controller/addNode", form, 60)
-        pending("the node was added and is waiting for a rebalance", 0.2)
+        pending("the Couchbase node was added to the cluster and is waiting for a rebalance", 0.2)
     if env.get("DB_LINK_ROLE"):
         link().set_address(node)  # before it has data that the peer must reach
     if node["clusterMembership"] != "active" or seen.is_moving:
@@ -263,7 +265,7 @@ def start_rebalance(seen, leaving=None):
     try:
         seen.post("/controller/rebalance", {"knownNodes": known, "ejectedNodes": ejected})
     except Refused as error:
-        later(f"the rebalance did not start: {error}")
+        later(f"the Couchbase rebalance did not start: {error}")
 
 
 def spread(seen, leaving=None):
@@ -271,7 +273,7 @@ def spread(seen, leaving=None):
     if seen.is_moving:
         tasks = [it for it in seen.get("/pools/default/tasks") if it["type"] == "rebalance"]
         percent = max((task.get("progress", 0) for task in tasks), default=0)
-        pending("a rebalance is running", min(percent / 100, 0.95))
+        pending("a Couchbase rebalance is running", min(percent / 100, 0.95))
     bucket = seen.buckets().get("app")
     # As many replicas as were asked for and the members can hold. A durable bucket takes its first
     # one only when it is on two nodes.
@@ -301,11 +303,11 @@ def remove(seen, name):
             for chain in layout["vBucketMap"]:
                 copies = {hosts[index] for index in chain if index >= 0}
                 if name in copies and 2 * len(copies - {name, *seen.away}) < len(chain):
-                    reason = f"too few copies of its data are left without {name}"
-                    refuse((f"bucket {bucket}", reason, "recover the unavailable nodes first"))
+                    reason = f"too few copies of its data would be left without node {name}"
+                    refuse((f"bucket {bucket}", reason, "Recover the unavailable nodes first"))
         seen.post("/controller/failOver", {"otpNode": node["otpNode"]}, 50)
     seen.post("/controller/ejectNode", {"otpNode": node["otpNode"]})
-    pending("removing the node from the cluster", 0.9)
+    pending("removing the node from the Couchbase cluster", 0.9)
 
 
 def forget():
@@ -319,10 +321,10 @@ def forget():
     for bucket, it in seen.buckets().items():
         if bucket != "app" and it["replicaNumber"] >= left:
             reason = (
-                f"its replica count is {it['replicaNumber']}, which requires more than "
-                f"the {left} members that would remain"
+                f"its replica count is {it['replicaNumber']}, which requires more members than "
+                f"the {left} that would remain"
             )
-            refuse((f"bucket {bucket}", reason, "reduce the bucket's replica count first"))
+            refuse((f"bucket {bucket}", reason, "Reduce the bucket's replica count first"))
     spread(seen, name)
 
 
@@ -340,9 +342,14 @@ def can_disrupt():
     seen, names = cluster(), {one["id"]: one["name"] for one in members()}
     asked = env.get("DB_PARAM_MEMBERS", env["DB_SELF_ID"]).split()
     others = [name for name in seen.idle if name != names.get(asked[0])]
-    blockers = [(name, "the node is unavailable", "recover it first") for name in others]
+    blockers = [
+        (name, "the Couchbase node is unavailable", "Recover it before disrupting another member")
+        for name in others
+    ]
     if seen.is_moving:
-        blockers.append(("rebalance", "a rebalance is running", "wait for it to finish"))
+        blockers.append(
+            ("rebalance", "Couchbase is moving data between nodes", "Wait for it to finish")
+        )
     done(output={"allowed": [] if blockers else asked[:1]}, blockers=blockers)
 
 

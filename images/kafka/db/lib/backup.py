@@ -89,7 +89,10 @@ class Source:
 
         # A lagging broker may not know a topic for which another has acknowledged writes.
         if any(outline(self.broker(it).topics()) != outline(self.topics) for it in self.brokers):
-            raise Refused("topic metadata differs between brokers")
+            raise Refused(
+                "topic metadata differs between brokers; a recent topic change may still be "
+                "propagating"
+            )
         client, topics = self.broker(min(self.brokers)), []
         registered = len(client.brokers(True))
         for name, topic in sorted(self.topics.items()):
@@ -119,7 +122,8 @@ class Source:
                 return stable
             if monotonic() > deadline:
                 raise BackupError(
-                    f"partition {late[0][1]} of topic {late[0][0]} has a hanging transaction"
+                    f"partition {late[0][1]} of topic {late[0][0]} has a hanging transaction, "
+                    "which blocks the backup. Commit or abort the transaction"
                 )
             sleep(0.2)
 
@@ -142,7 +146,8 @@ class Source:
             raise RecordsDeleted
         if reply["fault"] or len(reply["records"]) < HEAD.size:
             raise Refused(
-                f"cannot fetch offset {offset} of partition {key}: Kafka error {reply['fault']}"
+                f"cannot fetch offset {offset} of partition {key[1]} of topic {key[0]}: Kafka "
+                f"error {reply['fault']}"
             )
         return reply["records"], sorted((it["first"], it["producer"]) for it in reply["aborted"])
 

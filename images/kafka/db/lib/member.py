@@ -63,7 +63,8 @@ def restart_outage(partitions):
     topics = {topic for (topic, _), it in partitions if len(it["replicas"]) < 3}
     return topics and (
         f"A broker restart interrupts {list_topics(topics)}: partitions with replication factor 1 "
-        "go offline, and those with factor 2 reject acks=all unless min.insync.replicas is 1."
+        "go offline, and those with factor 2 reject acks=all writes unless min.insync.replicas "
+        "is 1."
     )
 
 
@@ -114,11 +115,18 @@ def health():
         warn_of_stale_default()
     lost = [topic for (topic, _), it in partitions if it["leader"] < 0]
     if lost:
-        why = f"{len(lost)} partitions have no leader, including one of topic {lost[0]}"
+        why = (
+            f"some partitions have no leader ({len(lost)} in total), including one of topic "
+            f"{lost[0]}"
+        )
         report("partlyLost", "PartitionsOffline", why)
     away = [vote["id"] for vote in quorum["voters"] if not vote["up"]]
     if away:
-        report("degraded", "MembersMissing", f"controller nodes {away} are unreachable or lagging")
+        report(
+            "degraded",
+            "MembersMissing",
+            f"the controllers with these node IDs are unreachable or lagging: {away}",
+        )
     late = sum(len(it["isr"]) < len(it["replicas"]) for _, it in partitions)
     if late:
         report("degraded", "PartitionsUnderReplicated", f"{late} partitions are under-replicated")
@@ -258,10 +266,10 @@ def remove_voter(client, quorum, number, volume):
         if vote["id"] == number and volume in ("", vote["dir"]):
             if sum(others) <= len(others) // 2:
                 reason = (
-                    f"the controller quorum would have {len(others)} voters, with only "
-                    f"{sum(others)} available"
+                    f"the controller quorum would be lost without this node: only {sum(others)} "
+                    f"of {len(others)} remaining voters are available"
                 )
-                refuse((f"node {number}", reason, "recover the unavailable controllers first"))
+                refuse((f"node {number}", reason, "Recover the unavailable controllers first"))
             client.call("RemoveRaftVoter", cluster=None, id=number, dir=vote["dir"])
             pending("removing the node from the controller quorum", 0.9)
 
@@ -287,7 +295,7 @@ def forget():
                 (
                     f"topic {topic}",
                     reason,
-                    "bring the node back, or delete the topic to discard its data",
+                    "Recover the node, or delete the topic to discard its data",
                 )
             )
     if number in client.brokers():
@@ -346,14 +354,14 @@ def can_disrupt():
         left = [vote["up"] and vote["id"] not in away for vote in quorum["voters"]]
         if sum(left) < min(len(left) // 2 + 1, len(left) - spare):
             reason = f"only {sum(left)} of {len(left)} controllers would remain available"
-            blockers.append((name, reason, "recover the unavailable controllers first"))
+            blockers.append((name, reason, "Recover the unavailable controllers first"))
             continue
         for (topic, _), it in partitions:
             stay = set(it["isr"]) - away
             if len(stay) < min(2, len(it["replicas"]) - spare, len(it["isr"])):
                 reason = f"a partition would have too few in-sync replicas without {name}"
                 blockers.append(
-                    (f"topic {topic}", reason, "wait for the other replicas to catch up")
+                    (f"topic {topic}", reason, "Wait for the other replicas to catch up")
                 )
                 break
         else:

@@ -173,8 +173,8 @@ class Worker:
             return {
                 "flow": "Diverged",
                 "message": (
-                    f"{error}. Reseeding replaces this replica Database's "
-                    "data, so back it up first."
+                    f"{error}. Replication can resume only after reseeding, which replaces this "
+                    "replica Database's data, so back it up first."
                 ),
             }
         except (OSError, Refused, RecordsDeleted, BackupError) as error:
@@ -223,7 +223,10 @@ class Worker:
             sync_configs(own, peer)
             progress.token, progress.configured = token, monotonic()
         if offline:
-            why = "these topics have a partition without a leader at the source, and are not copied"
+            why = (
+                "these topics are not copied because they have a partition without a leader in "
+                "the source Database"
+            )
             return {"flow": "Stalled", "message": f"{why}: {', '.join(offline)}"}
         ends, lag = self.progress.measure(own, peer, connector)
         seconds = int(monotonic() - self.progress.waiting[0][0]) if lag else 0

@@ -46,7 +46,11 @@ def reconcile(client):
     wanted = dict(it.split("=", 1) for it in env.get("DB_PARAM_CONFIG", "").split())
     normalized = name.replace(".", "_")  # in Kafka, names that differ only in . versus _ collide
     if normalized in INTERNAL or normalized.startswith(LINK_TOPIC_PREFIX):
-        fail(20, "Reserved", f"{name} is reserved for an internal topic. Choose another name")
+        fail(
+            20,
+            "Reserved",
+            f"the name {name} is reserved for an internal topic. Choose another name",
+        )
 
     def is_done(found):
         if act == "create":

@@ -53,7 +53,13 @@ def wanted_factors(client, brokers, assignment):
         is_chosen = factors.get(name, DEFAULT) != DEFAULT
         if env["DB_VERB"] == "leave" and is_chosen and min(current, factors[name]) > staying:
             reason = f"its replication factor is {current}, but only {staying} brokers would remain"
-            refuse((f"topic {name}", reason, "keep more members, or delete the topic"))
+            refuse(
+                (
+                    f"topic {name}",
+                    reason,
+                    "Keep more members, or delete the topic to discard its data",
+                )
+            )
     record(client, new)
     if recorded.get(CLUSTER) != default:
         change(client, "DeleteAcls", [stored[CLUSTER]] if CLUSTER in stored else [])
@@ -67,7 +73,11 @@ def reassign(client, brokers):
     stay = {number for number, state in brokers.items() if state == "joined"}
     racks = {number: one["rack"] for number, one in client.brokers().items()}
     if not stay <= racks.keys():
-        later(f"cannot reassign partitions until brokers {stay - racks.keys()} are available", 10)
+        later(
+            "cannot reassign partitions until these brokers are available: "
+            f"{sorted(stay - racks.keys())}",
+            10,
+        )
     listed = client.call("ListPartitionReassignments", timeout=10000, topics=None)["topics"]
     moving = {(topic["name"], it["index"]): it for topic in listed for it in topic["partitions"]}
     now = {key: it["replicas"] for key, it in client.partitions().items()}

@@ -75,7 +75,9 @@ class Log:
     def add(self, batch):
         it = head(batch)
         if it.size + 12 != len(batch) or it.first + it.span < self.next:
-            raise BackupError(f"the backup is corrupt at offset {self.next} of {self.folder}")
+            raise BackupError(
+                f"the backup is corrupt at offset {self.next} of the partition log {self.folder}"
+            )
         # A segment's index stores relative offsets in 31 bits.
         if self.file.tell() > SEGMENT_BYTES or it.first + it.span - self.base >= 1 << 31:
             self.file.close()
@@ -185,7 +187,7 @@ def load_topics(client, topics, settings):
         # The broker truncates a segment at the first batch with an invalid checksum.
         if logs[f"{name}-{index}"] != {"end": end, "bytes": size(f"{WAITING}/{name}-{index}")}:
             raise BackupError(
-                f"partition {index} of topic {name} is corrupt. Restore another backup"
+                f"the restored partition {index} of topic {name} is corrupt. Restore another backup"
             )
     known = client.topics()
     record(client, {known[it["name"]]["id"]: it["factor"] for it in topics})

@@ -32,7 +32,10 @@ def raise_features(client, quorum, present):
         }
         leader = Client(names[quorum["leader"]], "controller", 20)
         leader.call("ControllerRegistration", features=known, **registration)
-        pending(f"removed controller {old[1]} no longer blocks the upgrade")
+        pending(
+            f"updated the registration of former controller {old[1]} so that it no longer blocks "
+            "the upgrade"
+        )
     while not wanted.items() <= client.features()[1].items():
         sleep(0.1)
     done(True)

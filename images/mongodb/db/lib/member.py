@@ -122,7 +122,8 @@ def health():
         report(
             "unknown",
             "NotInSync",
-            "the member is not PRIMARY or SECONDARY. Check its state with rs.status()",
+            "the member's replica set state is not PRIMARY or SECONDARY. Check its state with "
+            "rs.status()",
         )
     if "primary" not in reply:
         report(

@@ -74,7 +74,10 @@ def wanted(unmanaged_users):
     users, roles, refused = {}, {}, {}
     for name, grants in accounts.declared():
         if taken := sorted({f"{name}_a", f"{name}_b"} & unmanaged_users):
-            refused[name] = f"unmanaged user {taken[0]} already exists: choose another account name"
+            refused[name] = (
+                f"user {taken[0]} already exists and is not managed by Backlot. Choose another "
+                "username"
+            )
             continue
         cluster, indices = [MAIN_ACTION, *(f"indices:data/{it}" for it in MULTI_INDEX)], []
         roles[ROLE + name] = {"cluster_permissions": cluster, "index_permissions": indices}

@@ -36,7 +36,7 @@ def startup_problem(error):
     """Returns a health reason and message if the error means that the node is still starting."""
     if "not initialized" not in error:
         return None
-    needs = "a quorum and a copy of the security index"
+    needs = "a cluster quorum and an available copy of the security index"
     return "NoAccounts", f"the security plugin is not initialized yet: it needs {needs}"
 
 

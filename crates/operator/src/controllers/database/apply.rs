@@ -55,8 +55,8 @@ pub enum ApplyError {
     },
     /// An object with this name exists and does not belong to the Database.
     #[error(
-        "{kind:?} {name} exists and does not belong to this Database. Delete it, or rename the \
-         Database"
+        "{kind:?} {name} exists and does not belong to this Database. Delete it if it is unused, \
+         or create the Database under another name"
     )]
     NameConflict {
         /// Kind of the object.

@@ -210,7 +210,7 @@ fn excluding_label_or_taint(node: &Node, pod: &PodSpec) -> Option<String> {
     Some(match &*taint.key {
         CORDON_TAINT => "which is cordoned. Uncordon the node".to_owned(),
         key => format!(
-            "and its replacement pod does not tolerate the taint {key}. Remove the taint, or add \
+            "and the member's replacement pod does not tolerate the taint {key}. Remove the taint, or add \
              it to spec.placement.tolerations"
         ),
     })

@@ -326,7 +326,7 @@ async fn call<A: Agents, T: DeserializeOwned>(
             output.and_then(Result::ok).map_or_else(
                 || {
                     Observed::Unknown(format!(
-                        "the image's command {} on {member} returned no valid output",
+                        "the image's command `{}` on {member} returned no valid output",
                         verb.name()
                     ))
                 },
@@ -350,7 +350,7 @@ pub(crate) enum RequestError {
         member: String,
         message: String,
     },
-    #[error("the image's command {} on {member} did not succeed and returned no error message", .verb.name())]
+    #[error("the image's command `{}` on {member} did not succeed and returned no error message", .verb.name())]
     Unexplained { verb: Verb, member: String },
 }
 

@@ -34,8 +34,9 @@ def parse_grants(grants, restricted_pattern):
         access, _, name = grant.split(":", 2)
         if not re.fullmatch(r"(?!backlot-)([a-z0-9][a-z0-9_.-]*\*?|\*)", name):
             error = (
-                f"invalid index name {name}: start with a-z or 0-9, use only a-z, 0-9, _.- "
-                "and an optional trailing *, and avoid the reserved prefix backlot-"
+                f"invalid index name {name}: it must start with a-z or 0-9, contain only a-z, "
+                "0-9, `_`, `.`, `-` and an optional trailing `*`, and not use the reserved "
+                "prefix `backlot-`"
             )
             continue
         if name.endswith("*") and "backlot-".startswith(name[:-1]):

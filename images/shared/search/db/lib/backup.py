@@ -230,7 +230,7 @@ def lines(metadata, names):
             # Read the mapping after opening the point in time, so that it covers all fields.
             index = json.loads(exchange("GET", f"{url(name)}?flat_settings=true")).get(name)
             if not index or index["settings"]["index.uuid"] != known["settings"]["index"]["uuid"]:
-                later(f"index {name} was replaced during the backup")
+                later(f"index {name} was replaced during the backup; the backup will be retried")
             kept = {key: it for key, it in index["settings"].items() if not DROPPED.match(key)}
             settings[name] = {key: it for key, it in kept.items() if is_delayed(key)}
             # After a split or shrink, number_of_routing_shards differs from the default.
@@ -289,7 +289,11 @@ def pieces(stream):
             kind, name, body = json.loads(one)
             is_own = re.fullmatch(r"[^_*,<][^*,]*", name) and name != ACCOUNTS
             if not (kind in DEFINITIONS or kind in ("index", "stream", "settings") and is_own):
-                raise ValueError("checksum mismatch" if kind == "end" else f"invalid {kind} {name}")
+                raise ValueError(
+                    "checksum mismatch"
+                    if kind == "end"
+                    else f"found an invalid {kind} entry named {name}"
+                )
             start = line("documents", name, body.get("stream"))
             yield one
         total.update(one)
@@ -409,7 +413,7 @@ def load():
         fail(
             30,
             "BackupMissing",
-            f"the unpacked backup {PIECES} is missing. Delete this Database and restore again",
+            f"the unpacked backup is missing from {PIECES}. Delete this Database and restore again",
         )
     left, end = sorted(os.listdir(PIECES)), time.monotonic() + 45
 
@@ -449,7 +453,10 @@ def load():
 def verify():
     metadata, names, _ = list_indices()
     if REJECTED in names:
-        why = f"some documents were rejected by their index mapping; find them in index {REJECTED}"
+        why = (
+            "some documents could not be restored because they were rejected by their index "
+            f"mapping; find them in index {REJECTED}"
+        )
         fail(30, "DocumentsRejected", why)
     for _ in lines(metadata, names):
         pass

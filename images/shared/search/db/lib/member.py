@@ -105,7 +105,10 @@ def check_binding():
     try:
         call("/", login=login_of("app", "current"), seconds=1)
     except Denied:
-        remedy = "To issue a new password, set spec.rotation.requestId with overlap: 0s."
+        remedy = (
+            "To issue a new password, set spec.rotation.requestId to a new value and "
+            "spec.rotation.overlap to 0s."
+        )
         warn(f"The server rejects the password in the binding Secret. {remedy}")
     except (OSError, Refused):
         pass  # Other failures prove nothing about the password.
@@ -116,7 +119,12 @@ def health():
         state = observe()
         response = call("/_cluster/health?local=true")
     except ConnectionRefusedError:
-        report("unknown", "Loading", "the server is not listening yet", "starting")
+        report(
+            "unknown",
+            "Loading",
+            "the database server is starting and is not listening yet",
+            "starting",
+        )
     except OSError as error:
         report("unknown", "NoAnswer", str(error), "hung")
     except Refused as error:
@@ -136,9 +144,7 @@ def health():
     try:
         dial("127.0.0.1", None).close()
     except OSError as error:
-        report(
-            "unknown", "NoRelay", f"the client proxy is not accepting connections: {error}"
-        )
+        report("unknown", "NoRelay", f"the client proxy is not accepting connections: {error}")
     if state["nodes"][state[LEADER_NODE]]["name"] == env["DB_SELF_ID"]:
         check_binding()
     unassigned = f"{response['unassigned_shards']} shard copies are unassigned"

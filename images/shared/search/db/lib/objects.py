@@ -52,7 +52,10 @@ def write(template, values):
         start, star, _ = pattern.partition("*")
         is_plain = re.fullmatch(r"(?!backlot-)[a-z0-9][a-z0-9_.*-]*", pattern)
         if not is_plain or (star and "backlot-".startswith(start)):
-            rule = "start with a-z or 0-9, contain only a-z, 0-9 and _.-*, and not match backlot-*"
+            rule = (
+                "start with a-z or 0-9, contain only a-z, 0-9 and the characters `_.-*`, and not "
+                "match backlot-*"
+            )
             fail(20, "BadPattern", f"invalid index_patterns entry {pattern}: it must {rule}")
     if is_new and not get(f"/_component_template/{COPIES}"):  # an administrator deleted it
         copies = {"template": {"settings": call("/_template/copies")["copies"]["settings"]}}
