@@ -4,7 +4,7 @@ site_description: One Kubernetes operator for all your databases
 site_dir: target/site
 use_directory_urls: false
 exclude_docs: |
-  /engines/support.yaml
+  /engines/names.yaml
   /reference/metrics.yaml
 # Adds pages from outside docs/, rewrites links and builds the navigation.
 hooks: [dev/docs/hooks.py]

@@ -281,7 +281,7 @@ fn claims(group: &Group<'_>, next: &GroupStatus, member: &MemberRecord, plan: &m
                 Reason::NameConflict,
                 format!(
                     "claim {name} exists and does not belong to this Database. Delete it, or \
-                     rename the Database"
+                     create the Database under another name"
                 ),
             ));
         } else if claim.metadata.deletion_timestamp.is_some() {
