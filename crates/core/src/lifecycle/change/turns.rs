@@ -15,6 +15,9 @@ use crate::planning::cluster::Group;
 use crate::planning::desired::Desired;
 use crate::planning::revision::{differences, is_resize};
 
+/// The stated reason for replacing a pod whose revision cannot be compared with the desired one.
+const UNKNOWN_DIFFERENCE: &str = "pod spec may be outdated";
+
 /// Returns the number of the pod revision that a member runs. If the member's engine may be
 /// serving, the pod's label takes precedence over the number in the status.
 fn running_revision(group: &Group<'_>, member: &MemberRecord) -> u32 {
@@ -36,7 +39,7 @@ fn current_and_desired<'a>(
 pub(crate) fn differences_of(group: &Group<'_>, member: &MemberRecord) -> Vec<String> {
     let known = current_and_desired(group, running_revision(group, member));
     known.map_or_else(
-        || vec!["pod replacement".to_owned()],
+        || vec![UNKNOWN_DIFFERENCE.to_owned()],
         |(current, desired)| differences(current, desired),
     )
 }
@@ -47,7 +50,7 @@ pub(super) fn describe(group: &Group<'_>, member: &MemberRecord) -> String {
     let changes = known.map(|(current, desired)| differences(current, desired).join(", "));
     changes
         .filter(|it| !it.is_empty())
-        .unwrap_or("pod replacement".to_owned())
+        .unwrap_or(UNKNOWN_DIFFERENCE.to_owned())
 }
 
 /// Whether a setting can change without a restart. A setting that the image does not accept is

@@ -70,8 +70,8 @@ pub(super) fn choose(snapshot: &Snapshot) -> Result<(&UsableImage, Option<Activi
             Some(image) => Err(refuse(
                 Reason::ImageNotInspected,
                 format!(
-                    "image {image}, which wrote the data, is being inspected again to read \
-                     its manifest"
+                    "the Database's current image {image} is being inspected again. Spec changes \
+                     are applied when the inspection completes"
                 ),
             )),
             None => Ok((target, None)),

@@ -120,9 +120,9 @@ fn new_record(facts: &Facts<'_>) -> Result<LinkRecord, Refusal> {
     if end.is_held() {
         return refuse(
             Reason::AlreadyLinked,
-            "members still have their replication role from an earlier link. To make the \
-             Database independent and writable, delete this LocalDatabaseLink and confirm the \
-             promotion",
+            "cannot set up this link: members still have their replication role from an earlier \
+             link. To make the Database independent and writable, delete this LocalDatabaseLink \
+             and run the confirmation command that its status then shows",
         );
     }
     match end.not_ready_reason {
