@@ -143,7 +143,7 @@ fn lost_leader_is_not_replaced_by_an_empty_member() {
     assert!(
         world
             .condition("Degraded")
-            .contains("VolumeLost: claim orders-0")
+            .contains("VolumeLost: volume claim orders-0")
     );
     assert_eq!(world.engine.bootstraps.len(), 1);
 }
