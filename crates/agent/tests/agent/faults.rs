@@ -153,7 +153,7 @@ fn a_gigabyte_of_output_fills_neither_log_nor_memory() {
     let grown = std::fs::metadata(member.path("log")).unwrap().len() - before;
     assert!(grown < 4 << 20, "{grown} bytes of log");
     assert!(peak < 64 << 20, "{peak} bytes resident");
-    assert!(member.log().contains("bytes of output were left out"));
+    assert!(member.log().contains("bytes of output were omitted"));
 }
 
 #[test]
