@@ -48,7 +48,7 @@ fn missing_container_engine_lists_supported_engines() {
     );
     let stderr = startup_error(&conform(&["--engine", "/nowhere/podman"], "/usr/bin:/bin"));
     assert!(
-        stderr.contains("--engine /nowhere/podman: `/nowhere/podman version` does not work"),
+        stderr.contains("--engine /nowhere/podman: `/nowhere/podman version` failed"),
         "{stderr}"
     );
 }

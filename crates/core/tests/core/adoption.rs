@@ -335,7 +335,7 @@ fn adoption_waits_until_the_image_that_wrote_the_data_is_inspected() {
         assert!(
             world
                 .condition("Ready")
-                .starts_with("False ImageNotInspected: image registry.example/acme@sha256:00"),
+                .starts_with("False ImageNotInspected: the Database's current image registry.example/acme@sha256:00"),
             "{}",
             world.condition("Ready")
         );

@@ -219,7 +219,7 @@ fn lost_volumes_are_not_replaced_if_too_few_replicas_remain() {
         assert!(
             world
                 .condition("Degraded")
-                .contains("VolumeLost: claim orders-0"),
+                .contains("VolumeLost: volume claim orders-0"),
             "{shape:?}"
         );
     }

@@ -129,10 +129,18 @@ async fn link_lifecycle_makes_the_same_decisions_whichever_write_fails() {
             first.inject(When::Write(write), fault);
         }
         link_to(&world, "east", "billing");
-        wait_for(&mut world, "Replicating: east/shop/orders to").await;
+        wait_for(
+            &mut world,
+            "Replicating: replicating from east/shop/orders to",
+        )
+        .await;
         assert_eq!(sent_decisions(&world), [(3, Phase::Mirroring); 2]);
         switch_over(&world);
-        wait_for(&mut world, "Replicating: east/billing/ledger to").await;
+        wait_for(
+            &mut world,
+            "Replicating: replicating from east/billing/ledger to",
+        )
+        .await;
         delete(&world);
         wait_for(&mut world, "gone").await;
         assert_eq!(sent_decisions(&world), [(6, Phase::Ended); 2]);
@@ -154,7 +162,11 @@ async fn hub_that_cannot_record_its_decision_writes_no_local_link() {
     sleep_seconds(10).await;
     assert_eq!(sent_decisions(&world), [(3, Phase::Mirroring); 2]);
     world.connection.heal();
-    wait_for(&mut world, "Replicating: east/billing/ledger to").await;
+    wait_for(
+        &mut world,
+        "Replicating: replicating from east/billing/ledger to",
+    )
+    .await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -213,6 +225,10 @@ async fn rejected_local_link_stalls_the_link_until_it_is_accepted() {
     );
     assert!(!status.is("Ready"));
     world.connection.heal();
-    wait_for(&mut world, "Replicating: east/billing/ledger to").await;
+    wait_for(
+        &mut world,
+        "Replicating: replicating from east/billing/ledger to",
+    )
+    .await;
     assert!(!link(&world).unwrap().status.unwrap().is("Stalled"));
 }
