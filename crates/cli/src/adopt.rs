@@ -236,7 +236,7 @@ impl Adoption {
                      the saved copy of the Database's Secret"
                 ),
                 Err(error) => {
-                    eprintln!("warning: cannot read the volume of member {member}: {error:#}")
+                    eprintln!("warning: cannot read the volume of member {member}: {error:#}");
                 }
             }
         }
