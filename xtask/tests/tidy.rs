@@ -61,7 +61,7 @@ const IMPURE: &[&str] = &[
 ];
 
 const ENGINES: &str = "cassandra consul couchbase elasticsearch kafka mongodb opensearch postgres postgresql \
-                       rabbitmq redis zookeeper";
+                       rabbitmq redis valkey zookeeper";
 
 /// Paths that may name engines: images, examples, test results and documentation.
 const ENGINES_ALLOWED: &[&str] = &[
@@ -290,6 +290,10 @@ fn only_text_of_a_readable_size_is_tracked() {
     let mut findings = vec![];
     for name in files() {
         let path = root().join(&name);
+        if path.is_dir() {
+            // A link to a directory whose files are listed under their own names.
+            continue;
+        }
         let bytes = fs::metadata(&path).unwrap().len();
         if bytes > MAX_FILE_BYTES {
             findings.push(format!("{name}: {bytes} bytes"));

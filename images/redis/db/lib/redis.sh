@@ -1,8 +1,10 @@
-# Shared helpers for the Redis verbs.
+# Shared helpers for the verbs. Valkey also installs its programs under the names redis-*.
 # shellcheck shell=sh disable=SC2034
 . /db/lib/sdk.sh
+command -v valkey-server > /dev/null && SERVER=Valkey || SERVER=Redis # for messages
 DATA=/data/db
-KEPT=/data/meta/position # epoch, position, and size and names of the files at the last `measure`
+MAXMEMORY=/run/db/maxmemory # the applied value, which `promote` lifts briefly
+KEPT=/data/meta/position    # epoch, position, and size and names of the files at the last `measure`
 AOF=$DATA/appendonlydir
 AOF_LINKS=/data/meta/aof # hard links to those files, which outlast a rewrite
 RESUME=$DATA/resume      # exists if the engine was asked to write dump.rdb at its last stop
@@ -87,7 +89,7 @@ parse_state() {
 }
 
 # require_state: like `read_state`, but requests a retry if Redis does not respond.
-require_state() { read_state || later "Redis on $DB_SELF_ID is not responding." 1; }
+require_state() { read_state || later "$SERVER on $DB_SELF_ID is not responding." 1; }
 
 # is_closed: whether the engine refused network connections at the last `read_state`.
 is_closed() { case $text in *"2) \"$CLOSED\""*) ;; *) false ;; esac }
@@ -95,7 +97,7 @@ is_closed() { case $text in *"2) \"$CLOSED\""*) ;; *) false ;; esac }
 # open_ports: lets a member that leads again accept connections without further delay.
 open_ports() {
   ! is_closed || reply=$(redis localhost 5 "CONFIG SET bind \"$OPEN\"") ||
-    later "Redis cannot open its ports: $reply" 1
+    later "$SERVER cannot open its ports: $reply" 1
 }
 
 # is_relayed: whether this member is a read-only leader that replicates from the relay.
@@ -105,7 +107,7 @@ is_relayed() { case "$master_host ${master_port-}" in "$STILL" | "$MIRROR") ;; *
 leave_relay() {
   is_relayed || return 0
   reply=$(redis localhost 5 "REPLICAOF $NO_LEADER") ||
-    later "Redis cannot stop replicating from the linked Database: $reply" 1
+    later "$SERVER cannot stop replicating from the linked Database: $reply" 1
   require_state
 }
 
@@ -116,8 +118,15 @@ aof_is_stale() {
     [ -e $DATA/appendonlydir/temp-appendonly.aof.incr ]
 }
 
+# has_replicated_offset: whether master_repl_offset is an offset in a leader's stream. After a start
+# from the append-only files it is 0 or, in Redis, an estimate that members cannot compare.
+has_replicated_offset() {
+  [ "$role" = master ] || [ "$repl_backlog_active" = 1 ] ||
+    [ "$slave_repl_offset" = "$master_repl_offset" ]
+}
+
 # measure: sets `position`, the number of bytes that the group had written up to this member's
-# newest data, or empty if unknown. Redis does not persist its offset and restarts at 0. So the last
+# newest data, or empty if unknown. The exact offset does not survive a restart. So the last
 # measurement is saved, and the growth of the files since then is added. The result is approximate,
 # but the difference between two members is the data that one has not received.
 measure() {
@@ -127,14 +136,15 @@ measure() {
   fi
   position=0
   [ "$has_marker" = yes ] || return 0
-  position=$((before + master_repl_offset))
+  position=$((before > 0 ? before : 0))
+  ! has_replicated_offset || position=$((before + master_repl_offset))
   [ ! -s $KEPT ] || read -r kept_epoch kept size measured < $KEPT
-  if [ -n "${DB_LINK_ROLE-}" ] && [ "$master_repl_offset $repl_backlog_active" = '0 1' ]; then
+  if [ -n "${DB_LINK_ROLE-}" ] && [ "$repl_backlog_active" = 1 ]; then
     for named in "$master_replid2" "$master_replid"; do
       named=${named#????????????}
-      case $named in "$NAMED"*[!0]*) position=$((0x$named)) ;; esac
+      case $named in "$NAMED"*[!0]*) position=$((0x$named > position ? 0x$named : position)) ;; esac
     done
-  elif [ "$role $master_repl_offset $kept_epoch" = "slave 0 ${foreign:-$marker_epoch}" ]; then
+  elif [ "$role $repl_backlog_active $kept_epoch" = "slave 0 ${foreign:-$marker_epoch}" ]; then
     grown=$(size_without_rewrite) || grown=$aof_current_size
     kept=$((grown > size ? kept + grown - size : kept))
     position=$((kept > position ? kept : position))
@@ -218,13 +228,6 @@ required_copies() {
     awk -F '"' '/^2\)/ { copies = $2 } END { print copies + 0 }'
 }
 
-# buffers: the replica output buffer limit. These buffers do not count towards maxmemory. Exceeding
-# the limit restarts a full resync, which can repeat indefinitely under heavy writes.
-buffers() {
-  buffer=$((DB_MEMORY_BYTES > 0 ? (DB_MEMORY_BYTES - 33554432) / 4 : 268435456))
-  echo "replica $buffer $((buffer / 2)) 60"
-}
-
 # listener_settings: the port and TLS settings, one per line.
 listener_settings() {
   [ "$DB_TLS" = Disabled ] || printf 'tls-%s-file %s\n' cert "$DB_SECRETS/tls/server.pem" \
@@ -247,21 +250,17 @@ accounts() {
         else if (sub(/^Read:keys:/, "%R~", $i) || sub(/^Write:keys:/, "%RW~", $i) ||
           sub(/^Write:channels:/, "\\&", $i)) rules = rules " " $i
       print user "resetchannels" rules all " +@all -@admin -@dangerous +info -function -memory" \
-        " -pubsub -randomkey -scan -client|tracking -script|debug -script|flush -script|kill" \
+        " -pubsub -randomkey -scan -client|tracking -script +script|exists +script|load" \
         (rules ~ /%RW~/ ? "" : " -@scripting") }'
   done
 }
 
-# settings [APPLY]: prints each setting as `key "value"`, in Redis syntax. Unusable values are
-# clamped, because rejecting them at startup would take down a healthy member.
-settings() {
-  awk -F '\t' -v only="${1-}" -v room=$((DB_MEMORY_BYTES > 0 ? DB_MEMORY_BYTES - 33554432 : 0)) '
-    function least(value) { if ($4 + 0 && $4 + 0 < value) $4 = value }
-    function most(bytes) { if (bytes && $4 + 0 > bytes) $4 = sprintf("%.0f", bytes) }
-    NF < 4 { $4 = $1 == "maxmemory" ? sprintf("%.0f", room / 2) : 0 }
-    $1 == "maxclients" { least(100) } # includes replication and health checks
-    $1 == "maxmemory" { least(8388608); most(room * 3 / 4); memory = $4 }
-    $1 == "repl-backlog-size" { least(1048576); most(memory / 4) } # part of maxmemory, see above
-    $3 == "boolean" { $4 = $4 == "true" ? "yes" : "no" }
-    !only || $2 == only { gsub(/["\\]/, "", $4); print $1 " \"" $4 "\"" }' "$DB_SETTINGS"
+# app_rules: the ACL rules of the binding's user. It may run all commands except those that change
+# members, roles, settings, accounts or the data marker. CONFIG GET would reveal the replication
+# password, and crafted RESTORE payloads have repeatedly allowed code execution.
+app_rules() {
+  [ $SERVER = Valkey ] && command_log=' +commandlog' || command_log=''
+  echo "$(hashes app)~* &* +@all -@admin +client|list +lastsave +latency +role +slowlog" \
+    "-migrate -restore -restore-asking -function +function|kill +function|list" \
+    "+function|stats$command_log"
 }
