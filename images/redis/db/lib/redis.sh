@@ -237,6 +237,13 @@ listener_settings() {
   [ $PORT = 6380 ] && echo tls-replication yes || echo tls-replication no
 }
 
+# exporter_passwords PASSWORD: the exporter's password file. Newer versions include the username in
+# the address that they look up.
+exporter_passwords() {
+  printf '{"unix:///run/db/redis.sock": "%s", "unix://metrics@/run/db/redis.sock": "%s"}\n' \
+    "$1" "$1"
+}
+
 # hashes DIRECTORY: the ACL rules that accept each password in the directory.
 hashes() { sha256sum "$DB_SECRETS/$1"/* | sed 's/^/#/; s/ .*//' | tr '\n' ' '; }
 
