@@ -1,15 +1,12 @@
+// Consul 1.14 is licensed under MPL-2.0. Do not move to a later line: those require the modules
+// envoyextensions and troubleshoot, which are not open source. See README.md.
 module build
 
-go 1.25.9
-
-toolchain go1.26.8
+go 1.24
 
 require (
-	github.com/hashicorp/consul v1.22.7
-	github.com/hashicorp/consul/api v1.34.1 // The one that 1.22.7 names does not compile with it.
-)
-
-exclude (
-	github.com/hashicorp/go-msgpack v1.1.5
-	github.com/hashicorp/go-msgpack v1.1.6
+	github.com/hashicorp/consul v1.14.11
+	github.com/hashicorp/consul/api v1.18.1
+	github.com/hashicorp/consul/proto-public v0.2.1
+	github.com/hashicorp/consul/sdk v0.13.0
 )

@@ -17,7 +17,7 @@ autopilot = {
 leave_on_terminate = false
 skip_leave_on_interrupt = true
 reconnect_timeout = "87600h"
-server_rejoin_age_max = "87600h"
+server_rejoin_age_max = "87600h" # The build removes this line if Consul has no such limit.
 
 # Keep the gossip key in the in-memory configuration, not on the volume.
 disable_keyring_file = true
