@@ -1,6 +1,6 @@
-standard: "0.3"
+standard: "0.13"
 engine: consul
-version: 1.22.7
+version: 1.14.11
 components:
   - name: data
     # Every member accepts requests and forwards them to the Raft leader.
@@ -49,35 +49,44 @@ links:
   instead:
     Mirror: Consul does not replicate keys between datacenters. Restore a backup at the other site
 config:
-  default_query_time: {type: duration, default: 5min, example: 1min, minimum: 1000,
-    maximum: 3600000, description: Default wait time of a blocking query}
-  limits.http_max_conns_per_client: {type: integer, apply: live, default: 200, minimum: 10,
-    maximum: 100000, description: Maximum number of HTTP connections per client address}
-  limits.kv_max_value_size: {type: bytes, default: 512Ki, minimum: 1024, maximum: 16777216,
-    description: Maximum size of a KV value. Large values can delay Raft heartbeats}
-  limits.request_limits.mode: {type: string, apply: live, default: disabled,
-    enum: [disabled, permissive, enforcing],
-    description: "Whether requests above the rate limits are allowed, logged or rejected"}
-  limits.request_limits.read_rate: {type: integer, apply: live, default: no limit, minimum: 500,
-    maximum: 1000000, description: Maximum reads per second on each member}
-  limits.request_limits.write_rate: {type: integer, apply: live, default: no limit, minimum: 100,
-    maximum: 1000000, description: Maximum writes per second on each member}
-  limits.txn_max_req_len: {type: bytes, default: 512Ki, minimum: 16384, maximum: 16777216,
-    description: Maximum size of a transaction; never less than kv_max_value_size}
-  log_level: {type: string, apply: live, default: info, example: warn,
-    enum: [trace, debug, info, warn, error], description: Minimum level of log messages}
-  max_query_time: {type: duration, default: 10min, minimum: 1000, maximum: 3600000,
-    description: Maximum wait time of a blocking query}
-  performance.raft_multiplier: {type: integer, default: 3, minimum: 1, maximum: 10,
+  log_level: {type: native, apply: live, default: info, example: warn,
+    description: "Minimum level of log messages: trace, debug, info, warn or error"}
+  performance.raft_multiplier: {type: integer, default: 3, example: 4, minimum: 1, maximum: 10,
     description: "Scaling factor for Raft timeouts. 1 gives the fastest failover, but requires nodes
       that are never overloaded"}
-  raft_snapshot_interval: {type: duration, apply: live, default: 30s, minimum: 5000,
-    maximum: 3600000, description: How often a member checks whether a Raft snapshot is due}
-  raft_snapshot_threshold: {type: integer, apply: live, default: 16384, minimum: 1024,
-    maximum: 10000000, description: Log entries between two snapshots}
-  raft_trailing_logs: {type: integer, apply: live, default: 10240, minimum: 1024,
-    maximum: 10000000, description: Log entries kept after a snapshot for members that lag behind}
-  session_ttl_min: {type: duration, default: 10s, minimum: 1000, maximum: 3600000,
-    description: Minimum session TTL. Locks in the Go client request 15s}
-  ui_config.enabled: {type: boolean, default: false,
-    description: "Serve the web interface, at /ui on the port of the API"}
+# A key is a path in Consul's configuration file. db/lib/settings.jq refuses values that contain a
+# section, so these lists do not need to name the parents of their entries.
+passThrough:
+  apply: live
+  examples: {limits.http_max_conns_per_client: "400", raft_snapshot_interval: 1m}
+  reserved: [
+    # Identity, paths and listeners
+    addresses.*, advertise_*, alt_domain, bind_addr, client_addr, data_dir, datacenter,
+    disable_host_node_id, dns_config.*, domain, node_id, node_name, partition, pid_file, ports.*,
+    recursors, segment*, serf_*, server_name, unix_sockets.*, enable_syslog, syslog_facility,
+    log_file, log_rotate_*,
+    # Membership. Consul reads autopilot.* only at bootstrap.
+    autopilot.*, bootstrap*, leave_on_terminate, non_voting_server, primary_*, protocol,
+    raft_protocol, read_replica, reconnect_timeout*, rejoin_after_leave, retry_join*, retry_max*,
+    server, server_rejoin_age_max, skip_leave_on_interrupt, start_join*,
+    # Credentials and encryption, with their deprecated names
+    acl.enabled, acl.enable_token_*, acl.tokens.*, acl_*, auto_config.*, auto_encrypt.*, ca_file,
+    ca_path, cert_file, disable_keyring_file, enable_acl_replication, encrypt*, key_file, tls.*,
+    tls_*, verify_*,
+    # Behavior that the verbs depend on
+    auto_reload_config, connect.*, http_config.block_endpoints, peering.*,
+    # Accepted by Consul, but overridden or ignored
+    ae_interval, build_date, check_deregister_interval_min, check_reap_interval, consul.*, revision,
+    snapshot_agent*, sync_coordinate_*, version*]
+  restricted: [
+    # Run programs, or read or write files
+    audit.*, check, check.*, checks*, disable_remote_exec, enable_local_script_checks,
+    enable_script_checks, license_*, service, service.*, services*, ui_config.dir,
+    ui_config.metrics_provider_files, ui_dir, watches*,
+    # Weaken or bypass access control
+    acl.default_policy, acl.down_policy, cloud.*, config_entries.*,
+    disable_http_unprintable_char_filter, disable_kv_key_validation, enable_agent_tls_for_checks,
+    enable_debug, ui_config.metrics_proxy.*,
+    # Can block the verbs, replication or metrics, or change the storage format
+    experiments, http_config.allow_write_http_from, limits.rpc_*, raft_logstore.backend,
+    telemetry.disable, telemetry.prometheus_retention_time]

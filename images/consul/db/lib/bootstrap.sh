@@ -23,7 +23,7 @@ begin() {
   trap 'kill $server 2> /dev/null || :; wait $server || :' EXIT
   until api localhost GET acl/token/self > /dev/null 2>&1; do
     kill -0 $server 2> /dev/null ||
-      fail 30 ConsulEnded "Consul exited during startup; check its log"
+      fail 30 ConsulEnded "Consul exited while initializing its data. Check the log of $DB_SELF_ID"
     sleep 0.3
   done
 }

@@ -26,7 +26,7 @@ heap() {
 find_server() {
   others=$(members | awk -v self="$DB_SELF_ID" '$1 != self && $3 == "joined" { print $2 }')
   for via in ${2:-$others}; do
-    # Not a pipeline: jq accepts empty input, so a failed request would find_server like a removal.
+    # Not a pipeline: jq accepts empty input, so a failed request would look like a removal.
     raft=$(api "$via" GET operator/raft/configuration 2> /dev/null) || continue
     peers=$(printf '%s' "$raft" | jq -r '.Servers[] | " \(.ID) \(.Node) \(.Voter)"') || continue
     [ "$peers" ] || continue
@@ -56,10 +56,34 @@ read_health() {
   case $all in *"$entry"*) own=${all#*"$entry"} && own=${own%%\}*} ;; esac
 }
 
-# settings live|restart: prints the settings as Consul's nested JSON configuration.
+# settings FILTER [OPTION…]: applies a filter from settings.jq to the request.
 settings() {
-  jq -c --arg apply "$1" 'reduce (.settings | to_entries[]
-    | select(.value.apply == $apply and (.value | has("value")))) as {$key, $value} ({};
-      setpath($key | split("."); $value | if .type == "duration" then "\(.value)ms" else .value end)
-    )' "$DB_REQUEST"
+  filter=$1
+  shift
+  jq -c -L /db/lib "$@" "include \"settings\"; $filter" "$DB_REQUEST"
+}
+
+# write_settings: writes the desired settings to restart.json and live.json in DB_SCRATCH. Exits
+# with 20 if they are invalid.
+write_settings() {
+  problem=$(settings 'first(problems)' -r)
+  [ -z "$problem" ] || fail 20 InvalidConfig "$problem"
+  settings 'config_file(is_reloadable | not)' -r > "$DB_SCRATCH/restart.json"
+  settings 'config_file(is_reloadable)' -r > "$DB_SCRATCH/live.json"
+  [ -s "$DB_CONFIG" ] || return 0
+
+  # The result must not depend on the volume or on the pod's addresses.
+  printf 'bind_addr = "127.0.0.1"\ndata_dir = "%s"\n' "$DB_SCRATCH" > "$DB_SCRATCH/local.hcl"
+  if ! output=$(cd "$DB_SCRATCH" &&
+    consul validate /db/lib/server.hcl local.hcl restart.json live.json 2>&1); then
+    case $output in
+      'Config validation failed: '*) ;;
+      *) fail 31 ValidationFailed "consul validate did not complete: $output" ;;
+    esac
+    output=$(printf '%s' "${output#*: }" | tr -s '[:space:]' ' ' |
+      sed -E 's/^failed to parse [a-z]+\.json: //; s/^1 error[^:]*: \* //; s/ $//')
+    fail 20 InvalidConfig "Consul rejected spec.config: $output"
+  fi
+  output=$(printf '%s\n' "$output" | grep -vx 'Configuration is valid!') || return 0
+  warn "Consul reported a warning about spec.config: $output"
 }
