@@ -1,9 +1,10 @@
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>image</groupId><artifactId>zookeeper</artifactId><version>1</version>
+  <properties><zookeeper.version>3.9.6</zookeeper.version></properties>
   <dependencies>
     <dependency><groupId>org.apache.zookeeper</groupId>
-      <artifactId>zookeeper</artifactId><version>3.8.6</version></dependency>
+      <artifactId>zookeeper</artifactId><version>${zookeeper.version}</version></dependency>
     <dependency><groupId>io.dropwizard.metrics</groupId>
       <artifactId>metrics-core</artifactId><version>4.2.30</version></dependency>
     <dependency><groupId>org.xerial.snappy</groupId>

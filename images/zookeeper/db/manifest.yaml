@@ -1,6 +1,6 @@
-standard: "0.11"
+standard: "0.13"
 engine: zookeeper
-version: 3.8.6
+version: 3.9.6
 # Every voter that follows the elected leader serves reads and writes.
 components:
   - {name: data, leader: none, members: {min: 1, default: 3, max: 9, odd: true},
@@ -30,16 +30,18 @@ binding:
   port: client
   username: app
   passwordSecret: app
-  uri: "zookeeper://{username}:{password}@{hosts}"
+  uri: "zookeeper://{username}:{password}@{host}:{port},{hosts}"
   shell: [/db/lib/shell]
   extra:
-    connectString: "{hosts}"
+    # The Service still resolves after a move or a restore has replaced every member.
+    connectString: "{host}:{port},{hosts}"
+    zookeeper.fips-mode: "false" # Java clients from 3.9 otherwise refuse DIGEST-MD5.
     jaas.conf: >-
       Client { org.apache.zookeeper.server.auth.DigestLoginModule
       required username="{username}" password="{password}"; };
 tls:
   port: tls
-  uri: "zookeeper+ssl://{username}:{password}@{hosts}"
+  uri: "zookeeper+ssl://{username}:{password}@{host}:{port},{hosts}"
   extra:
     zookeeper.client.secure: "true"
     zookeeper.clientCnxnSocket: org.apache.zookeeper.ClientCnxnSocketNetty
@@ -58,7 +60,7 @@ security: {uid: 10001}
 backup:
   methods: [{name: files, consistency: exact, containsSecrets: true}]
   restoreNeedsClientRestart: true # A server rejects a client that has seen a later zxid.
-# For a build of 3.9, which uses the same protocol and file formats as 3.8.
+# 3.8 and 3.9 use the same protocol, and read each other's files.
 upgrade: {ranges: [{from: "3.8", pointOfNoReturn: none}]}
 resize: [cpu]
 links:
@@ -68,43 +70,59 @@ links:
     Peer: ZooKeeper sends all writes through one leader. Use a Stretch
 config:
   heap: {type: bytes, minimum: 50331648, default: 75% of the memory limit minus 64Mi,
-    description: "Java heap size, which must fit all data. Capped at the memory limit minus 96Mi,
-      or minus 112Mi with TLS."}
+    description: "Java heap size, which must fit all data. At most the memory limit minus 112Mi."}
   logLevel: {type: string, enum: [error, warn, info, debug], default: info,
     description: Server log level.}
-  # Timeouts.
   tickTime: {type: integer, minimum: 500, maximum: 60000, default: 2000,
     description: "Length of a tick in milliseconds. Other timeouts are measured in ticks."}
   initLimit: {type: integer, minimum: 2, maximum: 3600, default: 15,
     description: Time in ticks for a follower to connect and synchronize with the leader.}
   syncLimit: {type: integer, minimum: 2, maximum: 600, default: 5,
     description: Time in ticks that a follower may lag before the leader disconnects it.}
-  minSessionTimeout: {type: integer, minimum: 1000, maximum: 3600000, default: 2 ticks,
-    description: Minimum session timeout in milliseconds.}
-  maxSessionTimeout: {type: integer, minimum: 1000, maximum: 86400000, default: 20 ticks,
-    description: Maximum session timeout in milliseconds.}
-  # Client limits.
+  # Without this, a leader whose followers have chosen another leader waits for initLimit.
+  leader.maxTimeToWaitForEpoch: {type: integer, minimum: -1, maximum: 3600000, default: 10000,
+    description: "Time in milliseconds that a new leader waits for a quorum once a member votes for
+      another leader. With -1, it waits for initLimit."}
   maxClientCnxns: {type: integer, minimum: 0, maximum: 100000, default: 60, example: "77",
     description: Maximum connections from one client address to one member. 0 means unlimited.}
-  maxCnxns: {type: integer, minimum: 0, maximum: 1000000, default: 0,
-    description: Maximum connections per member. 0 means unlimited.}
-  globalOutstandingLimit: {type: integer, minimum: 100, maximum: 1000000, default: 1000,
-    description: Maximum number of outstanding requests before clients are throttled.}
+  4lw.commands.whitelist: {type: string, default: "srvr,mntr,conf,ruok,isro",
+    description: "Four-letter commands that clients can run without authentication. Must include
+      conf, mntr and ruok, or be *."}
   jute.maxbuffer: {type: bytes, minimum: 65536, maximum: 67108864, default: 1048575,
     description: Maximum size of a znode or request. Clients need the same value. Never set it
       below the size of an existing znode.}
   extendedTypesEnabled: {type: boolean, apply: immutable, default: false,
     description: Enables TTL nodes. Required to load data that contains them.}
-  # Files.
-  snapCount: {type: integer, minimum: 1000, maximum: 10000000, default: 100000,
-    description: Number of transactions between snapshots.}
   snapshot.compression.method: {type: string, enum: [gz], default: no compression,
-    description: Compression method for snapshots.}
-  preAllocSize: {type: integer, minimum: 64, maximum: 1048576, default: 65536,
-    description: Preallocation size of the transaction log in KiB.}
-  autopurge.snapRetainCount: {type: integer, minimum: 3, maximum: 1000, default: 3,
-    description: Number of snapshots to retain.}
-  autopurge.purgeInterval: {type: integer, minimum: 1, maximum: 720, default: 1,
-    description: Interval in hours between purges of old snapshots and logs.}
-  fsync.warningthresholdms: {type: integer, minimum: 10, maximum: 60000, default: 1000,
-    description: Logs a warning when an fsync takes longer than this many milliseconds.}
+    description: Compression method for snapshots. Backups cannot read other methods.}
+  autopurge.purgeInterval: {type: integer, minimum: 0, maximum: 720, default: 1,
+    description: "Interval in hours between purges of old snapshots and logs. With 0, they are kept
+      until the volume is full."}
+# Other keys of zoo.cfg. ZooKeeper turns a key that it does not parse into the system property
+# zookeeper.KEY. db/lib/config.py validates the values.
+passThrough:
+  reserved: [
+    # Paths, ports and membership.
+    dataDir, dataLogDir, dynamicConfigFile, oraclePath, "*.autocreate", clientPort,
+    clientPortAddress, "secureClientPort*", observerMasterPort, "admin.*", "server.*", "group*",
+    "weight*", peerType, standaloneEnabled, reconfigEnabled, quorumListenOnAllIPs,
+    multiAddress.enabled,
+    # Authentication.
+    "superUser*", "*AuthenticationProvider.super*", "authProvider.*", "enforce.auth.*",
+    "quorum.auth.*", "sasl.*", "kerberos.*", "security.*", kinit, requireKerberosConfig,
+    allowSaslFailedClients, sessionRequireClientSASLAuth, letAnySaslUserDoX, fips-mode,
+    # TLS.
+    "ssl*", portUnification, "client.*", serverCnxnFactory, "*.closeSocketAsync",
+    # Health checks, backups and the detection of data loss depend on these.
+    leaderServes, readonlymode.enabled, digest.enabled, snapshot.trust.empty,
+    serializeLastProcessedZxid.enabled, "test*"]
+  restricted: [
+    # These load classes or open ports.
+    "*class*", "metricsProvider.*", watchManagerName,
+    # These change access control.
+    skipACL, "*AuthenticationProvider.*", ensembleAuthName,
+    # These weaken durability, or change what backups and links rely on.
+    forceSync, "*syncEnabled", "localSessions*", closeSessionTxn.enabled, emulate353TTLNodes,
+    learner.asyncSending]
+  examples: {snapCount: "50000", maxSessionTimeout: "60000", enforceQuota: "true",
+    znode.container.checkIntervalMs: "30000"}

@@ -20,8 +20,8 @@ from kazoo.client import KazooClient
 from kazoo.exceptions import NoAuthError
 
 ROOT = Path(tempfile.mkdtemp())
-JAVA = "/opt/java/bin/java -Xmx48m -XX:+UseSerialGC -XX:TieredStopAtLevel=1 -DlogLevel=info"
-JAVA += " -Dlogback.configurationFile=/db/lib/logback.xml -cp /opt/zookeeper/* -Dbacklot.run=."
+JAVA = "java -Xmx48m -XX:+UseSerialGC -XX:TieredStopAtLevel=1 -DlogLevel=info"
+JAVA += " -Dlogback.configurationFile=/db/lib/logback.xml -Dbacklot.run=."
 JAVA += " org.apache.zookeeper.server.quorum.Member"
 SETTINGS = "tickTime=1000 initLimit=20 syncLimit=10 preAllocSize=64 standaloneEnabled=false"
 SETTINGS += " reconfigEnabled=true admin.enableServer=false 4lw.commands.whitelist=mntr"

@@ -4,7 +4,7 @@ uses `_socket`, which loads in half the time of `socket`."""
 import os
 from _socket import SOCK_STREAM, getaddrinfo, socket
 
-from sdk import done, env, fail, holds, members, memory, report, settings
+from sdk import done, env, holds, members, report
 
 DATA = "/data/zookeeper"
 SERVER = f"server.{env['DB_SELF_NUMERIC_ID']}"  # this member's key in the dynamic configuration
@@ -179,7 +179,7 @@ def health():
         )
     if STAGE != "Disabled":  # polls still succeed when the TLS port is at its limit
         with open("/run/db/settings", encoding="utf-8") as file:
-            if 0 < int(parse(file.read())["maxCnxns"]) < int(stats["Connections"]):
+            if 0 < int(parse(file.read()).get("maxCnxns", 0)) < int(stats["Connections"]):
                 report(
                     "degraded",
                     "TooManyConnections",
@@ -258,23 +258,9 @@ def tls_settings():
 
 
 def render():
-    limit, given = memory(160 << 20), settings(typed=False)
-    # Java needs 64 MiB outside the heap, and 16 MiB more with TLS. Verbs and the agent need 32 MiB.
-    heap = int(given.pop("heap") or (limit * 3 // 4 - (64 << 20) if limit else 256 << 20))
-    if limit:  # cap the heap, because an error during a restart would take a healthy member down
-        heap = min(heap, limit - ((96 if STAGE == "Disabled" else 112) << 20))
-    java = [f"-Xmx{max(heap, 48 << 20) >> 10}k", f"-DlogLevel={given.pop('logLevel')}"]
-    java += [f"-Djute.maxbuffer={given.pop('jute.maxbuffer')}"]
-    if heap < 256 << 20:
-        java += ["-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"]
+    import config
 
-    tick = int(given["tickTime"])
-    lowest = int(given["minSessionTimeout"] or 2 * tick)
-    highest = int(given["maxSessionTimeout"] or 20 * tick)
-    if lowest > highest:
-        text = f"minSessionTimeout {lowest} must not exceed maxSessionTimeout {highest}"
-        fail(20, "InvalidConfig", text)
-
+    java, lines = config.render()
     is_bootstrap = env["DB_FOUNDING"] == "true"
     states = () if is_bootstrap else ("joined", "leaving")
     listed = [
@@ -282,7 +268,6 @@ def render():
     ]
     if len(listed) == 1 and not is_bootstrap:
         listed = []  # a server that lists only itself would form a separate ensemble
-    lines = [f"{key}={value}\n" for key, value in given.items() if value is not None]
     lines += tls_settings()
     with open("/db/lib/jaas.conf", encoding="utf-8") as file:
         files = {"/run/db/jaas.conf": file.read()}
