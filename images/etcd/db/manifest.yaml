@@ -1,6 +1,6 @@
-standard: "0.10"
+standard: "0.13"
 engine: etcd
-version: 3.4.23
+version: 3.6.17
 components:
   - name: data
     leader: one
@@ -8,7 +8,7 @@ components:
     minimumMemoryBytes: 134217728
 elections: engine
 durability: [{level: Quorum, confirms: flushed}]
-# serial: etcd 3.4 allows one learner at a time.
+# serial: by default, etcd allows one learner at a time.
 membership: {quorum: true, change: one, start: serial}
 ports:
   - {name: client, port: 2379, purpose: client}
@@ -34,8 +34,7 @@ binding:
   port: client
   username: app
   passwordSecret: app
-  uri: "{members}"
-  member: "http://{host}:{port}"
+  uri: "http://{host}:{port}" # Unlike the members' names, the Service survives moves and restores.
   shell: [/db/lib/shell]
 # etcd configures its listeners only at startup.
 tls: {port: tls, uri: "https://{host}:{port}", restarts: [Allowed, Required]}
@@ -49,17 +48,12 @@ refusals:
   authentication: [invalid user ID or password]
   authorization: [permission denied]
   certificate: [certificate verify failed, failed to verify the legitimacy]
-# For a build of this folder with etcd 3.5.
-upgrade:
-  ranges:
-    - from: "3.4"
-      pointOfNoReturn: lastMember
-      why: Once all members run 3.5, etcd raises the cluster version and 3.4 can no longer start.
-  forbids: [membership]
 # A restarted member opens its client port only when it has found a quorum.
 startup:
   maxSeconds: 900
-  corruptionMessages: ["crc mismatch", "wal: max entry size limit exceeded", "invalid database"]
+  # etcd truncates a WAL at a damaged record length, and then panics with one of the last two.
+  corruptionMessages: ["crc mismatch", "invalid database", "cannot use none as id",
+    "Was the raft log corrupted, truncated, or lost?"]
 stop: {sequence: [{signal: SIGTERM, seconds: 30}]}
 security: {uid: 10001}
 # Snapshots contain the users' password hashes.
@@ -69,57 +63,44 @@ backup:
   restoreNeedsClientRestart: true # A watch misses all changes up to its last seen revision.
 verbs:
   found: {timeoutSeconds: 900} # It may have to load a backup.
-  link-seed: {engine: running}
 links:
-  mirror: {mechanism: revision log, port: 2383, lagUnit: revisions, sameLine: true}
   instead:
-    Stretch: Spread one Database over the zones of a region, and mirror it to another region.
-    Peer: Give each site a Database that it writes to, and a mirror of the other site's.
-# etcd flags. Limits are in bytes and milliseconds.
+    Mirror: >-
+      etcd has no resumable replication. Restore backups at the other site, or copy keys with
+      etcdctl make-mirror
+    Stretch: Spread one Database over the zones of a region, and restore its backups in another
+    Peer: Give each site its own Database, and copy selected keys with etcdctl make-mirror
 config:
   auto-compaction-retention:
-    type: duration
+    type: native
     default: 1h
-    minimum: 60000
-    maximum: 31536000000
-    description: How long old key revisions are retained. Lower it if keys change frequently.
-  election-timeout:
-    type: duration
-    default: 1s
-    minimum: 1000
-    # The heartbeat interval is a tenth of this, so it stays below any member's timeout.
-    maximum: 5000
+    example: 30m
     description: >-
-      How long a follower waits for a heartbeat before it starts an election. Use at least ten times
-      the round-trip time between members.
-  log-level:
-    type: string
-    default: info
-    enum: [debug, info, warn, error]
-    description: Minimum severity of logged messages.
-  max-request-bytes:
-    type: bytes
-    default: 1536Ki
-    minimum: 1572864
-    maximum: 10485760
-    description: Maximum size of a client request.
-  max-txn-ops:
-    type: integer
-    default: 128
-    minimum: 128
-    maximum: 10000
-    description: Maximum number of operations in a transaction.
+      How long old key revisions are retained, or how many if auto-compaction-mode is revision. 0
+      disables compaction.
   quota-backend-bytes:
     type: bytes
     default: 2Gi
     minimum: 16777216
-    maximum: 8589934592
     description: >-
       Database size at which etcd rejects writes. The volume should be twice this size plus 1Gi.
-  snapshot-count:
-    type: integer
-    default: 10000 # The default since etcd 3.6. All of these entries are kept in memory.
-    example: "20000"
-    minimum: 1000
-    maximum: 1000000
-    description: Number of transactions between Raft snapshots. Lower values use less memory.
+# Other flags of etcd, without the leading dashes.
+passThrough:
+  reserved: [
+    # Paths, addresses and membership.
+    name, data-dir, wal-dir, "listen-*", "*advertise-*", "initial-cluster*", "discovery*",
+    force-new-cluster, v2-deprecation,
+    # Certificates. "*-file" includes config-file.
+    "*-file", "client-cert-*", "peer-*", "experimental-peer-*", auto-tls, self-signed-cert-validity,
+    # The verbs and the agent depend on these.
+    enable-grpc-gateway, host-whitelist, logger, log-outputs, "*log-rotation*",
+    # These make etcd exit, or are ignored.
+    h, help, version, "cluster-*", config, force, max-result-buffer, max-retry-attempts,
+    retry-interval, snapshot, "test.*", v, vv]
+  restricted: [
+    # These weaken durability or can block membership changes and logins.
+    unsafe-no-fsync, strict-reconfig-check, max-learners, socket-reuse-port, bcrypt-cost,
+    # These read key files, expose memory or send data to another host.
+    auth-token, enable-pprof, "*distributed-tracing*"]
+  examples: {election-timeout: "2000", heartbeat-interval: "200", max-txn-ops: "256",
+    snapshot-count: "20000"}

@@ -30,8 +30,6 @@ def plan:
     | .note = "backlot:password:\(.user):\($sum[.user])" | .isNoted = ([.note] - $notes == [])
     | .isThere = (.isNoted and $has[.user] != null)
     | .roles = [select(.isThere) | $has[.user].roles[]?]] as $logins
-  # Members on 3.4 would store an empty password if a member on 3.5 set it.
-  | ($version[0] | (.etcdcluster[:4] == "3.4." and .etcdserver[:4] != "3.4.")) as $isMixed
   | [
     (($made - [$logins[] | select(.isThere).user])[] | ["user/delete", {name: .}]),
     ($logins[] | {name: .user, role: (.roles - [.role])[]} | ["user/revoke", .]),
@@ -41,8 +39,7 @@ def plan:
       | unique[]) | ["role/revoke", .]),
     ($accounts[] | (select($has[.role] | not) | ["role/add", {name: .role}]),
       ({name: .role, perm: (.rights - .had)[]} | ["role/grant", .])),
-    ($logins[] | select(.isThere or ($isMixed | not))
-      | (select(.isNoted | not) | ["role/add", {name: .note}]),
+    ($logins[] | (select(.isNoted | not) | ["role/add", {name: .note}]),
       (select(.isThere | not) | ["user/add", {name: .user, password: $password[.user]}]),
       (select([.role] - .roles != []) | ["user/grant", {user, role}]))
   ] as $steps
@@ -55,8 +52,6 @@ def plan:
     steps: ([select($steps != []) | (($claim - $views)[] | ["role/add", {name: .}]),
       (($views - $claim)[] | ["role/delete", {role: .}])] + $steps),
     refused: ([
-      ($logins[] | select($isMixed and (.isThere | not))
-        | {(.username): "passwords cannot be set until all members run the new etcd version"}),
       ($accounts[] | {(.username): (
         (.grants[]? | select(is_pattern | not)
           | "invalid grant on keys \(.name): * is allowed only at the end"),

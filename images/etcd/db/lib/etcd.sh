@@ -4,22 +4,70 @@
 . /db/lib/sdk.sh
 DATA=/data/etcd
 PEER_URL="https://$DB_SELF_NAME:2380"
+no_login="cannot log in to etcd as root: it has no quorum, or the password was changed manually"
 
-# post HOST PATH OPTION…: sends a request with curl. The local member is `localhost`, where it
+# base_url HOST: sets `url`, and `ca` if it uses TLS. The local member is `localhost`, where it
 # accepts plaintext in every TLS stage.
-post() {
+base_url() {
   case $1/$DB_TLS in
-    localhost/* | */Disabled | */Allowed) set -- "$@" "http://$1:2379/v3/$2" ;;
-    *) set -- "$@" --cacert "$DB_SECRETS/tls/ca.crt" "https://$1:2382/v3/$2" ;;
+    localhost/* | */Disabled | */Allowed) url=http://$1:2379 ca= ;;
+    *) url=https://$1:2382 ca=$DB_SECRETS/tls/ca.crt ;;
   esac
-  shift 2
-  curl -s "$@"
 }
 
-# status HOST SECONDS: prints a member's status. Requires neither a password nor a quorum.
-status() { post "$1" maintenance/status -m "$2" -d '{}'; }
+# post HOST PATH OPTION…: calls the v3 API with curl.
+post() {
+  base_url "$1"
+  url=$url/v3/$2
+  shift 2
+  curl -s ${ca:+--cacert "$ca"} "$@" "$url"
+}
 
-# field NAME STATUS: prints a numeric field. Much cheaper than jq, for verbs that are polled.
+# raft_status HOST SECONDS [PATH]: sets `member_id` and `leader_id` (in hex, 0 without a leader),
+# `term` and `commit`, or returns curl's exit code. `pages` also contains the response for PATH. The
+# status API needs a login, which is impossible on a learner or without a quorum.
+raft_status() {
+  base_url "$1"
+  curl_code=1
+  pages=$(curl -s --fail-early -m "$2" ${ca:+--cacert "$ca"} "$url/debug/vars" \
+    "$url/readyz/non_learner" ${3:+"$url/$3"}) || curl_code=$?
+  # Parse without subprocesses, to keep polls cheap.
+  member_id= leader_id= previous=
+  set -f
+  IFS='
+'
+  for line in $pages; do
+    case $line in '"raft.status": {'*) ;; *) continue ;; esac
+    IFS='":,{'
+    for word in $line; do
+      case $previous in
+        id) member_id=$word ;;
+        lead) leader_id=$word ;;
+        term) term=$word ;;
+        commit) commit=$word ;;
+      esac
+      [ -z "$word" ] || previous=$word
+    done
+  done
+  unset IFS
+  set +f
+  { [ "$member_id" ] && [ "$leader_id" ]; } || return $curl_code
+}
+
+# decimal ID: converts a hex ID to the form that the v3 API uses.
+decimal() { printf %u "0x$1"; }
+
+# is_learner: whether the member of the last `raft_status` is a learner.
+is_learner() { case $pages in *'non_learner failed'*) ;; *) false ;; esac }
+
+is_leader() { raft_status localhost 3 && [ "$leader_id" = "$member_id" ]; }
+
+# has_alarm ALARM OTHER: whether ALARM is active. etcd reports only one, so OTHER is excluded.
+has_alarm() {
+  curl -s -m 2 "localhost:2379/health?serializable=true&exclude=$2" | grep -q "ALARM $1"
+}
+
+# field NAME JSON: prints a numeric field.
 field() {
   rest=${2#*"\"$1\":"}
   rest=${rest#\"}
@@ -84,17 +132,4 @@ find_member() {
 }
 
 # declined RESPONSE: retries a rejected request, such as a membership change soon after another.
-declined() { later "etcd rejected the request: $(printf '%s' "$1" | jq -r '.error // .')"; }
-
-# link_ ACTION [PASSWORD]: runs a link verb inside etcd (link/etcdserver). Sets `response`.
-link_() {
-  [ "${DB_LINK_ROLE-}" ] || done_ false '{}'
-  [ -S /run/db/link.sock ] || [ "$DB_LINK_ROLE" != Unlinked ] || done_ false '{}'
-  [ -S /run/db/link.sock ] || fail 21 Unsupported "this etcd build does not support DatabaseLinks"
-  response=$(
-    printf '{"id": "%s", "role": "%s", "epoch": %s, "serves": %s, "token": "%s", "password": %s}' \
-      "$DB_LINK_ID" "$DB_LINK_ROLE" "$DB_LINK_EPOCH" "$DB_LINK_SERVES" "${DB_LINK_TOKEN-}" \
-      "$(quote "${2-}")" |
-      curl -s --fail-with-body -m 20 --unix-socket /run/db/link.sock --data-binary @- "localhost/$1"
-  ) || later "${response:-etcd is not responding}" 1
-}
+declined() { later "etcd rejected the request: $(printf '%s' "$1" | jq -r '.message // .')"; }
