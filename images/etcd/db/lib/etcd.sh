@@ -24,13 +24,22 @@ post() {
 }
 
 # raft_status HOST SECONDS [PATH]: sets `member_id` and `leader_id` (in hex, 0 without a leader),
-# `term` and `commit`, or returns curl's exit code. `pages` also contains the response for PATH. The
-# status API needs a login, which is impossible on a learner or without a quorum.
+# `term` and `commit`, or fails, with 7 if the port is closed. `pages` also has the response for
+# PATH. The status API needs a login, which is impossible on a learner or without a quorum.
 raft_status() {
   base_url "$1"
-  curl_code=1
-  pages=$(curl -s --fail-early -m "$2" ${ca:+--cacert "$ca"} "$url/debug/vars" \
-    "$url/readyz/non_learner" ${3:+"$url/$3"}) || curl_code=$?
+  seconds=$2 request_code=1
+  set -- "$url/debug/vars" "$url/readyz/non_learner" ${3:+"$url/$3"}
+  # wget needs a fraction of curl's CPU time, but has no CA option and drops the body of an error.
+  # Its own timeout option crashes in Debian's build.
+  if [ -z "$ca" ]; then
+    pages=$(timeout "$seconds" busybox wget -q -O - "$@" 2> /dev/null) && request_code=0 ||
+      request_code=$?
+  fi
+  case $request_code in
+    0 | 124) ;;
+    *) pages=$(curl -s --fail-early -m "$seconds" ${ca:+--cacert "$ca"} "$@") || request_code=$? ;;
+  esac
   # Parse without subprocesses, to keep polls cheap.
   member_id= leader_id= previous=
   set -f
@@ -51,7 +60,7 @@ raft_status() {
   done
   unset IFS
   set +f
-  { [ "$member_id" ] && [ "$leader_id" ]; } || return $curl_code
+  { [ "$member_id" ] && [ "$leader_id" ]; } || return $((request_code ? request_code : 1))
 }
 
 # decimal ID: converts a hex ID to the form that the v3 API uses.
