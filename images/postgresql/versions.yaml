@@ -1,2 +1,9 @@
 # Engine versions, oldest first. The last one is the default. See ../README.md.
-- {version: "15", tier: Preview}
+- version: "17"
+  tier: Preview
+  vendorImage: docker.io/library/postgres:17-trixie
+  args: {SOURCE: debian, MAJOR: "17"}
+- version: "18"
+  tier: Preview
+  vendorImage: docker.io/library/postgres:18-trixie
+  args: {SOURCE: conda, MAJOR: "18"}

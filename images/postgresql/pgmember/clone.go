@@ -45,8 +45,8 @@ func clone(req request) (done result, err error) {
 	if err != nil {
 		return done, later("the leader %s is not available: %v", req.leaderHost, err)
 	}
-	if err := recordLostSlots(); err != nil {
-		return done, err
+	if err := recordLostSlots(req); err != nil {
+		logf("cannot compare this member's replication slots with the leader's: %v", err)
 	}
 	if err := discardSavedUnlogged(); err != nil {
 		return done, err

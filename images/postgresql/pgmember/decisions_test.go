@@ -109,7 +109,7 @@ func TestHealthVerdicts(t *testing.T) {
 	}
 	check(observation{}, "up", true, "")
 	check(observation{follows: true}, "up", false, "NotStreaming")
-	peers := []member{{"db-1", "joined"}}
+	peers := []member{{id: "db-1", state: "joined"}}
 	check(observation{peers: peers, status: row{"acks_needed": "1", "standbys": "db-10"}},
 		"up", true, "WritesWait FollowerMissing")
 	check(observation{peers: peers, follows: true, status: row{"replay": "paused"}},
@@ -231,4 +231,17 @@ func TestAFullVolumeKeepsMostPreallocatedSegments(t *testing.T) {
 	if len(released) != 4 || released[0] != "3" {
 		t.Errorf("released %v, expected the last four", released)
 	}
+}
+
+func TestConsumersWaitForEnoughConnectedFollowers(t *testing.T) {
+	peers := []member{{id: "db-1", state: "joined"}, {id: "db-2", state: "joined"}}
+	check := func(standbys, needed string, want ...any) {
+		t.Helper()
+		slots, isEnough := standbySlots(peers, row{"standbys": standbys, "acks_needed": needed})
+		expect(t, standbys, []any{slots, isEnough}, want)
+	}
+	check("db-2 db-1", "1", "db_1,db_2", true)
+	check("db-2 pg_recvlogical", "1", "db_2", true)
+	check("pg_recvlogical", "1", "", false)
+	check("", "0", "", true)
 }

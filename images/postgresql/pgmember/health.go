@@ -17,7 +17,8 @@ const healthSQL = `select ` + isStreamingSQL + ` as streaming,
   (select rolpassword from pg_authid where rolname = 'app') as app_password,
   ` + checksumFailuresSQL + ` as checksum_failures,
   (select string_agg(slot_name, ', ' order by slot_name) from pg_replication_slots
-    where wal_status = 'lost' and not %s) as invalidated_slots`
+    where wal_status = 'lost' and not (synced and pg_is_in_recovery()) and not %s)
+    as invalidated_slots`
 
 const (
 	// lossReportPeriod is how long health warns about state that was lost.
@@ -47,6 +48,8 @@ type healthReport struct {
 	Cluster string   `json:"cluster"`
 	Reasons []string `json:"reasons"`
 	Message string   `json:"message"`
+
+	MinimumMemoryBytes uint64 `json:"minimumMemoryBytes,omitempty"`
 }
 
 func (h *healthReport) add(reason, message string) {
@@ -66,9 +69,16 @@ func health(req request) (result, error) {
 	if report.Ready && !seen.standby && hasLessSpaceThan(minSpaceForWrites) {
 		report.add("WritesBlocked", "the volume is full; raise spec.storage.size or drop tables")
 	}
+	config := parseConfig(readOptional(inRunDir(settingsFile)))
+	report.MinimumMemoryBytes = parseNumber(config["# minimum_memory_bytes"]) // See validate.sh.
 	done := result{Output: report, Warnings: seen.warnings()}
+	if seen.probeErr == nil {
+		if err := maintainSlotSync(req, seen); err != nil {
+			logf("slot synchronization will be configured later: %v", err)
+		}
+	}
 	if !seen.standby {
-		addUnreplicatedState(&done, len(req.peers) > 0)
+		addUnreplicatedState(&done, req, seen)
 	}
 	if !seen.standby && seen.probeErr == nil {
 		done.Warnings = append(done.Warnings, bindingWarnings(req, seen.status["app_password"])...)
@@ -92,7 +102,7 @@ func health(req request) (result, error) {
 func observe(req request) observation {
 	seen := observation{peers: req.peers, standby: liveData().isStandby()}
 	seen.follows = seen.standby && !leadsAsStandby()
-	seen.listens = exists(inRunDir(".s.PGSQL.5432"))
+	seen.listens = exists(inRunDir(socketFile))
 	seen.uptime = time.Since(modified(inRunDir(startedConfigFile)))
 	before := readProcess(liveData().postmasterPID()).contextSwitches()
 	seen.status, seen.probeErr = query(3*time.Second, fmt.Sprintf(healthSQL, req.isMemberSlotSQL()))
@@ -219,8 +229,8 @@ func (o observation) verdictWithoutSQL() healthReport {
 func (o observation) warnings() []string {
 	var warnings []string
 	if slots := o.status["invalidated_slots"]; slots != "" {
-		warnings = append(warnings, "Replication slots were invalidated because they retained "+
-			"too much WAL: "+slots+". Drop them and resynchronize their consumers.")
+		warnings = append(warnings, "Replication slots were invalidated, usually because they "+
+			"retained too much WAL: "+slots+". Drop them and resynchronize their consumers.")
 	}
 	if path := inRunDir(lostSlotsFile); time.Since(modified(path)) < lossReportPeriod {
 		warnings = append(warnings, "Logical replication slots were lost in a leader change: "+
@@ -234,11 +244,12 @@ func (o observation) warnings() []string {
 }
 
 // addUnreplicatedState reports what a primary would lose in a leader change, or lost in the last.
-func addUnreplicatedState(done *result, hasPeers bool) {
-	if slots := liveData().logicalSlots(); hasPeers && len(slots) > 0 {
-		done.Risks = append(done.Risks, risk{"leaderChange", "Logical replication slots are " +
-			"lost when the leader changes, and their consumers must resynchronize: " +
-			strings.Join(slots, ", ")})
+func addUnreplicatedState(done *result, req request, seen observation) {
+	hasPeers := len(req.peers) > 0
+	if slots := slotsAtRisk(req, seen); len(slots) > 0 {
+		done.Risks = append(done.Risks, risk{"leaderChange", "Logical replication slots are not " +
+			"synchronized to all followers, so a leader change can lose them, and their " +
+			"consumers must then resynchronize: " + strings.Join(slots, ", ")})
 	}
 	initForks := liveData().initForks()
 	if hasPeers && len(initForks) > 0 {

@@ -5,6 +5,8 @@ package main
 import (
 	"errors"
 	"fmt"
+	"io"
+	"net"
 	"os"
 	"regexp"
 	"strconv"
@@ -119,6 +121,16 @@ func (s server) receiver() receiverProcess {
 	return receiverProcess{}
 }
 
+// slotSyncWorker returns the zero value if the standby synchronizes no slots.
+func (s server) slotSyncWorker() process {
+	for _, child := range s.children {
+		if child.title == "slotsync worker" {
+			return child
+		}
+	}
+	return process{}
+}
+
 // isOverloaded reports whether a lack of CPU time explains why a probe got no response.
 func (s server) isOverloaded() bool {
 	const crowd = 4
@@ -150,21 +162,28 @@ func (s server) unblockReplay() {
 }
 
 // reload returns when the postmaster has read its configuration and signalled all children.
-// PostgreSQL 15 does both inside the signal handler, during which SIGHUP is blocked.
+// The postmaster handles a pending reload before it accepts a connection.
 func (s server) reload() error {
+	const timeout = 25 * time.Second
+	deadline := time.Now().Add(timeout)
 	s.postmaster.signal(syscall.SIGHUP)
-	for _, mask := range []string{"ShdPnd", "SigBlk"} {
-		isClear := func() bool {
-			return !hasSIGHUP(readOptional(fmt.Sprintf("/proc/%d/status", s.postmaster.pid)), mask)
-		}
-		if !waitUntil(25*time.Second, isClear) {
-			return errors.New("PostgreSQL did not reload its configuration")
-		}
+	if !waitUntil(timeout, func() bool { return awaitAccept(deadline) == nil }) {
+		return errors.New("PostgreSQL did not reload its configuration")
 	}
 	return nil
 }
 
-func hasSIGHUP(status, mask string) bool {
-	signals, _ := strconv.ParseUint(parseFields(status)[mask], 16, 64)
-	return signals&(1<<(syscall.SIGHUP-1)) != 0
+// awaitAccept returns when the server has accepted and closed an empty connection. Unlike a login,
+// that takes little CPU time and works in every state of the server.
+func awaitAccept(deadline time.Time) error {
+	conn, err := deadlineDialer{deadline}.Dial("unix", inRunDir(socketFile))
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	if err := conn.(*net.UnixConn).CloseWrite(); err != nil {
+		return err
+	}
+	_, err = io.Copy(io.Discard, conn)
+	return err
 }

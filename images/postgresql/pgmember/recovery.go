@@ -1,4 +1,4 @@
-// Recovery in a private server that accepts no connections, and the detection of corruption.
+// Recovery in a private server that clients cannot reach, and the detection of corruption.
 
 package main
 
@@ -21,14 +21,23 @@ const corruptionFile = "corruption"
 // is no member's, so the leader does not count its acknowledgements.
 func (w wal) privateArguments(settings ...string) []string {
 	arguments := []string{"-D", w.dir.path()}
-	for _, setting := range append(settings,
+	slots := max(20, len(glob(w.dir.path("pg_replslot", "*"))))
+	if len(w.dir.logicalSlots()) > 0 {
+		// A standby with logical slots starts only with hot_standby, which needs the primary's limits.
+		settings = append(settings, "hot_standby=on")
+		for name, value := range w.limits {
+			settings = append(settings, fmt.Sprint(name, "=", value))
+		}
+	}
+	for _, setting := range append([]string{
 		"config_file=/dev/null", "hba_file=/db/pg_hba.conf", "ident_file=/dev/null",
-		"listen_addresses=", "unix_socket_directories="+os.Getenv("DB_SCRATCH"),
+		"listen_addresses=", "unix_socket_directories=" + os.Getenv("DB_SCRATCH"),
 		"cluster_name=recovery", "hot_standby=off", "shared_buffers=32MB", "huge_pages=off",
-		"wal_level=logical", "max_replication_slots=20", "wal_keep_size=1TB", "min_wal_size=128MB",
+		"wal_level=logical", "wal_keep_size=1TB", "min_wal_size=128MB",
 		"wal_retrieve_retry_interval=200ms", "log_line_prefix=",
+		fmt.Sprint("max_replication_slots=", slots),
 		fmt.Sprint("max_prepared_transactions=", w.limits["max_prepared_transactions"]),
-	) {
+	}, settings...) {
 		arguments = append(arguments, "-c", setting)
 	}
 	return arguments
@@ -63,7 +72,7 @@ func corruptionEvidence(log string) string {
 	return regexp.MustCompile(`(?m)^(FATAL|PANIC):  (` + strings.Join([]string{
 		`could not locate (a valid|required) checkpoint record`,
 		`could not find redo location`,
-		`invalid page in block`,
+		`invalid page in block|\d+ invalid pages among blocks`,
 		`WAL contains references to invalid pages`,
 		`corrupted (page|line|item) `,
 		`invalid (lp|max offset number)`,

@@ -5,6 +5,7 @@ package main
 import (
 	"fmt"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -48,13 +49,31 @@ select (select count(pg_create_physical_replication_slot(slot, true)) from missi
 		pq.QuoteLiteral(strings.Join(wanted, " ")), r.isMemberSlotSQL())
 }
 
-// syncPrivilegesSQL applies the setting logical_replication, and lets members run pg_rewind.
+// appAttributes maps the attributes of the role app to the settings that grant them.
+var appAttributes = map[string]string{
+	"bypassrls":   "app_role.bypassrls",
+	"createdb":    "app_role.createdb",
+	"createrole":  "app_role.createrole",
+	"replication": "logical_replication",
+}
+
+func appAttributesSQL() (statements string) {
+	for attribute, key := range appAttributes {
+		isWanted, keyword := setting(key) == "true", attribute
+		if !isWanted {
+			keyword = "no" + attribute
+		}
+		statements += fmt.Sprintf("if (select rol%s <> %t from pg_roles where rolname = 'app') "+
+			"then alter role app %s; end if;\n", attribute, isWanted, keyword)
+	}
+	return statements
+}
+
+// syncPrivilegesSQL applies appAttributesSQL, and lets members run pg_rewind.
 // The file functions reach only the data directory, which members can already copy.
-const syncPrivilegesSQL = `do $$ declare wanted boolean := %t; begin
+const syncPrivilegesSQL = `do $$ begin
   if pg_is_in_recovery() then return; end if;
-  if (select rolreplication <> wanted from pg_roles where rolname = 'app') then
-    if wanted then alter role app replication; else alter role app noreplication; end if;
-  end if;
+  %s
   if not has_function_privilege('replication', 'pg_read_binary_file(text)', 'execute') then
     grant pg_checkpoint to replication;
     grant execute on function pg_ls_dir(text, boolean, boolean), pg_stat_file(text, boolean),
@@ -68,7 +87,7 @@ select pg_terminate_backend(pid) from pg_stat_replication join pg_roles on usesy
 // syncLeader updates a leader's slots and privileges, and returns the number of changed slots.
 func syncLeader(req request, timeout time.Duration) (uint64, error) {
 	const duplicateObject = "42710"
-	privileges := fmt.Sprintf(syncPrivilegesSQL, setting("logical_replication") == "true")
+	privileges := fmt.Sprintf(syncPrivilegesSQL, appAttributesSQL())
 	for {
 		slots, err := query(timeout, "begin;"+req.syncSlotsSQL()+privileges)
 		// A follower can create its own slot at the same moment.
@@ -112,12 +131,30 @@ func (d dataDir) logicalSlots() []string {
 	return names
 }
 
-func recordLostSlots() error {
-	names := liveData().logicalSlots()
-	if len(names) == 0 {
+// recordLostSlots records the logical slots of a former leader that its successor lacks.
+func recordLostSlots(req request) error {
+	lost := liveData().logicalSlots()
+	if len(lost) == 0 || !wasLeader(req) {
 		return nil
 	}
-	return replaceFile(inRunDir(lostSlotsFile), strings.Join(names, ", "))
+	if req.intent == "follower" && req.link.allowsWrites() {
+		kept, err := usableSlotsOn(req, req.promotedLeader(), "true")
+		if err != nil {
+			return err
+		}
+		lost = without(lost, kept)
+	}
+	if len(lost) == 0 {
+		return nil
+	}
+	return replaceFile(inRunDir(lostSlotsFile), strings.Join(lost, ", "))
+}
+
+// wasLeader reports whether the data still has slots for other members or for a mirror.
+func wasLeader(req request) bool {
+	hasSlot := func(name string) bool { return exists(liveData().path("pg_replslot", name)) }
+	return hasSlot(linkSlot) ||
+		slices.ContainsFunc(req.peers, func(peer member) bool { return hasSlot(slotName(peer)) })
 }
 
 // discardLeaderState frees the disk space that a former leader holds, once it has an upstream.
@@ -128,9 +165,6 @@ func discardLeaderState(req request) error {
 	if len(glob(liveData().path("pg_replslot", "*"))) == 0 {
 		return nil
 	}
-	if err := recordLostSlots(); err != nil {
-		return err
-	}
 	if err := touch(inRunDir(staleSlotsFile)); err != nil {
 		return err
 	}
@@ -140,7 +174,11 @@ func discardLeaderState(req request) error {
 
 // dropStaleSlots needs SQL, so health repeats it until it has succeeded.
 func dropStaleSlots(req request) {
-	stale := "slot_type = 'logical'"
+	if err := recordLostSlots(req); err != nil {
+		logf("cannot compare this member's replication slots with the leader's: %v", err)
+		return
+	}
+	stale := "slot_type = 'logical' and not synced"
 	if !leadsAsStandby() {
 		stale += fmt.Sprintf(" or %s or slot_name = '%s'", req.isMemberSlotSQL(), linkSlot)
 	}

@@ -8,14 +8,18 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"strings"
 	"time"
 
 	"github.com/lib/pq"
 )
 
 // sessionOptions override the settings that users chose for their own sessions.
-const sessionOptions = "-c statement_timeout=0 -c lock_timeout=0 -c idle_session_timeout=0 " +
-	"-c local_preload_libraries= -c search_path=pg_catalog -c synchronous_commit=local"
+func sessionOptions() string {
+	options := lines(readOptional("/db/lib/session-options"))
+	options = append(options, "search_path=pg_catalog", "synchronous_commit=local")
+	return "-c " + strings.Join(options, " -c ")
+}
 
 // SQLSTATE codes.
 const (
@@ -44,9 +48,10 @@ func (d deadlineDialer) DialTimeout(network, address string, _ time.Duration) (n
 // connect opens a superuser session. It tries the next target if the server rejects one.
 func connect(timeout time.Duration, targets ...string) (conn driver.Conn, err error) {
 	dialer := deadlineDialer{time.Now().Add(timeout)}
+	options := strings.ReplaceAll(sessionOptions(), `\`, `\\`)
 	for _, target := range targets {
 		conn, err = pq.DialOpen(dialer, fmt.Sprintf(
-			"host=%s user=postgres options='%s' %s", runDir, sessionOptions, target))
+			"host=%s user=postgres options='%s' %s", runDir, options, target))
 		if code := sqlState(err); code == "" || code == cannotConnectNow {
 			break
 		}

@@ -6,6 +6,7 @@ import (
 )
 
 const (
+	socketFile = ".s.PGSQL.5432"
 	// startedConfigFile is the configuration that the running server was started with.
 	startedConfigFile = "started-with"
 	// startCountFile counts the starts since the member was last ready.
@@ -17,7 +18,7 @@ const (
 // beforeStart prepares the data directory for a start as a standby, whatever it was before.
 func beforeStart(request) error {
 	data := liveData()
-	for _, stale := range []string{".s.PGSQL.5432", ".s.PGSQL.5432.lock", "accounts",
+	for _, stale := range []string{socketFile, socketFile + ".lock", "accounts", slotSyncFile,
 		quorumFile, asyncFile, receivedFile, resumeFile, unloggedResetFile, crashRecoveryFile} {
 		if err := removeAll(inRunDir(stale)); err != nil {
 			return err

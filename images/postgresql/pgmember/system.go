@@ -104,7 +104,7 @@ func removeAll(paths ...string) error {
 func run(program string, arguments ...string) (string, error) {
 	var stderr strings.Builder
 	command := exec.Command(program, arguments...)
-	command.Env = append(os.Environ(), "LC_ALL=C", "PGOPTIONS="+sessionOptions)
+	command.Env = append(os.Environ(), "LC_ALL=C", "PGOPTIONS="+sessionOptions())
 	command.Stderr = &stderr
 	stdout, err := command.Output()
 	if err != nil {

@@ -23,7 +23,7 @@ const (
 
 	// leadsMarker starts upstreamFile on a standby that leads for a link.
 	leadsMarker = "# leads\n"
-	noUpstream  = "primary_conninfo = ''\n"
+	noUpstream  = "primary_conninfo = ''\nsync_replication_slots = off\n"
 	// An election waits for replay, so queries must not delay it.
 	fencedConfig = noUpstream + "max_standby_streaming_delay = 0\nmax_standby_archive_delay = 0\n"
 )
@@ -53,6 +53,7 @@ func disconnect(config string) error {
 	srv.postmaster.signal(syscall.SIGHUP)
 	srv.startup().signal(syscall.SIGHUP)
 	srv.unblockReplay()
+	srv.slotSyncWorker().signal(syscall.SIGTERM) // A promotion would wait for its query.
 	receiver := srv.receiver()
 	receiver.signal(syscall.SIGTERM)
 	if !waitUntil(10*time.Second, func() bool { return readProcess(receiver.pid).title == "" }) {
@@ -127,16 +128,21 @@ func (c conninfo) replicationCommand(command string) ([]string, error) {
 	return strings.Split(output, "|"), err
 }
 
+func (c conninfo) psqlArguments(statement string) []string {
+	return []string{"-XAtqw", "-d", string(c) + " dbname=postgres", "-c", statement}
+}
+
 func (c conninfo) sql(statement string) (string, error) {
-	output, err := run("psql", "-XAtqw", "-d", string(c)+" dbname=postgres", "-c", statement)
+	output, err := run("psql", c.psqlArguments(statement)...)
 	return strings.TrimSpace(output), err
 }
 
 // upstreamConfig also makes the leader time out: a WAL sender that hangs can block a checkpoint.
 func (c conninfo) upstreamConfig() string {
 	// These apply to members only. An application's logical replication keeps the defaults.
-	const timeouts = "-ctcp_user_timeout=10000 -cwal_sender_timeout=10s"
-	return fmt.Sprintf("primary_conninfo = '%s options=''%s'''\n", c, timeouts)
+	const timeouts = "-ctcp_user_timeout=10000 -cwal_sender_timeout=10s -cidle_session_timeout=0"
+	// Slot synchronization needs the database.
+	return fmt.Sprintf("primary_conninfo = '%s dbname=postgres options=''%s'''\n", c, timeouts)
 }
 
 // passfileLine returns "" if the secret does not exist.

@@ -10,7 +10,7 @@ import (
 	"strings"
 )
 
-type member struct{ id, state string }
+type member struct{ id, state, host string }
 
 type request struct {
 	self       member
@@ -39,7 +39,7 @@ func (l link) servesPeer() bool {
 
 func readRequest() (request, error) {
 	req := request{
-		self:       member{os.Getenv("DB_SELF_ID"), os.Getenv("DB_SELF_STATE")},
+		self:       member{id: os.Getenv("DB_SELF_ID"), state: os.Getenv("DB_SELF_STATE")},
 		intent:     os.Getenv("DB_INTENT_ROLE"),
 		leaderHost: os.Getenv("DB_LEADER_NAME"),
 		durability: os.Getenv("DB_DURABILITY"),
@@ -53,7 +53,7 @@ func readRequest() (request, error) {
 	members, err := os.ReadFile(os.Getenv("DB_MEMBERS"))
 	for _, line := range lines(string(members)) {
 		fields := strings.Split(line, "\t")
-		peer := member{id: fields[0], state: fields[7]}
+		peer := member{id: fields[0], state: fields[7], host: fields[2]}
 		if peer.id != req.self.id && peer.state != "left" && peer.state != "dead" {
 			req.peers = append(req.peers, peer)
 		}

@@ -194,7 +194,7 @@ func parseWaldump(output string, err error) (lsn, error) {
 	switch {
 	case match != nil && (err == nil || failedWith("error in WAL record at")):
 		return parseLSN(match[1]), nil
-	case failedWith("could not find a valid record after"), failedWith("header specifies 0 bytes"):
+	case failedWith("could not find a valid record after"), failedWith(`" (0 bytes)`):
 		return 0, nil
 	}
 	return 0, fmt.Errorf("pg_waldump cannot read the WAL: %v", err)

@@ -40,10 +40,18 @@ set_up() {
   for user in app replication; do
     mkdir -p $DB_SECRETS/$user && printf secret > $DB_SECRETS/$user/current
   done
-  printf '%s\t0\t-\t-\tdata\t0\t0\tjoined\ttrue\t-\n' db-0 db-1 > $DB_MEMBERS
+  printf "%s\t0\t${PEER:--}\t-\tdata\t0\t0\tjoined\ttrue\t-\n" db-0 db-1 > $DB_MEMBERS
   printf '%s\t%s\t%s\t%s\n' max_connections restart integer "$1" \
     wal_segment_size immutable string 16MB logical_replication live boolean false > $DB_SETTINGS
 }
+# allow_logical true|false: changes the setting logical_replication.
+allow_logical() {
+  sed -i "/^logical_replication/s/[a-z]*$/$1/" $DB_SETTINGS
+  echo '{}' > /run/db/request
+  ok reconfigure DB_REQUEST=/run/db/request
+}
+# changes OPTION…: a logical decoding client that does not request a failover slot.
+changes() { PGPASSWORD=secret pg_recvlogical -h 127.0.0.1 -U app -d app -S events "$@"; }
 launch() {
   ok render
   cp $DB_SCRATCH/*.conf /run/db

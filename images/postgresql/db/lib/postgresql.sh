@@ -3,11 +3,13 @@
 set -eu
 umask 077
 . /db/lib/sdk.sh
-# Timeouts and libraries that users configure must not affect the verbs' sessions.
-USERS='-c idle_session_timeout=0 -c local_preload_libraries='
+# Overrides the session defaults that users and database owners can set. pgmember uses them too.
+NEUTRAL=
+while read -r option; do NEUTRAL="$NEUTRAL -c $option"; done < /db/lib/session-options
+read -r MAJOR_VERSION < /db/template/PG_VERSION
 # A login takes many seconds if queries use all CPU time. Remote connections set their own timeout.
 export PGCONNECT_TIMEOUT=$((DB_DEADLINE_SECONDS / 2))
-export PGOPTIONS="-c lock_timeout=0 $USERS \
+export PGOPTIONS="$NEUTRAL -c search_path=pg_catalog,pg_temp \
 -c statement_timeout=$((DB_DEADLINE_SECONDS * 1000 - 500))"
 
 # sql [-v NAME=VALUE…]: runs standard input. Pass untrusted values as variables.
@@ -74,11 +76,10 @@ link_password() {
 }
 # For verbs that set passwords: applications can read statement texts, and owners can set defaults
 # for their databases.
-DISCREET="-c track_activities=off -c pg_stat_statements.track=none \
--c log_statement=none -c log_min_duration_statement=-1 -c log_min_error_statement=panic \
--c password_encryption=scram-sha-256 -c client_min_messages=error -c lock_timeout=3s \
--c role=postgres -c search_path=pg_catalog,pg_temp -c default_transaction_read_only=off \
--c synchronous_commit=local"
+# log_min_messages also silences pgaudit, auto_explain and statement sampling.
+DISCREET="-c track_activities=off -c pg_stat_statements.track=none -c log_min_messages=fatal \
+-c log_min_error_statement=panic -c client_min_messages=error -c lock_timeout=3s \
+-c role=postgres -c synchronous_commit=local"
 # Members authenticate each other by SCRAM channel binding, so certificate expiry has no effect.
 case $DB_TLS in
   Preferred | Required) CHANNEL='sslmode=require channel_binding=require' ;;

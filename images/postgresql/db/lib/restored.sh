@@ -1,11 +1,9 @@
 # Helpers for `restore` and `verify`: superuser sessions in databases that applications configure.
 # shellcheck shell=sh
 
-# Overrides what owners can set with ALTER DATABASE.
-NEUTRAL="$USERS -c statement_timeout=0 -c lock_timeout=1min -c default_transaction_read_only=off \
--c idle_in_transaction_session_timeout=0 -c default_transaction_isolation=read\\ committed"
+NEUTRAL="$NEUTRAL -c lock_timeout=1min"
 export PGCONNECT_TIMEOUT=60 PGCLIENTENCODING=SQL_ASCII \
-  PGOPTIONS="$NEUTRAL -c role=postgres -c search_path=pg_catalog,pg_temp -c exit_on_error=off"
+  PGOPTIONS="$NEUTRAL -c role=postgres -c search_path=pg_catalog,pg_temp"
 # An interrupted DROP DATABASE leaves an invalid database, which can only be dropped.
 INVALID='datconnlimit = -2'
 

@@ -9,7 +9,7 @@ comment on role :"to" is 'backlot owner';
 \ir transfer.sql
 -- The account could still write through privileges that it granted as the owner.
 select format('revoke %s from public, %s cascade', privileges, :'from') from (
-    select 'insert, update, delete, truncate, trigger on ' || oid::regclass, relowner
+    select 'insert, update, delete, truncate, trigger, maintain on ' || oid::regclass, relowner
       from pg_class where relkind in ('r', 'p', 'v', 'f')
     union all select 'usage, update on sequence ' || oid::regclass, relowner
       from pg_class where relkind = 'S'

@@ -11,11 +11,24 @@ select count(*) = 0 as is_missing, coalesce(min(pg_get_userbyid(datdba)), '') as
 select '{"exists": false}';
 \else
 \connect :"database"
+select case when :'act' in ('create', 'apply') and count(*) = 0
+    then 'this image does not contain the extension ' || :'extension' else '' end as why,
+  :'act' in ('create', 'apply') and min(installed_version) is null as creates,
+  -- PostgreSQL does not trust these, but they give no access to files or to other databases.
+  :'extension' in ('bloom', 'earthdistance', 'pg_cron', 'pg_stat_statements', 'pgaudit', 'postgis',
+    'postgis_raster', 'vector') as is_allowed
+  from pg_available_extensions where name = :'extension' \gset
+\ir ../accounts/refuse.sql
+\if :is_allowed
+\if :creates
+\ir create-untrusted.sql
+\endif
+\else
 set role :"owner";
 select format('create extension %I schema %I', name, coalesce(schema, 'public'))
   from pg_available_extensions left join pg_available_extension_versions using (name)
-  where :'act' in ('create', 'apply') and name = :'extension' and version = default_version
-  and installed_version is null \gexec
+  where :'creates' and name = :'extension' and version = default_version \gexec
+\endif
 select format('drop extension %I', extname)
   from pg_extension where :'act' = 'drop' and extname = :'extension' and oid::text = :'id' \gexec
 select coalesce((select json_build_object('exists', true, 'id', oid::text)

@@ -1,0 +1,146 @@
+// Logical replication slots that survive a leader change, by PostgreSQL's slot synchronization.
+//
+// The health verb keeps this configured, because it depends on which followers are connected and on
+// the slots that clients create.
+
+package main
+
+import (
+	"fmt"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+)
+
+const (
+	slotSyncFile = "slots.conf"
+	// slotQueryTimeout leaves time for the rest of a health check.
+	slotQueryTimeout = time.Second
+)
+
+func isLogicalReplicationEnabled() bool { return setting("logical_replication") == "true" }
+
+func maintainSlotSync(req request, seen observation) error {
+	switch {
+	case seen.standby:
+		// Only the synchronization can drop a synchronized slot, so it continues while one exists.
+		isNeeded := isLogicalReplicationEnabled() || len(liveData().logicalSlots()) > 0
+		if isNeeded && seen.follows && req.link.allowsWrites() {
+			return setSlotSync("sync_replication_slots = on\nhot_standby_feedback = on\n")
+		}
+	case isLogicalReplicationEnabled() && len(req.peers) > 0:
+		if slots, isEnough := standbySlots(req.peers, seen.status); isEnough {
+			if err := setSlotSync("synchronized_standby_slots = '" + slots + "'\n"); err != nil {
+				return err
+			}
+		}
+		return enableFailover()
+	}
+	return setSlotSync("")
+}
+
+func setSlotSync(config string) error {
+	if config == readOptional(inRunDir(slotSyncFile)) {
+		return nil
+	}
+	if err := replaceFile(inRunDir(slotSyncFile), config); err != nil {
+		return err
+	}
+	readProcess(liveData().postmasterPID()).signal(syscall.SIGHUP)
+	return nil
+}
+
+// standbySlots lists the followers that must have a change before a consumer receives it.
+// PostgreSQL waits for all of them, so it omits those that are disconnected. isEnough is false if
+// the remaining ones could not acknowledge a commit: a failover might then lose the change.
+func standbySlots(peers []member, status row) (list string, isEnough bool) {
+	var slots []string
+	for _, peer := range peers {
+		if peer.state == "joined" && slices.Contains(strings.Fields(status["standbys"]), peer.id) {
+			slots = append(slots, slotName(peer))
+		}
+	}
+	return strings.Join(slots, ","), uint64(len(slots)) >= parseNumber(status["acks_needed"])
+}
+
+// enableFailover makes one slot a failover slot, for clients that do not request this themselves.
+// PostgreSQL alters only an idle slot, so a streaming consumer is disconnected once.
+func enableFailover() error {
+	if len(liveData().logicalSlots()) == 0 {
+		return nil
+	}
+	// The slots of a subscription's initial table copies are short-lived.
+	slot, err := query(slotQueryTimeout, `select slot_name, active_pid from pg_replication_slots
+  where slot_type = 'logical' and not failover and not temporary and invalidation_reason is null
+    and confirmed_flush_lsn is not null and slot_name !~ '^pg_\d+_sync_'
+    and (not active or active_pid in (select pid from pg_stat_replication))
+  order by random() limit 1`)
+	if err != nil || slot["slot_name"] == "" {
+		return err
+	}
+	if consumer, err := strconv.Atoi(slot["active_pid"]); err == nil {
+		// The command below is waiting by then, and takes the slot before the consumer returns.
+		time.AfterFunc(slotQueryTimeout/4, func() { readProcess(consumer).signal(syscall.SIGTERM) })
+	}
+	_, err = queryOn(slotQueryTimeout,
+		fmt.Sprintf("ALTER_REPLICATION_SLOT %q (FAILOVER true)", slot["slot_name"]),
+		"dbname=postgres replication=database")
+	return err
+}
+
+// slotsAtRisk lists the leader's logical slots that some follower could not continue.
+func slotsAtRisk(req request, seen observation) []string {
+	slots := liveData().logicalSlots()
+	if len(req.peers) == 0 {
+		return nil
+	}
+	if len(slots) == 0 || !isLogicalReplicationEnabled() || seen.probeErr != nil {
+		return slots
+	}
+	missing := make([][]string, len(req.peers))
+	var queries sync.WaitGroup
+	for i, peer := range req.peers {
+		if peer.state != "joined" {
+			continue
+		}
+		queries.Add(1)
+		go func(i int, host string) {
+			defer queries.Done()
+			follower := req.conninfoAs(replicationUser) + conninfo(" host="+host)
+			synchronized, _ := usableSlotsOn(req, follower, "synced") // none if it is unreachable
+			missing[i] = without(slots, synchronized)
+		}(i, peer.host)
+	}
+	queries.Wait()
+	atRisk := slices.Concat(missing...)
+	slices.Sort(atRisk)
+	return slices.Compact(atRisk)
+}
+
+// usableSlotsOn lists another member's valid, persistent logical slots that match a condition.
+func usableSlotsOn(req request, server conninfo, condition string) ([]string, error) {
+	// A leader has no passfile: fence removed it.
+	passfile, err := os.CreateTemp(os.Getenv("DB_SCRATCH"), passFile)
+	if err != nil {
+		return nil, err
+	}
+	defer passfile.Close()
+	_, err = passfile.WriteString(req.passfileLine(replicationUser, "replication/current"))
+	if err != nil {
+		return nil, err
+	}
+	server += conninfo(" passfile=" + passfile.Name())
+	psql := server.psqlArguments(`select slot_name from pg_replication_slots
+  where slot_type = 'logical' and not temporary and invalidation_reason is null and ` + condition)
+	names, err := run("timeout", append([]string{fmt.Sprint(slotQueryTimeout), "psql"}, psql...)...)
+	return lines(names), err
+}
+
+func without(names, excluded []string) []string {
+	isExcluded := func(name string) bool { return slices.Contains(excluded, name) }
+	return slices.DeleteFunc(slices.Clone(names), isExcluded)
+}
