@@ -58,6 +58,11 @@ func promote(req request) (done result, err error) {
 	if err := touch(inRunDir(wasLeaderFile)); err != nil {
 		return done, err
 	}
+	if readOptional(inRunDir(upstreamFile)) == fencedConfig { // It overrides the user's settings.
+		if err := setUpstream(noUpstream); err != nil {
+			return done, err
+		}
+	}
 	if err := createBallast(req); err != nil { // Before clients take the space.
 		logf("cannot reserve disk space for the next promotion: %v", err)
 	}

@@ -18,11 +18,14 @@ const (
 // beforeStart prepares the data directory for a start as a standby, whatever it was before.
 func beforeStart(request) error {
 	data := liveData()
-	for _, stale := range []string{socketFile, socketFile + ".lock", "accounts", slotSyncFile,
+	for _, stale := range []string{socketFile, socketFile + ".lock", "accounts",
 		quorumFile, asyncFile, receivedFile, resumeFile, unloggedResetFile, crashRecoveryFile} {
 		if err := removeAll(inRunDir(stale)); err != nil {
 			return err
 		}
+	}
+	if err := touch(inRunDir(slotSyncFile)); err != nil { // Empties it.
+		return err
 	}
 	starts := parseNumber(readOptional(inRunDir(startCountFile))) + 1
 	if err := replaceFile(inRunDir(startCountFile), fmt.Sprint(starts)); err != nil {

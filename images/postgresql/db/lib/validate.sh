@@ -13,7 +13,7 @@ trial() {
 # reject_with_log: ends the verb with the first problem of the last trial, and its details.
 reject_with_log() {
   reject "PostgreSQL rejects the settings: $(
-    grep -Ev 'LOG:  (starting PostgreSQL|listening on|database system is|hostssl)' "$trial/log" |
+    grep -Ev 'LOG:  (starting PostgreSQL|listening on|database system is|hostssl|skipping)' "$trial/log" |
       sed -E "s/^.*[A-Z]:  //; s|$DB_SCRATCH/||; /contains errors$/d" | head -n 3
   )"
 }
@@ -23,6 +23,7 @@ effective() { trial -C "$1"; }
 validate_settings() {
   trial=$DB_SCRATCH/trial
   rm -rf "$trial" && mkdir "$trial" && cp -r /db/template/. "$trial"
+  mkdir "$trial/base" "$trial/pg_notify" "$trial/pg_stat_tmp" "$trial/pg_tblspc"
   validate_own_settings
   effective port > /dev/null || reject_with_log
   validate_libraries
@@ -30,18 +31,29 @@ validate_settings() {
   validate_memory
   validate_disk
   validate_start
+  validate_compatibility
+  rm -r "$trial"
+}
+
+# Values that PostgreSQL accepts, but with which Backlot cannot operate it.
+validate_compatibility() {
   if is_set log_min_messages; then
-    case $(postgres -D "$DB_SCRATCH" -C log_min_messages) in log | fatal | panic)
+    case $(postgres -D "$DB_SCRATCH" -C log_min_messages 2> /dev/null) in log | fatal | panic)
       reject "log_min_messages must be error or more verbose, because Backlot uses the errors in \
 the log to disconnect writers from followers"
       ;;
     esac
   fi
-  if $is_logical && is_set hot_standby_feedback &&
-    [ "$(effective hot_standby_feedback)" = off ]; then
-    reject "logical_replication needs hot_standby_feedback to synchronize slots. Remove one of them"
+  if is_set transaction_timeout; then
+    timeout=$(effective transaction_timeout)
+    [ "$timeout" = 0 ] || [ "$timeout" -ge 5000 ] || reject "transaction_timeout must be 0 or at \
+least 5s, because it also limits the logins of health checks and replication. For a lower value, \
+use ALTER ROLE app SET transaction_timeout"
   fi
-  rm -r "$trial"
+  if $is_logical && is_set hot_standby_feedback; then
+    [ "$(effective hot_standby_feedback)" = on ] || reject "logical_replication needs \
+hot_standby_feedback to synchronize slots. Remove one of the two settings"
+  fi
 }
 
 # The settings that the image interprets. Authentication without a password is not accepted, and
