@@ -169,10 +169,9 @@ config:
   max_connections: {type: integer, apply: restart, default: 100, minimum: 10, maximum: 262143,
     raiseFirstOn: followers, description: Maximum number of client connections}
   max_locks_per_transaction: {type: integer, apply: restart, default: 64, minimum: 10,
-    maximum: 2147483647, raiseFirstOn: followers,
-    description: Average number of object locks per transaction}
+    raiseFirstOn: followers, description: Average number of object locks per transaction}
   max_prepared_transactions: {type: integer, apply: restart, default: 0, minimum: 0,
-    maximum: 262143, raiseFirstOn: followers,
+    raiseFirstOn: followers,
     description: Maximum number of transactions that are prepared for two-phase commit}
   max_replication_slots: {type: integer, apply: restart, default: 20, minimum: 20,
     description: "Maximum number of replication slots, of which Backlot needs up to ten"}
@@ -182,7 +181,7 @@ config:
     raiseFirstOn: followers, description: Maximum number of replication connections}
   max_wal_size: {type: native, apply: live, default: 1/8 of the volume,
     description: WAL size that triggers a checkpoint}
-  max_worker_processes: {type: integer, apply: restart, default: 8, minimum: 4, maximum: 262143,
+  max_worker_processes: {type: integer, apply: restart, default: 8, minimum: 4,
     raiseFirstOn: followers, description: Maximum number of background workers}
   min_wal_size: {type: native, apply: live, default: 128MB,
     description: WAL that is recycled instead of removed}
