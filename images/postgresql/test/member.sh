@@ -52,6 +52,9 @@ allow_logical() {
 }
 # changes OPTION…: a logical decoding client that does not request a failover slot.
 changes() { PGPASSWORD=secret pg_recvlogical -h 127.0.0.1 -U app -d app -S events "$@"; }
+stop_consumer() {
+  grep -las '^pg_recvlogical' /proc/[0-9]*/cmdline | cut -d / -f 3 | xargs -r sh -c 'kill "$@"' -
+}
 launch() {
   ok render
   cp $DB_SCRATCH/*.conf /run/db
