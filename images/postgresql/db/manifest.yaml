@@ -116,9 +116,9 @@ passThrough:
   apply: live
   reserved: [
     # Files, programs and the directives of postgresql.conf
-    "include*", "*_file", "*_directory", "*_directories", "*_command", "*.command", "*_path",
-    archive_library, archive_mode, "basic_archive.*", extension_destdir, jit_provider,
-    krb_server_keyfile, ssl_crl_dir,
+    "include*", "*_file", "*_directory", "*_directories", "*_command", "*.command",
+    archive_library, archive_mode, "basic_archive.*", dynamic_library_path, extension_control_path,
+    extension_destdir, jit_provider, krb_server_keyfile, ssl_crl_dir,
     # Listeners
     "bonjour*", listen_addresses, port, ssl, "unix_socket_*",
     # Replication and recovery
