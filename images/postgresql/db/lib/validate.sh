@@ -12,8 +12,9 @@ trial() {
 }
 # reject_with_log: ends the verb with the first problem of the last trial, and its details.
 reject_with_log() {
+  routine='starting PostgreSQL|listening on|database system is|hostssl|skipping'
   reject "PostgreSQL rejects the settings: $(
-    grep -Ev 'LOG:  (starting PostgreSQL|listening on|database system is|hostssl|skipping)' "$trial/log" |
+    grep -Ev "LOG:  ($routine)" "$trial/log" |
       sed -E "s/^.*[A-Z]:  //; s|$DB_SCRATCH/||; /contains errors$/d" | head -n 3
   )"
 }
