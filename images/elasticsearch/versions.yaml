@@ -1,2 +1,3 @@
 # Engine versions, oldest first. The last one is the default. See ../README.md.
-- {version: "8.19", tier: Preview}
+- {version: "8.18", tier: Preview, args: {VERSION: 8.18.0}}
+- {version: "8.19", tier: Preview, args: {VERSION: 8.19.21}}
