@@ -134,6 +134,12 @@ pub enum SettingError {
     /// An administrator has denied the setting.
     #[error("this setting is listed in spec.settings.deny of the DatabaseClass. Remove it")]
     Denied,
+    /// The value would make the agent insert one of the cluster's secrets.
+    #[error(
+        "a value cannot contain `{}`. Remove it",
+        crate::layout::SECRET_PLACEHOLDER
+    )]
+    SecretPlaceholder,
     /// The value does not parse.
     #[error("`{value}` is not {expected}")]
     Type {
@@ -188,6 +194,10 @@ impl Setting {
                 value: value.to_owned(),
                 allowed: self.allowed.clone(),
             });
+        }
+        // The agent would replace it in a rendered file, and the engine would show the value.
+        if value.contains(crate::layout::SECRET_PLACEHOLDER) {
+            return Err(SettingError::SecretPlaceholder);
         }
         let type_error = |expected| {
             Err(SettingError::Type {
@@ -448,6 +458,14 @@ mod tests {
                 .check("two\nlines")
                 .is_err()
         );
+    }
+
+    #[test]
+    fn a_value_cannot_refer_to_a_secret() {
+        for kind in [SettingType::String, SettingType::Native] {
+            let checked = setting(kind, None, None).check("x ${secret:admin}");
+            assert_eq!(checked, Err(SettingError::SecretPlaceholder));
+        }
     }
 
     #[test]

@@ -1,6 +1,8 @@
 //! Paths, ports and names inside a member's container. They are the contract between the operator's
 //! pod template and the agent.
 
+/// Start of `${secret:NAME}`, which the agent replaces in the files of `render` (SPEC.md §5.1).
+pub const SECRET_PLACEHOLDER: &str = "${secret:";
 /// Directory with the agent's binary, an emptyDir that the init container fills.
 pub const AGENT_DIR: &str = "/backlot/agent";
 /// The agent's binary, first process of the engine container.

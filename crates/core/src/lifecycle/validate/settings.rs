@@ -35,6 +35,7 @@ pub(super) fn are_known_and_valid(draft: &Draft<'_>) -> Vec<Refusal> {
             | SettingError::Reserved
             | SettingError::Restricted
             | SettingError::Denied
+            | SettingError::SecretPlaceholder
             | SettingError::Type { .. }
             | SettingError::Range { .. }
             | SettingError::NotAllowed { .. } => String::new(),

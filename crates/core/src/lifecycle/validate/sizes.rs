@@ -142,8 +142,8 @@ pub(super) fn lower_memory_holds_the_data(draft: &Draft<'_>) -> Vec<Refusal> {
             .max()?;
         let (field, text) = (&part.memory.field, part.memory.value.text());
         let message = format!(
-            "{field}: {text} refused: the current data needs at least {}, or the engine would \
-             evict data or reject writes. Use a higher limit, or delete data first",
+            "{field}: {text} refused: the current data needs at least {} with the current \
+             settings. Use a higher limit, or first delete data or lower the memory settings",
             format_bytes(needed)
         );
         (desired < needed).then(|| refuse(Reason::MemoryTooSmall, message))
