@@ -100,7 +100,7 @@ impl PullSecretRef {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ClassVersion {
-    /// Name that a Database uses in `spec.version`, for example "15" or "15.18".
+    /// Name that a Database uses in `spec.version`, for example "18" or "18.6".
     #[schemars(length(min = 1, max = 63))]
     pub version: String,
     /// Container image reference. A tag is resolved once and pinned by digest. Changing the
