@@ -1,16 +1,19 @@
-standard: "0.11"
+standard: "0.13"
 engine: rabbitmq
-version: 3.10.8
+version: 4.2.5
 components:
   - {name: data, leader: none, members: {min: 1, default: 3, max: 9, odd: true},
-     minimumMemoryBytes: 402653184}
-# Applies to publisher confirms on quorum queues, the default type. See README.md for other types.
-durability: [{level: Quorum, confirms: flushed}]
+     minimumMemoryBytes: 536870912}
+# Describes the default queue type, classic, which has one replica. Quorum queues guarantee more.
+durability: [{level: Async, confirms: received}]
 membership: {quorum: true}
 ports:
   - {name: amqp, port: 5672, purpose: client}
   - {name: amqps, port: 5671, purpose: client}
-  - {name: management, port: 15671, purpose: admin} # and 15672 while plaintext is allowed
+  - {name: mqtts, port: 8883, purpose: client} # and 1883 while plaintext is allowed
+  - {name: stomps, port: 61614, purpose: client} # and 61613
+  - {name: streams, port: 5551, purpose: client} # and 5552
+  - {name: management, port: 15671, purpose: admin} # and 15672
   - {name: metrics, port: 15692, purpose: metrics}
   - {name: epmd, port: 4369, purpose: peer}
   - {name: distribution, port: 25672, purpose: peer}
@@ -23,28 +26,26 @@ metrics:
     - {title: Connections, metric: rabbitmq_connections}
     - {title: Memory, metric: rabbitmq_process_resident_memory_bytes, unit: bytes}
 volumes: [{name: data, path: /data}]
-secrets: [{name: app, rotation: overlap}, {name: admin, rotation: overlap}, {name: cookie}]
+secrets: [{name: app, rotation: cutover}, {name: admin, rotation: cutover}, {name: peer}]
 binding:
   type: rabbitmq
   port: amqp
   username: app
   passwordSecret: app
-  database: /
-  uri: "amqp://{username}:{password}@{host}:{port}/%2F"
+  database: "%2F" # the virtual host /, as URIs encode it
+  uri: "amqp://{username}:{password}@{host}:{port}/{database}"
   extra: {hosts: "{hosts}"}
 tls:
   port: amqps
-  uri: "amqps://{username}:{password}@{host}:{port}/%2F"
-  # Replacing a connection between two running members would cause a partition.
-  restarts: [Preferred]
+  uri: "amqps://{username}:{password}@{host}:{port}/{database}"
+  restarts: [Allowed, Required] # RabbitMQ opens its listeners at startup.
 accounts:
-  overlap: native
-  reserved: [admin, app, guest]
+  overlap: twinUser
+  reserved: [admin, app, backlot, guest]
   grants:
-    - {kind: exchanges, access: [Read, Write, Own], patterns: true, workload: workload,
-       description: "Exchanges in /, such as shop.*. Read binds, Write publishes, Own declares"}
-    - {kind: queues, access: [Read, Write, Own], patterns: true, workload: workload,
-       description: "Queues in /, e.g. shop.*. Read consumes and purges, Write binds, Own declares"}
+    - {kind: resources, access: [Read, Write, Own], patterns: true, workload: "workload*",
+       description: "Exchanges and queues in the virtual host /, such as shop.*. Read consumes and
+         purges, Write publishes, Own declares and deletes"}
     - {kind: database, access: [Read, Write, Own],
        description: Another virtual host with all its exchanges and queues. Own creates it}
 refusals:
@@ -53,76 +54,85 @@ refusals:
   certificate: [certificate verify failed]
 objects:
   vhost:
-    description: An additional virtual host for the user app. Its default queue type is quorum
+    description: An additional virtual host for the user app
     config:
+      default-queue-type: {type: string, enum: [classic, quorum, stream],
+                           description: Type of queues that are declared without x-queue-type}
       max-connections: {type: integer, minimum: -1,
                         description: Cluster-wide connection limit; -1 means unlimited}
       max-queues: {type: integer, minimum: -1, description: Queue limit; -1 means unlimited}
   policy:
-    description: A queue policy, named NAME (in /) or VHOST.NAME. Requires pattern and a setting
+    description: A policy, named NAME (in /) or VHOST.NAME. Requires pattern and a policy key
     config:
-      pattern: {type: string, description: Regular expression that matches queue names}
+      pattern: {type: string, description: Regular expression that matches queue or exchange names}
       priority: {type: integer, description: The matching policy with the highest priority applies}
-      message-ttl: {type: duration, description: Time after which a message expires}
-      max-length: {type: integer, minimum: 0, description: Maximum number of ready messages}
-      max-length-bytes: {type: bytes, description: Maximum size of ready messages or of a stream}
-      overflow: {type: string, enum: [drop-head, reject-publish],
-                 description: Whether a full queue drops its oldest message or refuses new ones}
-      delivery-limit: {type: integer, minimum: 0,
-                       description: Maximum number of redeliveries from a quorum queue}
-      dead-letter-exchange: {type: string, description: Exchange for dropped or rejected messages}
+      apply-to: {type: string, description: "Objects to match (default: queues)",
+                 enum: [queues, classic_queues, quorum_queues, streams, exchanges, all]}
+    passThrough: {}
 # Startup includes waiting for the other members.
 startup: {maxSeconds: 3600}
 stop: {sequence: [{signal: SIGTERM, seconds: 60}]}
 security: {uid: 10001}
-# A shard is a queue or a stream.
 backup:
-  methods: [{name: messages, consistency: perShard, containsSecrets: false}]
+  # `sample`, because the messages in classic and quorum queues are not included (ADR 50).
+  methods: [{name: definitions-and-streams, consistency: sample, containsSecrets: true}]
   restoreSpaceFactor: 2
-verbs: {found: {engine: running, long: true}, pre-stop: {timeoutSeconds: 60}}
+upgrade:
+  ranges:
+    - {from: "4.1", pointOfNoReturn: firstMember,
+       why: RabbitMQ does not support downgrading a node after it has run a newer release series}
+  forbids: [membership]
+verbs:
+  found: {engine: running, long: true, timeoutSeconds: 86400} # loads a restored backup
+  join: {timeoutSeconds: 300}
+  leave: {timeoutSeconds: 300}
+  forget: {timeoutSeconds: 300}
+  rebalance: {timeoutSeconds: 120}
+  reconfigure: {timeoutSeconds: 90}
+  post-start: {timeoutSeconds: 120}
+  membership: {timeoutSeconds: 30}
+  can-disrupt: {timeoutSeconds: 30}
 links:
-  peer: {mechanism: exchange federation, port: 5673, lagUnit: messages, selects: exchanges}
   instead:
-    Mirror: RabbitMQ cannot replicate consumption. Use a Peer link and limit the standby's queues.
-    Stretch: A RabbitMQ cluster requires a local network. Use a Peer link.
+    Mirror: RabbitMQ cannot replicate consumption. Use its federation or shovel plugin.
+    Peer: Add rabbitmq_federation to the setting plugins, and define an upstream on each side.
+    Stretch: A RabbitMQ cluster requires a local network. Use its federation or shovel plugin.
 config:
-  vm_memory_high_watermark.absolute: {type: bytes, apply: live, minimum: 201326592,
-    default: three fifths of the memory,
-    description: Memory use above which publishers are blocked. At most 70% of the member's memory.}
-  disk_free_limit.absolute: {type: bytes, apply: live, minimum: 16777216,
-    default: "a tenth of the volume, at most 2Gi; more for large logs",
-    description: Free disk space below which publishers are blocked. At most half of the volume.}
-  heartbeat: {type: integer, apply: live, default: 60, example: "30", minimum: 0, maximum: 3600,
-    description: Heartbeat timeout proposed to clients in seconds. 0 disables heartbeats.}
-  channel_max: {type: integer, apply: live, default: 2047, minimum: 1, maximum: 65535,
-    description: Maximum number of channels per connection.}
-  frame_max: {type: integer, apply: live, default: 131072, minimum: 4096, maximum: 1048576,
-    description: Maximum frame size in bytes.}
-  max_message_size: {type: bytes, apply: live, default: 128Mi, minimum: 1024, maximum: 536870912,
-    description: Maximum message size.}
-  consumer_timeout: {type: duration, apply: live, default: 30min, minimum: 60000,
-    description: Time a consumer has to acknowledge a delivery before its channel is closed.}
-  connection_max: {type: integer, default: no limit, minimum: 100, maximum: 60000,
-    description: Maximum number of connections per member.}
-  tcp_listen_options.backlog: {type: integer, default: 128, example: "256", minimum: 16,
-    maximum: 65535, description: Maximum number of connections waiting to be accepted.}
-  queue_leader_locator: {type: string, default: balanced, enum: [client-local, balanced],
-    description: Places a new queue's leader on the client's member or the one with fewest leaders.}
-  raft.wal_max_size_bytes: {type: bytes, minimum: 1048576, maximum: 1073741824,
-    default: "a sixteenth of the memory, at most 512Mi",
-    description: "Size of the quorum queue WAL, also held in memory. At most 25% of the memory."}
-  raft.segment_max_entries: {type: integer, default: 4096, minimum: 128, maximum: 65535,
-    description: Entries per quorum queue segment file. Lower it for large messages.}
-  collect_statistics_interval: {type: duration, default: 5s, minimum: 1000, maximum: 300000,
-    description: Interval between statistics collections.}
-  prometheus.return_per_object_metrics: {type: boolean, default: false,
-    description: Exports metrics per queue and connection. Scrapes are slow with thousands of them.}
-  log.console.level: {type: string, default: info, enum: [error, warning, info],
-    description: Server log level.}
-  log.connection.level: {type: string, default: info, enum: [error, warning, info],
-    description: Log level for connection events.}
-  plugins: {type: string, default: "", description: "Comma-separated plugins to enable in addition
-    to management and prometheus. Supported:
-    consistent_hash_exchange, event_exchange, federation, federation_management,
-    jms_topic_exchange, random_exchange, recent_history_exchange, sharding, shovel,
-    shovel_management, top."}
+  default_queue_type: {type: native, default: classic, example: quorum,
+    description: "Type of queues that are declared without x-queue-type: classic, quorum or stream.
+      Classic queues are not replicated."}
+  disk_free_limit.absolute: {type: native, apply: live, example: 64MiB,
+    default: "a tenth of the volume, at most 2GiB; more for large WAL files",
+    description: Free disk space below which publishers are blocked.}
+  net_ticktime: {type: integer, default: 20,
+    description: Seconds after which an unresponsive member is considered down.}
+  plugins: {type: string, default: "rabbitmq_mqtt,rabbitmq_stomp,rabbitmq_stream",
+    description: Comma-separated plugins to enable in addition to management and Prometheus.}
+  raft.wal_max_size_bytes: {type: native, default: "a sixteenth of the memory, at most 512MiB",
+    description: "Size of the quorum queue write-ahead log (WAL), which is also held in memory."}
+  vm_memory_high_watermark.relative: {type: native, apply: live, default: "0.6", example: "0.5",
+    description: Fraction of the memory limit above which publishers are blocked.}
+passThrough:
+  examples: {heartbeat: "30", max_message_size: "33554432"}
+  reserved: [
+    include, listeners.*, "*.listeners.*", distribution.*, erlang.*, cluster_formation.*,
+    cluster_name, "*.data_dir", stream.replication.*, total_memory_available_override_value,
+    disk_free_limit.relative, prevent_startup_if_node_was_reset, load_definitions, definitions.*,
+    management.load_definitions, default_user, default_pass, default_vhost, default_user_tags.*,
+    default_permissions.*, loopback_users*, ssl_options, ssl_options.cert, ssl_options.certfile,
+    ssl_options.key*, ssl_options.password, ssl_options.bypass_pem_cache, tcp_listen_options,
+    "*tcp_listen_options.port", "*tcp_listen_options.fd", management.listener.*,
+    management.tcp.port, management.tcp.ip, management.ssl.port, management.ssl.ip,
+    management.ssl.certfile, management.ssl.keyfile, management.ssl.password,
+    management.path_prefix, management.disable_basic_auth, management.oauth_disable_basic_auth,
+    management.restrictions.quorum_queue_replica_operations.*, prometheus.path,
+    prometheus.tcp.listener, prometheus.tcp.port, prometheus.tcp.ip, prometheus.ssl.*,
+    prometheus.authentication.*, log.console, log.dir, log.file*, log.*.file, log.journald*,
+    management.http_log_dir, "*proxy_protocol", ssl_options.fail_if_no_peer_cert,
+    management.ssl.fail_if_no_peer_cert, credential_validator.*]
+  restricted: [
+    auth_*, http_dispatch.*, anonymous_login_*, default_users.*, "*ssl_cert_*", trust_store.*,
+    mqtt.allow_anonymous, stomp.default_user, stomp.default_pass, stomp.implicit_connect,
+    management.oauth_*, motd_file, "*.cacertfile", "*.dhfile", ssl_options.crl_*,
+    ssl_allow_poodle_attack, log.syslog*, log.exchange*, cluster_partition_handling*,
+    quorum_queue.continuous_membership_reconciliation.auto_remove, tracing.*, aws.*]

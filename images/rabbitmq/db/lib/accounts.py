@@ -1,0 +1,143 @@
+"""The verbs `account` and `rotate-secret`.
+
+A RabbitMQ user has one password, so an account consists of the users NAME_a and NAME_b.
+"""
+
+import os
+import re
+
+import broker
+import sdk
+from broker import api, get, put
+from sdk import done, env, later
+
+TAG = "backlot-account"
+GENERATION = "backlot-accounts-generation"
+PERMISSIONS = {"Read": ["read"], "Write": ["read", "write"], "Own": ["read", "write", "configure"]}
+# These exchanges carry the broker's log, its events, and traces of all messages.
+NOT_INTERNAL = r"(?!amq\.rabbitmq\.)"
+
+
+def pattern_regex(pattern):
+    # A wildcard does not match `amq.`, because amq.default routes to every queue.
+    guard = "" if pattern.startswith("amq.") else r"(?!amq\.)"
+    return guard + ".*".join(map(re.escape, pattern.split("*")))
+
+
+def permissions_of(account):
+    """Returns the regular expressions for configure, write and read, by virtual host."""
+    vhosts = {}
+    for grant in account.get("grants", []):
+        is_vhost = grant["kind"] == "database"
+        vhost, regex = (grant["name"], ".*") if is_vhost else ("/", pattern_regex(grant["name"]))
+        choices = vhosts.setdefault(vhost, {name: set() for name in broker.FULL_ACCESS})
+        for name in PERMISSIONS[grant["access"]]:
+            choices[name].add(regex)
+    return {
+        vhost: {
+            name: rf"(?s)\A{NOT_INTERNAL}({'|'.join(sorted(regexes))})\z" if regexes else "^$"
+            for name, regexes in choices.items()
+        }
+        for vhost, choices in vhosts.items()
+    }
+
+
+def passwords_of(account):
+    """Returns the password of each of the account's users."""
+    passwords = {}
+    for slot in "ab":
+        path = f"{env['DB_SECRETS']}/account.{account['username']}/{slot}"
+        if os.path.exists(path):
+            with open(path) as file:
+                passwords[f"{account['username']}_{slot}"] = file.read().strip()
+    return passwords
+
+
+def claim_generation():
+    """Prevents a member with an outdated list of accounts from reverting a newer one."""
+    stored = (get("global-parameters", GENERATION) or {}).get("value", {})
+    newest = stored["generation"] if stored.get("cluster") == env["DB_CLUSTER_UID"] else 0
+    generation = int(env.get("DB_PARAM_GENERATION") or newest)
+    if generation < newest:
+        later("waiting for this member to receive the latest DatabaseAccount configuration")
+    if generation > newest:
+        value = {"cluster": env["DB_CLUSTER_UID"], "generation": generation}
+        put("global-parameters", GENERATION, value=value)
+
+
+def reconcile_user(name, existing, password, wanted):
+    is_changed = not existing or not broker.has_password(existing, password)
+    if is_changed:
+        put("users", name, **broker.user_definition(password, [TAG]))
+    present = {
+        row["vhost"]: {key: row[key] for key in broker.FULL_ACCESS}
+        for row in get("users", name, "permissions") or []
+    }
+    outdated = [vhost for vhost in present if present[vhost] != wanted.get(vhost)]
+    for vhost in outdated:
+        api("DELETE", "permissions", vhost, name)
+    if outdated or present.keys() != wanted.keys() and existing:
+        # RabbitMQ does not authorize existing consumers again. The second condition covers a call
+        # that was interrupted after it deleted the permissions.
+        api("DELETE", "connections", "username", name)
+    for vhost, permissions in wanted.items():
+        if present.get(vhost) != permissions:
+            put("permissions", vhost, name, **permissions)
+    return is_changed or present != wanted
+
+
+def reconcile_account(account, users, refused):
+    name, wanted, is_changed = account["username"], permissions_of(account), False
+    passwords = passwords_of(account)
+    for user in passwords:
+        if user in users and TAG not in users[user]["tags"]:
+            refused[name] = f"an unmanaged RabbitMQ user {user} already exists. Choose another name"
+            return False
+    grants = account.get("grants", [])
+    owned = {it["name"] for it in grants if (it["kind"], it["access"]) == ("database", "Own")}
+    for vhost in [vhost for vhost in wanted if not get("vhosts", vhost)]:
+        if vhost in owned:
+            put("vhosts", vhost)
+            is_changed = True
+        else:
+            refused[name] = f"there is no virtual host {vhost}. Grant Own access to create it"
+            del wanted[vhost]
+    for user, password in passwords.items():
+        is_changed |= reconcile_user(user, users.get(user), password, wanted)
+    return is_changed
+
+
+def account():
+    if not broker.is_member():
+        done(output={"refused": {}})  # The accounts arrive with the cluster's metadata.
+    accounts = [it for it in sdk.request().get("accounts", []) if not it.get("drop")]
+    users = {user["name"]: user for user in get("users")}
+    managed = {name for name, user in users.items() if TAG in user["tags"]}
+    if accounts or managed:
+        claim_generation()
+    obsolete = managed - {user for it in accounts for user in passwords_of(it)}
+    for name in obsolete:
+        api("DELETE", "users", name)  # also closes its connections
+    is_changed, refused = bool(obsolete), {}
+    for it in accounts:
+        try:
+            is_changed |= reconcile_account(it, users, refused)
+        except broker.Refused as error:
+            if error.status != 400:
+                raise
+            refused[it["username"]] = str(error)
+    done(is_changed, {"refused": refused})
+
+
+def rotate_secret():
+    params, is_changed = sdk.request()["params"], False
+    if params["phase"] == "add" or not broker.is_member():
+        done()
+    for name in set(params["names"]) & {"app", "admin"}:
+        user, password = get("users", name), sdk.secret(name)
+        if not user or not broker.has_password(user, password):
+            put("users", name, **broker.user_definition(password, broker.BUILT_IN_USERS[name]))
+            is_changed = True
+            if not broker.has_password(get("users", name), password):
+                later(f"the new password of the user {name} has not reached this member yet")
+    done(is_changed)

@@ -1,0 +1,212 @@
+"""Access to RabbitMQ through its HTTP API and its CLI tools."""
+
+import base64
+import fcntl
+import hashlib
+import http.client
+import json
+import os
+import socket
+import ssl
+import subprocess
+from urllib.parse import quote
+
+from sdk import env, fail, secret
+
+DATA = "/data/rabbitmq"
+# Written last by `found` and `join`. Without it, the node may be a blank cluster of its own.
+MEMBER_MARKER = f"{DATA}/member"
+# Exists while `join` or `leave` may have stopped the broker inside the running Erlang VM.
+CHANGING_MARKER = "/run/db/changing"
+# Exists once the broker has finished booting.
+BOOTED_MARKER = "/run/db/booted"
+INTERNAL_USER = "backlot"
+BUILT_IN_USERS = {
+    "app": ["policymaker"],
+    "admin": ["administrator"],
+    INTERNAL_USER: ["administrator", "impersonator"],  # A restore keeps the user_id of messages.
+}
+FULL_ACCESS = {"configure": ".*", "write": ".*", "read": ".*"}
+
+
+class Unavailable(Exception):
+    """The broker did not respond."""
+
+
+class Refused(Exception):
+    """The broker responded with an error."""
+
+    def __init__(self, message, status=None):
+        super().__init__(" ".join(message.split())[:600])
+        self.status = status
+
+
+def derived_secret(purpose):
+    return hashlib.sha256(f"{purpose}:{secret('peer')}".encode()).hexdigest()
+
+
+def built_in_password(user):
+    return derived_secret("api") if user == INTERNAL_USER else secret(user)
+
+
+def password_hash(password, salt=None):
+    """Hashes a password in the format of RabbitMQ's definition files."""
+    salt = salt or os.urandom(4)
+    return base64.b64encode(salt + hashlib.sha256(salt + password.encode()).digest()).decode()
+
+
+def has_password(user, password):
+    stored = user["password_hash"]
+    return stored == password_hash(password, base64.b64decode(stored)[:4])
+
+
+def user_definition(password, tags):
+    algorithm = "rabbit_password_hashing_sha256"
+    return {"password_hash": password_hash(password), "hashing_algorithm": algorithm, "tags": tags}
+
+
+def node_name(host=None):
+    return "rabbit@" + (host or env["DB_SELF_NAME"])
+
+
+def is_member():
+    return os.path.exists(MEMBER_MARKER)
+
+
+def write_file(path, text=""):
+    """Replaces a file atomically and durably."""
+    with open(os.open(path + ".new", os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "w") as file:
+        file.write(text)
+        file.flush()
+        os.fsync(file.fileno())
+    rename(path + ".new", path)
+
+
+def rename(source, target):
+    os.rename(source, target)
+    directory = os.open(os.path.dirname(target), os.O_RDONLY)
+    os.fsync(directory)
+    os.close(directory)
+
+
+def remove_file(path):
+    if os.path.exists(path):
+        os.remove(path)
+
+
+def lock(name):
+    """Holds the named lock until the verb exits."""
+    try:
+        file = os.open(f"/run/db/{name}.lock", os.O_WRONLY | os.O_CREAT, 0o600)
+        fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except BlockingIOError:
+        fail(12, "Busy", "An earlier change to RabbitMQ is still in progress.")
+
+
+def is_listening(port):
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", port)) == 0
+
+
+def uses_tls():
+    return env["DB_TLS"] in ("Preferred", "Required")
+
+
+def tls_file(name):
+    return f"{env['DB_SECRETS']}/tls/{name}"
+
+
+def api(method, *path, body=None, query="", host=None, timeout=25):
+    """Calls the HTTP API of this member, or of `host`. GET and DELETE return None for a 404."""
+    if host and uses_tls():
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        context.load_verify_locations(tls_file("ca.crt"))
+        connection = http.client.HTTPSConnection(host, 15671, timeout=timeout, context=context)
+    else:
+        connection = http.client.HTTPConnection(host or "127.0.0.1", 15672, timeout=timeout)
+    login = f"{INTERNAL_USER}:{built_in_password(INTERNAL_USER)}".encode()
+    headers = {
+        "Authorization": "Basic " + base64.b64encode(login).decode(),
+        "Content-Type": "application/json",
+    }
+    url = "/api/" + "/".join(quote(part, safe="") for part in path)
+    try:
+        content = None if body is None else json.dumps(body)
+        connection.request(method, url + (query and "?" + query), content, headers)
+        response = connection.getresponse()
+        text = response.read().decode()
+    except (OSError, http.client.HTTPException) as error:
+        raise Unavailable(f"{method} {url}: {error}") from error
+    finally:
+        connection.close()
+    if response.status == 404 and method in ("GET", "DELETE"):
+        return None
+    if response.status >= 400:
+        reason = json.loads(text).get("reason") if text.startswith("{") else response.reason
+        raise Refused(f"RabbitMQ rejected {method} {url}: {reason}", response.status)
+    return json.loads(text) if text else None
+
+
+def get(*path, **options):
+    return api("GET", *path, query="disable_stats=true", **options)
+
+
+def put(*path, **body):
+    return api("PUT", *path, body=body)
+
+
+def cli(tool, *arguments, timeout=None):
+    """Runs a CLI tool and returns its output. Each call starts an Erlang VM."""
+    command = [tool, "--quiet", *arguments]
+    try:
+        result = subprocess.run(command, capture_output=True, text=True, timeout=timeout)
+    except subprocess.TimeoutExpired as error:
+        raise Unavailable(f"{' '.join(command)} timed out") from error
+    if result.returncode:
+        raise Refused(f"{' '.join(command)} failed: {result.stderr or result.stdout}")
+    return result.stdout
+
+
+def cluster_nodes(**options):
+    """Returns whether each node of the cluster is running, by node name."""
+    return {node["name"]: node["running"] for node in get("nodes", **options)}
+
+
+def has_quorum(nodes):
+    return 2 * sum(nodes.values()) > len(nodes)
+
+
+def list_queues():
+    """Returns all queues except exclusive ones, which end with their connection."""
+    queues = [queue for queue in get("queues") if not queue["exclusive"]]
+    return sorted(queues, key=lambda queue: (queue["vhost"], queue["name"]))
+
+
+def describe(queue):
+    kind = "stream" if queue["type"] == "stream" else f"{queue['type']} queue"
+    return f"{kind} {queue['name']} in virtual host {queue['vhost']}"
+
+
+def summarize(names):
+    return ", ".join(names[:3]) + (f" and {len(names) - 3} more" if len(names) > 3 else "")
+
+
+def allow_internal_user(vhost):
+    if not get("permissions", vhost, INTERNAL_USER):
+        put("permissions", vhost, INTERNAL_USER, **FULL_ACCESS)
+
+
+def stream_command(command, stream, *arguments):
+    options = ["--formatter", "json"] if command == "stream_status" else []
+    options += ["--vhost", stream["vhost"], "--", stream["name"]]
+    return cli("rabbitmq-streams", command, *options, *arguments)
+
+
+def stream_offsets(stream):
+    """Returns the last offset of each replica by node name, and that of the writer."""
+    rows = json.loads(stream_command("stream_status", stream))
+    offsets = {row["node"]: row["offset"] for row in rows if isinstance(row["offset"], int)}
+    writers = [row["node"] for row in rows if row["role"] == "writer" and row["node"] in offsets]
+    if not writers:
+        raise Unavailable(f"{describe(stream)} has no leader")
+    return offsets, offsets[writers[0]]
