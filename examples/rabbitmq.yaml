@@ -1,4 +1,4 @@
-# A RabbitMQ cluster. Durable queues are quorum queues by default.
+# A RabbitMQ cluster. Only quorum queues and streams are replicated.
 # Applications connect with the Secret messages-binding. See docs/engines/rabbitmq.md.
 apiVersion: backlot.dev/v1beta1
 kind: Database
@@ -7,5 +7,5 @@ metadata:
 spec:
   className: rabbitmq
   members: 3 # 1, 3, 5, 7 or 9
-  resources: {limits: {memory: 448Mi}} # The minimum is 384Mi.
+  resources: {limits: {memory: 512Mi}} # the minimum
   storage: {size: 5Gi}

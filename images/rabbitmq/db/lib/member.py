@@ -138,11 +138,9 @@ def accepts_clients():
 
 
 def join_cluster(peer):
-    # The listeners open only after the join has succeeded.
-    cli("rabbitmqctl", "stop_app")
-    cli("rabbitmqctl", "join_cluster", peer)
+    # The command restarts the broker. If it fails, the node has no virtual host to serve.
     settings.select_listeners(is_open=True)
-    cli("rabbitmqctl", "start_app")
+    cli("rabbitmqctl", "join_cluster", peer)
 
 
 def classic_queues_on(node, queues):

@@ -7,6 +7,7 @@ import os
 import re
 import shutil
 import ssl
+import time
 
 import broker
 import sdk
@@ -194,6 +195,19 @@ def apply_default_queue_type():
     return True
 
 
+def read_limits(wait_for_new_sample):
+    """Returns the limits in bytes, from the node statistics that are sampled every few seconds."""
+    outdated = {None}
+    for _ in range(20):
+        node = broker.api("GET", "nodes", broker.node_name()) or {}
+        if wait_for_new_sample and len(outdated) == 1:
+            outdated.add(node.get("uptime"))
+        if node.get("uptime") not in outdated and "mem_limit" in node:
+            return {DISK_LIMIT: str(node["disk_free_limit"]), MEMORY_LIMIT: str(node["mem_limit"])}
+        time.sleep(1)
+    return {}  # Statistics are disabled or rare.
+
+
 def apply_limits(limits, has_absolute_watermark):
     """Applies the limits. Returns whether they changed, and the values that the broker reports."""
     if os.path.exists(APPLIED_LIMITS):
@@ -211,10 +225,7 @@ def apply_limits(limits, has_absolute_watermark):
         if not has_absolute_watermark:
             broker.cli("rabbitmqctl", "set_vm_memory_high_watermark", limits[MEMORY_LIMIT])
         broker.write_file(LIMITS_FILE, format_conf(limits))
-    status = json.loads(broker.cli("rabbitmqctl", "status", "--formatter", "json"))
-    values = {DISK_LIMIT: str(status["disk_free_limit"])}
-    if "relative" in (watermark := status["vm_memory_high_watermark_setting"]):
-        values[MEMORY_LIMIT] = str(watermark["relative"])
+    values = read_limits(is_changed)
     broker.write_file(APPLIED_LIMITS, json.dumps({"limits": limits, "values": values}))
     return is_changed, values
 

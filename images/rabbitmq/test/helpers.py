@@ -1,0 +1,45 @@
+"""Prepended to the Python snippets of `extra`, which run in a member's container."""
+
+import json
+import ssl
+from base64 import b64encode
+from urllib.request import Request, urlopen
+
+import pika
+
+tls = ssl.create_default_context(cafile="/run/db/secrets/tls/ca.crt")
+tls.check_hostname = False
+
+
+def secret(name):
+    with open(f"/run/db/secrets/{name}/current") as file:
+        return file.read()
+
+
+def login(user="shop_a", password="secret-of-shop", vhost="/"):
+    credentials, options = pika.PlainCredentials(user, password), pika.SSLOptions(tls)
+    server = pika.ConnectionParameters("localhost", 5671, vhost, credentials, ssl_options=options)
+    channel = pika.BlockingConnection(server).channel()
+    channel.confirm_delivery()
+    return channel
+
+
+def app(vhost="/"):
+    return login("app", secret("app"), vhost)
+
+
+def api(method, path, body=None, user="admin", password=None):
+    token = b64encode(f"{user}:{password or secret(user)}".encode())
+    headers = {"Authorization": b"Basic " + token, "Content-Type": "application/json"}
+    data = None if body is None else json.dumps(body).encode()
+    request = Request(f"https://localhost:15671/api/{path}", data, headers, method=method)
+    return json.loads(urlopen(request, context=tls).read() or "null")
+
+
+def refused(action, text="ACCESS_REFUSED"):
+    try:
+        action()
+    except Exception as error:
+        assert text in repr(error), error
+    else:
+        raise AssertionError("not refused")
