@@ -108,7 +108,7 @@ def reconcile_account(account, users, refused):
 
 
 def account():
-    if not broker.is_member():
+    if not broker.is_member() or os.path.exists(broker.CHANGING_MARKER):
         done(output={"refused": {}})  # The accounts arrive with the cluster's metadata.
     accounts = [it for it in sdk.request().get("accounts", []) if not it.get("drop")]
     users = {user["name"]: user for user in get("users")}

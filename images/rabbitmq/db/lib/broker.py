@@ -20,6 +20,7 @@ MEMBER_MARKER = f"{DATA}/member"
 CHANGING_MARKER = "/run/db/changing"
 # Exists once the broker has finished booting.
 BOOTED_MARKER = "/run/db/booted"
+BOOT_DEFINITIONS = "/run/db/definitions.json"
 INTERNAL_USER = "backlot"
 BUILT_IN_USERS = {
     "app": ["policymaker"],
@@ -116,8 +117,28 @@ def tls_file(name):
     return f"{env['DB_SECRETS']}/tls/{name}"
 
 
-def api(method, *path, body=None, query="", host=None, timeout=25):
+def write_built_in_users():
+    users = [
+        {"name": name, **user_definition(built_in_password(name), tags)}
+        for name, tags in BUILT_IN_USERS.items()
+    ]
+    write_file(BOOT_DEFINITIONS, json.dumps({"users": users}))
+
+
+def api(method, *path, **options):
     """Calls the HTTP API of this member, or of `host`. GET and DELETE return None for a 404."""
+    try:
+        return send_request(method, path, **options)
+    except Refused as error:
+        if error.status != 401 or options.get("host"):
+            raise
+    # The internal user was deleted, or replaced by imported definitions of another database.
+    write_built_in_users()
+    cli("rabbitmqctl", "import_definitions", BOOT_DEFINITIONS)
+    return send_request(method, path, **options)
+
+
+def send_request(method, path, body=None, query="", host=None, timeout=25):
     if host and uses_tls():
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         context.load_verify_locations(tls_file("ca.crt"))
@@ -176,9 +197,9 @@ def has_quorum(nodes):
     return 2 * sum(nodes.values()) > len(nodes)
 
 
-def list_queues():
+def list_queues(**options):
     """Returns all queues except exclusive ones, which end with their connection."""
-    queues = [queue for queue in get("queues") if not queue["exclusive"]]
+    queues = [queue for queue in get("queues", **options) if not queue["exclusive"]]
     return sorted(queues, key=lambda queue: (queue["vhost"], queue["name"]))
 
 

@@ -22,6 +22,8 @@ def find_peer(timeout=20):
     for member in other_members():
         try:
             nodes = broker.cluster_nodes(host=member["name"], timeout=timeout)
+            if not broker.get("vhosts", host=member["name"], timeout=timeout):
+                continue  # A new node with the name of an earlier member has not joined yet.
         except (Unavailable, Refused):
             continue
         # While this node is stopped or joining, it can be the one that the quorum lacks.
@@ -155,8 +157,9 @@ def removal_blockers(node, queues):
     return [(describe(queue), reason, hint) for queue in kept[:10]]
 
 
-def refuse_to_delete_queues():
-    if blockers := removal_blockers(node_name(), broker.list_queues()):
+def refuse_to_delete_queues(peer):
+    queues = broker.list_queues(host=peer.partition("@")[2])
+    if blockers := removal_blockers(node_name(), queues):
         if os.path.exists(broker.CHANGING_MARKER):
             cli("rabbitmq-upgrade", "revive")
             broker.remove_file(broker.CHANGING_MARKER)
@@ -168,17 +171,18 @@ def leave():
     peer, nodes = require_peer()
     is_listed = node_name() in nodes
     if is_listed:
-        if broker.is_listening(15672):
-            refuse_to_delete_queues()
+        if broker.is_listening(15672):  # Draining closes this port.
+            refuse_to_delete_queues(peer)
             replicas.move_away(remaining_nodes(nodes))
             broker.write_file(broker.CHANGING_MARKER)
             # Draining also transfers the leadership of the stream coordinator. As one of two
             # members, the coordinator can only be removed by a leader on the other member.
             cli("rabbitmq-upgrade", "drain")
-            refuse_to_delete_queues()
-            cli("rabbitmqctl", "stop_app")
         elif not os.path.exists(broker.CHANGING_MARKER):
-            later("RabbitMQ is not running, so its queues cannot be moved")
+            later("RabbitMQ is stopped or in maintenance mode, so its queues cannot be moved")
+        if nodes[node_name()]:
+            refuse_to_delete_queues(peer)  # A client may have declared one before the drain.
+            cli("rabbitmqctl", "stop_app")
         cli("rabbitmqctl", "--node", peer, "forget_cluster_node", node_name())
         if node_name() in require_peer()[1]:
             sdk.pending("waiting for the other members to remove this node")

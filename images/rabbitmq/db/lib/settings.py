@@ -16,7 +16,6 @@ from sdk import done, env, fail
 CONFIG = "/run/db/conf.d"
 LIMITS_FILE = f"{CONFIG}/limits.conf"
 APPLIED_LIMITS = "/run/db/applied-limits.json"
-BOOT_DEFINITIONS = "/run/db/definitions.json"
 MEMBER_KEY = "/run/db/member.pem"
 DISK_LIMIT = "disk_free_limit.absolute"
 MEMORY_LIMIT = "vm_memory_high_watermark.relative"
@@ -102,7 +101,7 @@ def server_settings(stage):
     values = {
         "cluster_name": env["DB_ENGINE_NAME"],
         "definitions.import_backend": "local_filesystem",
-        "definitions.local.path": BOOT_DEFINITIONS,
+        "definitions.local.path": broker.BOOT_DEFINITIONS,
         "anonymous_login_user": "none",
         "mqtt.allow_anonymous": "false",
         "log.console": "true",
