@@ -7,7 +7,6 @@ import os
 import re
 import shutil
 import ssl
-import time
 
 import broker
 import sdk
@@ -60,8 +59,11 @@ def resource_limits(values):
     wal_space = min(2 * (int(wal) if wal.isdigit() else default_wal_bytes()), volume // 4)
     disk = values.get(DISK_LIMIT, str(max(wal_space, min(volume // 10, 2 * GIB))))
     memory = values.get(MEMORY_LIMIT, "0.6")
-    if not re.fullmatch(r"[0-9]+([kKMGTP]i?B|[KMGTP]i)?", disk):
+    if not (size := re.fullmatch("([0-9]+)(?:([KMGT])(i?)B?)?", disk, re.IGNORECASE)):
         invalid(DISK_LIMIT, "must be a size such as 500MB or 2GiB")
+    # The CLI knows fewer units than rabbitmq.conf, so both receive bytes.
+    exponent = " KMGT".index((size[2] or " ").upper())
+    disk = str(int(size[1]) * (1024 if size[3] else 1000) ** exponent)
     if not re.fullmatch(r"0\.[0-9]+|1\.0", memory):
         invalid(MEMORY_LIMIT, "must be a fraction between 0.0 and 1.0")
     return {DISK_LIMIT: disk, MEMORY_LIMIT: memory}
@@ -194,17 +196,14 @@ def apply_default_queue_type():
     return True
 
 
-def read_limits(wait_for_new_sample):
-    """Returns the limits in bytes, from the node statistics that are sampled every few seconds."""
-    outdated = {None}
-    for _ in range(20):
-        node = broker.api("GET", "nodes", broker.node_name()) or {}
-        if wait_for_new_sample and len(outdated) == 1:
-            outdated.add(node.get("uptime"))
-        if node.get("uptime") not in outdated and "mem_limit" in node:
-            return {DISK_LIMIT: str(node["disk_free_limit"]), MEMORY_LIMIT: str(node["mem_limit"])}
-        time.sleep(1)
-    return {}  # Statistics are disabled or rare.
+def read_limits(is_changed):
+    """Returns the limits in bytes. The HTTP API is cheaper, but lags behind a change."""
+    node = {} if is_changed else broker.api("GET", "nodes", broker.node_name()) or {}
+    disk, memory = node.get("disk_free_limit"), node.get("mem_limit")
+    if disk is None or memory is None:
+        status = json.loads(broker.cli("rabbitmqctl", "status", "--formatter", "json"))
+        disk, memory = status["disk_free_limit"], status["vm_memory_high_watermark_limit"]
+    return {DISK_LIMIT: str(disk), MEMORY_LIMIT: str(memory)}
 
 
 def apply_limits(limits, has_absolute_watermark):
