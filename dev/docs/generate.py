@@ -239,6 +239,7 @@ def features(engine, docs):
         "Tier": engine["versions"][-1]["tier"],
         "Failover": FAILOVER[engine.get("elections", "engine")],
         **{feature: "✓" if value else "–" for feature, value in supported.items()},
+        **({"Backup": "Partial"} if "excludes" in backup.get("methods", [{}])[0] else {}),
         "Cross-cluster": ", ".join(topologies) or "–",
     }
 

@@ -107,6 +107,10 @@ pub struct Method {
     /// Whether the backup contains credentials or their hashes.
     #[serde(default)]
     pub contains_secrets: bool,
+    /// User data that the backup does not contain, such as `queued messages`. It is shown in the
+    /// status of every Database that has backups. Since 0.13.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub excludes: Option<String>,
 }
 
 /// The member that takes a backup.

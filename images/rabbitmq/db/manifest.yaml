@@ -75,7 +75,9 @@ stop: {sequence: [{signal: SIGTERM, seconds: 60}]}
 security: {uid: 10001}
 backup:
   # `sample`, because the messages in classic and quorum queues are not included (ADR 50).
-  methods: [{name: definitions-and-streams, consistency: sample, containsSecrets: true}]
+  methods:
+    - {name: definitions-and-streams, consistency: sample, containsSecrets: true,
+       excludes: the messages in classic and quorum queues}
   restoreSpaceFactor: 2
 upgrade:
   ranges:

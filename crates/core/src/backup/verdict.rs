@@ -167,7 +167,7 @@ fn check_backups(
     subject: Subject<'_>,
     settings: &BackupSettings,
 ) -> Result<String, Refusal> {
-    execution::method(subject)?;
+    let method = execution::method(subject)?;
     let store = facts.store_access.store(&settings.store_name)?;
     let probe = store
         .status
@@ -224,8 +224,11 @@ fn check_backups(
             format!("the backup due at {due} is not complete{why}"),
         ));
     }
+    let excluded = method.excludes.as_ref();
+    let warning = excluded.map(|it| format!("backups do not contain {it}; "));
     Ok(format!(
-        "the last backup completed at {}",
+        "{}the last backup completed at {}",
+        warning.unwrap_or_default(),
         newest.completion_time.0
     ))
 }

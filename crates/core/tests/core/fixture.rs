@@ -56,7 +56,9 @@ impl Fixture {
 
     pub fn of(shape: Shape, mut backup: Value, spec: Value) -> Self {
         let mut image = shape.image();
-        backup["methods"] = json!([{"name": "all", "consistency": "exact"}]);
+        if backup["methods"].is_null() {
+            backup["methods"] = json!([{"name": "all", "consistency": "exact"}]);
+        }
         image.manifest.backup = read(backup);
         let mut world = World::of(image, spec);
         (0..40).for_each(|_| drop(world.step()));

@@ -218,6 +218,20 @@ fn a_failed_restore_is_retried_in_a_pod_with_the_new_memory() {
 }
 
 #[test]
+fn status_names_the_data_that_backups_exclude() {
+    let method = json!({"name": "dump", "consistency": "sample", "excludes": "queued messages"});
+    let spec = json!({"members": 3, "backup": {"storeName": "vault"}});
+    let mut fixture = Fixture::of(Shape::Quorum, json!({"methods": [method]}), spec);
+    fixture.settle();
+    fixture.complete("a", &["a"]);
+    let protected = fixture.world.condition("Protected");
+    assert!(
+        protected.contains("backups do not contain queued messages"),
+        "{protected}"
+    );
+}
+
+#[test]
 fn a_backup_that_does_not_fit_one_volume_protects_nothing() {
     let spec = json!({"members": 3, "backup": {"storeName": "vault"}});
     let mut fixture = Fixture::of(Shape::Quorum, json!({"restoreSpaceFactor": 2}), spec);
