@@ -74,6 +74,8 @@ verbs:
 config:
   appendfsync: {type: string, apply: live, default: everysec, enum: [always, everysec],
     description: How often the append-only file is flushed to disk}
+  auto-aof-rewrite-percentage: {type: integer, apply: live, default: 100, minimum: 10, maximum: 200,
+    description: "Growth of the append-only files, in percent, that triggers a rewrite"}
   busy-reply-threshold: {type: integer, apply: live, default: 5000, minimum: 100, maximum: 10000,
     description: Milliseconds after which a running script causes BUSY replies and can be killed}
   client-output-buffer-limit: {type: native, apply: live,
@@ -113,7 +115,7 @@ passThrough:
     repl-ping-*, repl-rdb-channel, dual-channel-replication-enabled, import-mode,
     # The former name of busy-reply-threshold
     lua-time-limit]
-  restricted: [aof-use-rdb-preamble, no-appendfsync-on-rewrite, propagation-error-behavior,
-    rdb-version-check, rdbchecksum, tls-ciphers, tls-ciphersuites, tls-protocols, "*cpulist",
-    "*mptcp", oom-score-adj*, socket-mark-id]
+  restricted: [aof-use-rdb-preamble, auto-aof-rewrite-min-size, no-appendfsync-on-rewrite,
+    propagation-error-behavior, rdb-version-check, rdbchecksum, tls-ciphers, tls-ciphersuites,
+    tls-protocols, "*cpulist", "*mptcp", oom-score-adj*, socket-mark-id]
   examples: {hz: "20", maxmemory-policy: allkeys-lru, notify-keyspace-events: Ex}

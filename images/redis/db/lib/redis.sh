@@ -47,7 +47,11 @@ redis() {
       ;;
   esac
   printf '%s\n' "${replies#OK?}"
-  case $replies in *'(error)'* | 'Could not connect'* | 'Error: '*) return 1 ;; esac
+  case $replies in
+    'Could not connect'* | 'Error: '*) return 1 ;;
+    # Settings, key patterns and client names can contain this text too.
+    *'(error)'*) ! printf '%s\n' "$replies" | grep -qE '^( *[0-9]+\) )*\(error\)' ;;
+  esac
 }
 
 # read_state [HOST]: reads the INFO fields into variables of the same names. Also reads the data

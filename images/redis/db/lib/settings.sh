@@ -48,7 +48,7 @@ value_of() { settings | awk -F '"' -v name="$1 " '$1 == name { print $2 }'; }
 unsafe_setting() {
   awk -F '\t' -v server="$SERVER" -v most=$((ENGINE_MEMORY * 3 / 4)) "$BYTES"'
     function refuse(reason) { print "spec.config." name " " reason; exit }
-    function is_tiny(size) { return bytes(size) > 0 && bytes(size) < 1048576 }
+    function is_below(size, least) { return bytes(size) > 0 && bytes(size) < least }
     NR == FNR { known[$1]; next }
     { name = value = $0; sub(/ .*/, "", name); gsub(/^[^ ]* "|"$/, "", value) }
     # This also excludes directives such as `include`, and hidden settings for debugging.
@@ -69,11 +69,25 @@ unsafe_setting() {
     name == "repl-backlog-size" && memory > 0 && bytes(value) > memory / 4 {
       refuse("must be at most a quarter of maxmemory (" sprintf("%.0f", memory) " bytes), which " \
         "includes the backlog. Lower it, or raise maxmemory.") }
-    name == "maxmemory-clients" { has_tiny_limit = is_tiny(value) }
+    name == "repl-backlog-size" { backlog = bytes(value) }
+    # The engine would silently use the nearest of these values.
+    name == "hz" && (value + 0 < 1 || value + 0 > 500) { refuse("must be between 1 and 500.") }
+    name == "maxmemory-clients" { has_tiny_limit = is_below(value, 2 ^ 20) }
     name == "client-output-buffer-limit" {
+      # The engine would remove quotes and escapes, which could hide a limit from this check.
+      if (value ~ /[^A-Za-z0-9 ]/) refuse("may contain only letters, digits and spaces.")
+      # The default backlog grows to 16mb with the memory limit.
+      least = backlog > 2 ^ 24 ? backlog : 2 ^ 24
       count = split(tolower(value), words, " ")
-      for (i = 1; i < count; i += 4)
-        if (words[i] == "normal") has_tiny_limit = is_tiny(words[i + 1]) || is_tiny(words[i + 2])
+      # The first 16 words are the defaults.
+      for (i = 17; i < count; i += 4) {
+        if (words[i] == "normal")
+          has_tiny_limit = is_below(words[i + 1], 2 ^ 20) || is_below(words[i + 2], 2 ^ 20)
+        if (words[i] ~ /^(replica|slave)$/ &&
+          (is_below(words[i + 1], least) || is_below(words[i + 2], least)))
+          refuse("would interrupt replication. For replicas, use 0, or at least 16mb and no " \
+            "less than repl-backlog-size.")
+      }
     }
     has_tiny_limit { refuse("would disconnect health checks. Use 0, or at least 1mb.") }
   ' $DEFAULTS -
@@ -81,13 +95,25 @@ unsafe_setting() {
 
 reject_settings() { fail 20 SettingRefused "$SERVER rejected a setting in spec.config: $1"; }
 
+# engine_accepts: whether the engine can start with the settings on standard input. Sets `problem`
+# to its output. Without a port, the engine exits after it has read its configuration.
+engine_accepts() {
+  problem=$(redis-server - --port 0 --loglevel warning 2>&1) || :
+  # The engine quotes a rejected value, which can contain any text. Only JSON or logfmt may follow.
+  case $problem in *'FATAL CONFIG'*) return 1 ;; esac
+  printf '%s\n' "$problem" | grep -q 'Configured to not listen anywhere, exiting\.["}]*$'
+}
+
 # check_settings: fails the verb unless the engine can start with the settings.
 check_settings() {
   problem=$(settings | unsafe_setting)
   [ -z "$problem" ] || fail 20 SettingRefused "$problem"
-  # Without a port, the engine exits after it has read its configuration.
-  problem=$(settings | redis-server - --port 0 --loglevel warning 2>&1) || :
-  case $problem in *'Configured to not listen anywhere'*) return ;; esac
-  reject_settings "$(printf '%s\n' "$problem" |
+  settings > "$DB_SCRATCH/unchecked"
+  engine_accepts < "$DB_SCRATCH/unchecked" || reject_settings "$(printf '%s\n' "$problem" |
     sed -n 's/^>>> \(.*\)/\1:/p; $ { s/^[0-9][^#]*# //; p }')"
+}
+
+# sizing_settings: prints the settings that determine whether data fits into a private engine.
+sizing_settings() {
+  settings | grep -E '^(databases|[a-z]+-max-(listpack|ziplist|intset)-|list-compress-depth)' || :
 }
