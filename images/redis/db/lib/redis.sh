@@ -157,8 +157,15 @@ measure() {
   for aof in "$AOF"/appendonly.aof.[0-9]*; do aof_names="$aof_names ${aof##*/}"; done
   now="${foreign:-$marker_epoch} $position $aof_current_size$aof_names"
   # A full volume or a concurrent call must not prevent reporting the role.
-  [ "$now" = "$kept_epoch $kept $size $measured" ] || aof_is_stale ||
+  [ "$now" = "$kept_epoch $kept $size $measured" ] || aof_is_stale || has_rewrite_just_ended ||
     record_position 2> /dev/null || :
+}
+
+# has_rewrite_just_ended: whether aof_current_size may be that of files which a rewrite has replaced
+# since `read_state`. Recording it with the new files would count them as writes after a crash.
+has_rewrite_just_ended() {
+  set -- "$DATA"/temp-rewriteaof-*
+  [ "$aof_rewrite_in_progress" = 1 ] && [ ! -e "$1" ]
 }
 
 # record_position: writes $now to $KEPT, and keeps links to exactly the files that it names.
