@@ -139,8 +139,8 @@ passThrough:
     # Availability and failover
     "*_auth_delay", "*shared_memory_type", "debug_discard_*", "debug_io_*",
     default_transaction_read_only, "huge_page*", idle_replication_slot_timeout, "send_abort_*",
-    ssl_ecdh_curve, ssl_groups, ssl_max_protocol_version, superuser_reserved_connections,
-    track_counts, "wal_receiver_*",
+    session_preload_libraries, ssl_ecdh_curve, ssl_groups, ssl_max_protocol_version,
+    ssl_tls13_ciphers, superuser_reserved_connections, track_counts, "wal_receiver_*",
     # Isolation
     app_role.createrole, cron.host, "gss_*", lo_compat_privileges, local_preload_libraries,
     oauth_validator_libraries, output_plugin_libraries, "plperl*", "pltcl.*",
@@ -167,22 +167,23 @@ config:
   maintenance_work_mem: {type: native, apply: live, default: 1/16 of memory,
     description: Memory for VACUUM and CREATE INDEX}
   max_connections: {type: integer, apply: restart, default: 100, minimum: 10, maximum: 262143,
-    raiseFirstOn: followers, description: Maximum number of client connections}
+    raiseFirstOn: followers, description: Maximum number of client connections; never lowered}
   max_locks_per_transaction: {type: integer, apply: restart, default: 64, minimum: 10,
-    raiseFirstOn: followers, description: Average number of object locks per transaction}
+    raiseFirstOn: followers,
+    description: Average number of object locks per transaction; never lowered}
   max_prepared_transactions: {type: integer, apply: restart, default: 0, minimum: 0,
     raiseFirstOn: followers,
-    description: Maximum number of transactions that are prepared for two-phase commit}
+    description: Maximum number of transactions prepared for two-phase commit; never lowered}
   max_replication_slots: {type: integer, apply: restart, default: 20, minimum: 20,
     description: "Maximum number of replication slots, of which Backlot needs up to ten"}
   max_slot_wal_keep_size: {type: native, apply: live, default: 1/4 of the volume,
     description: WAL that a replication slot may retain before it is invalidated}
   max_wal_senders: {type: integer, apply: restart, default: 20, minimum: 20,
-    raiseFirstOn: followers, description: Maximum number of replication connections}
+    raiseFirstOn: followers, description: Maximum number of replication connections; never lowered}
   max_wal_size: {type: native, apply: live, default: 1/8 of the volume,
     description: WAL size that triggers a checkpoint}
   max_worker_processes: {type: integer, apply: restart, default: 8, minimum: 4,
-    raiseFirstOn: followers, description: Maximum number of background workers}
+    raiseFirstOn: followers, description: Maximum number of background workers; never lowered}
   min_wal_size: {type: native, apply: live, default: 128MB,
     description: WAL that is recycled instead of removed}
   random_page_cost: {type: native, apply: live, default: "1.1",
@@ -192,7 +193,7 @@ config:
   shared_preload_libraries: {type: native, apply: restart, default: pg_stat_statements,
     example: "pg_stat_statements,auto_explain", description: Libraries to load at server start}
   temp_file_limit: {type: native, apply: live, default: 1/10 of the volume,
-    description: "Maximum size of a session's temporary files"}
+    description: "Maximum size of a session's temporary files; at least 64MB, or -1"}
   wal_keep_size: {type: native, apply: live, default: 1/16 of the volume,
     description: WAL that is retained for followers after a failover}
   wal_segment_size: {type: string, apply: immutable, default: 16MB, enum: [16MB, 32MB, 64MB],

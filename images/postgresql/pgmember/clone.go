@@ -105,7 +105,7 @@ func setAside(program string, options ...string) error {
 // may have the last good copy of a page. With --wal-method=none it would wait for the archiver.
 func verifySource(leader conninfo) error {
 	_, err := run("pg_basebackup", "--dbname", string(leader), "--target=blackhole",
-		"--wal-method=fetch", "--checkpoint=fast", "--no-manifest")
+		"--wal-method=fetch", "--checkpoint=fast")
 	return err
 }
 

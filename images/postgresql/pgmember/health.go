@@ -105,7 +105,7 @@ func observe(req request) observation {
 	seen.listens = exists(inRunDir(socketFile))
 	seen.uptime = time.Since(modified(inRunDir(startedConfigFile)))
 	before := readProcess(liveData().postmasterPID()).contextSwitches()
-	seen.status, seen.probeErr = query(3*time.Second, fmt.Sprintf(healthSQL, req.isMemberSlotSQL()))
+	seen.status, seen.probeErr = probe(3*time.Second, fmt.Sprintf(healthSQL, req.isMemberSlotSQL()))
 	if seen.probeErr != nil {
 		seen.server, _ = liveData().server()
 		postmaster := seen.server.postmaster

@@ -71,6 +71,7 @@ func appAttributesSQL() (statements string) {
 
 // syncPrivilegesSQL applies appAttributesSQL, and lets members run pg_rewind.
 // The file functions reach only the data directory, which members can already copy.
+// It also protects a pg_cron that the superuser created: see db/lib/objects/extension.sql.
 const syncPrivilegesSQL = `do $$ begin
   if pg_is_in_recovery() then return; end if;
   %s
@@ -79,8 +80,15 @@ const syncPrivilegesSQL = `do $$ begin
     grant execute on function pg_ls_dir(text, boolean, boolean), pg_stat_file(text, boolean),
       pg_read_binary_file(text), pg_read_binary_file(text, bigint, bigint, boolean) to replication;
   end if;
+  if current_setting('shared_preload_libraries') ~ 'pg_cron' and not exists (select from pg_roles
+      where rolname = 'postgres' and 'search_path=pg_catalog, pg_temp' = any (rolconfig)) then
+    alter role postgres set search_path = pg_catalog, pg_temp;
+    perform set_config('backlot.restart_cron', 'on', false);
+  end if;
 end $$;
 commit;
+select pg_terminate_backend(pid) from pg_stat_activity
+  where backend_type = 'pg_cron launcher' and current_setting('backlot.restart_cron', true) = 'on';
 select pg_terminate_backend(pid) from pg_stat_replication join pg_roles on usesysid = oid
   where rolname = 'app' and not rolreplication;`
 

@@ -24,6 +24,7 @@ func sessionOptions() string {
 // SQLSTATE codes.
 const (
 	cannotConnectNow   = "57P03"
+	missingDatabase    = "3D000"
 	tooManyConnections = "53300"
 )
 
@@ -72,6 +73,17 @@ func sqlState(err error) string {
 func query(timeout time.Duration, statements string) (row, error) {
 	return queryOn(timeout, statements,
 		"dbname=postgres", "dbname=template1", "dbname=postgres replication=database")
+}
+
+// probe is like query, but fails if the server rejects the logins of clients for a reason other
+// than its limits. A replication connection skips parts of a login, such as loading libraries.
+func probe(timeout time.Duration, statements string) (row, error) {
+	deadline := time.Now().Add(timeout)
+	first, err := queryOn(timeout, statements, "dbname=postgres", "dbname=template1")
+	if code := sqlState(err); code == tooManyConnections || code == missingDatabase {
+		return queryOn(time.Until(deadline), statements, "dbname=postgres replication=database")
+	}
+	return first, err
 }
 
 func queryOn(timeout time.Duration, statements string, targets ...string) (row, error) {

@@ -21,10 +21,14 @@ reject_with_log() {
 # effective KEY: prints the value as PostgreSQL reads it, in the setting's base unit.
 effective() { trial -C "$1"; }
 
-validate_settings() {
+prepare_trial() {
   trial=$DB_SCRATCH/trial
   rm -rf "$trial" && mkdir "$trial" && cp -r /db/template/. "$trial"
   mkdir "$trial/base" "$trial/pg_notify" "$trial/pg_stat_tmp" "$trial/pg_tblspc"
+}
+
+validate_settings() {
+  prepare_trial
   validate_own_settings
   effective port > /dev/null || reject_with_log
   validate_libraries
@@ -50,6 +54,12 @@ the log to disconnect writers from followers"
     [ "$timeout" = 0 ] || [ "$timeout" -ge 5000 ] || reject "transaction_timeout must be 0 or at \
 least 5s, because it also limits the logins of health checks and replication. For a lower value, \
 use ALTER ROLE app SET transaction_timeout"
+  fi
+  if is_set temp_file_limit; then
+    limit=$(effective temp_file_limit)
+    [ "$limit" = -1 ] || [ "$limit" -ge 65536 ] || reject "temp_file_limit must be -1 or at least \
+64MB, because backups and new members need a temporary file. For a lower value, ask the superuser \
+to run ALTER ROLE app SET temp_file_limit"
   fi
   if $is_logical && is_set hot_standby_feedback; then
     [ "$(effective hot_standby_feedback)" = on ] || reject "logical_replication needs \
@@ -103,6 +113,33 @@ it, or raise spec.resources.limits.memory"
     minimum=$((needed > minimum ? needed : minimum))
   done
   echo "# minimum_memory_bytes = $((minimum * MIB))" >> "$DB_SCRATCH/postgresql.conf"
+}
+
+# A start raises these limits to the values in the control file (pgmember/control.go), for example
+# after a restore. The member must keep working, so only a further increase in memory is rejected.
+validate_retained_limits() {
+  retained=$(pg_controldata /data/db | awk -F "[ =']+" '
+    NR == FNR { wanted[$1] = $2; next }
+    { sub(/xact/, "transaction", $1) }
+    $2 == "setting:" && $1 ~ /^max_/ && $1 in wanted && $3 + 0 > wanted[$1] + 0 {
+      printf "%s%s=%d", n++ ? ", " : "", $1, $3
+    }' "$DB_SCRATCH/postgresql.conf" -)
+  [ -n "$retained" ] || return 0
+  warn "PostgreSQL uses $retained, because these limits cannot be lower than those with which the \
+data was written. Set these values in spec.config."
+  [ "$DB_MEMORY_BYTES" != 0 ] || return 0
+  prepare_trial
+  # shellcheck disable=SC2046
+  set -- $(echo "--$retained" | sed 's/, / --/g')
+  shared=$(trial -C shared_memory_size "$@") || reject_with_log
+  available=$((memory * 3 / 4 / MIB - 32))
+  [ "$shared" -gt $available ] || return 0
+  problem="${shared}MB of shared memory with $retained, but a member with $((memory / MIB))Mi has \
+room for ${available}MB. Lower shared_buffers, or raise spec.resources.limits.memory"
+  current=$(trial -C shared_memory_size "$@" -c config_file=/run/db/postgresql.conf) ||
+    current=$shared
+  [ "$shared" -le "$current" ] || reject "the settings need $problem"
+  warn "The settings need $problem."
 }
 
 # The WAL reaches these sizes in normal operation. The other limits apply only in exceptional cases.

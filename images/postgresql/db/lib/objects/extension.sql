@@ -21,6 +21,12 @@ select case when :'act' in ('create', 'apply') and count(*) = 0
 \ir ../accounts/refuse.sql
 \if :is_allowed
 \if :creates
+-- The launcher of pg_cron runs unqualified SQL as the superuser, in a database whose owner can
+-- define operators and set the search path. It reads the role's setting only when it starts.
+select 'alter role postgres set search_path = pg_catalog, pg_temp',
+  $$do 'begin perform pg_terminate_backend(pid, 5000) from pg_stat_activity
+    where backend_type = ''pg_cron launcher''; end'$$
+  where :'extension' = 'pg_cron' \gexec
 \ir create-untrusted.sql
 \endif
 \else
