@@ -99,7 +99,7 @@ spec:
                       nullable: true
                       type: string
                     version:
-                      description: Name that a Database uses in `spec.version`, for example "15" or "15.18".
+                      description: Name that a Database uses in `spec.version`, for example "18" or "18.6".
                       maxLength: 63
                       minLength: 1
                       type: string
