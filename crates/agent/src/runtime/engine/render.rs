@@ -14,7 +14,7 @@ use crate::paths::Paths;
 use crate::runtime::disk;
 use crate::runtime::verb::secrets;
 
-const PLACEHOLDER: &str = backlot_standard::layout::SECRET_PLACEHOLDER;
+const PLACEHOLDER: &str = layout::SECRET_PLACEHOLDER;
 
 /// Why the output of the image's `render` verb cannot be applied.
 #[derive(Debug, thiserror::Error)]
