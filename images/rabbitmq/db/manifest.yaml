@@ -45,7 +45,7 @@ accounts:
   grants:
     - {kind: resources, access: [Read, Write, Own], patterns: true, workload: "workload*",
        description: "Exchanges and queues in the virtual host /, such as shop.*. Read consumes and
-         purges, Write publishes, Own declares and deletes"}
+         purges, Write also publishes, Own also declares and deletes"}
     - {kind: database, access: [Read, Write, Own],
        description: Another virtual host with all its exchanges and queues. Own creates it}
 refusals:
@@ -137,4 +137,5 @@ passThrough:
     mqtt.allow_anonymous, stomp.default_user, stomp.default_pass, stomp.implicit_connect,
     management.oauth_*, motd_file, "*.cacertfile", "*.dhfile", ssl_options.crl_*,
     ssl_allow_poodle_attack, log.syslog*, log.exchange*, cluster_partition_handling*,
-    quorum_queue.continuous_membership_reconciliation.auto_remove, tracing.*, aws.*]
+    quorum_queue.continuous_membership_reconciliation.auto_remove, tracing.*, aws.*,
+    management.http.max_body_size]

@@ -10,6 +10,12 @@ import pika
 tls = ssl.create_default_context(cafile="/run/db/secrets/tls/ca.crt")
 tls.check_hostname = False
 
+# Valid values that client libraries misread: a timestamp in milliseconds and small integers,
+# followed by a binary correlation ID.
+UNUSUAL_HEADERS = b"\1tT" + (1700000000000).to_bytes(8, "big"), b"\1ss\xff\xfe", b"\1bb\xff"
+table = b"".join(UNUSUAL_HEADERS)
+UNUSUAL_PROPERTIES = b"\x24\0" + len(table).to_bytes(4, "big") + table + b"\2\xff\xfe"
+
 
 def secret(name):
     with open(f"/run/db/secrets/{name}/current") as file:

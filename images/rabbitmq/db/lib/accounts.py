@@ -12,7 +12,9 @@ from broker import api, get, put
 from sdk import done, env, later
 
 TAG = "backlot-account"
-GENERATION = "backlot-accounts-generation"
+GENERATION = "accounts-generation"
+# Exists from the time that `role` finds a replaced built-in user until it finds them all intact.
+REPLACED_MARKER = "/run/db/users-replaced"
 PERMISSIONS = {"Read": ["read"], "Write": ["read", "write"], "Own": ["read", "write", "configure"]}
 # These exchanges carry the broker's log, its events, and traces of all messages.
 NOT_INTERNAL = r"(?!amq\.rabbitmq\.)"
@@ -55,14 +57,22 @@ def passwords_of(account):
 
 def claim_generation():
     """Prevents a member with an outdated list of accounts from reverting a newer one."""
-    stored = (get("global-parameters", GENERATION) or {}).get("value", {})
-    newest = stored["generation"] if stored.get("cluster") == env["DB_CLUSTER_UID"] else 0
+    cluster, stored = broker.read_record(GENERATION)
+    newest = int(stored) if cluster == env["DB_CLUSTER_UID"] and stored.isdecimal() else 0
     generation = int(env.get("DB_PARAM_GENERATION") or newest)
     if generation < newest:
         later("waiting for this member to receive the latest DatabaseAccount configuration")
     if generation > newest:
-        value = {"cluster": env["DB_CLUSTER_UID"], "generation": generation}
-        put("global-parameters", GENERATION, value=value)
+        broker.write_record(GENERATION, env["DB_CLUSTER_UID"], generation)
+
+
+def repair_built_in_users(users):
+    """Restores `app` and `admin` after they were deleted or replaced by imported definitions."""
+    intact = {name for name, user in users.items() if broker.BUILT_IN_TAG in user["tags"]}
+    replaced = {"app", "admin"} - intact
+    for name in replaced:
+        put("users", name, **broker.user_definition(sdk.secret(name), broker.BUILT_IN_USERS[name]))
+    return bool(replaced)
 
 
 def reconcile_user(name, existing, password, wanted):
@@ -112,13 +122,14 @@ def account():
         done(output={"refused": {}})  # The accounts arrive with the cluster's metadata.
     accounts = [it for it in sdk.request().get("accounts", []) if not it.get("drop")]
     users = {user["name"]: user for user in get("users")}
+    is_repaired = repair_built_in_users(users)
     managed = {name for name, user in users.items() if TAG in user["tags"]}
     if accounts or managed:
         claim_generation()
     obsolete = managed - {user for it in accounts for user in passwords_of(it)}
     for name in obsolete:
         api("DELETE", "users", name)  # also closes its connections
-    is_changed, refused = bool(obsolete), {}
+    is_changed, refused = is_repaired or bool(obsolete), {}
     for it in accounts:
         try:
             is_changed |= reconcile_account(it, users, refused)
@@ -126,6 +137,9 @@ def account():
             if error.status != 400:
                 raise
             refused[it["username"]] = str(error)
+    if os.path.exists(REPLACED_MARKER):
+        # Until `role` has seen the repair, another import would not cause another call.
+        later("verifying the passwords of the RabbitMQ users app and admin")
     done(is_changed, {"refused": refused})
 
 

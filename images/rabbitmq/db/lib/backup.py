@@ -1,7 +1,8 @@
 """Backups of the definitions and of the messages in streams (ADR 50).
 
 A backup is a header line, a sequence of frames, and the SHA-256 of both. The first frame has the
-definitions as JSON. Each stream follows as a frame with its name, and two frames per message.
+definitions as JSON. Each stream follows as a frame with its name, and two frames per message:
+its route and properties as RabbitMQ encoded them, and its body.
 """
 
 import hashlib
@@ -17,9 +18,8 @@ from urllib.parse import urlsplit
 import accounts
 import amqp
 import broker
-import settings
-from amqp.serialization import dumps, loads
 from broker import api, describe
+from messages import RawMessage, raw_frame_handler
 from sdk import done, env, fail, later, warn
 
 HEADER = b"backlot rabbitmq 2\n"
@@ -32,7 +32,7 @@ RESTORE_EXCHANGE = "backlot.restore"
 WINDOW = 200
 # Global parameters that describe the source cluster.
 CLUSTER_PARAMETERS = {"cluster_name", "cluster_tags", "internal_cluster_id"}
-CLUSTER_PARAMETERS |= {"imported_definition_hash", accounts.GENERATION, settings.QUEUE_TYPE_RECORD}
+CLUSTER_PARAMETERS |= {"imported_definition_hash"}
 # In the order of their dependencies.
 SECTIONS = (
     "vhosts users permissions topic_permissions global_parameters parameters policies exchanges "
@@ -49,8 +49,9 @@ def connect(vhost, host):
     }
     password = broker.built_in_password(broker.INTERNAL_USER)
     address = f"{host}:{5671 if tls else 5672}"
+    options = {"ssl": tls, "connect_timeout": 20, "frame_handler": raw_frame_handler}
     connection = amqp.Connection(
-        address, broker.INTERNAL_USER, password, virtual_host=vhost, ssl=tls, connect_timeout=20
+        address, broker.INTERNAL_USER, password, virtual_host=vhost, **options
     )
     connection.connect()
     return connection
@@ -76,7 +77,7 @@ def read_stream(connection, stream, start):
 
 
 def offset_of(message):
-    return message.headers["x-stream-offset"]
+    return RawMessage(message.raw).offset()
 
 
 def stream_messages(stream):
@@ -104,7 +105,7 @@ def export_definitions():
     exported = api("GET", "definitions", timeout=600)
     definitions = {section: exported.get(section, []) for section in SECTIONS}
     managed = {it["name"] for it in definitions["users"] if accounts.TAG in it["tags"]}
-    generated = managed | set(broker.BUILT_IN_USERS)
+    generated = managed | {*broker.BUILT_IN_USERS, broker.RECORD_PREFIX + accounts.GENERATION}
     for section, field, excluded in (
         ("users", "name", generated),
         ("permissions", "user", managed | {broker.INTERNAL_USER}),
@@ -160,11 +161,13 @@ def backup():
         write_frame(STREAM, json.dumps([stream["vhost"], stream["name"]]).encode())
         try:
             for message in stream_messages(stream):
-                route = message.delivery_info["exchange"], message.delivery_info["routing_key"]
-                write_frame(PROPERTIES, dumps("ssF", [*route, message.properties]))
+                write_frame(PROPERTIES, message.raw)
                 write_frame(BODY, bytes(message.body or b""))
         except (OSError, amqp.AMQPError) as error:
-            later(f"cannot read {describe(stream)}: {error}")
+            hint = ""
+            if "connection limit" in str(error):
+                hint = ". A backup needs one connection. Raise max-connections or connection_max"
+            later(f"cannot read {describe(stream)}: {error}{hint}")
     sys.stdout.buffer.write(digest.digest())
     sys.stdout.buffer.flush()
     if any(queue["type"] != "stream" for queue in queues):
@@ -232,6 +235,7 @@ def connects_elsewhere(parameter):
 
 
 def import_definitions(definitions):
+    """Imports the definitions. Returns the parameters that must wait for the streams."""
     # A restored copy must not consume from brokers that the source still consumes from.
     parameters = definitions["parameters"]
     if remote := [it for it in parameters if connects_elsewhere(it)]:
@@ -244,11 +248,12 @@ def import_definitions(definitions):
         )
     local = [it for it in parameters if not connects_elsewhere(it)]
     # Shovels declare missing queues, and would read streams that are still being loaded.
-    shovels = [it for it in local if it["component"] == "shovel"]
-    definitions["parameters"] = [it for it in local if it["component"] != "shovel"]
+    # Limits could reject the restored queues, or the connection that loads the streams.
+    deferred = "shovel", "vhost-limits"
+    definitions["parameters"] = [it for it in local if it["component"] not in deferred]
     for section in SECTIONS:
         import_section(section, definitions[section])
-    return shovels
+    return [it for it in local if it["component"] in deferred]
 
 
 def import_section(section, items):
@@ -283,13 +288,11 @@ class StreamWriter:
         while len(self.unconfirmed) > limit:
             self.connection.drain_events(timeout=300)
 
-    def publish(self, exchange, routing_key, properties, body):
-        headers = properties["application_headers"]
-        headers["x-backlot-offset"] = headers.pop("x-stream-offset")
-        headers.setdefault("x-backlot-exchange", exchange)
+    def publish(self, message):
+        message.record_origin()
         self.count += 1
         self.unconfirmed.add(self.count)
-        self.channel.basic_publish(amqp.Message(body, **properties), RESTORE_EXCHANGE, routing_key)
+        self.channel.basic_publish(message, RESTORE_EXCHANGE, message.routing_key)
         self.wait(WINDOW)
 
     def close(self):
@@ -306,7 +309,7 @@ def load_streams(frames):
                 writer.close()
             writer = StreamWriter(*json.loads(data))
         else:
-            writer.publish(*loads("ssF", data, 0)[0], next(frames)[1])
+            writer.publish(RawMessage(data, next(frames)[1]))
     if writer:
         writer.close()
 
@@ -320,13 +323,13 @@ def load():
         api("DELETE", "vhosts", vhost["name"], timeout=600)
     frames = read_frames(RESTORED)
     definitions = json.loads(next(frames)[1])
-    shovels = import_definitions(definitions)
+    deferred = import_definitions(definitions)
     try:
         load_streams(frames)
     except (OSError, amqp.AMQPError) as error:
         hint = "Check the volume's free space and the setting max_message_size."
         fail(31, "RestoreFailed", f"Cannot load the streams. {hint} {error!r}")
-    import_section("parameters", shovels)
+    import_section("parameters", deferred)
     if not all(map(is_stream, definitions["queues"])):
         warn(
             "Classic and quorum queues were restored empty. Backups do not contain their messages."

@@ -22,11 +22,14 @@ CHANGING_MARKER = "/run/db/changing"
 BOOTED_MARKER = "/run/db/booted"
 BOOT_DEFINITIONS = "/run/db/definitions.json"
 INTERNAL_USER = "backlot"
+# Imported definitions that replace `app` or `admin` remove this tag, which `poll` detects.
+BUILT_IN_TAG = "backlot-built-in"
 BUILT_IN_USERS = {
-    "app": ["policymaker"],
-    "admin": ["administrator"],
+    "app": ["policymaker", BUILT_IN_TAG],
+    "admin": ["administrator", BUILT_IN_TAG],
     INTERNAL_USER: ["administrator", "impersonator"],  # A restore keeps the user_id of messages.
 }
+RECORD_PREFIX = "backlot-record:"
 FULL_ACCESS = {"configure": ".*", "write": ".*", "read": ".*"}
 
 
@@ -174,6 +177,21 @@ def get(*path, **options):
 
 def put(*path, **body):
     return api("PUT", *path, body=body)
+
+
+def read_record(name):
+    """Returns the two fields of a record. They are empty if it is missing."""
+    tags = (get("users", RECORD_PREFIX + name) or {}).get("tags") or [""]
+    first, _, second = tags[0].rpartition(":")
+    return first, second
+
+
+def write_record(name, first, second):
+    """Stores a record as the tag of a user that has no permissions and no known password.
+
+    Only administrators can change users, whereas `app` can change global parameters."""
+    definition = user_definition(os.urandom(32).hex(), [f"{first}:{second}"])
+    put("users", RECORD_PREFIX + name, **definition)
 
 
 def cli(tool, *arguments, timeout=None):

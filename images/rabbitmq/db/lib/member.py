@@ -3,6 +3,8 @@
 import hashlib
 import os
 import re
+import ssl
+import time
 
 import broker
 import replicas
@@ -10,6 +12,9 @@ import sdk
 import settings
 from broker import Refused, Unavailable, cli, describe, node_name
 from sdk import done, env, fail, holds, later, refuse, warn
+
+# The digest of the settings of the last successful start.
+STARTED_SETTINGS = f"{broker.DATA}/started-settings"
 
 
 def other_members():
@@ -64,8 +69,45 @@ def prepare():
     holds("existing")
 
 
+def login_error():
+    """Returns why the broker rejects every AMQP client, or None."""
+    import amqp
+
+    tls = broker.uses_tls() and {"cert_reqs": ssl.CERT_NONE}
+    user, address = broker.INTERNAL_USER, f"127.0.0.1:{5671 if tls else 5672}"
+    timeouts = {"connect_timeout": 8, "read_timeout": 8, "write_timeout": 8}
+    connection = amqp.Connection(address, user, broker.built_in_password(user), ssl=tls, **timeouts)
+    try:
+        connection.connect()
+        connection.close()
+    except (amqp.NotAllowed, amqp.InternalError) as error:
+        # The login succeeded, but the virtual host is unavailable or clients have reached a limit.
+        is_closed = "node connection limit (0)" in str(error)
+        return str(error) if is_closed else None
+    except (OSError, amqp.AMQPError) as error:
+        return str(error) or repr(error)
+    return None
+
+
+def verify_new_settings():
+    """Fails the start if changed settings lock out clients, so that the agent reverts them."""
+    values = sorted(sdk.settings("restart", typed=False).items())
+    digest = hashlib.sha256(repr(values).encode()).hexdigest()
+    if os.path.exists(STARTED_SETTINGS):
+        with open(STARTED_SETTINGS) as file:
+            if file.read() == digest:
+                return
+    if broker.is_member() and login_error():
+        time.sleep(3)
+        if error := login_error():
+            message = f"RabbitMQ rejects AMQP clients with the new settings: {error}"
+            fail(20, "InvalidSetting", message)
+    broker.write_file(STARTED_SETTINGS, digest)
+
+
 def post_start():
     broker.write_file(broker.BOOTED_MARKER)
+    verify_new_settings()
     if not broker.is_member():
         done()
     is_changed = False

@@ -3,6 +3,8 @@
 RabbitMQ assigns no IDs. An object without one of ours is never dropped.
 """
 
+import hashlib
+import json
 import os
 import re
 
@@ -19,6 +21,10 @@ TEXT_KEYS = "pattern", "dead-letter-exchange", "dead-letter-routing-key", "alter
 
 def new_id():
     return os.urandom(8).hex()
+
+
+def digest_of(values):
+    return hashlib.sha256(json.dumps(values, sort_keys=True).encode()).hexdigest()
 
 
 def require_app_access(vhost):
@@ -72,20 +78,20 @@ class VirtualHost:
 
 
 class Policy:
-    """A global parameter stores the ID, which is valid until someone else changes the policy."""
+    """A record stores the ID, which is valid until someone else changes the policy."""
 
     def __init__(self, name):
         self.vhost, self.name = name.split(".", 1) if "." in name else ("/", name)
         if not self.name:
             fail(20, "InvalidName", "The name of a policy must be NAME or VHOST.NAME.")
-        self.record = "global-parameters", f"backlot-policy:{self.vhost}:{self.name}"
+        self.record = f"policy:{self.vhost}:{self.name}"
 
     def read(self):
         if not (policy := get("policies", self.vhost, self.name)):
             return None
         values = {**policy["definition"], **{key: policy[key] for key in POLICY_FIELDS}}
-        record = (get(*self.record) or {}).get("value", {})
-        return record["id"] if record.get("values") == values else "", values
+        identity, digest = broker.read_record(self.record)
+        return identity if digest == digest_of(values) else "", values
 
     def write(self, before, wanted):
         require_app_access(self.vhost)
@@ -98,11 +104,11 @@ class Policy:
             fields = {key: values[key] for key in POLICY_FIELDS}
             put("policies", self.vhost, self.name, definition=definition, **fields)
         if values != old or not identity:
-            put(*self.record, value={"id": identity or new_id(), "values": values})
+            broker.write_record(self.record, identity or new_id(), digest_of(values))
 
     def drop(self):
         api("DELETE", "policies", self.vhost, self.name)
-        api("DELETE", *self.record)
+        api("DELETE", "users", broker.RECORD_PREFIX + self.record)
 
 
 def parse_setting(text):

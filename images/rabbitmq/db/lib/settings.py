@@ -15,10 +15,13 @@ from sdk import done, env, fail
 CONFIG = "/run/db/conf.d"
 LIMITS_FILE = f"{CONFIG}/limits.conf"
 APPLIED_LIMITS = "/run/db/applied-limits.json"
+# Exists while the broker's limits may differ from LIMITS_FILE.
+CHANGING_LIMITS = "/run/db/changing-limits"
 MEMBER_KEY = "/run/db/member.pem"
 DISK_LIMIT = "disk_free_limit.absolute"
 MEMORY_LIMIT = "vm_memory_high_watermark.relative"
-QUEUE_TYPE_RECORD = "backlot-default-queue-type"
+ABSOLUTE_MEMORY_LIMIT = "vm_memory_high_watermark.absolute"
+WAL_SIZE = "raft.wal_max_size_bytes"
 MIB, GIB = 1 << 20, 1 << 30
 # The plaintext and TLS port of each protocol, by the prefix of its settings.
 LISTENERS = {"": (5672, 5671), "mqtt.": (1883, 8883), "stomp.": (61613, 61614)}
@@ -44,6 +47,9 @@ def user_settings():
             invalid(key, "is empty. Remove it to use the default")
     if values.get("default_queue_type", "classic") not in ("classic", "quorum", "stream"):
         invalid("default_queue_type", "must be classic, quorum or stream")
+    for key in "connection_max", "ranch_connection_max", "channel_max_per_node":
+        if re.fullmatch("0+", values.get(key, "").strip()):
+            invalid(key, "is 0, which rejects all clients. Remove it to allow any number")
     return values
 
 
@@ -51,22 +57,58 @@ def default_wal_bytes():
     return min((sdk.memory(512 * MIB) or GIB) // 16, 512 * MIB)
 
 
+def parse_size(text):
+    """Returns a size in bytes, or None if the text is not a size."""
+    if not (size := re.fullmatch("([0-9]+)(?:([KMGT])(i?)B?)?", text, re.IGNORECASE)):
+        return None
+    return int(size[1]) * (1024 if size[3] else 1000) ** " KMGT".index((size[2] or " ").upper())
+
+
+def check_disk_limit(limit):
+    volume = int(env.get("DB_VOLUME_BYTES_DATA") or 0)
+    if 0 < volume <= limit:
+        invalid(DISK_LIMIT, "must be less than the volume size, or all publishers are blocked")
+    if 0 < volume < 2 * limit:
+        sdk.warn(f"{DISK_LIMIT} blocks publishers while more than half of the volume is free.")
+
+
+def check_memory_settings(values, fraction):
+    memory = sdk.memory(512 * MIB)
+    key, watermark = MEMORY_LIMIT, fraction * memory if memory or not fraction else None
+    if ABSOLUTE_MEMORY_LIMIT in values:
+        key, watermark = ABSOLUTE_MEMORY_LIMIT, parse_size(values[ABSOLUTE_MEMORY_LIMIT])
+    if watermark is not None:
+        if watermark < 64 * MIB:
+            invalid(key, "allows less memory than an idle broker uses, which blocks all publishers")
+        if 0 < memory < watermark:
+            invalid(key, "must not exceed the memory limit")
+        if watermark < 192 * MIB:
+            sdk.warn(f"{key} allows less than 192MiB, which can block publishers permanently.")
+        if 0 < 0.7 * memory < watermark:
+            sdk.warn(f"{key} is above 70% of the memory limit, so members can run out of memory.")
+    wal = parse_size(values.get(WAL_SIZE, "")) or 0
+    if 0 < memory <= wal:
+        invalid(WAL_SIZE, "must be less than the memory limit, because the log is held in memory")
+    if 0 < memory < 4 * wal:
+        sdk.warn(f"{WAL_SIZE} is above a quarter of the memory limit, which can block publishers.")
+
+
 def resource_limits(values):
     """Returns the two limits that can change at runtime."""
     volume = int(env.get("DB_VOLUME_BYTES_DATA") or 10 * GIB)
-    wal = values.get("raft.wal_max_size_bytes", "")
+    wal = values.get(WAL_SIZE, "")
     # Block publishers while two WAL files still fit. A new one starts before the old is deleted.
     wal_space = min(2 * (int(wal) if wal.isdigit() else default_wal_bytes()), volume // 4)
     disk = values.get(DISK_LIMIT, str(max(wal_space, min(volume // 10, 2 * GIB))))
     memory = values.get(MEMORY_LIMIT, "0.6")
-    if not (size := re.fullmatch("([0-9]+)(?:([KMGT])(i?)B?)?", disk, re.IGNORECASE)):
-        invalid(DISK_LIMIT, "must be a size such as 500MB or 2GiB")
     # The CLI knows fewer units than rabbitmq.conf, so both receive bytes.
-    exponent = " KMGT".index((size[2] or " ").upper())
-    disk = str(int(size[1]) * (1024 if size[3] else 1000) ** exponent)
+    if (disk := parse_size(disk)) is None:
+        invalid(DISK_LIMIT, "must be a size such as 500MB or 2GiB")
     if not re.fullmatch(r"0\.[0-9]+|1\.0", memory):
         invalid(MEMORY_LIMIT, "must be a fraction between 0.0 and 1.0")
-    return {DISK_LIMIT: disk, MEMORY_LIMIT: memory}
+    check_disk_limit(disk)
+    check_memory_settings(values, float(memory))
+    return {DISK_LIMIT: str(disk), MEMORY_LIMIT: memory}
 
 
 def enabled_plugins(values):
@@ -81,6 +123,8 @@ def enabled_plugins(values):
             )
         if name.startswith(("rabbitmq_web_mqtt", "rabbitmq_web_stomp")):
             invalid("plugins", f"lists {name}, but WebSocket listeners are not supported")
+        if name == "rabbitmq_trust_store":
+            invalid("plugins", f"lists {name}, which rejects TLS clients without a certificate")
     return sorted({"rabbitmq_management", "rabbitmq_prometheus", *names})
 
 
@@ -109,7 +153,7 @@ def server_settings(stage):
         "log.console": "true",
         "log.console.use_colors": "off",
         "log.file": "false",
-        "raft.wal_max_size_bytes": default_wal_bytes(),
+        WAL_SIZE: default_wal_bytes(),
         "management.tcp.port": 15672,
     }
     if memory := sdk.memory(512 * MIB):
@@ -185,14 +229,13 @@ def render():
 
 
 def apply_default_queue_type():
-    """Applies a change of the setting to `/`, which keeps the type that it was created with."""
+    """Applies the setting to `/`, which keeps the type that it was created or restored with."""
     wanted = sdk.settings(typed=False).get("default_queue_type") or "classic"
-    record = broker.get("global-parameters", QUEUE_TYPE_RECORD) or {"value": "classic"}
-    if wanted == record["value"] or not (vhost := broker.get("vhosts", "/")):
+    vhost = broker.get("vhosts", "/")
+    if not vhost or vhost.get("default_queue_type") == wanted:
         return False
     metadata = {"description": vhost["description"], "tags": vhost["tags"]}
     broker.put("vhosts", "/", default_queue_type=wanted, **metadata)
-    broker.put("global-parameters", QUEUE_TYPE_RECORD, value=wanted)
     return True
 
 
@@ -214,15 +257,16 @@ def apply_limits(limits, has_absolute_watermark):
         if applied["limits"] == limits:
             return False, applied["values"]
     with open(LIMITS_FILE) as file:
-        is_changed = file.read() != format_conf(limits)
+        is_changed = file.read() != format_conf(limits) or os.path.exists(CHANGING_LIMITS)
     if is_changed:
         # After an interruption, the next call must set the limits whichever values it receives.
         broker.remove_file(APPLIED_LIMITS)
-        broker.write_file(LIMITS_FILE)
+        broker.write_file(CHANGING_LIMITS)
         broker.cli("rabbitmqctl", "set_disk_free_limit", limits[DISK_LIMIT])
         if not has_absolute_watermark:
             broker.cli("rabbitmqctl", "set_vm_memory_high_watermark", limits[MEMORY_LIMIT])
         broker.write_file(LIMITS_FILE, format_conf(limits))
+        broker.remove_file(CHANGING_LIMITS)
     values = read_limits(is_changed)
     broker.write_file(APPLIED_LIMITS, json.dumps({"limits": limits, "values": values}))
     return is_changed, values
@@ -245,9 +289,9 @@ def reconfigure():
     broker.lock("reconfigure")
     values, output, is_changed = user_settings(), {}, False
     limits = resource_limits(values)
-    has_absolute_watermark = "vm_memory_high_watermark.absolute" in values
+    has_absolute_watermark = ABSOLUTE_MEMORY_LIMIT in values
     if has_absolute_watermark and MEMORY_LIMIT in values:
-        sdk.warn(f"{MEMORY_LIMIT} has no effect, because vm_memory_high_watermark.absolute is set.")
+        sdk.warn(f"{MEMORY_LIMIT} has no effect, because {ABSOLUTE_MEMORY_LIMIT} is set.")
     if broker.is_listening(15672):
         is_changed, output["values"] = apply_limits(limits, has_absolute_watermark)
     elif broker.is_member() and not os.path.exists(broker.CHANGING_MARKER):
