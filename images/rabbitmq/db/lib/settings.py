@@ -47,7 +47,7 @@ def user_settings():
             invalid(key, "is empty. Remove it to use the default")
     if values.get("default_queue_type", "classic") not in ("classic", "quorum", "stream"):
         invalid("default_queue_type", "must be classic, quorum or stream")
-    for key in "connection_max", "ranch_connection_max", "channel_max_per_node":
+    for key in "connection_max", "ranch_connection_max":
         if re.fullmatch("0+", values.get(key, "").strip()):
             invalid(key, "is 0, which rejects all clients. Remove it to allow any number")
     return values
