@@ -16,7 +16,8 @@ fn no_line_of_an_image_is_too_wide() {
     let mut wide = vec![];
     for file in listed.lines().filter(|it| it.matches('/').count() > 1) {
         let path = root.join(file);
-        if path.is_symlink() || !path.exists() {
+        // Go generates its checksum files.
+        if path.is_symlink() || !path.exists() || file.ends_with("/go.sum") {
             continue;
         }
         let text = fs::read_to_string(path).unwrap();

@@ -5,30 +5,30 @@
 reject() { fail 20 InvalidSettings "$1"; }
 is_set() { grep -qi "^$1=" "$DB_CONFIG"; }
 
-# trial OPTION…: runs the server on the new configuration. Its messages go to $trial/log.
-trial() {
-  postgres -D "$trial" -c config_file="$DB_SCRATCH/postgresql.conf" -c log_line_prefix= \
-    -c log_error_verbosity=default -c log_min_messages=warning "$@" 2> "$trial/log"
+# probe OPTION…: runs the server on the new configuration. Its messages go to $probe/log.
+probe() {
+  postgres -D "$probe" -c config_file="$DB_SCRATCH/postgresql.conf" -c log_line_prefix= \
+    -c log_error_verbosity=default -c log_min_messages=warning "$@" 2> "$probe/log"
 }
-# reject_with_log: ends the verb with the first problem of the last trial, and its details.
+# reject_with_log: ends the verb with the first problem of the last probe, and its details.
 reject_with_log() {
   routine='starting PostgreSQL|listening on|database system is|hostssl|skipping'
   reject "PostgreSQL rejects the settings: $(
-    grep -Ev "LOG:  ($routine)" "$trial/log" |
+    grep -Ev "LOG:  ($routine)" "$probe/log" |
       sed -E "s/^.*[A-Z]:  //; s|$DB_SCRATCH/||; /contains errors$/d" | head -n 3
   )"
 }
 # effective KEY: prints the value as PostgreSQL reads it, in the setting's base unit.
-effective() { trial -C "$1"; }
+effective() { probe -C "$1"; }
 
-prepare_trial() {
-  trial=$DB_SCRATCH/trial
-  rm -rf "$trial" && mkdir "$trial" && cp -r /db/template/. "$trial"
-  mkdir "$trial/base" "$trial/pg_notify" "$trial/pg_stat_tmp" "$trial/pg_tblspc"
+prepare_probe() {
+  probe=$DB_SCRATCH/probe
+  rm -rf "$probe" && mkdir "$probe" && cp -r /db/template/. "$probe"
+  mkdir "$probe/base" "$probe/pg_notify" "$probe/pg_stat_tmp" "$probe/pg_tblspc"
 }
 
 validate_settings() {
-  prepare_trial
+  prepare_probe
   validate_own_settings
   effective port > /dev/null || reject_with_log
   validate_libraries
@@ -37,7 +37,7 @@ validate_settings() {
   validate_disk
   validate_start
   validate_compatibility
-  rm -r "$trial"
+  rm -r "$probe"
 }
 
 # Values that PostgreSQL accepts, but with which Backlot cannot operate it.
@@ -128,15 +128,15 @@ validate_retained_limits() {
   warn "PostgreSQL uses $retained, because these limits cannot be lower than those with which the \
 data was written. Set these values in spec.config."
   [ "$DB_MEMORY_BYTES" != 0 ] || return 0
-  prepare_trial
+  prepare_probe
   # shellcheck disable=SC2046
   set -- $(echo "--$retained" | sed 's/, / --/g')
-  shared=$(trial -C shared_memory_size "$@") || reject_with_log
+  shared=$(probe -C shared_memory_size "$@") || reject_with_log
   available=$((memory * 3 / 4 / MIB - 32))
   [ "$shared" -gt $available ] || return 0
   problem="${shared}MB of shared memory with $retained, but a member with $((memory / MIB))Mi has \
 room for ${available}MB. Lower shared_buffers, or raise spec.resources.limits.memory"
-  current=$(trial -C shared_memory_size "$@" -c config_file=/run/db/postgresql.conf) ||
+  current=$(probe -C shared_memory_size "$@" -c config_file=/run/db/postgresql.conf) ||
     current=$shared
   [ "$shared" -le "$current" ] || reject "the settings need $problem"
   warn "The settings need $problem."
@@ -166,11 +166,11 @@ filling. Lower it, or raise spec.storage.size."
 # Only a start checks the settings of libraries, TLS, io_method and pg_hba.conf. A start that gets
 # past them fails because the directory has no WAL.
 validate_start() {
-  trial -c shared_preload_libraries="$libraries" -c shared_buffers=1MB -c listen_addresses= \
-    -c unix_socket_directories="$trial" -c hba_file="$DB_SCRATCH/pg_hba.conf" || :
-  if grep -q '^WARNING:' "$trial/log"; then
-    problem=$(sed -En 's/^(WARNING|DETAIL|HINT):  //p' "$trial/log")
+  probe -c shared_preload_libraries="$libraries" -c shared_buffers=1MB -c listen_addresses= \
+    -c unix_socket_directories="$probe" -c hba_file="$DB_SCRATCH/pg_hba.conf" || :
+  if grep -q '^WARNING:' "$probe/log"; then
+    problem=$(sed -En 's/^(WARNING|DETAIL|HINT):  //p' "$probe/log")
     reject "PostgreSQL rejects the settings: $problem"
   fi
-  grep -q '"pg_wal" does not exist' "$trial/log" || reject_with_log
+  grep -q '"pg_wal" does not exist' "$probe/log" || reject_with_log
 }
