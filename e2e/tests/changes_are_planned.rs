@@ -82,7 +82,8 @@ fn resize(load: &Load) -> Result<()> {
 fn plan(load: &Load) -> Result<()> {
     let (database, before) = (&load.database, load.containers()?);
     let mut object = database.manifest(load.members);
-    object["spec"]["config"] = json!({"no-such-key": "1"});
+    let invalid = &database.profile.refused;
+    object["spec"]["config"] = json!({&invalid.key: invalid.value});
     let refused = load.backlot("apply", &["-f", "-"], &object.to_string());
     ensure!(refused.is_err_and(|error| error.to_string().contains("would be refused")));
     ensure!(

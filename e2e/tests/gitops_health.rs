@@ -172,7 +172,8 @@ fn failures(checker: &Checker, database: &Database) -> Result<()> {
     checker.wait(kubectl, "databasebackup", "bad", FAILED)?;
     database.order("bad", &json!({"switchover": {"to": "db-99"}}))?;
     checker.wait(kubectl, "databaseoperation", "bad", FAILED)?;
-    database.edit(&json!({"config": {"no_such_setting": "1"}}))?;
+    let invalid = &database.profile.refused;
+    database.edit(&json!({"config": {&invalid.key: invalid.value}}))?;
     checker.wait(kubectl, "database", "db", FAILED)?;
     database.edit(&json!({"config": null}))?;
     checker.wait(kubectl, "database", "db", CURRENT).map(drop)

@@ -30,11 +30,12 @@ pub fn canary_halts_all(fleet: &Fleet) -> Result<()> {
     let generations =
         || fleet.kubectl("get fdb -A -l !tier -o jsonpath={.items[*].metadata.generation}");
     let (before, old) = (generations()?, canary.get()?["status"]["image"].take());
+    let invalid = &fleet.profile.refused;
     fleet.east.roll_out(
         "mistyped",
-        &json!({"selector": {"className": class}, "change": {"config": {"no_such": "1"}}}),
+        &json!({"selector": {"className": class}, "change": {"config": {&invalid.key: invalid.value}}}),
     )?;
-    fails_with(order(fleet, "mistyped wait"), "unknown setting")?;
+    fails_with(order(fleet, "mistyped wait"), &invalid.message)?;
 
     fleet.east.offer_patch(&fleet.profile)?;
     fleet.west.offer_patch(&fleet.profile)?;
