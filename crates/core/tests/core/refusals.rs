@@ -124,6 +124,21 @@ fn only_reserved_restricted_and_denied_settings_are_refused() {
 }
 
 #[test]
+fn the_bootstrap_record_cannot_supply_a_restricted_setting() {
+    let mut world = pass_through_world();
+    let secret = world.objects.secret.as_mut().unwrap();
+    let annotations = secret.metadata.annotations.as_mut().unwrap();
+    let text = annotations
+        .get_mut(backlot_api::labels::BOOTSTRAPPED)
+        .unwrap();
+    let mut record: Value = serde_json::from_str(text).unwrap();
+    record["immutable"]["data"]["archive-command"] = json!("sh");
+    *text = record.to_string();
+    let desired = backlot_core::lifecycle::validate::check(&world.snapshot()).unwrap();
+    assert!(!desired.components[0].config.contains_key("archive-command"));
+}
+
+#[test]
 fn an_undeclared_setting_reaches_every_member_unchanged() {
     let mut world = pass_through_world();
     let config = json!({"cache": "1 GB", "hook-command": "true"});

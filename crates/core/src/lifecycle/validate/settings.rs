@@ -201,7 +201,11 @@ fn config(draft: &Draft<'_>, part: &ComponentDraft<'_>) -> BTreeMap<String, Stri
             let setting = settings.get(key);
             setting.is_none_or(|setting| !setting.is_same(Some(value), None))
         };
-        let chosen = chosen.iter().filter(|(key, value)| is_other(key, value));
+        // The record is not validated, so it must not supply pass-through settings.
+        let passes_through = draft.image.manifest.pass_through.is_some();
+        let chosen = chosen
+            .iter()
+            .filter(|(key, value)| is_other(key, value) && (is_immutable(key) || !passes_through));
         config.extend(chosen.map(|(key, value)| (key.clone(), value.clone())));
     }
     config
