@@ -124,9 +124,12 @@ fn check_starts(binary: &str, command: &mut Command) -> Result<()> {
 /// Fails if a build step or a built binary fails.
 pub fn export_inputs(store: &Store, folder: &Path) -> Result<()> {
     let engine = Engine::ready(store)?;
-    base::ensure(store, &engine, base::SUITE)?;
-    let mut save = engine.command(&["save", "--quiet", &base::reference(base::SUITE), "--output"]);
-    process::capture(save.arg(folder.join("base.tar")))?;
+    for suite in base::SUITES {
+        base::ensure(store, &engine, suite)?;
+    }
+    let mut save = engine.command(&["save", "--quiet", "--multi-image-archive", "--output"]);
+    save.arg(folder.join("base.tar"));
+    process::capture(save.args(base::SUITES.map(base::reference)))?;
     stage_binaries(&host_binaries(&source::find(store, "operator")?)?, folder)
 }
 
