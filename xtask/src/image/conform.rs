@@ -137,7 +137,7 @@ pub fn conform(store: &Store, names: &[String], arguments: &[String]) -> Result<
 /// older version that `test/e2e.json` names, or else another build of the default version.
 fn upgrade_source(source: &Source, name: &str, arguments: &[String]) -> Result<Option<String>> {
     let has = |part: &str| arguments.iter().any(|it| it.contains(part));
-    let is_selected = has("L4") || !(has("--only") || has("--level"));
+    let is_selected = has("L4") || has("upgrade-") || !(has("--only") || has("--level"));
     if !is_selected || source.version.is_none() || name.contains('@') {
         return Ok(None);
     }
