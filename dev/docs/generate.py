@@ -139,6 +139,7 @@ def pass_through_blocks(rules):
     for field, title in (
         ("reserved", "Managed by Backlot"),
         ("restricted", "Only if the DatabaseClass allows them"),
+        ("fileSettings", "Only with the path of a file from `spec.files`"),
     ):
         if keys := rules.get(field):
             blocks.append(f"**{title}:** {', '.join(map(code, keys))}")

@@ -72,6 +72,21 @@ impl Load {
         self.backlot(command, &[&[&*self.database.name], arguments].concat(), "")
     }
 
+    /// Runs `input` in the engine's shell, or in the image's `test/shell` if it has one.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the shell cannot start or exits with an error.
+    pub fn shell(&self, input: &str) -> Result<String> {
+        let database = &self.database;
+        let Some(script) = database.profile.script("shell") else {
+            return self.backlot("connect", &[&database.name], input);
+        };
+        let client = database.client_pod();
+        let command = ["exec", client, "--", "sh", "-c", &script, "shell", input];
+        database.kubectl.run(&command)
+    }
+
     /// Lists the Database's objects of one kind.
     ///
     /// # Errors

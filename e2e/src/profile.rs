@@ -250,6 +250,12 @@ impl Profile {
         self.capabilities.elections == Elections::Agent
     }
 
+    /// Returns whether a DatabaseOperation can move the leadership to another member.
+    pub fn can_switch_over(&self) -> bool {
+        let verb = checkout().join(format!("images/{}/db/verbs/switchover", self.class));
+        self.has_agent_elections() || self.capabilities.has_leader && verb.exists()
+    }
+
     /// Returns whether clients outside the Kubernetes cluster can use the type.
     pub fn can_be_exposed(&self) -> bool {
         self.capabilities.discovery != Some(AddressKind::Name)

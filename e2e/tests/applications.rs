@@ -37,7 +37,7 @@ fn applications_resume_after_every_routine_operation() -> Result<()> {
         database.wait_ready(profile.members)?;
         start(&database, &image)?;
 
-        if profile.has_agent_elections() {
+        if profile.can_switch_over() {
             operate(&database, "switchover", &json!({}))?;
         }
         operate(&database, "restart", &json!({}))?;

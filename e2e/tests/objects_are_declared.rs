@@ -60,19 +60,7 @@ fn grants_follow(load: &Load, declared: &ObjectCase) -> Result<()> {
 
 fn test_lifecycle(load: &Load, declared: &ObjectCase) -> Result<()> {
     let (kubectl, name) = (&load.database.kubectl, &*load.database.name);
-    let shell = |input: &str| match load.database.profile.script("shell") {
-        Some(script) => kubectl.run(&[
-            "exec",
-            load.database.client_pod(),
-            "--",
-            "sh",
-            "-c",
-            &script,
-            "shell",
-            input,
-        ]),
-        None => load.backlot("connect", &[name], input),
-    };
+    let shell = |input: &str| load.shell(input);
     let is_there = || anyhow::Ok(shell(&declared.seen[0])?.contains(&declared.seen[1]));
     let wait_for_object =
         |words| kubectl.wait_for_message("databaseobject", "it", words, LIMIT / 10);

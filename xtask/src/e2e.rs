@@ -60,6 +60,7 @@ pub fn scope(scenario: &str) -> Scope {
         "connections_are_encrypted" | "credentials_are_rotated" => {
             PerEngine(|it| it.script("once").is_some())
         }
+        "configurations" => PerEngine(|it| it.script("configurations.json").is_some()),
         "corrupt_member" => PerEngine(|it| it.damage.is_some()),
         "cpu_saturation" => PerEngine(|it| it.script("saturate").is_some()),
         "leader_dies" => PerEngine(|it| it.capabilities.has_leader),
@@ -68,6 +69,7 @@ pub fn scope(scenario: &str) -> Scope {
         "log_archive" => PerEngine(|it| it.script("archive").is_some()),
         "objects_are_declared" => PerEngine(|it| !it.objects.is_empty()),
         "operations" => PerEngine(Profile::has_agent_elections),
+        "own_certificate" => PerEngine(|it| it.capabilities.tls_restarts.is_some()),
         "stuck_engine" => PerEngine(|it| it.script("block").is_some()),
         "versions_are_upgraded" => PerEngine(|it| it.upgrade.is_some()),
         _ => PerEngine(|_| true),

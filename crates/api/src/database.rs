@@ -14,13 +14,17 @@ pub use crate::changes::{Approval, ChangePolicy, MaintenanceWindow, PendingPlan}
 use crate::database_quota::Footprint;
 pub use crate::exposure::{Exposure, ExposureType};
 pub use crate::failover::Failover;
+pub use crate::files::{File, KeyRef};
 pub use crate::group::{
     BootstrapMember, Change, ChangeKind, GroupStatus, MemberRecord, Revision, UpgradeRecord,
 };
 use crate::metadata::{InheritedMetadata, Metadata};
 pub use crate::placement::{Placement, Spread};
 use crate::protection::{BackupSettings, ProtectionStatus, RestoreFrom};
-pub use crate::tls::{IssuerRef, Rotation, RotationPhase, RotationStatus, Tls, TlsMode, TlsStatus};
+pub use crate::tls::{
+    CertificateSecretRef, IssuerRef, Rotation, RotationPhase, RotationStatus, Tls, TlsMode,
+    TlsStatus,
+};
 pub use crate::warning::Warning;
 
 /// Desired state of a database cluster.
@@ -94,6 +98,14 @@ pub struct DatabaseSpec {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(schema_with = "crate::schema::settings")]
     pub config: BTreeMap<String, Scalar>,
+    /// Files from ConfigMaps and Secrets that engine settings can refer to, at most 1 MB in total.
+    /// A change of this list or of a file's content causes a rolling restart.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(
+        length(max = 32),
+        extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["name"])
+    )]
+    pub files: Vec<File>,
     /// Durability of acknowledged writes. With Async, a failover can lose them. With Quorum, they
     /// are replicated before they are acknowledged. Defaults to the first level that the image
     /// lists. With two members it defaults to Async, if supported, so that losing one member does
@@ -372,9 +384,6 @@ pub struct DatabaseStatus {
     /// Whether the current spec was refused. The `Ready` condition has the cause.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub spec_refused: bool,
-    /// Keys of `spec.config` that keep their previous value because the engine cannot lower them.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub unapplied_settings: Vec<String>,
     /// Resources that the database reserves. They count against each applicable DatabaseQuota.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub footprint: Option<Footprint>,

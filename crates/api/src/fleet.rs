@@ -68,9 +68,6 @@ pub struct FleetDatabaseStatus {
     /// Desired number of members.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub desired_members: Option<u32>,
-    /// Keys of `spec.config` that keep their previous value because the engine cannot lower them.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub unapplied_settings: Vec<String>,
     /// Zones in which members run. Empty if the nodes have no zone label.
     pub zones: Vec<String>,
     /// Reserved resources. Only storage is counted for a stopped Database.

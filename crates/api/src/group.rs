@@ -129,6 +129,9 @@ pub struct Revision {
     /// Time of the last rolling restart request that pods of this revision already satisfy.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restart_request_time: Option<Time>,
+    /// Digest of the files from `spec.files`. Empty if there are none.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub files: String,
     /// Scheduling constraints of the pod.
     pub placement: Placement,
     /// Labels and annotations from `spec.podMetadata`.

@@ -75,6 +75,9 @@ pub const APPROVED: &str = "backlot.dev/approved";
 pub const FULL_AT: &str = "backlot.dev/full-at";
 /// Finalizer of a DatabaseAccount: blocks deletion until the engine has dropped the user.
 pub const DROP_USER: &str = "backlot.dev/drop-user";
+/// On a user-managed ConfigMap or Secret: with the value `true`, every Database in the namespace may
+/// use its content in `spec.files` and `spec.tls.secretRef`.
+pub const READABLE: &str = "backlot.dev/readable";
 /// On a user-managed Secret: name of the DatabaseAccount that may read a password from it or write
 /// connection details to it.
 pub const ACCOUNT: &str = "backlot.dev/account";

@@ -19,6 +19,7 @@ pub mod database_object;
 pub mod database_quota;
 mod exposure;
 mod failover;
+mod files;
 pub mod fleet;
 mod group;
 pub mod job;

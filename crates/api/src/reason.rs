@@ -125,6 +125,8 @@ pub enum Reason {
     InvalidMemberCount,
     /// A setting in `spec.config` is unknown, has the wrong type or is out of range.
     InvalidSetting,
+    /// The content of an entry of `spec.files` is missing, unreadable or too large.
+    InvalidFile,
     /// The setting cannot change after the bootstrap.
     SettingImmutable,
     /// A CPU, memory or storage quantity is invalid.
@@ -213,8 +215,6 @@ pub enum Reason {
     ApplyingSettings,
     /// A member rejected the new settings and keeps the previous ones.
     SettingsNotApplied,
-    /// A setting keeps its value because the engine cannot lower it safely.
-    SettingNotLowered,
     /// An agent rejected the cluster configuration that the operator sent.
     ViewRefused,
     /// Members are restarting one at a time.

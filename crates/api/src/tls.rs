@@ -5,7 +5,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// TLS settings. Certificates are issued by the Database's own CA or by cert-manager.
+/// TLS settings. Certificates are issued by the Database's own CA or by cert-manager, or taken
+/// from a Secret.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Tls {
@@ -25,6 +26,27 @@ pub struct Tls {
     /// The cert-manager issuer that signs the certificates. By default the Database has its own CA.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub issuer_ref: Option<IssuerRef>,
+    /// The Secret with a certificate that you issue and renew yourself. Cannot be combined with
+    /// `issuerRef`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub secret_ref: Option<CertificateSecretRef>,
+}
+
+/// Reference to a Secret with the keys `tls.crt`, `tls.key` and `ca.crt`. It must be in the
+/// Database's namespace and have the label `backlot.dev/readable: "true"`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct CertificateSecretRef {
+    /// Name of the Secret.
+    #[schemars(length(min = 1, max = 253))]
+    pub name: String,
+    /// Confirms that the CA issues certificates only to this database. It is required for engines
+    /// that accept any holder of such a certificate as a member. Defaults to false.
+    #[serde(
+        default,
+        rename = "dedicatedCA",
+        skip_serializing_if = "std::ops::Not::not"
+    )]
+    pub dedicated_ca: bool,
 }
 
 /// Reference to a cert-manager issuer.

@@ -121,7 +121,7 @@ fn pass_through(rules: &PassThrough) -> String {
         _ => format!("{title}: {}.\n", keys.join(", ")),
     };
     format!(
-        "\nAll other settings are passed to the engine unchanged, in its own syntax.\n{}{}",
+        "\nAll other settings are passed to the engine unchanged, in its own syntax.\n{}{}{}",
         list(
             "Settings that are managed by Backlot and cannot be set",
             &rules.reserved
@@ -129,6 +129,10 @@ fn pass_through(rules: &PassThrough) -> String {
         list(
             "Settings that can be set only if the DatabaseClass allows them",
             &rules.restricted
+        ),
+        list(
+            "File settings, which take /run/db/files/NAME for a file in spec.files",
+            &rules.file_settings
         ),
     )
 }

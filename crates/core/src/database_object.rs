@@ -322,8 +322,14 @@ impl Facts<'_> {
             .iter()
             .map(|(key, value)| (key.clone(), value.to_string()))
             .collect();
+        // A class can deny settings of objects, but cannot allow their restricted ones.
+        let class = self.snapshot.and_then(|it| it.class.as_ref());
+        let policy = SettingsPolicy {
+            deny: class.map_or(vec![], |it| it.spec.settings.deny.clone()),
+            allow: vec![],
+        };
         for (key, value) in &settings {
-            let checked = kind.schema().check(key, value, &SettingsPolicy::default());
+            let checked = kind.schema().check(key, value, &policy);
             checked.map_err(|error| refused(format!("config.{key}: {error}")))?;
         }
         let typed = |(key, value): (String, String)| match kind

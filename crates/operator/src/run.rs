@@ -7,6 +7,7 @@ use std::time::Duration;
 use backlot_api::{DatabaseClass, DatabaseImage, labels};
 use backlot_core::model::names;
 use backlot_core::model::snapshot::OperatorFacts;
+use backlot_core::model::sources::Source;
 use backlot_kubeio::cache::{self, Key};
 use backlot_kubeio::controller::{Controller, enqueue_all_when_elected, run_worker};
 use backlot_kubeio::deadline;
@@ -401,6 +402,7 @@ fn server_address(settings: &Settings) -> String {
 pub fn start_watches(client: &Client, scopes: &BTreeSet<String>, caches: &Caches, queues: &Queues) {
     for scope in scopes {
         watch_namespaced(client, scope, caches, queues);
+        watch_sources(client, scope, caches, queues);
     }
     watch_global(client, caches, queues);
 }
@@ -501,6 +503,24 @@ fn watch_namespaced(client: &Client, scope: &str, caches: &Caches, queues: &Queu
         databases_only(),
     );
     watch_kind(client, scope, managed, &caches.policies, databases_only());
+}
+
+/// Watches the users' ConfigMaps and Secrets that Databases may read.
+fn watch_sources(client: &Client, scope: &str, caches: &Caches, queues: &Queues) {
+    let readable = || Config::default().labels(&format!("{}=true", labels::READABLE));
+    let enqueue_readers = |kind: fn(String) -> Source| {
+        let (queue, caches) = (Arc::clone(&queues.databases), caches.clone());
+        move |key: Key| {
+            for reader in caches.readers_of(&key.namespace, &kind(key.name)) {
+                queue.enqueue_rate_limited(&reader);
+            }
+        }
+    };
+    let (maps, secrets) = (&caches.readable_config_maps, &caches.readable_secrets);
+    let on_change = enqueue_readers(Source::ConfigMap);
+    watch_kind(client, scope, readable(), maps, on_change);
+    let on_change = enqueue_readers(Source::Secret);
+    watch_kind(client, scope, readable(), secrets, on_change);
 }
 
 /// Watches volumes, classes and inspected images. A class change enqueues the Databases that use

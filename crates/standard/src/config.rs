@@ -134,6 +134,13 @@ pub enum SettingError {
     /// An administrator has denied the setting.
     #[error("this setting is listed in spec.settings.deny of the DatabaseClass. Remove it")]
     Denied,
+    /// The setting takes a path, and the value is not that of a file that the user supplies.
+    #[error(
+        "this setting takes the path of a file. Add the file to spec.files, and use the value \
+         {}/NAME",
+        crate::layout::FILES_DIR
+    )]
+    NotUserFile,
     /// The value would make the agent insert one of the cluster's secrets.
     #[error(
         "a value cannot contain `{}`. Remove it",

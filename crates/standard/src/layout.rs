@@ -18,6 +18,9 @@ pub const KUBERNETES_CA: &str = "kubernetes-ca.crt";
 pub const CREDENTIALS_DIR: &str = "/backlot/credentials";
 /// tmpfs of the member: rendered files, secrets, scratch directories, sockets of the engine.
 pub const RUN_DIR: &str = "/run/db";
+/// Read-only directory with the files that the user supplies from ConfigMaps and Secrets. It is
+/// absent if there are none.
+pub const FILES_DIR: &str = "/run/db/files";
 /// Name of the agent's directory at the root of the first volume: it holds the volume's identity,
 /// the last configuration and the operation journal.
 pub const STATE_DIR: &str = ".backlot";

@@ -11,6 +11,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::config::{Apply, Setting, SettingError, nearest};
+use crate::layout::FILES_DIR;
 
 /// Maximum length of an undeclared key, in bytes.
 pub const MAX_KEY_LENGTH: usize = 200;
@@ -31,6 +32,10 @@ pub struct PassThrough {
     /// program. They are rejected unless an administrator allows them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub restricted: Vec<String>,
+    /// Settings whose value is the path of a file that the engine only reads. They accept only a
+    /// file in `/run/db/files`. This list takes precedence over `reserved` and `restricted`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub file_settings: Vec<String>,
     /// Undeclared settings with harmless non-default values, for documentation and tests.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub examples: BTreeMap<String, String>,
@@ -94,7 +99,8 @@ impl<'a> Schema<'a> {
             declared.check(value)?;
         } else {
             let rules = self.rules_for(key)?;
-            if is_listed(&rules.restricted, key) && !is_listed(&policy.allow, key) {
+            let is_restricted = is_listed(&rules.restricted, key) && !self.names_file(key);
+            if is_restricted && !is_listed(&policy.allow, key) {
                 return Err(SettingError::Restricted);
             }
             Setting::native(rules.apply).check(value)?;
@@ -102,7 +108,16 @@ impl<'a> Schema<'a> {
         if is_listed(&policy.deny, key) {
             return Err(SettingError::Denied);
         }
+        if self.names_file(key) && user_file(value).is_none() {
+            return Err(SettingError::NotUserFile);
+        }
         Ok(())
+    }
+
+    /// Whether the value of `key` is the path of a file that the user supplies.
+    pub fn names_file(self, key: &str) -> bool {
+        self.pass_through
+            .is_some_and(|rules| is_listed(&rules.file_settings, key))
     }
 
     /// Returns the rules under which the undeclared `key` is passed to the engine.
@@ -124,11 +139,19 @@ impl<'a> Schema<'a> {
             let nearest = Some(same.clone());
             return Err(SettingError::Unknown { nearest });
         }
-        if is_listed(&rules.reserved, key) {
+        if is_listed(&rules.reserved, key) && !self.names_file(key) {
             return Err(SettingError::Reserved);
         }
         Ok(rules)
     }
+}
+
+/// Returns the file name in `path` if it names a file directly in [`FILES_DIR`].
+pub fn user_file(path: &str) -> Option<&str> {
+    let name = path.strip_prefix(FILES_DIR)?.strip_prefix('/')?;
+    let is_allowed = |it: char| it.is_ascii_alphanumeric() || "._-".contains(it);
+    (name.starts_with(|it: char| it.is_ascii_alphanumeric()) && name.chars().all(is_allowed))
+        .then_some(name)
 }
 
 fn is_listed(patterns: &[String], key: &str) -> bool {
@@ -232,6 +255,34 @@ mod tests {
             ("*b*c*", "abc", true),
         ] {
             assert_eq!(matches(pattern, text), expected, "{pattern} {text}");
+        }
+    }
+
+    #[test]
+    fn a_file_setting_accepts_only_a_user_file() {
+        let rules = PassThrough {
+            reserved: vec!["*_file".to_owned()],
+            file_settings: vec!["ca_file".to_owned()],
+            ..PassThrough::default()
+        };
+        let schema = Schema {
+            declared: &BTreeMap::new(),
+            pass_through: Some(&rules),
+        };
+        let check = |key, value| schema.check(key, value, &SettingsPolicy::default());
+        assert_eq!(check("ca_file", "/run/db/files/ca.pem"), Ok(()));
+        assert_eq!(
+            check("key_file", "/run/db/files/ca.pem"),
+            Err(SettingError::Reserved)
+        );
+        for path in [
+            "/run/db/secrets/app/current",
+            "/run/db/files/../secrets/app/current",
+            "/run/db/files/a,/etc/passwd",
+            "/run/db/files/",
+            "/run/db/filesystem",
+        ] {
+            assert_eq!(check("CA_file", path), Err(SettingError::NotUserFile));
         }
     }
 }

@@ -327,6 +327,10 @@ pub struct HealthOutput {
     /// accept writes. Only an engine that holds its data in memory reports it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub minimum_memory_bytes: Option<u64>,
+    /// Settings that the engine could not apply when it started, and that a restart would apply
+    /// now. Since 0.13.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub pending_restart: Vec<String>,
 }
 
 /// Health of the engine's process.

@@ -1,5 +1,5 @@
 {{- /* The operator's permissions in the watched namespaces. It reads only Secrets with
-Backlot's label. admission.yaml further restricts its writes. */ -}}
+one of Backlot's labels. admission.yaml further restricts its writes. */ -}}
 {{- define "backlot.namespacedRules" -}}
 - apiGroups: [backlot.dev]
   resources: [databaseaccounts, databaseobjects, databasequotas, databases, linkgrants, databaseoperations]
@@ -33,6 +33,10 @@ Backlot's label. admission.yaml further restricts its writes. */ -}}
 - apiGroups: [""]
   resources: [secrets]
   verbs: [get, list, watch, create, patch, delete]
+# For spec.files.
+- apiGroups: [""]
+  resources: [configmaps]
+  verbs: [get, list, watch]
 - apiGroups: [""]
   resources: [services]
   verbs: [get, list, watch, create, patch, delete]

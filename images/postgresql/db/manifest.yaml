@@ -145,6 +145,7 @@ passThrough:
     app_role.createrole, cron.host, "gss_*", lo_compat_privileges, local_preload_libraries,
     oauth_validator_libraries, output_plugin_libraries, "plperl*", "pltcl.*",
     postgis.enable_outdb_rasters, "postgis.gdal_*"]
+  fileSettings: [ident_file, ssl_ca_file, ssl_crl_file]
   examples: {checkpoint_completion_target: "0.8", wal_compression: lz4}
 config:
   app_role.bypassrls: {type: boolean, apply: live, default: false,
@@ -167,23 +168,23 @@ config:
   maintenance_work_mem: {type: native, apply: live, default: 1/16 of memory,
     description: Memory for VACUUM and CREATE INDEX}
   max_connections: {type: integer, apply: restart, default: 100, minimum: 10, maximum: 262143,
-    raiseFirstOn: followers, description: Maximum number of client connections; never lowered}
+    raiseFirstOn: followers, description: Maximum number of client connections}
   max_locks_per_transaction: {type: integer, apply: restart, default: 64, minimum: 10,
     raiseFirstOn: followers,
-    description: Average number of object locks per transaction; never lowered}
+    description: Average number of object locks per transaction}
   max_prepared_transactions: {type: integer, apply: restart, default: 0, minimum: 0,
     raiseFirstOn: followers,
-    description: Maximum number of transactions prepared for two-phase commit; never lowered}
+    description: Maximum number of transactions prepared for two-phase commit}
   max_replication_slots: {type: integer, apply: restart, default: 20, minimum: 20,
     description: "Maximum number of replication slots, of which Backlot needs up to ten"}
   max_slot_wal_keep_size: {type: native, apply: live, default: 1/4 of the volume,
     description: WAL that a replication slot may retain before it is invalidated}
   max_wal_senders: {type: integer, apply: restart, default: 20, minimum: 20,
-    raiseFirstOn: followers, description: Maximum number of replication connections; never lowered}
+    raiseFirstOn: followers, description: Maximum number of replication connections}
   max_wal_size: {type: native, apply: live, default: 1/8 of the volume,
     description: WAL size that triggers a checkpoint}
   max_worker_processes: {type: integer, apply: restart, default: 8, minimum: 4,
-    raiseFirstOn: followers, description: Maximum number of background workers; never lowered}
+    raiseFirstOn: followers, description: Maximum number of background workers}
   min_wal_size: {type: native, apply: live, default: 128MB,
     description: WAL that is recycled instead of removed}
   random_page_cost: {type: native, apply: live, default: "1.1",

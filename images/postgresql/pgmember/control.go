@@ -1,4 +1,4 @@
-// The control file, and the limits that a standby must share with its primary.
+// The control file.
 
 package main
 
@@ -87,21 +87,4 @@ func parseConfig(text string) map[string]string {
 		}
 	}
 	return settings
-}
-
-// raisedLimits returns the configuration lines that replay needs in addition to config.
-func (c controlFile) raisedLimits(config string) string {
-	raised := ""
-	for name, value := range parseConfig(config) {
-		if needed, isLimit := c.limits[name]; isLimit && int(parseNumber(value)) < needed {
-			raised += fmt.Sprintf("%s = %d\n", name, needed)
-		}
-	}
-	return raised
-}
-
-// needsHigherLimits reports whether replay has reached WAL that needs higher limits than the
-// server was started with. PostgreSQL then pauses and cannot be promoted until it restarts.
-func (c controlFile) needsHigherLimits() bool {
-	return c.raisedLimits(readOptional(inRunDir(startedConfigFile))) != ""
 }

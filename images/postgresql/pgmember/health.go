@@ -49,7 +49,8 @@ type healthReport struct {
 	Reasons []string `json:"reasons"`
 	Message string   `json:"message"`
 
-	MinimumMemoryBytes uint64 `json:"minimumMemoryBytes,omitempty"`
+	MinimumMemoryBytes uint64   `json:"minimumMemoryBytes,omitempty"`
+	PendingRestart     []string `json:"pendingRestart,omitempty"`
 }
 
 func (h *healthReport) add(reason, message string) {
@@ -71,7 +72,9 @@ func health(req request) (result, error) {
 	}
 	config := parseConfig(readOptional(inRunDir(settingsFile)))
 	report.MinimumMemoryBytes = parseNumber(config["# minimum_memory_bytes"]) // See validate.sh.
-	done := result{Output: report, Warnings: seen.warnings()}
+	var warnings []string
+	report.PendingRestart, warnings = reportLimits(seen)
+	done := result{Output: report, Warnings: append(seen.warnings(), warnings...)}
 	if seen.probeErr == nil {
 		if err := maintainSlotSync(req, seen); err != nil {
 			logf("slot synchronization will be configured later: %v", err)

@@ -52,7 +52,7 @@ func promote(req request) (done result, err error) {
 			return done, err
 		}
 	}
-	if !waitUntil(20*time.Second, isPromoted) {
+	if !waitUntil(15*time.Second, isPromoted) || !restartWithLowerLimits() {
 		return done, pending("the promotion is in progress")
 	}
 	if err := touch(inRunDir(wasLeaderFile)); err != nil {

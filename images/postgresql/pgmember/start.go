@@ -1,9 +1,6 @@
 package main
 
-import (
-	"fmt"
-	"os"
-)
+import "fmt"
 
 const (
 	socketFile = ".s.PGSQL.5432"
@@ -19,7 +16,8 @@ const (
 func beforeStart(request) error {
 	data := liveData()
 	for _, stale := range []string{socketFile, socketFile + ".lock", "accounts",
-		quorumFile, asyncFile, receivedFile, resumeFile, unloggedResetFile, crashRecoveryFile} {
+		quorumFile, asyncFile, receivedFile, resumeFile, unloggedResetFile, crashRecoveryFile,
+		lowerLimitsFile, restartedFile} {
 		if err := removeAll(inRunDir(stale)); err != nil {
 			return err
 		}
@@ -48,10 +46,10 @@ func beforeStart(request) error {
 	}
 	config := readOptional(inRunDir(settingsFile))
 	raised := w.raisedLimits(config)
-	if err := os.WriteFile(data.path("postgresql.auto.conf"), []byte(raised), 0o600); err != nil {
+	if err := overrideLimits(config, raised); err != nil {
 		return err
 	}
-	if err := replaceFile(inRunDir(startedConfigFile), config+raised); err != nil {
+	if err := recordLowerLimits(config, raised); err != nil {
 		return err
 	}
 	return touch(data.path("standby.signal"))

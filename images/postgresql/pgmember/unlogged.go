@@ -11,18 +11,12 @@ package main
 import (
 	"fmt"
 	"os"
-	"os/exec"
-	"os/signal"
 	"path/filepath"
 	"strings"
-	"syscall"
 )
 
 // unloggedResetFile has the time of the promotion, which empties unlogged tables.
 const unloggedResetFile = "unlogged-reset"
-
-// resumeFile asks supervise to start a primary when the standby has stopped.
-const resumeFile = "resume"
 
 // savedUnlogged has the layout of a data directory. It is valid only if it has a control file.
 func savedUnlogged() dataDir { return dataDir(onVolume("db.unlogged")) }
@@ -103,45 +97,6 @@ func saveUnlogged(w wal) error {
 		return err
 	}
 	return copyFile(w.dir.controlPath(), saved.controlPath())
-}
-
-// requestResume stops the standby so that supervise replaces it with a primary.
-func requestResume(standby server) error {
-	if err := touch(inRunDir(resumeFile)); err != nil {
-		return err
-	}
-	standby.postmaster.signal(syscall.SIGINT)
-	return nil
-}
-
-// supervise runs the standby whose command follows on the command line, and forwards stop signals.
-// It becomes the primary only if promote stopped the standby and the agent did not.
-func supervise(request) error {
-	stops := make(chan os.Signal, 4)
-	signal.Notify(stops, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGTERM)
-	standby := exec.Command(os.Args[2], os.Args[3:]...)
-	standby.Stdout, standby.Stderr = os.Stdout, os.Stderr
-	if err := standby.Start(); err != nil {
-		return err
-	}
-	exited := make(chan error)
-	go func() { exited <- standby.Wait() }()
-	for isStopping := false; ; {
-		select {
-		case stop := <-stops:
-			isStopping = true
-			_ = standby.Process.Signal(stop)
-		case err := <-exited:
-			signal.Stop(stops) // From here on a signal ends this process.
-			if err != nil || isStopping || len(stops) > 0 || !exists(inRunDir(resumeFile)) {
-				return err
-			}
-			if err := restoreCleanShutdown(); err != nil {
-				return err
-			}
-			return syscall.Exec(standby.Path, standby.Args, os.Environ())
-		}
-	}
 }
 
 // restoreCleanShutdown undoes the start as a standby. It can be interrupted at any point.

@@ -149,6 +149,12 @@ impl Runtime {
             let desired = Listeners::of(&held.view, &self.member.id, manifest);
             pending_restart.extend(listeners.pending_restart(&desired, manifest));
         }
+        let health = manifest.and_then(|manifest| state.reported_health(manifest));
+        for key in health.into_iter().flat_map(|it| it.pending_restart) {
+            if state.is_running() && !pending_restart.contains(&key) {
+                pending_restart.push(key);
+            }
+        }
         ConfigStatus {
             advertised: listeners.and_then(|it| it.advertised.clone()),
             applied_generation: running.then_some(state.session.applied_generation),

@@ -242,7 +242,14 @@ pub fn wiped_volume(kit: &mut Kit) -> Result<()> {
         std::fs::rename(copied, volume)?;
     }
     // The volume directory was replaced, so the container must be recreated.
-    kit.delete_pods(std::slice::from_ref(&member), Some(0))?;
+    // The operator may already have deleted the pod.
+    if kit
+        .pods()
+        .iter()
+        .any(|pod| pod.metadata.name.as_ref() == Some(&member))
+    {
+        kit.delete_pods(std::slice::from_ref(&member), Some(0))?;
+    }
     kit.release();
     watched?;
     kit.wait_ready(three(&kit.claims))?;

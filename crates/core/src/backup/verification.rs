@@ -200,6 +200,19 @@ fn verification_database(
         }),
         ..source.clone()
     };
+    // The user's certificate does not cover the names of this Database.
+    spec.tls.secret_ref = None;
+    // The class may have denied a setting since the source accepted it. A restore needs none.
+    if let Some(class) = &subject.snapshot.class {
+        let schema = desired.manifest.schema();
+        let components = spec.components.iter_mut().map(|it| &mut it.config);
+        for config in components.chain([&mut spec.config]) {
+            config.retain(|key, value| {
+                let checked = schema.check(key, &value.to_string(), &class.spec.settings);
+                checked.is_ok()
+            });
+        }
+    }
     if desired.growth.is_some() {
         // Match the size to which the source's volumes have grown, up to `maxSize`.
         let claims = subject

@@ -83,6 +83,7 @@ pub fn plan_towards(snapshot: &Snapshot, desired: &Desired) -> Plan {
     }
     plan.events.extend(changed_durability(snapshot, desired));
     objects::cluster_secret(snapshot, desired, &next, &mut plan);
+    objects::files(snapshot, desired, &next, &mut plan);
     objects::common(snapshot, desired, &groups, &next, &mut plan);
     volumes::keep(snapshot, desired, &next, &mut plan);
     let mut encryption = Plan::default();

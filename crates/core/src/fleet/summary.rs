@@ -76,12 +76,6 @@ pub fn of(site: &str, database: &Database) -> FleetDatabase {
             .link
             .as_ref()
             .map(|it| sanitize_line(&format!("{}: {:?}, with {}", it.name, it.role, it.peer))),
-        unapplied_settings: status
-            .unapplied_settings
-            .iter()
-            .take(MAX_KEYS)
-            .map(|key| short_text(key))
-            .collect(),
         last_update_time: None,
         truncated: database
             .metadata

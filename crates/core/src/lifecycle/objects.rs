@@ -100,6 +100,27 @@ pub(crate) fn cluster_secret(
     }
 }
 
+/// Copies the desired files into a Secret, and deletes the copies that no pod revision uses. A
+/// member therefore keeps its files until its own turn in a rolling update.
+pub(crate) fn files(snapshot: &Snapshot, desired: &Desired, next: &[GroupStatus], plan: &mut Plan) {
+    let (existing, secret) = (&snapshot.objects.files, build::files_secret(desired));
+    let is_used = |name: &str| {
+        let mut revisions = next.iter().flat_map(|group| &group.revisions);
+        revisions.any(|it| names::files_secret(&desired.name, &it.files) == name)
+    };
+    let unused = existing
+        .iter()
+        .filter(|it| belongs_to(*it, &desired.cluster_uid) && !is_used(&it.name_any()));
+    plan.writes.extend(unused.map(|it| Write::Delete {
+        target: Target::of(Kind::Secret, it),
+        why: "no member uses these files",
+    }));
+    if !desired.files.entries.is_empty() && named(existing, &secret.name).is_none() {
+        let entries = desired.files.entries.clone();
+        plan.writes.push(Write::Files { secret, entries });
+    }
+}
+
 /// Returns the credentials that an in-place restore copies from the target Database to the
 /// temporary staging Database. Account and link credentials are not copied.
 fn inherited_credentials(snapshot: &Snapshot) -> BTreeMap<String, Vec<u8>> {

@@ -388,13 +388,7 @@ fn changes(before: &Desired, desired: &Desired) -> Vec<String> {
             .collect::<BTreeSet<_>>()
         {
             let change = differ(key, text(from.config.get(key)), text(to.config.get(key)));
-            found.extend(change.map(|it| {
-                if is_live(desired, key) {
-                    it + " (live)"
-                } else {
-                    it
-                }
-            }));
+            found.extend(change.map(|it| it + how_applied(desired, key)));
         }
         found.into_iter().for_each(&mut note);
     }
@@ -409,6 +403,19 @@ fn changes(before: &Desired, desired: &Desired) -> Vec<String> {
     ];
     others.into_iter().flatten().for_each(note);
     all
+}
+
+/// Returns the suffix that marks a change of the setting `key` as needing no restart.
+fn how_applied(desired: &Desired, key: &str) -> &'static str {
+    let manifest = &desired.manifest;
+    match is_live(desired, key) {
+        false => "",
+        // Only the engine knows whether it can change an undeclared setting at runtime.
+        true if manifest.pass_through.is_some() && !manifest.config.contains_key(key) => {
+            " (live, or by a rolling restart if the engine requires one)"
+        }
+        true => " (live)",
+    }
 }
 
 fn level(desired: &Desired) -> String {
@@ -430,7 +437,9 @@ fn tls(desired: &Desired) -> String {
         .request_id
         .iter()
         .flat_map(|it| [", CA rotation ", it]);
-    format!("{:?}{}", tls.mode, request.collect::<String>())
+    let issuer = tls.issuer.as_ref().map(|it| format!(" from {it}"));
+    let (issuer, request) = (issuer.unwrap_or_default(), request.collect::<String>());
+    format!("{:?}{issuer}{request}", tls.mode)
 }
 
 fn exposure(desired: &Desired) -> String {

@@ -6,6 +6,7 @@ pub mod platform;
 pub mod pods;
 pub mod quantity;
 pub mod snapshot;
+pub mod sources;
 
 pub(crate) mod calendar;
 pub(crate) mod conditions;

@@ -94,6 +94,11 @@ pub fn cluster_secret(database: &str) -> String {
     format!("{database}-cluster")
 }
 
+/// Name of the Secret with the copies of `spec.files` that have this digest.
+pub fn files_secret(database: &str, digest: &str) -> String {
+    format!("{database}-files-{digest}")
+}
+
 /// Returns the name of the Secret that preserves the old cluster Secret after an in-place restore.
 /// `successor` is the UID of the restored cluster.
 pub fn superseded_secret(database: &str, successor: &str) -> String {

@@ -21,6 +21,7 @@ use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use serde::Deserialize;
 
 use crate::model::platform::Platform;
+use crate::model::sources::Sources;
 
 /// The result of reading state from Kubernetes or from a member. A failed or missing read must
 /// never be treated as zero, empty or complete.
@@ -113,6 +114,11 @@ pub struct Objects {
     pub binding: Option<Shared<Secret>>,
     /// The binding Secrets of the Database's DatabaseAccounts.
     pub account_bindings: Vec<Shared<Secret>>,
+    /// The Secrets with copies of `spec.files`, one for each pod revision with different files.
+    pub files: Vec<Shared<Secret>>,
+    /// The users' ConfigMaps and Secrets that the spec refers to. `None` if they were not read, as
+    /// in a client's preview.
+    pub sources: Option<Sources>,
     /// The Database's Services.
     pub services: Vec<Shared<Service>>,
     /// Gateway routes to the Services. They are read only if a Service has the Gateway annotation;

@@ -9,6 +9,7 @@ use backlot_api::Reason;
 use backlot_api::database::MemberRecord;
 use backlot_api::operation::{RecoverQuorum, Switchover};
 use backlot_standard::block_reason::BlockReason;
+use backlot_standard::manifest::Elections;
 use backlot_standard::request::{CallReason, MemberState};
 use backlot_standard::verb::Verb;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -35,9 +36,11 @@ pub(super) fn switch_over(
             "the Database has no leader".to_owned(),
         );
     };
-    if group.record.lease_milliseconds.is_none() {
-        let why = "this Database's leader cannot be chosen: its engine elects the leader, or the \
-             Database was created without leader elections";
+    let has_verb = group.desired.manifest.elections == Elections::Engine
+        && group.image(&leader).has(Verb::Switchover);
+    if group.record.lease_milliseconds.is_none() && !has_verb {
+        let why = "this Database's leader cannot be chosen: its engine cannot transfer \
+             leadership, or the Database was created without leader elections";
         return Refused(Reason::Unsupported, why.to_owned());
     }
     if let (Some(from), Some(to)) = (&step.status.previous_leader, &step.status.target_leader) {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use backlot_api::Shared;
 use backlot_api::database::{
-    AccessMode, ChangePolicy, DeletionPolicy, ExposureType, Failover, IssuerRef, Placement, TlsMode,
+    AccessMode, ChangePolicy, DeletionPolicy, ExposureType, Failover, Placement, TlsMode,
 };
 use backlot_api::database_quota::Footprint;
 use backlot_api::metadata::{InheritedMetadata, Metadata};
@@ -16,7 +16,9 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use crate::model::reason::Activity;
 pub use crate::model::rotation::Schedule;
+use crate::model::sources::Source;
 use crate::records::bootstrap_record::BootstrapRecord;
+use crate::records::keyring::Issuer;
 
 /// The validated desired state of a Database.
 #[derive(Clone, Debug, PartialEq)]
@@ -49,6 +51,8 @@ pub struct Desired {
     pub verbs: BTreeSet<Verb>,
     /// Components in the manifest's order.
     pub components: Vec<DesiredComponent>,
+    /// The files from ConfigMaps and Secrets.
+    pub files: DesiredFiles,
     /// The resources that all components reserve.
     pub footprint: Footprint,
     /// Durability level of acknowledged writes.
@@ -89,8 +93,6 @@ pub struct Desired {
     pub adopted: Option<BootstrapRecord>,
     /// Explanations of the spec or class changes that are not applied.
     pub unapplied_changes: Vec<Activity>,
-    /// Keys of the engine settings that keep their previous value although the spec changes them.
-    pub unapplied_settings: Vec<String>,
 }
 
 /// The desired state of a component.
@@ -114,6 +116,28 @@ pub struct DesiredComponent {
     pub config: BTreeMap<String, String>,
 }
 
+/// The files that members mount.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct DesiredFiles {
+    /// Identifies the names and contents of all files. Empty if there are none.
+    pub digest: String,
+    /// Where to copy each file from. Empty if one of the sources is unavailable.
+    pub entries: Vec<FileEntry>,
+}
+
+/// One file and the origin of its content.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FileEntry {
+    /// Name of the file.
+    pub name: String,
+    /// The ConfigMap or Secret with the content.
+    pub source: Source,
+    /// The key in that object.
+    pub key: String,
+    /// The fingerprint that the content must have.
+    pub fingerprint: String,
+}
+
 /// Validated TLS settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DesiredTls {
@@ -126,7 +150,9 @@ pub struct DesiredTls {
     /// Rotation schedule of the CA.
     pub rotation: Schedule,
     /// The external issuer; `None` if the operator signs certificates.
-    pub issuer: Option<IssuerRef>,
+    pub issuer: Option<Issuer>,
+    /// Changes when the content of the user's certificate Secret changes. Empty without one.
+    pub secret_digest: String,
 }
 
 impl DesiredTls {

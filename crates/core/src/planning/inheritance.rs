@@ -29,6 +29,7 @@ pub(crate) fn patches(
     patches.add_all(Kind::Service, &objects.services);
     patches.add_all(Kind::Secret, objects.secret.iter().chain(&objects.binding));
     patches.add_all(Kind::Secret, &objects.account_bindings);
+    patches.add_all(Kind::Secret, &objects.files);
     patches.add_all(Kind::Budget, &objects.budgets);
     patches.add_all(Kind::Policy, &objects.policies);
     patches.add_all(Kind::TlsRoute, objects.tls_routes.iter().flatten());

@@ -10,6 +10,7 @@ use serde_json::Value;
 pub use crate::model::reason::{Activity, ActivityKind, stuck, working};
 use crate::model::snapshot::{Question, Snapshot};
 use crate::planning::build::{self, Object, SecretRequest};
+use crate::planning::desired::FileEntry;
 use crate::records::keyring;
 
 /// The actions of one reconcile. They are executed in the order of the fields.
@@ -89,6 +90,14 @@ pub enum Write {
     /// Replace the identity and keys in the cluster Secret with those of the restored cluster, at
     /// the end of an in-place restore.
     Succession(Succession),
+    /// Create a Secret with copies of the user's files. The operator reads their contents when it
+    /// applies the write.
+    Files {
+        /// The Secret, without data.
+        secret: Object,
+        /// The files to copy.
+        entries: Vec<FileEntry>,
+    },
     /// Create a missing object.
     Create(Object),
     /// Updates a managed object with a JSON merge patch. Fails if the object's UID or

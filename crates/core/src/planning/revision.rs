@@ -64,6 +64,7 @@ pub(crate) fn of(desired: &Desired, component: &DesiredComponent) -> Revision {
         cpu_request_millis: component.cpu_request_millis,
         volume_bytes: 0,
         restart_request_time: desired.restart_request_time.clone(),
+        files: desired.files.digest.clone(),
         placement: desired.placement.clone(),
         pod_metadata: desired.pod_metadata.clone(),
     }
@@ -122,6 +123,7 @@ pub(crate) fn differences(from: &Revision, to: &Revision) -> Vec<String> {
         cpu_request_millis: _,
         volume_bytes: _,
         restart_request_time: _,
+        files: _,
         placement: _,
         pod_metadata: _,
     } = from;
@@ -156,6 +158,9 @@ pub(crate) fn differences(from: &Revision, to: &Revision) -> Vec<String> {
     }
     if from.restart_request_time != to.restart_request_time {
         changes.push("requested restart".to_owned());
+    }
+    if from.files != to.files {
+        changes.push("changed files".to_owned());
     }
     changes.extend(placement_differences(&from.placement, &to.placement));
     if from.pod_metadata.labels != to.pod_metadata.labels {

@@ -57,7 +57,7 @@ pub struct CertificateAuthority {
     pub root: Pair,
     /// The external issuer; `None` if the operator signs certificates.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub issuer: Option<IssuerRef>,
+    pub issuer: Option<Issuer>,
     /// A self-signed certificate with which members authenticate each other, even after other
     /// certificates have expired. Clients do not trust it.
     pub peer: Pair,
@@ -65,6 +65,30 @@ pub struct CertificateAuthority {
     pub since: Timestamp,
     /// The value of `spec.tls.rotation.requestId` when the CA was created.
     pub request_id: Option<String>,
+}
+
+/// The origin of certificates that the operator does not sign.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(untagged, rename_all_fields = "camelCase")]
+pub enum Issuer {
+    /// The user's Secret from `spec.tls.secretRef`.
+    Secret {
+        /// Name of the Secret.
+        secret_name: String,
+        /// Whether members may present the certificate to each other as a client certificate.
+        client_auth: bool,
+    },
+    /// The issuer from `spec.tls.issuerRef`.
+    CertManager(IssuerRef),
+}
+
+impl std::fmt::Display for Issuer {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Secret { secret_name, .. } => write!(formatter, "Secret {secret_name}"),
+            Self::CertManager(issuer) => issuer.fmt(formatter),
+        }
+    }
 }
 
 /// A certificate and its key.
@@ -87,6 +111,9 @@ pub struct CertificateTerms {
     pub since: Timestamp,
     /// Length of the validity period.
     pub duration: SignedDuration,
+    /// Identifies the content of the user's certificate Secret. Empty without one.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub secret_digest: String,
 }
 
 /// One step of certificate renewal or CA rotation.
@@ -120,8 +147,8 @@ pub struct KeyringUpdate {
     pub request_id: Option<String>,
     /// The TLS rollout stage (`Disabled` to `Required`) in the Database's status.
     pub stage: Stage,
-    /// The cert-manager issuer from `spec.tls.issuerRef`, if any.
-    pub issuer: Option<IssuerRef>,
+    /// The external issuer that the spec selects, if any.
+    pub issuer: Option<Issuer>,
     /// The PEM-encoded key of the pending request to an external issuer, if any.
     pub requested_key: Option<String>,
 }
@@ -159,7 +186,7 @@ pub trait KeyGenerator {
 impl KeyringUpdate {
     /// The external issuer that must sign a certificate for this renewal or rotation step, if any.
     /// The first request to a new issuer serves only to discover its CA.
-    pub fn signer(&self) -> Option<&IssuerRef> {
+    pub fn signer(&self) -> Option<&Issuer> {
         let Some(old) = &self.keyring else {
             return self.issuer.as_ref();
         };

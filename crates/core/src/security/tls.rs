@@ -18,7 +18,7 @@ use crate::planning::build::Kind;
 use crate::planning::cluster;
 use crate::planning::desired::{Desired, DesiredTls};
 use crate::planning::plan::{Event, Plan, Target, Write};
-use crate::records::keyring::{CertificateTerms, Keyring, KeyringUpdate, Step};
+use crate::records::keyring::{CertificateTerms, Issuer, Keyring, KeyringUpdate, Step};
 
 /// Default CA rotation interval: half of a CA's lifetime.
 const CA_ROTATION_INTERVAL: SignedDuration = SignedDuration::from_hours(24 * 1825);
@@ -186,7 +186,8 @@ fn next_step(
     if keyring.stage != tls.stage {
         return (now, Step::Note);
     }
-    let fits = issued.names == terms.names && issued.duration == terms.duration;
+    let is_replaced = ca.issuer == tls.issuer && issued.secret_digest != terms.secret_digest;
+    let fits = issued.names == terms.names && issued.duration == terms.duration && !is_replaced;
     let renewal = match (keyring.is_spent, fits) {
         (true, _) => Timestamp::MAX,
         (false, true) => after(issued.since, lifetime(keyring) / 3 * 2),
@@ -254,6 +255,7 @@ fn terms(snapshot: &Snapshot, desired: &Desired, tls: &DesiredTls) -> Certificat
         // Certificates and status store whole seconds.
         since: Timestamp::from_second(snapshot.now.as_second()).unwrap_or(snapshot.now),
         duration: tls.duration,
+        secret_digest: tls.secret_digest.clone(),
     }
 }
 
@@ -355,9 +357,14 @@ pub(crate) fn encrypted_condition(
         .as_ref()
         .filter(|end| end.0 <= snapshot.now)
     {
+        let remedy = match &tls.issuer {
+            Some(secret @ Issuer::Secret { .. }) => format!("Renew the certificate in {secret}"),
+            Some(Issuer::CertManager(_)) | None => {
+                "The operator renews it unless the Database is paused or stopped".to_owned()
+            }
+        };
         let message = format!(
-            "the certificate expired at {}, and clients reject it. The operator renews it unless \
-             the Database is paused or stopped",
+            "the certificate expired at {}, and clients reject it. {remedy}",
             end.0
         );
         return (false, Reason::CertificateExpired, message);

@@ -49,6 +49,7 @@ fn describe(write: &Write) -> String {
     match write {
         Write::Resize { target, resources } => format!("resize {} to {resources}", target.name),
         Write::Keyring { order, .. } => format!("{:?} keys", order.step),
+        Write::Files { secret, .. } => format!("copy files to {}", secret.name),
         Write::Succession(it) => format!("copy Secret {} to {}", it.name, it.copy),
         Write::ClusterSecret(order) => {
             let verb = if order.is_new { "create" } else { "fill" };
@@ -148,6 +149,7 @@ fn summarize_plan(plan: &Plan, with_objects: bool) -> PlanSummary {
         Write::ClusterSecret(_)
         | Write::Keyring { .. }
         | Write::Succession(_)
+        | Write::Files { .. }
         | Write::Apply(_)
         | Write::Patch { .. }
         | Write::Resize { .. }

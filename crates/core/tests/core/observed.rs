@@ -163,6 +163,7 @@ impl Member {
                 message: String::new(),
                 stuck_seconds: None,
                 minimum_memory_bytes: None,
+                pending_restart: vec![],
             }),
             config: ConfigStatus {
                 applied_generation: Some(1),

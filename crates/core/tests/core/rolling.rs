@@ -208,47 +208,12 @@ fn a_setting_that_followers_need_first_is_lowered_on_the_leader_first() {
 }
 
 #[test]
-fn follower_first_setting_is_not_lowered_with_agent_elections() {
-    let mut world = World::ready(Shape::Agent, json!({"members": 3}));
-    world.edit(json!({"config": {"max-workers": 4}}));
-    let mut unasked = world.snapshot();
-    unasked.agents.clear();
-    assert_eq!(
-        validate::preview(&unasked).unwrap().kept.len(),
-        1,
-        "the preview needs no member status"
-    );
-    world.settle();
-    assert_eq!(
-        world.condition("Progressing"),
-        "False SettingNotLowered: setting max-workers cannot be lowered from the default 8 to `4`: \
-         followers of this engine reject a lower value than their leader had, and the operator \
-         does not support lowering it yet"
-    );
-    assert!(world.condition("Ready").starts_with("True"));
-    world.edit(json!({"config": {"max-workers": null}}));
-    world.settle();
-    assert_eq!(
-        world.condition("Progressing"),
-        "False Settled: no changes are pending"
-    );
-    assert_eq!(restarts(&world), [""; 0]);
-}
-
-#[test]
-fn unapplied_setting_does_not_hide_an_outage() {
+fn with_agent_elections_a_setting_is_lowered_on_the_followers_first() {
     let mut world = World::ready(Shape::Agent, json!({"members": 3}));
     world.edit(json!({"config": {"max-workers": 4}}));
     world.settle();
-    let summary = |world: &World| {
-        let status = world.database.status.as_ref().unwrap();
-        status.summary.clone().unwrap()
-    };
-    assert!(summary(&world).contains("SettingNotLowered"));
-    world.remove_pod("orders-0");
-    (0..2).for_each(|_| drop(world.step()));
-    assert!(!summary(&world).contains("SettingNotLowered"));
-    assert!(!world.condition("Ready").contains("SettingNotLowered"));
+    assert_eq!(restarts(&world), ["orders-1", "orders-2", "orders-0"]);
+    assert!(world.condition("UpToDate").starts_with("True"));
 }
 
 #[test]

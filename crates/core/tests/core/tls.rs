@@ -1,5 +1,6 @@
 //! Enabling, disabling and renewing TLS. `world::security` asserts the invariants.
 
+use backlot_core::model::sources::{CERTIFICATE_KEYS, Source, Sources};
 use backlot_core::records::keyring::Keyring;
 use jiff::SignedDuration;
 use serde_json::{Value, json};
@@ -335,4 +336,41 @@ fn image_that_needs_a_dedicated_ca_rejects_an_issuer() {
     image.manifest.tls.as_mut().unwrap().shared_authority = false;
     let world = World::of(image, json!({"tls": {"issuerRef": {"name": "house"}}}));
     assert!(world.refusals()[0].contains("is safe only with a dedicated CA"));
+}
+
+fn set_certificate_secret(world: &mut World, content: Option<&str>) {
+    let secret = content.map(|content| {
+        let entries = CERTIFICATE_KEYS.map(|key| (key.to_owned(), content.to_owned()));
+        (Source::Secret("own".to_owned()), entries.into())
+    });
+    world.objects.sources = Some(Sources(secret.into_iter().collect()));
+}
+
+#[test]
+fn certificate_secret_is_read_again_when_it_changes_and_may_be_deleted() {
+    let mut world = ready(&json!({"secretRef": {"name": "own"}}));
+    assert!(world.bound("ca.crt").unwrap().starts_with("Secret own"));
+    let first = keyring(&world).issued;
+    set_certificate_secret(&mut world, Some("renewed"));
+    world.settle();
+    let renewed = keyring(&world);
+    assert_ne!(renewed.issued.secret_digest, first.secret_digest);
+
+    set_certificate_secret(&mut world, None);
+    world.settle();
+    assert!(world.refusals()[0].contains("there is no Secret own with the label"));
+    assert_eq!(keyring(&world), renewed);
+    assert!(world.condition("Available").starts_with("True"));
+}
+
+#[test]
+fn certificate_secret_needs_a_confirmation_if_the_image_trusts_the_whole_ca() {
+    for is_dedicated in [false, true] {
+        let mut image = Shape::Quorum.with_tls_and_accounts();
+        image.manifest.tls.as_mut().unwrap().shared_authority = false;
+        let secret = json!({"name": "own", "dedicatedCA": is_dedicated});
+        let world = World::of(image, json!({"tls": {"secretRef": secret}}));
+        let refusals = backlot_core::lifecycle::validate::check(&world.snapshot()).err();
+        assert_eq!(refusals.is_none(), is_dedicated, "{refusals:?}");
+    }
 }

@@ -246,26 +246,6 @@ fn database_with_unknown_health_does_not_soak() {
 }
 
 #[test]
-fn unapplied_setting_blocks_rollback_and_rollout() {
-    let mut world = World::new(2, &json!({}));
-    assert_settles(&mut world, "RolledOut", 2);
-    let kept = json!({"status": {"unappliedSettings": ["other", "cache"]}});
-    world.patch(&at(0), &kept);
-    world.order(&RolloutCommand::Rollback);
-    assert_settles(
-        &mut world,
-        "Refused: 1 database is left to update; east/team-0/db-0: setting cache keeps its value",
-        0,
-    );
-    world.rollout = World::new(0, &json!({})).rollout;
-    assert_settles(
-        &mut world,
-        "Halted: east/team-0/db-0: setting cache keeps its value",
-        1,
-    );
-}
-
-#[test]
 fn stuck_update_halts_after_the_grace_period() {
     let mut world = World::new(2, &json!({}));
     world.run(1);

@@ -181,10 +181,11 @@ impl Editor {
         };
         let (class, manifest) =
             class_with_manifest(&client, &class_name, existing.as_deref()).await?;
-        let settings = manifest
-            .config
-            .iter()
-            .map(|(key, it)| setting(key, it))
+        let undeclared = existing.iter().flat_map(|it| it.spec.config.keys());
+        let undeclared = undeclared.filter(|key| !manifest.config.contains_key(*key));
+        let hint = "Passed to the engine as written. May require a restart.";
+        let settings = (manifest.config.iter().map(|(key, it)| setting(key, it)))
+            .chain(undeclared.map(|key| setting_field(key, Kind::Text, hint)))
             .collect();
         Ok(Self {
             caller,
@@ -408,12 +409,12 @@ fn setting(key: &str, setting: &Setting) -> Field {
         "{}.{default} {applied}",
         setting.description.trim_end_matches('.')
     );
-    Field::new(
-        &format!("/spec/config/{}", key.replace('~', "~0").replace('/', "~1")),
-        key,
-        kind,
-        &hint,
-    )
+    setting_field(key, kind, &hint)
+}
+
+fn setting_field(key: &str, kind: Kind, hint: &str) -> Field {
+    let pointer = format!("/spec/config/{}", key.replace('~', "~0").replace('/', "~1"));
+    Field::new(&pointer, key, kind, hint)
 }
 
 #[cfg(test)]

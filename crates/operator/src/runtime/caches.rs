@@ -12,13 +12,14 @@ use backlot_api::{
 };
 use backlot_core::health::{Conditions as _, is_rejection};
 use backlot_core::model::snapshot::{belongs_to, label};
+use backlot_core::model::sources::{self, Source, Sources};
 use backlot_core::model::{names, platform, pods};
 use backlot_core::records::{origin, staging};
 use backlot_core::{accounts, class};
 use backlot_kubeio::cache::{Cache, FirstList, Grouping, Key, Rules, is_equal_ignoring_version};
 use k8s_openapi::api::core::v1::{
-    ContainerState, ContainerStateRunning, ContainerStateTerminated, ContainerStatus, Namespace,
-    ObjectReference, PersistentVolume, PersistentVolumeClaim, PersistentVolumeSpec, Pod,
+    ConfigMap, ContainerState, ContainerStateRunning, ContainerStateTerminated, ContainerStatus,
+    Namespace, ObjectReference, PersistentVolume, PersistentVolumeClaim, PersistentVolumeSpec, Pod,
     PodCondition, PodSpec, PodStatus, Secret, Service,
 };
 use k8s_openapi::api::discovery::v1::EndpointSlice;
@@ -70,6 +71,10 @@ pub struct Caches {
     pub link_grants: Arc<Cache<LinkGrant>>,
     /// User-owned Secrets that are labeled for a DatabaseAccount, grouped by account name.
     pub account_secrets: Arc<Cache<Secret>>,
+    /// User-owned ConfigMaps that Databases may read, with fingerprints instead of values.
+    pub readable_config_maps: Arc<Cache<ConfigMap>>,
+    /// User-owned Secrets that Databases may read, with fingerprints instead of values.
+    pub readable_secrets: Arc<Cache<Secret>>,
     /// DatabaseBackups, grouped by Database.
     pub backups: Arc<Cache<DatabaseBackup>>,
     /// VolumeSnapshots that Backlot created. The watch starts when `snapshots_needed` is notified.
@@ -123,6 +128,12 @@ impl Default for Caches {
             account_secrets: Cache::new(
                 Rules::new(Grouping::Label(labels::ACCOUNT))
                     .with_strip(accounts::trim_referenced_secret),
+            ),
+            readable_config_maps: Cache::new(
+                Rules::new(Grouping::Own).with_strip(sources::strip_config_map),
+            ),
+            readable_secrets: Cache::new(
+                Rules::new(Grouping::Own).with_strip(sources::strip_secret),
             ),
             backups: Cache::new(Rules::new(ours).with_strip(label_backup)),
             volume_snapshots: Cache::new(Rules::new(ours).with_strip(keep_own_annotations)),
@@ -180,6 +191,51 @@ impl Caches {
             ] == [FirstList::Complete; 2]
         };
         self.has_synced(namespace) && (has("") || has(namespace))
+    }
+
+    /// Whether the ConfigMaps and Secrets that the Database `key` refers to are loaded, if any.
+    pub fn has_synced_sources(&self, key: &Key) -> bool {
+        let has = |scope| {
+            [
+                self.readable_config_maps.first_list(scope),
+                self.readable_secrets.first_list(scope),
+            ]
+            .iter()
+            .all(|list| *list != FirstList::Pending)
+        };
+        let database = self.databases.get(key);
+        has("") || has(&key.namespace) || database.is_none_or(|it| sources_of(&it).next().is_none())
+    }
+
+    /// Returns the fingerprints of the readable ConfigMaps and Secrets that a Database refers to.
+    pub fn sources(&self, database: &Database) -> Sources {
+        let key = |name: &String| Key {
+            name: name.clone(),
+            ..Key::of(database)
+        };
+        let read = |source: Source| {
+            let fingerprints = match &source {
+                Source::ConfigMap(name) => {
+                    self.readable_config_maps.get(&key(name))?.data.clone()?
+                }
+                Source::Secret(name) => {
+                    let data = self.readable_secrets.get(&key(name))?.data.clone()?;
+                    let text = |value: Vec<u8>| String::from_utf8(value).unwrap_or_default();
+                    data.into_iter()
+                        .map(|(key, it)| (key, text(it.0)))
+                        .collect()
+                }
+            };
+            Some((source, fingerprints))
+        };
+        Sources(sources_of(database).filter_map(read).collect())
+    }
+
+    /// Returns the Databases in `namespace` that refer to `source`.
+    pub fn readers_of(&self, namespace: &str, source: &Source) -> Vec<Key> {
+        let databases = self.databases.in_namespace(namespace).into_iter();
+        let readers = databases.filter(|database| sources_of(database).any(|it| it == *source));
+        readers.map(|database| Key::of(&*database)).collect()
     }
 
     /// Returns the Databases to reconcile when an account's Secret changes: those of all
@@ -301,6 +357,13 @@ impl Caches {
     pub fn class_of(&self, database: &Database) -> Option<Arc<DatabaseClass>> {
         self.classes.get(&Key::global(&database.spec.class_name))
     }
+}
+
+/// The ConfigMaps and Secrets that the current or the last accepted spec refers to.
+fn sources_of(database: &Database) -> impl Iterator<Item = Source> {
+    let status = database.status.iter();
+    let accepted = status.filter_map(|status| status.accepted_spec.as_deref());
+    accepted.chain([&database.spec]).flat_map(Source::all_of)
 }
 
 /// Whether a Secret is the cluster Secret of an existing Database, according to its status.

@@ -216,13 +216,7 @@ impl<'a> Request<'a> {
         if let Some(name) = self.names.iter().find(|it| !has(it)) {
             return Err(CertificateError::MissingName(name.clone()));
         }
-        // A certificate can outlast the CA that issued it, so use the earlier expiry.
-        let ends = ends(&chain)
-            .into_iter()
-            .min()
-            .min(ends(&root).into_iter().max());
-        let ends = ends.filter(|it| *it > Timestamp::now());
-        let ends = ends.ok_or(CertificateError::Expired)?;
+        let ends = expiry(&chain, &root).ok_or(CertificateError::Expired)?;
         let pair = |named: &[u8], certificate: &str, key| Pair {
             fingerprint: format!("{:x}", Sha256::digest(named)),
             certificate: certificate.to_owned(),
@@ -234,6 +228,14 @@ impl<'a> Request<'a> {
             ends,
         })
     }
+}
+
+/// When a PEM certificate chain or its CA bundle expires, whichever is earlier. `None` if that time
+/// has passed or is unknown.
+pub(super) fn expiry(chain: &str, roots: &str) -> Option<Timestamp> {
+    let (chain, roots) = (ends(chain).into_iter(), ends(roots).into_iter());
+    let earlier = chain.min().min(roots.max());
+    earlier.filter(|it| *it > Timestamp::now())
 }
 
 /// The expiry time of each certificate in a PEM bundle.
@@ -286,6 +288,7 @@ mod tests {
             names: ["bank.com.svc", "bank.com"].map(str::to_owned).into(),
             since: Timestamp::now(),
             duration: RETRY_DELAY,
+            secret_digest: String::new(),
         };
         let [ours, other] = [(); 2].map(|()| KeyPair::generate().unwrap());
         let request = Request::new(

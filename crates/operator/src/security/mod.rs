@@ -2,6 +2,7 @@
 
 pub mod certificates;
 pub mod pki;
+pub mod user_certificate;
 
 pub(crate) mod cert_manager;
 pub(crate) mod metrics_certificate;

@@ -72,6 +72,7 @@ fn write(secret: &Secret) -> Write {
         names: vec!["orders.default.svc".to_owned()],
         since: Timestamp::now(),
         duration: SignedDuration::from_hours(1),
+        secret_digest: String::new(),
     };
     let order = Box::new(KeyringUpdate {
         step: Step::Issue,

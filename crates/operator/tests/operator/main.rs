@@ -8,6 +8,7 @@ mod classes;
 mod connection;
 mod crash_after_every_write;
 mod faults;
+mod files;
 mod foreign_objects;
 mod health;
 mod hostile;

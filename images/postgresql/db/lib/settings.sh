@@ -82,6 +82,7 @@ superuser_reserved_connections = 5
 tcp_keepalives_idle = 60 # sessions of a dead node would keep their locks for two hours
 tcp_keepalives_interval = 10
 huge_pages = off
+ident_file = '/dev/null'
 wal_receiver_timeout = 10s
 # initdb would write these.
 timezone = UTC
@@ -95,7 +96,6 @@ hba_file = '/run/db/pg_hba.conf'
 ssl = $([ "$DB_TLS" = Disabled ] && echo off || echo on)
 ssl_cert_file = '$DB_SECRETS/tls/server.pem'
 ssl_key_file = '$DB_SECRETS/tls/server.pem'
-ident_file = '/dev/null'
 cluster_name = '$DB_SELF_ID'
 lc_messages = C
 log_line_prefix = '%m [%p] sqlstate=%e '

@@ -67,15 +67,16 @@ hot_standby_feedback to synchronize slots. Remove one of the two settings"
   fi
 }
 
-# The settings that the image interprets. Authentication without a password is not accepted, and
-# neither is a rule that includes a file.
+# The settings that the image interprets. Authentication without a password or certificate is not
+# accepted, and neither is a rule that includes a file.
 validate_own_settings() {
   field='[^ @#\\]+'
-  rule="host(ssl|nossl)?( +$field){3}( +[0-9a-fA-F.:]+)? +(scram-sha-256|md5|reject)"
+  rule="host(ssl|nossl)?( +$field){3}( +[0-9a-fA-F.:]+)? +(scram-sha-256|md5|cert|reject)"
+  rule="$rule( +(clientcert|clientname|map)=[A-Za-z0-9_-]+)*"
   if invalid=$(grep -i '^pg_hba\.' "$DB_CONFIG" | grep -Ev -m 1 "^pg_hba\.[0-9]+= *$rule *$"); then
     reject "${invalid%%=*} is not a supported rule. Write pg_hba.NUMBER: TYPE DATABASE USER \
-ADDRESS METHOD, with the type host, hostssl or hostnossl and the method scram-sha-256, md5 or \
-reject"
+ADDRESS METHOD OPTIONS, with the type host, hostssl or hostnossl, the method scram-sha-256, md5, \
+cert or reject, and no options other than clientcert, clientname and map"
   fi
   if invalid=$(grep -i '^app_role\.' "$DB_CONFIG" |
     grep -Ev -m 1 '^app_role\.(bypassrls|createdb|createrole)=(true|false)$'); then
@@ -115,8 +116,8 @@ it, or raise spec.resources.limits.memory"
   echo "# minimum_memory_bytes = $((minimum * MIB))" >> "$DB_SCRATCH/postgresql.conf"
 }
 
-# A start raises these limits to the values in the control file (pgmember/control.go), for example
-# after a restore. The member must keep working, so only a further increase in memory is rejected.
+# A start raises these limits to the values in the control file until a primary has lowered them
+# (pgmember/limits.go). The member must keep working, so only a further increase in memory is rejected.
 validate_retained_limits() {
   retained=$(pg_controldata /data/db | awk -F "[ =']+" '
     NR == FNR { wanted[$1] = $2; next }
@@ -125,8 +126,6 @@ validate_retained_limits() {
       printf "%s%s=%d", n++ ? ", " : "", $1, $3
     }' "$DB_SCRATCH/postgresql.conf" -)
   [ -n "$retained" ] || return 0
-  warn "PostgreSQL uses $retained, because these limits cannot be lower than those with which the \
-data was written. Set these values in spec.config."
   [ "$DB_MEMORY_BYTES" != 0 ] || return 0
   prepare_probe
   # shellcheck disable=SC2046

@@ -62,6 +62,7 @@ impl State {
             message: String::new(),
             stuck_seconds: None,
             minimum_memory_bytes: None,
+            pending_restart: vec![],
         })
     }
 

@@ -379,5 +379,6 @@ fn image_id(image: Option<&String>) -> String {
         Some((name, tag)) if !tag.contains('/') => name.to_owned(),
         _ => image,
     };
-    format!("{name}@sha256:{sum:064x}")
+    // The name of a DatabaseImage contains only the first digits, so they must differ too.
+    format!("{name}@sha256:{}", format!("{sum:016x}").repeat(4))
 }

@@ -100,6 +100,7 @@ impl State {
                 message: stall.message,
                 stuck_seconds: None,
                 minimum_memory_bytes: None,
+                pending_restart: vec![],
             });
         }
         let mut health = answer?.clone();

@@ -79,9 +79,6 @@ pub fn status(snapshot: &Snapshot, validation: &Validation, plan: &Plan) -> Data
         verdict("Encrypted", is_true, reason, message)
     }));
     status.spec_refused = verdict::is_spec_refused(&validation.refusals);
-    status.unapplied_settings = followed
-        .map(|it| it.unapplied_settings.clone())
-        .unwrap_or_default();
     status.pending_plan.clone_from(&plan.pending_plan);
     status.last_approved_plan = validation.approved.clone().or(status.last_approved_plan);
     record_leader(&mut status, now);

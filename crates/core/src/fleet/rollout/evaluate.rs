@@ -162,17 +162,6 @@ fn evaluate_updating(context: &Context<'_>, target: &mut Target, database: &Flee
     let state = database.state();
     match state.health {
         Health::Ready => {
-            if let Some(message) = unapplied_setting(context, database) {
-                target.generation = database.metadata.generation;
-                // The rest of the change is in effect. It must not reach other Databases while this
-                // one is unmonitored.
-                let phase = if context.spec.rollback {
-                    Phase::Refused
-                } else {
-                    Phase::Failed
-                };
-                return target.end(phase, &message);
-            }
             target.enter(Phase::Done);
             evaluate_done(context, target, database);
         }
@@ -191,16 +180,6 @@ fn evaluate_updating(context: &Context<'_>, target: &mut Target, database: &Flee
             mark_in_progress(context, target, &state.summary);
         }
     }
-}
-
-/// Returns a message if a changed setting was not applied. A Database stays Ready when the operator
-/// ignores a setting that cannot be lowered.
-fn unapplied_setting(context: &Context<'_>, database: &FleetDatabase) -> Option<String> {
-    let mut keys = database.state().unapplied_settings.iter();
-    let key = keys.find(|key| context.spec.change.config.contains_key(*key))?;
-    Some(format!(
-        "setting {key} keeps its value because the engine cannot lower it"
-    ))
 }
 
 fn is_stuck(context: &Context<'_>, target: &Target, database: &FleetDatabase) -> bool {

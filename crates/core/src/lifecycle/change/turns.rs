@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use backlot_api::Reason;
 use backlot_api::database::{MemberRecord, Revision};
 use backlot_standard::config::{Apply, RoleOrder};
-use backlot_standard::manifest::RollOrder;
+use backlot_standard::manifest::{Elections, RollOrder};
 use backlot_standard::verb::Verb;
 
 use crate::model::reason::{Activity, working};
@@ -129,7 +129,8 @@ pub(crate) fn sort_for_restart(
 
 /// Returns whether the leader or the followers must restart first to change the setting `key`, if
 /// the order matters. Raising the value uses the manifest's order, and lowering it uses the
-/// reverse.
+/// reverse. If the agents run elections, every engine starts as a follower. A lower value then takes
+/// effect when a restarted follower is promoted, so followers restart first (SPEC.md §8).
 fn first_role(group: &Group<'_>, key: &str, before: Option<&String>) -> Option<RoleOrder> {
     let setting = group.desired.manifest.config.get(key)?;
     let raised = setting.raise_first_on?;
@@ -137,6 +138,9 @@ fn first_role(group: &Group<'_>, key: &str, before: Option<&String>) -> Option<R
     let is_lowered = setting
         .lowers(before.map(String::as_str), after)
         .unwrap_or(false);
+    if is_lowered && group.desired.manifest.elections == Elections::Agent {
+        return Some(RoleOrder::Followers);
+    }
     Some(match (raised, is_lowered) {
         (RoleOrder::Followers, false) | (RoleOrder::Leader, true) => RoleOrder::Followers,
         (RoleOrder::Followers, true) | (RoleOrder::Leader, false) => RoleOrder::Leader,

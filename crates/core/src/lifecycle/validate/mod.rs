@@ -7,6 +7,7 @@ mod admission;
 mod bootstrap_member;
 mod draft;
 mod exposure;
+mod files;
 mod members;
 mod placement;
 mod quota;
@@ -41,6 +42,8 @@ const RULES: &[fn(&Draft<'_>) -> Vec<Refusal>] = &[
     members::numbers_are_allowed,
     settings::are_known_and_valid,
     settings::immutable_are_unchanged,
+    files::are_readable,
+    files::settings_name_listed_files,
     sizes::are_quantities,
     sizes::memory_is_enough,
     sizes::lower_memory_holds_the_data,
@@ -51,6 +54,7 @@ const RULES: &[fn(&Draft<'_>) -> Vec<Refusal>] = &[
     members::durability_is_offered,
     members::lease_applies,
     tls::is_offered,
+    tls::certificate_secret_is_usable,
     tls::rotation_is_possible,
     exposure::is_possible,
     placement::is_allowed,
@@ -131,7 +135,7 @@ pub fn validate(snapshot: &Snapshot) -> Validation {
 /// # Errors
 /// Returns at least one refusal if the operator would refuse the spec.
 pub fn preview(snapshot: &Snapshot) -> Result<Preview, Vec<Refusal>> {
-    let mut desired = check(snapshot)?;
+    let desired = check(snapshot)?;
     let before = accepted(snapshot);
     // A client that cannot read the bootstrap record or query agents uses the last accepted spec
     // instead.
@@ -150,15 +154,6 @@ pub fn preview(snapshot: &Snapshot) -> Result<Preview, Vec<Refusal>> {
         );
         if !refusals.is_empty() {
             return Err(refusals);
-        }
-    }
-    if let Some(before) = before.as_ref().filter(|_| snapshot.agents.is_empty()) {
-        let applied: Vec<_> = before.components.iter().map(|it| &it.config).collect();
-        for (key, activity) in
-            settings::keep_as_applied(&desired.manifest, &applied, &mut desired.components)
-        {
-            desired.unapplied_settings.push(key);
-            desired.unapplied_changes.push(activity);
         }
     }
     admission::judge(snapshot, before.as_ref(), &desired).map_err(|refusal| vec![refusal])
@@ -229,10 +224,6 @@ impl Draft<'_> {
             .iter()
             .map(|part| settings::component(&self, part))
             .collect();
-        let (unapplied_settings, kept) =
-            settings::keep_what_cannot_be_lowered(&self, &mut components)
-                .into_iter()
-                .unzip();
         // Restore with the minimum number of members and add the others afterwards, so that no
         // follower holds unmasked data and no failover loses part of the masking.
         let mut declared = self.image.manifest.components.iter();
@@ -255,6 +246,7 @@ impl Draft<'_> {
         } = self.image.clone();
         Desired {
             footprint: quota::footprint(&self),
+            files: files::desired(&self),
             engine_name: names::engine_name(&cluster_name, &self.identity.cluster_uid),
             name: database.name_any(),
             cluster_name,
@@ -291,8 +283,7 @@ impl Draft<'_> {
                 .as_ref()
                 .and_then(|it| it.restart_request_time.clone()),
             adopted: self.identity.adopted,
-            unapplied_changes: kept,
-            unapplied_settings,
+            unapplied_changes: vec![],
         }
     }
 }

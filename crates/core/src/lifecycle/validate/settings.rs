@@ -3,16 +3,12 @@
 use std::collections::BTreeMap;
 
 use backlot_api::Reason;
-use backlot_standard::config::{Apply, RoleOrder, Setting, SettingError};
-use backlot_standard::manifest::{Elections, Manifest};
-use backlot_standard::result::Role;
-use backlot_standard::status::{EnginePhase, MemberStatus};
+use backlot_standard::config::{Apply, Setting, SettingError};
 
 use super::draft::{ComponentDraft, Draft};
 use super::sizes;
 use crate::class;
-use crate::model::reason::{Activity, Refusal, paused, refuse};
-use crate::model::snapshot::Observed;
+use crate::model::reason::{Refusal, refuse};
 use crate::planning::desired::DesiredComponent;
 
 fn values(part: &ComponentDraft<'_>) -> BTreeMap<String, String> {
@@ -35,6 +31,7 @@ pub(super) fn are_known_and_valid(draft: &Draft<'_>) -> Vec<Refusal> {
             | SettingError::Reserved
             | SettingError::Restricted
             | SettingError::Denied
+            | SettingError::NotUserFile
             | SettingError::SecretPlaceholder
             | SettingError::Type { .. }
             | SettingError::Range { .. }
@@ -113,74 +110,6 @@ fn show(setting: &Setting, value: Option<&String>) -> String {
         || format!("the default{default}"),
         |value| format!("`{value}`"),
     )
-}
-
-/// Resets each setting in `components` that cannot be lowered to its current value, and returns
-/// those settings. Some engines refuse to start as a follower with a lower value than their leader
-/// had. If the agents run elections, every engine starts as a follower, so no member could restart.
-pub(super) fn keep_what_cannot_be_lowered(
-    draft: &Draft<'_>,
-    components: &mut [DesiredComponent],
-) -> Vec<(String, Activity)> {
-    let statuses = draft.snapshot.agents.values().filter_map(Observed::known);
-    let running = statuses.filter(|status| status.engine.phase == EnginePhase::Running);
-    let running: Vec<_> = running.collect();
-    let leads = |status: &MemberStatus| {
-        let role = status.role.as_ref();
-        role.is_some_and(|role| role.role == Role::Leader)
-    };
-    // A value that only followers have applied can be lowered. Without a leader, any member's value
-    // may have been the last leader's.
-    let has_leader = running.iter().any(|status| leads(status));
-    let relevant = running.iter().filter(|status| !has_leader || leads(status));
-    let applied: Vec<_> = relevant.map(|status| &status.config.applied).collect();
-    keep_as_applied(&draft.image.manifest, &applied, components)
-}
-
-/// Resets each setting in `components` that cannot be lowered to its value in `applied`, the
-/// settings that members run with. Returns the key and a status message for each reset.
-pub(super) fn keep_as_applied(
-    manifest: &Manifest,
-    applied: &[&BTreeMap<String, String>],
-    components: &mut [DesiredComponent],
-) -> Vec<(String, Activity)> {
-    let mut kept = vec![];
-    if manifest.elections != Elections::Agent {
-        return kept;
-    }
-    let settings = manifest.config.iter();
-    for (key, setting) in
-        settings.filter(|(_, setting)| setting.raise_first_on == Some(RoleOrder::Followers))
-    {
-        for desired in components.iter_mut() {
-            for before in applied.iter().map(|applied| applied.get(key)) {
-                let after = desired.config.get(key).map(String::as_str);
-                if setting.lowers(before.map(String::as_str), after) != Some(true) {
-                    continue;
-                }
-                let (current, to) = (
-                    show(setting, before),
-                    show(setting, desired.config.get(key)),
-                );
-                kept.push((
-                    key.clone(),
-                    paused(
-                        Reason::SettingNotLowered,
-                        format!(
-                            "setting {key} cannot be lowered from {current} to {to}: followers of \
-                             this engine reject a lower value than their leader had, and the \
-                             operator does not support lowering it yet"
-                        ),
-                    ),
-                ));
-                match before {
-                    Some(value) => desired.config.insert(key.clone(), value.clone()),
-                    None => desired.config.remove(key),
-                };
-            }
-        }
-    }
-    kept
 }
 
 /// Returns the settings of a component. Immutable settings keep the values saved at bootstrap, so

@@ -4,13 +4,16 @@ use backlot_api::Reason;
 use backlot_api::database::{Tls, TlsMode};
 use backlot_standard::tls::Stage;
 use jiff::SignedDuration;
+use serde_json::json;
 
 use super::draft::Draft;
 use crate::model::calendar::{self, DurationError};
+use crate::model::gates;
 use crate::model::reason::{Refusal, refuse};
 use crate::model::rotation::RotationError;
+use crate::model::sources::{CERTIFICATE_KEYS, Source, SourceError};
 use crate::planning::desired::{DesiredTls, Schedule};
-use crate::records::keyring::Keyring;
+use crate::records::keyring::{Issuer, Keyring};
 use crate::security::tls::goal;
 
 /// Why the certificate lifetime or the CA rotation schedule is invalid.
@@ -65,6 +68,42 @@ pub(super) fn is_offered(draft: &Draft<'_>) -> Vec<Refusal> {
         .collect()
 }
 
+pub(super) fn certificate_secret_is_usable(draft: &Draft<'_>) -> Vec<Refusal> {
+    let (tls, manifest) = (&draft.spec.tls, &draft.image.manifest);
+    let Some(secret) = &tls.secret_ref else {
+        return vec![];
+    };
+    let image = format!("{} {}", manifest.engine, manifest.version);
+    let why = match &manifest.tls {
+        None => Some(format!(
+            "this image of {image} does not support TLS. Remove the field"
+        )),
+        Some(_) if tls.issuer_ref.is_some() => {
+            Some("cannot be combined with spec.tls.issuerRef. Remove one of them".to_owned())
+        }
+        Some(support) if !support.shared_authority && !secret.dedicated_ca => Some(format!(
+            "with this image of {image}, any holder of a certificate from the same CA could \
+             impersonate a member. Use a CA that issues certificates only to this database, and \
+             set spec.tls.secretRef.dedicatedCA to true"
+        )),
+        Some(_) => secret_digest(draft).err().map(|error| error.to_string()),
+    };
+    let refusal = why.map(|why| refuse(Reason::InvalidTls, format!("spec.tls.secretRef: {why}")));
+    Vec::from_iter(refusal)
+}
+
+/// Returns a digest of the user's certificate Secret. Empty if there is none, or it was not read.
+fn secret_digest(draft: &Draft<'_>) -> Result<String, SourceError> {
+    let sources = &draft.snapshot.objects.sources;
+    let (Some(secret), Some(sources)) = (&draft.spec.tls.secret_ref, sources) else {
+        return Ok(String::new());
+    };
+    let source = Source::Secret(secret.name.clone());
+    let fingerprints = CERTIFICATE_KEYS.map(|key| sources.fingerprint(&source, key));
+    let fingerprints: Vec<_> = fingerprints.into_iter().collect::<Result<_, _>>()?;
+    Ok(gates::hash(&json!(fingerprints)))
+}
+
 pub(super) fn rotation_is_possible(draft: &Draft<'_>) -> Vec<Refusal> {
     let secret = draft.snapshot.objects.secret.as_deref();
     let unfinished =
@@ -87,7 +126,7 @@ pub(super) fn rotation_is_possible(draft: &Draft<'_>) -> Vec<Refusal> {
 /// Returns the desired TLS configuration if the image supports TLS. A cluster that has run without
 /// TLS never requires it by default, because that would lock out its clients.
 pub(super) fn desired(draft: &Draft<'_>) -> Option<DesiredTls> {
-    draft.image.manifest.tls.as_ref()?;
+    let support = draft.image.manifest.tls.as_ref()?;
     let (duration, rotation) = parse_durations(&draft.spec.tls).ok()?;
     let status = draft.snapshot.database.status.as_ref();
     let mut recorded = draft.bootstrap.iter().flat_map(|it| &it.groups);
@@ -97,10 +136,10 @@ pub(super) fn desired(draft: &Draft<'_>) -> Option<DesiredTls> {
             .flat_map(|it| &it.groups)
             .any(|it| it.bootstrapped);
     let status = status.and_then(|it| it.tls.as_ref());
-    let keyring_stage = || Keyring::of(draft.snapshot.objects.secret.as_deref()).map(|it| it.stage);
+    let keyring = || Keyring::of(draft.snapshot.objects.secret.as_deref());
     let current_stage = status
         .map(|it| it.stage)
-        .or_else(keyring_stage)
+        .or_else(|| Some(keyring()?.stage))
         .or(is_bootstrapped.then_some(Stage::Disabled));
     let default = match current_stage {
         None | Some(Stage::Required) => TlsMode::Required,
@@ -114,11 +153,20 @@ pub(super) fn desired(draft: &Draft<'_>) -> Option<DesiredTls> {
         .or(status.map(|it| it.mode))
         .unwrap_or(default);
     let stage = current_stage.unwrap_or(goal(mode));
+    let tls = &draft.spec.tls;
+    let secret = tls.secret_ref.as_ref().map(|it| Issuer::Secret {
+        secret_name: it.name.clone(),
+        client_auth: !support.shared_authority,
+    });
+    // While the Secret is unavailable, members keep the certificate that they have.
+    let secret_digest = secret_digest(draft).ok();
+    let secret_digest = secret_digest.or_else(|| Some(keyring()?.issued.secret_digest));
     Some(DesiredTls {
         mode,
         stage,
         duration,
         rotation,
-        issuer: draft.spec.tls.issuer_ref.clone(),
+        issuer: secret.or_else(|| tls.issuer_ref.clone().map(Issuer::CertManager)),
+        secret_digest: secret_digest.unwrap_or_default(),
     })
 }

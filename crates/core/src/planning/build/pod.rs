@@ -63,6 +63,7 @@ pub fn pod(input: &MemberPod<'_>) -> Object {
         memory_bytes,
         cpu_millis,
         cpu_request_millis: _,
+        files,
         placement,
         pod_metadata,
         version: _,
@@ -112,6 +113,9 @@ pub fn pod(input: &MemberPod<'_>) -> Object {
         },
     });
     spread(&mut body, input);
+    if !files.is_empty() {
+        mount_files(&mut body, &names::files_secret(&desired.name, files));
+    }
     let body = input.operator.platform.complete_pod(PodDraft {
         body,
         workload: Workload::Member {
@@ -124,6 +128,20 @@ pub fn pod(input: &MemberPod<'_>) -> Object {
         inherited: &desired.inherited_metadata,
     });
     Object::new(Kind::Pod, name, body)
+}
+
+/// Mounts the copies of `spec.files` from `secret` in the engine container.
+fn mount_files(pod: &mut Value, secret: &str) {
+    let mount = json!({"name": "files", "mountPath": layout::FILES_DIR, "readOnly": true});
+    let volume = json!({"name": "files", "secret": {"secretName": secret}});
+    for (list, item) in [
+        ("/spec/containers/0/volumeMounts", mount),
+        ("/spec/volumes", volume),
+    ] {
+        if let Some(Value::Array(list)) = pod.pointer_mut(list) {
+            list.push(item);
+        }
+    }
 }
 
 /// The termination grace period, which covers `pre-stop`, engine shutdown and agent shutdown.

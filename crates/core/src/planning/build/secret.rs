@@ -11,7 +11,7 @@ use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt;
 use serde_json::{Value, json};
 
-use super::{Kind, Object, labels, retained_meta};
+use super::{Kind, Object, labels, meta, retained_meta};
 use crate::model::names;
 use crate::planning::desired::Desired;
 
@@ -90,6 +90,13 @@ pub fn cluster_secret(
 ) -> Object {
     let metadata = retained_meta(namespace, metadata_labels);
     let body = json!({"metadata": metadata, "type": "Opaque", "data": data});
+    Object::new(Kind::Secret, name, body)
+}
+
+/// Builds the Secret for the copies of `spec.files`, without their contents.
+pub(crate) fn files_secret(desired: &Desired) -> Object {
+    let name = names::files_secret(&desired.name, &desired.files.digest);
+    let body = json!({"metadata": meta(desired), "type": "Opaque", "immutable": true});
     Object::new(Kind::Secret, name, body)
 }
 

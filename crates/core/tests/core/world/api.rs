@@ -93,7 +93,9 @@ impl World {
     /// Applies one write that was planned for `database`.
     pub fn write(&mut self, database: &Database, write: &Write) {
         match write {
-            Write::Succession(_) => panic!("the tests of the operator do this"),
+            Write::Succession(_) | Write::Files { .. } => {
+                panic!("the tests of the operator do this")
+            }
             Write::Keyring { target, order } => {
                 self.patch(target, &super::security::keyring(order));
             }

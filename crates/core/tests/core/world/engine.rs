@@ -283,6 +283,7 @@ impl World {
             message: String::new(),
             stuck_seconds: None,
             minimum_memory_bytes: self.engine.minimum_memory_bytes,
+            pending_restart: vec![],
         }
     }
 

@@ -50,7 +50,10 @@ impl KeyGenerator for Names {
 /// Returns the Secret patch for a certificate renewal or CA rotation step. Simulated issuers sign
 /// certificates for 30 days and use a new CA each year. The issuer `broken` never signs.
 pub fn keyring(order: &KeyringUpdate) -> Value {
-    if order.signer().is_some_and(|it| it.name == "broken") {
+    if order
+        .signer()
+        .is_some_and(|it| it.to_string().ends_with("broken"))
+    {
         return json!({});
     }
     let signed = order.signer().map(|issuer| {

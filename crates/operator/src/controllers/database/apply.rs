@@ -8,10 +8,12 @@ use backlot_api::Reason;
 use backlot_api::{Database, FIELD_MANAGER, Shared, labels};
 use backlot_core::model::names;
 use backlot_core::model::platform::Platform;
-use backlot_core::model::snapshot::{annotation, belongs_to};
+use backlot_core::model::snapshot::{annotation, belongs_to, label};
+use backlot_core::model::sources::{Contents, Source, SourceError};
 use backlot_core::planning::build::{self, Kind, Object, SecretRequest};
+use backlot_core::planning::desired::FileEntry;
 use backlot_core::planning::plan::{Activity, Succession, Target, Write, stuck};
-use backlot_core::records::keyring::{Keyring, KeyringUpdate};
+use backlot_core::records::keyring::{Issuer, Keyring, KeyringUpdate};
 use backlot_core::records::staging;
 use backlot_core::security::credentials;
 use backlot_kubeio::cache::Key;
@@ -20,7 +22,7 @@ use backlot_kubeio::item::Item;
 use backlot_kubeio::writes::WriteOutcome;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use k8s_openapi::api::core::v1::Secret;
+use k8s_openapi::api::core::v1::{ConfigMap, Secret};
 use kube::api::{Api, DeleteParams, DynamicObject, Patch, PatchParams, PostParams, Preconditions};
 use kube::core::{ApiResource, DynamicResourceScope};
 use kube::{Client, Resource, ResourceExt};
@@ -29,6 +31,7 @@ use serde_json::{Value, json};
 use crate::security::cert_manager::{IssuerError, Request};
 use crate::security::certificates::BuiltInIssuer;
 use crate::security::pki::{self, PkiError};
+use crate::security::user_certificate::{self, UserCertificateError};
 
 /// Why a write failed.
 #[derive(Debug, thiserror::Error)]
@@ -67,6 +70,15 @@ pub enum ApplyError {
     /// cert-manager did not issue a certificate.
     #[error("spec.tls.issuerRef: {0}")]
     Issuer(#[from] IssuerError),
+    /// The user's certificate is not usable.
+    #[error("spec.tls.secretRef: Secret {0}: {1}")]
+    Certificate(String, UserCertificateError),
+    /// A user's ConfigMap or Secret is missing or no longer has the label that permits reading it.
+    #[error(transparent)]
+    Source(SourceError),
+    /// A user's ConfigMap or Secret could not be read.
+    #[error("get {}: {}", .0, describe(.1))]
+    Read(Source, #[source] Box<kube::Error>),
     /// Key generation failed.
     #[error(transparent)]
     Pki(#[from] PkiError),
@@ -81,9 +93,13 @@ impl ApplyError {
         let reason = match self {
             Self::Stale { .. } => return None,
             Self::NameConflict { .. } => Reason::NameConflict,
-            Self::Issuer(_) => Reason::CertificateNotIssued,
+            Self::Issuer(_) | Self::Certificate(..) => Reason::CertificateNotIssued,
             Self::Api { .. } if WriteOutcome::of_error(self).is_rejected() => Reason::WriteRejected,
-            Self::Api { .. } | Self::Pki(_) | Self::Object(_) => Reason::WriteFailed,
+            Self::Api { .. }
+            | Self::Source(_)
+            | Self::Read(..)
+            | Self::Pki(_)
+            | Self::Object(_) => Reason::WriteFailed,
         };
         Some(stuck(reason, self.to_string()))
     }
@@ -138,6 +154,7 @@ impl Writer {
             Write::ClusterSecret(order) => self.cluster_secret(database, order).await,
             Write::Keyring { target, order } => self.keyring(database, target, order).await,
             Write::Succession(succession) => self.replace_cluster_keys(database, succession).await,
+            Write::Files { secret, entries } => self.copy_files(database, secret, entries).await,
             Write::Create(object) => self.create(database, object).await,
             Write::Apply(object) => {
                 self.merge(&key, object.kind, &object.name, &object.body)
@@ -165,14 +182,27 @@ impl Writer {
         let key = Key::of(database);
         let (request, signed) = match (order.signer(), &order.requested_key) {
             (None, _) => (None, None),
-            (Some(_), None) => {
+            (
+                Some(Issuer::Secret {
+                    secret_name,
+                    client_auth,
+                }),
+                _,
+            ) => {
+                let source = Source::Secret(secret_name.clone());
+                let entries = self.read_source(&key.namespace, &source).await?.entries;
+                let signed = user_certificate::read(&entries, &order.terms.names, *client_auth)
+                    .map_err(|error| ApplyError::Certificate(secret_name.clone(), error))?;
+                (None, Some(signed))
+            }
+            (Some(Issuer::CertManager(_)), None) => {
                 let new = rcgen::KeyPair::generate()
                     .map_err(PkiError::from)?
                     .serialize_pem();
                 let patch = json!({"data": {Keyring::REQUESTED_KEY: BASE64.encode(new)}});
                 return self.patch(database, target, &patch).await;
             }
-            (Some(issuer), Some(own)) => {
+            (Some(Issuer::CertManager(issuer)), Some(own)) => {
                 let request =
                     Request::new(self.client.clone(), database, issuer, (own, &order.terms));
                 let request = request.map_err(PkiError::from)?;
@@ -191,6 +221,54 @@ impl Writer {
             request.delete().await?;
         }
         Ok(())
+    }
+
+    /// Creates `secret` with the contents of `entries`, unless one of them has changed since the
+    /// write was planned.
+    async fn copy_files(
+        &self,
+        database: &Database,
+        secret: &Object,
+        entries: &[FileEntry],
+    ) -> Result<(), ApplyError> {
+        let (namespace, mut files) = (database.namespace().unwrap_or_default(), Entries::new());
+        for entry in entries {
+            let mut contents = self.read_source(&namespace, &entry.source).await?;
+            if contents.fingerprint(&entry.key).as_ref() != Some(&entry.fingerprint) {
+                let (kind, name) = (Kind::Secret, secret.name.clone());
+                return Err(ApplyError::Stale { kind, name });
+            }
+            let content = contents.entries.remove(&entry.key);
+            files.insert(entry.name.clone(), content.unwrap_or_default());
+        }
+        let mut secret = secret.clone();
+        secret.body["data"] = json!(encode(files));
+        self.create(database, &secret).await
+    }
+
+    /// Reads a user's ConfigMap or Secret from the API server, if its label permits that.
+    async fn read_source(&self, namespace: &str, source: &Source) -> Result<Contents, ApplyError> {
+        fn is_readable(object: &impl Resource) -> bool {
+            label(object, labels::READABLE) == Some("true")
+        }
+        let client = self.client.clone();
+        let contents = match source {
+            Source::ConfigMap(name) => {
+                let found = Api::<ConfigMap>::namespaced(client, namespace)
+                    .get_opt(name)
+                    .await;
+                found.map(|it| it.filter(is_readable).map(Contents::of_config_map))
+            }
+            Source::Secret(name) => {
+                let found = Api::<Secret>::namespaced(client, namespace)
+                    .get_opt(name)
+                    .await;
+                found.map(|it| it.filter(is_readable).map(Contents::of_secret))
+            }
+        };
+        contents
+            .map_err(|error| ApplyError::Read(source.clone(), Box::new(error)))?
+            .ok_or_else(|| ApplyError::Source(SourceError::Missing(source.clone())))
     }
 
     /// Patches `object` in the namespace that its own metadata names, which may differ from the

@@ -80,7 +80,13 @@ impl Caches {
         let account_bindings = secrets
             .iter()
             .filter(|secret| secret.name_any().ends_with(names::ACCOUNT_SUFFIX));
+        let prefix = names::files_secret(&key.name, "");
+        let files = secrets.iter().filter(|it| {
+            let name = it.name_any();
+            name.starts_with(&prefix) && !name.ends_with(names::ACCOUNT_SUFFIX)
+        });
         Objects {
+            files: files.cloned().collect(),
             account_bindings: account_bindings.cloned().collect(),
             tls_routes: has_routes.then(|| of(&self.tls_routes, key)),
             secret: secret(&names::cluster_secret(&key.name)),
@@ -107,6 +113,7 @@ impl<A: Agents> Operator<A> {
         // once.
         let objects = Objects {
             counterpart: self.caches.counterpart(&database),
+            sources: Some(self.caches.sources(&database)),
             ..self.caches.objects(key)
         };
         if let Some(access) = access(&objects) {

@@ -79,7 +79,7 @@ pub async fn reconcile<A: Agents>(
     key: &Key,
     epoch: u64,
 ) -> Result<Option<Duration>, ReconcileError> {
-    if !operator.caches.has_synced(&key.namespace) {
+    if !operator.caches.has_synced(&key.namespace) || !operator.caches.has_synced_sources(key) {
         return Ok(Some(SYNC_RETRY_DELAY));
     }
     // Read the caches and the members' latest reports.

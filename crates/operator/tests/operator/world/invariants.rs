@@ -102,6 +102,10 @@ pub fn check_writes(before: &Listing, after: &Listing, writes: &[Recorded], memb
             match plural.as_str() {
                 "pods" => check_pod_deletion(before, after, &name, members),
                 "persistentvolumeclaims" => check_claim_deletion(before, after, &name, members),
+                "secrets" if name.contains("-files-") => {
+                    let pods = serde_json::to_string(&after.pods).unwrap();
+                    assert!(!pods.contains(&name), "a pod still mounts Secret {name}");
+                }
                 "secrets" => {
                     let is_last = before.databases.iter().any(|database| {
                         database.meta().deletion_timestamp.is_some()

@@ -7,7 +7,9 @@ use backlot_api::{Database, DatabaseClass, DatabaseImage, DatabaseQuota, labels}
 use backlot_kubeio::cache::Cache;
 use backlot_operator::runtime::caches::Caches;
 use backlot_testkit::api_server::ApiServer;
-use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod, Secret, Service};
+use k8s_openapi::api::core::v1::{
+    ConfigMap, PersistentVolume, PersistentVolumeClaim, Pod, Secret, Service,
+};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
@@ -30,17 +32,21 @@ pub struct Listing {
     pub policies: Vec<NetworkPolicy>,
     quotas: Vec<DatabaseQuota>,
     images: Vec<DatabaseImage>,
+    readable_config_maps: Vec<ConfigMap>,
+    readable_secrets: Vec<Secret>,
 }
 
 /// Objects with the label that the operator's watches select.
 fn ours<K: Resource<DynamicType = ()> + DeserializeOwned>(server: &ApiServer) -> Vec<K> {
-    let is_ours = |object: &K| {
-        object
-            .labels()
-            .get(labels::MANAGED_BY)
-            .is_some_and(|value| value == "backlot")
-    };
-    server.list::<K>("").into_iter().filter(is_ours).collect()
+    labelled(server, labels::MANAGED_BY, "backlot")
+}
+
+fn labelled<K>(server: &ApiServer, key: &str, value: &str) -> Vec<K>
+where
+    K: Resource<DynamicType = ()> + DeserializeOwned,
+{
+    let has_label = |object: &K| object.labels().get(key).is_some_and(|it| it == value);
+    server.list::<K>("").into_iter().filter(has_label).collect()
 }
 
 /// Replaces the content of a cache, as a relist does.
@@ -67,6 +73,8 @@ impl Listing {
             policies: ours(server),
             quotas: server.list(""),
             images: server.list(""),
+            readable_config_maps: labelled(server, labels::READABLE, "true"),
+            readable_secrets: labelled(server, labels::READABLE, "true"),
         }
     }
 
@@ -83,5 +91,7 @@ impl Listing {
         fill(&caches.policies, &self.policies);
         fill(&caches.quotas, &self.quotas);
         fill(&caches.images, &self.images);
+        fill(&caches.readable_config_maps, &self.readable_config_maps);
+        fill(&caches.readable_secrets, &self.readable_secrets);
     }
 }

@@ -297,6 +297,7 @@ impl Call {
                 message: "the engine does not answer yet".to_owned(),
                 stuck_seconds: None,
                 minimum_memory_bytes: None,
+                pending_restart: vec![],
             };
             return done(false, &output);
         };
@@ -323,6 +324,7 @@ impl Call {
             message,
             stuck_seconds: None,
             minimum_memory_bytes: None,
+            pending_restart: vec![],
         };
         done(false, &output)
     }
