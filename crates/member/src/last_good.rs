@@ -6,6 +6,9 @@
 //! that it last started with twice, and repeats the cycle. If the desired settings are the cause,
 //! the member starts without them. Otherwise they are tried again.
 
+use std::collections::BTreeMap;
+
+use backlot_standard::pass_through::user_file;
 use backlot_standard::status::RefusedSettings;
 use serde::{Deserialize, Serialize};
 
@@ -25,6 +28,8 @@ pub struct LastGood {
     live: Option<Good>,
     /// The settings with which the engine failed to start.
     failed: Option<Failed>,
+    /// Digests of the user's files in this pod, by name.
+    files: BTreeMap<String, String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -53,6 +58,13 @@ impl LastGood {
     /// Returns the settings for the next engine start, either `desired` or the last working ones,
     /// and the generation of the operator's configuration that contained them.
     pub fn choose(&self, desired: Values, generation: u64) -> (Values, u64) {
+        // The operator replaces this pod with one that has the file, and that applies the settings.
+        let mut named = desired.values().filter_map(|value| user_file(value));
+        if named.any(|name| !self.files.contains_key(name))
+            && let Some(working) = self.live.as_ref().or(self.good.as_ref())
+        {
+            return (working.settings.clone(), generation);
+        }
         let Some(failed) = self.failure_of(&desired) else {
             return (desired, generation);
         };
@@ -127,6 +139,13 @@ impl LastGood {
     /// `desired`.
     pub fn record_desired(&mut self, desired: &Values) {
         self.failed.take_if(|failed| failed.settings != *desired);
+    }
+
+    /// Records the digests of the user's files in this pod, by name. Settings that failed with other
+    /// files are tried again.
+    pub fn record_files(&mut self, files: BTreeMap<String, String>) {
+        self.failed.take_if(|_| self.files != files);
+        self.files = files;
     }
 
     /// Discards the recorded failure to start the engine, so that the desired settings are tried
@@ -234,6 +253,23 @@ mod tests {
         assert_eq!(reported("a + b - - +", "c"), None);
         assert_eq!(reported("a + b - - + !", "b"), None);
         assert_eq!(reported("b - - -", "b"), None);
+    }
+
+    #[test]
+    fn settings_wait_for_their_file_and_are_retried_when_it_changes() {
+        let desired = values("/run/db/files/zones");
+        let files = |digest: &str| [("zones".to_owned(), digest.to_owned())].into();
+        let (mut record, _) = run_script("a +");
+        assert_eq!(record.choose(desired.clone(), 9), (values("a"), 9));
+        record.record_files(files("bad"));
+        for _ in 0..TRIES {
+            assert_eq!(record.choose(desired.clone(), 9).0, desired);
+            record.record_failure(&desired, &desired, String::new());
+        }
+        record.record_files(files("bad"));
+        assert_eq!(record.choose(desired.clone(), 9).0, values("a"));
+        record.record_files(files("corrected"));
+        assert_eq!(record.choose(desired.clone(), 9).0, desired);
     }
 
     #[test]

@@ -115,7 +115,7 @@ impl<'a> Schema<'a> {
     }
 
     /// Whether the value of `key` is the path of a file that the user supplies.
-    pub fn names_file(self, key: &str) -> bool {
+    fn names_file(self, key: &str) -> bool {
         self.pass_through
             .is_some_and(|rules| is_listed(&rules.file_settings, key))
     }

@@ -21,6 +21,7 @@ pub mod spool;
 pub mod state;
 pub mod status;
 pub mod tasks;
+mod user_files;
 pub mod verb;
 pub mod view;
 
@@ -410,6 +411,7 @@ fn load_state(
     let (volume, view) = open_volume(&directory, is_volume, relocatable, member, identity);
     let ours = volume.is_own();
     let mut last_good: LastGood = read_own(ours, &directory, state::LAST_GOOD);
+    last_good.record_files(user_files::digests(&settings.paths));
     if let (Some(held), Ok(manifest)) = (&view, manifest) {
         last_good.record_desired(&config::desired_settings(&held.view, &member.id, manifest));
     }

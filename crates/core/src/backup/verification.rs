@@ -136,14 +136,14 @@ fn record_result(
         "the backup under verification was not restored within a day: {}",
         summary.unwrap_or_default()
     );
-    // An exceeded quota does not show that the backup is bad.
-    let is_over_quota = observed
+    // An exceeded quota or a missing ConfigMap does not show that the backup is bad.
+    let cannot_start = observed
         .and_then(|it| find(&it.conditions, "Ready"))
-        .is_some_and(|it| it.reason == Reason::QuotaExceeded);
+        .is_some_and(|it| has_reason(it, &[Reason::QuotaExceeded, Reason::InvalidFile]));
     let condition = match restored.filter(is_over) {
         Some(it) => (VERIFIED, it.status == "True", Reason::of(it), &*it.message),
         None if seconds_between(verification_database.creation_timestamp()?.0, facts.now) > DAY
-            && !is_over_quota =>
+            && !cannot_start =>
         {
             (VERIFIED, false, Reason::RestoreFailed, &*timeout_message)
         }

@@ -108,9 +108,11 @@ pub(crate) fn files(snapshot: &Snapshot, desired: &Desired, next: &[GroupStatus]
         let mut revisions = next.iter().flat_map(|group| &group.revisions);
         revisions.any(|it| names::files_secret(&desired.name, &it.files) == name)
     };
-    let unused = existing
-        .iter()
-        .filter(|it| belongs_to(*it, &desired.cluster_uid) && !is_used(&it.name_any()));
+    // An in-place restore changes the cluster UID, but not the owner.
+    let unused = existing.iter().filter(|it| {
+        let mut owners = it.owner_references().iter();
+        owners.any(|owner| owner.uid == desired.owner_uid) && !is_used(&it.name_any())
+    });
     plan.writes.extend(unused.map(|it| Write::Delete {
         target: Target::of(Kind::Secret, it),
         why: "no member uses these files",

@@ -13,7 +13,7 @@ use backlot_standard::status::{EnginePhase, MemberStatus};
 use backlot_standard::verb::{RunsOn, Verb, VerbRule};
 use k8s_openapi::api::core::v1::Pod;
 
-use crate::model::snapshot::{Observed, Snapshot};
+use crate::model::snapshot::{Observed, Snapshot, named};
 use crate::model::{names, pods};
 use crate::planning::desired::{Desired, DesiredComponent};
 use crate::planning::plan::Operation;
@@ -369,6 +369,13 @@ impl<'a> Group<'a> {
         let is_acting =
             |leader: &String| self.is_running(leader) && reports_leader_role(self.snapshot, leader);
         self.leader().filter(is_acting)
+    }
+
+    /// Whether the Secret with the user's files that have this digest is missing, so that a pod that
+    /// mounts it cannot start.
+    pub(crate) fn lacks_files(&self, digest: &str) -> bool {
+        let name = names::files_secret(&self.desired.name, digest);
+        !digest.is_empty() && named(&self.snapshot.objects.files, &name).is_none()
     }
 
     pub(crate) fn is_leader(&self, member: &str) -> bool {

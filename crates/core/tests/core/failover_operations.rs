@@ -105,6 +105,25 @@ fn impossible_switchover_reports_the_reason() {
 }
 
 #[test]
+fn an_engine_that_elects_its_leader_switches_over_only_with_the_verb() {
+    for has_verb in [false, true] {
+        let mut image = Shape::Quorum.image();
+        image.verbs.extend(has_verb.then_some(Verb::Switchover));
+        let mut world = World::of(image, json!({"members": 3}));
+        world.settle();
+        let mut resource = operation(&json!({"switchover": {"to": "orders-2"}}));
+        step(&world, &mut resource);
+        if has_verb {
+            let request = step(&world, &mut resource).requests.remove(0);
+            assert_eq!(request.verb, Verb::Switchover);
+            assert_eq!(request.subject.as_deref(), Some("orders-2"));
+        } else {
+            assert!(condition_text(&resource, "Failed").starts_with("True Unsupported"));
+        }
+    }
+}
+
+#[test]
 fn blocked_switchover_times_out() {
     let mut world = World::ready(Shape::Elected, json!({"members": 3}));
     world.unresponsive.insert("orders-1".into(), 99);

@@ -90,6 +90,32 @@ async fn members_keep_their_files_while_the_source_is_unusable() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn members_whose_copy_is_lost_start_with_the_desired_files() {
+    let mut world = with_file().await;
+    world.edit(|it| it.spec.stopped = true);
+    world.max_down = 3;
+    world.settle().await;
+    set_content(&world, "second");
+    let secrets = world.server.list::<Secret>(NAMESPACE).into_iter();
+    for name in secrets
+        .map(|it| it.name_any())
+        .filter(|it| it.contains("-files-"))
+    {
+        world
+            .server
+            .delete::<Secret>(NAMESPACE, &name, None)
+            .unwrap();
+    }
+    world.edit(|it| it.spec.stopped = false);
+    world.steps(3).await;
+    let status = world.database().status.unwrap();
+    let group = &status.groups[0];
+    assert!(group.members.iter().all(|it| it.revision == group.revision));
+    world.settle().await;
+    assert_eq!(mounted(&world), ["second"; 3]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_secret_without_the_label_is_not_read() {
     let mut world = three_members(json!({})).await;
     let reference = json!({"name": format!("{NAME}-cluster"), "key": "ca.key"});

@@ -30,7 +30,7 @@ const ELECTING: Duration = Duration::from_millis(250);
 /// Maximum interval between health checks of an unhealthy engine if the agents elect the leader. It
 /// is short because writes may be blocked until the problem is detected.
 const UNHEALTHY_INTERVAL: Duration = Duration::from_secs(5);
-/// Maximum number of reasons from the image's `health` verb in the status.
+/// Maximum number of reasons, and of pending settings, from the image's `health` verb in the status.
 const REASONS: usize = 16;
 /// Number of consecutive failed polls after which the engine's last reported health or role is
 /// discarded. A single failure is tolerated because the machine may be busy.
@@ -159,11 +159,9 @@ async fn poll(runtime: &Runtime, image: &Image, starts: u32) -> Result<(), CallE
         }
         // Limit the size, because every line of the status watch includes the health output.
         health.message = shorten(std::mem::take(&mut health.message));
-        health.reasons.truncate(REASONS);
-        health
-            .reasons
-            .iter_mut()
-            .for_each(|reason| *reason = shorten(std::mem::take(reason)));
+        for list in [&mut health.reasons, &mut health.pending_restart] {
+            *list = list.drain(..).take(REASONS).map(shorten).collect();
+        }
     }
     let health = polled.as_ref().ok().cloned();
     hangs::assess(runtime, starts, health.as_ref()).await;

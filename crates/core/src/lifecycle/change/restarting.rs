@@ -20,9 +20,9 @@ use super::misplacement::{Misplacement, misplacement};
 use super::turns::{self, describe, differences_of, sort_for_restart};
 use super::{Progress, upgrading};
 use crate::lifecycle::objects;
+use crate::model::pods;
 use crate::model::reason::{Activity, counted, stuck, working};
-use crate::model::snapshot::{Observed, PodUpdate, Question, belongs_to, named};
-use crate::model::{names, pods};
+use crate::model::snapshot::{Observed, PodUpdate, Question, belongs_to};
 use crate::planning::build;
 use crate::planning::cluster::{self, Group, stays};
 use crate::planning::plan::Plan;
@@ -444,11 +444,11 @@ fn credential_is_missing(context: &RestartContext<'_>) -> Option<Activity> {
 /// Blocks the update until the Secret with the desired files exists, because the pod would not
 /// start.
 fn files_are_missing(context: &RestartContext<'_>) -> Option<Activity> {
-    let (desired, objects) = (context.group.desired, &context.group.snapshot.objects);
-    let name = names::files_secret(&desired.name, &desired.files.digest);
-    let is_missing = !desired.files.digest.is_empty() && named(&objects.files, &name).is_none();
-    let why = format!("Secret {name} with the copies of spec.files must be created first");
-    (context.is_update && is_missing).then(|| restart_pending(context, &why))
+    let is_missing = context
+        .group
+        .lacks_files(&context.group.desired.files.digest);
+    let why = "the Secret with the copies of spec.files must be created first";
+    (context.is_update && is_missing).then(|| restart_pending(context, why))
 }
 
 fn another_member_is_unhealthy(context: &RestartContext<'_>) -> Option<Activity> {

@@ -55,11 +55,10 @@ pub(super) fn are_readable(draft: &Draft<'_>) -> Vec<Refusal> {
     refusals.collect()
 }
 
+/// Checks every setting, because agents postpone settings that name a file which their pod lacks.
 pub(super) fn settings_name_listed_files(draft: &Draft<'_>) -> Vec<Refusal> {
-    let schema = draft.image.manifest.schema();
     let settings = draft.parts.iter().flat_map(|part| &part.config);
-    let paths = settings.filter(|(key, _)| schema.names_file(key));
-    let refusals = paths.filter_map(|(_, given)| {
+    let refusals = settings.filter_map(|(_, given)| {
         let name = user_file(&given.value)?;
         let message = format!(
             "{}: spec.files has no file named {name}. Add the file, or remove the setting",

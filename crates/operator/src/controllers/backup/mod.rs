@@ -182,7 +182,9 @@ impl<A: Agents> Controller for BackupController<A> {
 
     async fn reconcile(&self, key: &Key, epoch: u64) -> Result<Option<Duration>> {
         let (operator, caches) = (&self.operator, &self.operator.caches);
-        if !caches.has_synced_backups(&key.namespace, &operator.facts(epoch).namespace) {
+        if !caches.has_synced_backups(&key.namespace, &operator.facts(epoch).namespace)
+            || !caches.has_synced_sources(key)
+        {
             return Ok(Some(POLL_INTERVAL));
         }
         if Box::pin(receipts::sync_database(operator, key)).await? {
