@@ -14,7 +14,6 @@ ports:
   - {name: tls, port: 2281, purpose: client}
   - {name: quorum, port: 2888, purpose: peer}
   - {name: election, port: 3888, purpose: peer}
-  - {name: history, port: 2890, purpose: peer}
   - {name: metrics, port: 7000, purpose: metrics}
 metrics:
   port: metrics
@@ -64,10 +63,11 @@ backup:
 upgrade: {ranges: [{from: "3.8", pointOfNoReturn: none}]}
 resize: [cpu]
 links:
-  stretch: {mechanism: observers, port: 2889, lagUnit: transactions}
   instead:
-    Mirror: A ZooKeeper ensemble cannot replicate from another ensemble. Use a Stretch
-    Peer: ZooKeeper sends all writes through one leader. Use a Stretch
+    Mirror: An ensemble cannot replicate from another one. Restore its backups at the other site
+    Stretch: Observers must reach every voter directly. Spread one Database across the zones of a
+      region, and restore its backups in another region
+    Peer: ZooKeeper sends all writes through one leader. Give each site its own Database
 config:
   heap: {type: bytes, minimum: 50331648, default: 75% of the memory limit minus 64Mi,
     description: "Java heap size, which must fit all data. At most the memory limit minus 112Mi."}
@@ -121,7 +121,7 @@ passThrough:
     "*class*", "metricsProvider.*", watchManagerName,
     # These change access control.
     skipACL, "*AuthenticationProvider.*", ensembleAuthName,
-    # These weaken durability, or change what backups and links rely on.
+    # These weaken durability, or change what backups rely on.
     forceSync, "*syncEnabled", "localSessions*", closeSessionTxn.enabled, emulate353TTLNodes,
     learner.asyncSending]
   examples: {snapCount: "50000", maxSessionTimeout: "60000", enforceQuota: "true",

@@ -10,7 +10,6 @@ DATA = "/data/zookeeper"
 SERVER = f"server.{env['DB_SELF_NUMERIC_ID']}"  # this member's key in the dynamic configuration
 STAGE, FILES = env["DB_TLS"], f"{env['DB_SECRETS']}/tls"
 SPEAKS_TLS = STAGE in ("Preferred", "Required")
-GUEST, RELEASED, ORDER = f"{DATA}/guest", f"{DATA}/released", "/run/db/link"  # see link.py
 MISMATCHES_AT_START = "/run/db/digest-mismatches"  # removed by `start`
 
 
@@ -22,12 +21,8 @@ def content(path):
         return None
 
 
-def is_guest():
-    return os.path.exists(GUEST)
-
-
 def line(one):
-    return f"server.{one['number']}={one['name']}:2888:3888:participant;2181\n"
+    return f"server.{one['number']}={one['name']}:2888:3888:participant\n"
 
 
 def parse(text):
@@ -73,10 +68,8 @@ def ask(word, *where):
 
 def mode_from_metrics(host="127.0.0.1"):
     """Reads the mode of a server at `maxCnxns` from the metrics port, which has no such limit."""
-    if content(ORDER) == "FENCED":
-        return None  # a fenced server also closes connections
     page = exchange("GET /metrics HTTP/1.0\r\n\r\n", 7000, host)
-    modes = ("leader", "follower", "observer")
+    modes = ("leader", "follower")
     return next((mode for mode in modes if f'memberType="{mode.title()}"' in page), None)
 
 
@@ -105,7 +98,7 @@ def reaches_majority():
 
 
 def role():
-    """Voters and guests that follow a leader accept writes. Non-voters are observers."""
+    """Voters that follow a leader accept writes. Non-voters are observers."""
     try:
         stats = ask("srvr")
         is_voter = SERVER in ask("conf")
@@ -117,7 +110,7 @@ def role():
     if "Mode" not in stats:
         done(output={"role": "unknown", "writable": False})
     zxid = int(stats["Zxid"], 16)
-    state = {"role": stats["Mode"] if is_voter else "observer", "writable": is_voter or is_guest()}
+    state = {"role": stats["Mode"] if is_voter else "observer", "writable": is_voter}
     done(output={**state, "term": zxid >> 32, "position": {"offset": zxid}})
 
 
@@ -140,7 +133,7 @@ def health():
         mode = stats.get("Mode")
         voters = [key for key in ask("conf") if key.startswith("server.")]
         is_first_poll = mode and not content(MISMATCHES_AT_START)
-        numbers = ask("mntr") if mode in ("leader", "observer") or is_first_poll else {}
+        numbers = ask("mntr") if mode == "leader" or is_first_poll else {}
         is_inconsistent = has_digest_mismatch(numbers)
     except ConnectionRefusedError:
         report("unknown", "Loading", "ZooKeeper is loading its data", "starting")
@@ -153,12 +146,6 @@ def health():
         )
     except OSError as error:
         report("unknown", "NoAnswer", str(error), "hung")
-    if not mode and content(ORDER) == "FENCED":
-        report(
-            "unknown", "Fenced", "the DatabaseLink has fenced this member, so it rejects clients"
-        )
-    if not mode and is_guest():
-        report("unknown", "NoSource", "the observer is not in sync with the source's leader")
     if not mode and reaches_majority():
         report("unknown", "NoLeaderYet", "leader election or sync is in progress", "starting")
     if not mode:
@@ -166,7 +153,7 @@ def health():
             "the ensemble has no leader. A majority of the members must be able to reach each other"
         )
         report("noQuorum", "NoLeader", why, "starting")
-    if SERVER not in voters and not is_guest():
+    if SERVER not in voters:
         report("unknown", "NotAMember", "the server follows the leader but is not a voting member")
     synced = int(numbers.get("zk_synced_followers", len(voters))) + 1
     if synced < len(voters):
@@ -213,9 +200,6 @@ def stored(name):
 
 
 def prepare():
-    import link
-
-    link.before_start()
     snapshots, logs = stored("version-2/snapshot"), stored("version-2/log")
     # A full disk leaves the newest log without a header. It holds nothing, and the server would
     # not start with it (ZOOKEEPER-2332).
@@ -224,8 +208,7 @@ def prepare():
     if not any(map(head, snapshots)):
         is_used = logs or env["DB_VOLUME_STARTED"] == "true"
         holds("unreadable" if is_used else "fresh", "the data directory contains no snapshot")
-    is_voter = env["DB_SELF_STATE"] in ("joined", "leaving") and not is_guest()
-    if is_voter and SERVER not in newest_list():
+    if env["DB_SELF_STATE"] in ("joined", "leaving") and SERVER not in newest_list():
         holds("retired", "this member was removed from the ensemble")
     holds("existing")
 
@@ -247,11 +230,10 @@ def newest_list():
 def tls_settings():
     if STAGE == "Disabled":
         return []
-    factory = "Loopback" if STAGE == "Required" else "NettyServerCnxnFactory"
     with open("/db/lib/tls.cfg", encoding="utf-8") as file:
         return [
             file.read().format(files=FILES),
-            f"serverCnxnFactory=org.apache.zookeeper.server.{factory}\n",
+            "clientPortAddress=127.0.0.1\n" if STAGE == "Required" else "",
             f"portUnification={str(STAGE != 'Required').lower()}\n",
             f"sslQuorum={str(SPEAKS_TLS).lower()}\n",
         ]
