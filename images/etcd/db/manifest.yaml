@@ -43,7 +43,8 @@ accounts:
   reserved: [app, root]
   grants:
     - {kind: keys, access: [Read, Write], patterns: true, workload: "record-*",
-       description: "A key, or a key prefix such as /shop/*"}
+       description: "A key, or a key prefix such as /shop/*. Grants restrict only access to keys.
+         etcd trusts every account with the shared storage quota and with leases that have no keys"}
 refusals:
   authentication: [invalid user ID or password]
   authorization: [permission denied]
@@ -61,6 +62,12 @@ backup:
   methods: [{name: snapshot, consistency: exact, containsSecrets: true}]
   restoreSpaceFactor: 2
   restoreNeedsClientRestart: true # A watch misses all changes up to its last seen revision.
+maintenance:
+  - {name: compact, runsOn: leader,
+     description: Discards all old key revisions. Watches cannot resume from an earlier revision}
+  - {name: defragment,
+     description: "Shrinks each member's database file, and clears the NOSPACE alarm if it is below
+       the quota. Requests to that member wait meanwhile"}
 verbs:
   found: {timeoutSeconds: 900} # It may have to load a backup.
 links:

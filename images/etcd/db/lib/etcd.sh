@@ -142,3 +142,33 @@ find_member() {
 
 # declined RESPONSE: retries a rejected request, such as a membership change soon after another.
 declined() { later "etcd rejected the request: $(printf '%s' "$1" | jq -r '.message // .')"; }
+
+# read_status: sets `status` to the local member's status, which includes its size. Needs a login.
+read_status() {
+  status=$(ask localhost maintenance/status '{}') || later "etcd is not responding" 3 otherMember
+  case $status in *'"dbSize"'*) ;; *) declined "$status" ;; esac
+}
+
+# require_room PURPOSE BYTES: fails unless the volume can hold a file of this size. etcd exits when
+# the volume is full, and its WAL grows in 64 MB files.
+require_room() {
+  lacking=$(($2 + 134217728 - $(stat -f -c '%a * %S' $DATA)))
+  [ $lacking -le 0 ] || fail 30 NoRoom \
+    "the $1 needs $((lacking / 1048576 + 1))Mi more free space on $DB_SELF_ID. Expand the volume"
+}
+
+# disarm_quota_alarm: etcd rejects writes until the NOSPACE alarm is disarmed, even when it is below
+# its quota again. A member that is still above its quota raises the alarm again. Sets `is_disarmed`.
+disarm_quota_alarm() {
+  is_disarmed=false
+  has_alarm NOSPACE CORRUPT || return 0
+  login localhost || later "$no_login"
+  read_status
+  [ "$(field dbSize "$status")" -lt "$(setting quota-backend-bytes)" ] || return 0
+  alarms=$(ask localhost maintenance/alarm '{"action": "GET"}') || exit 31
+  for id in $(printf '%s' "$alarms" | jq -r '.alarms[]? | select(.alarm == "NOSPACE").memberID'); do
+    ask localhost maintenance/alarm \
+      "{\"action\": \"DEACTIVATE\", \"memberID\": \"$id\", \"alarm\": \"NOSPACE\"}" > /dev/null
+  done
+  is_disarmed=true
+}
