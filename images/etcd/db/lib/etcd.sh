@@ -158,7 +158,8 @@ require_room() {
 }
 
 # disarm_quota_alarm: etcd rejects writes until the NOSPACE alarm is disarmed, even when it is below
-# its quota again. A member that is still above its quota raises the alarm again. Sets `is_disarmed`.
+# its quota again. A member that is still above its quota raises the alarm again.
+# Sets `is_disarmed`.
 disarm_quota_alarm() {
   is_disarmed=false
   has_alarm NOSPACE CORRUPT || return 0
