@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
 use backlot_standard::accounts::Grant;
-use backlot_standard::binding::AddressKind;
+use backlot_standard::binding::{AddressKind, SecretFormat};
 use backlot_standard::changes::{Resource, Task, Upgrade};
 use backlot_standard::config::Apply;
 use backlot_standard::link::Links;
@@ -130,6 +130,8 @@ pub struct Capabilities {
     pub discovery: Option<AddressKind>,
     /// Whether certificates may come from a cert-manager issuer.
     pub takes_issuers: bool,
+    /// The format of account passwords.
+    pub password_format: SecretFormat,
     /// Whether the image can rotate at least one of its secrets.
     pub rotates: bool,
     /// Whether any change of the TLS enforcement level requires a restart. `None` if the image does
@@ -206,6 +208,7 @@ impl Profile {
             manifest.example(Apply::Restart),
         );
         let mut versions = crate::versions::read(&checkout().join("images").join(class))?;
+        let password_format = manifest.account_password_format();
         let has_leader = (manifest.components.iter()).any(|it| it.leader != Leadership::None);
         Ok(Self {
             class: class.to_owned(),
@@ -214,6 +217,7 @@ impl Profile {
             backup: manifest.backup,
             capabilities: Capabilities {
                 has_leader,
+                password_format,
                 elections: manifest.elections,
                 refusals: manifest.refusals,
                 rotates: manifest.secrets.iter().any(|it| it.rotation.is_some()),

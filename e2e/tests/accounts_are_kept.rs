@@ -11,6 +11,7 @@ use backlot_e2e::load::Load;
 use backlot_e2e::probe::WriteProbe;
 use backlot_e2e::refusal::Refusal;
 use backlot_standard::accounts::{Access, Grant};
+use backlot_standard::binding::SecretFormat;
 use serde_json::{Value, json};
 
 const ACCOUNT: &str = "backlot.dev/account";
@@ -164,6 +165,13 @@ fn check_cross_namespace_binding(
         let metadata = json!({"name": name, "labels": labels});
         kubectl.apply(&json!({"apiVersion": "v1", "kind": "Secret", "metadata": metadata, "stringData": entries}).to_string())
     };
+    let [first, second] = match database.profile.capabilities.password_format {
+        SecretFormat::Alphanumeric => ["chosen.by-a_person-1", "chosen.by-a_person-2"],
+        SecretFormat::Uuid => [
+            "3f2b8c1e-7a4d-4e9b-9c55-0d6f1a2b3c41",
+            "3f2b8c1e-7a4d-4e9b-9c55-0d6f1a2b3c42",
+        ],
+    };
     let choose = |password| {
         secret(
             home,
@@ -179,7 +187,7 @@ fn check_cross_namespace_binding(
     let spec = json!({"databaseName": database.name, "grants": [grant], "passwordSecretRef": {"name": "chosen"}, "bindingNamespaces": [other.namespace]});
     home.apply(&json!({"apiVersion": "backlot.dev/v1beta1", "kind": "DatabaseAccount", "metadata": {"name": "visitor"}, "spec": spec}).to_string())?;
     wait_for_account(database, "visitor", "there is no Secret chosen")?;
-    choose("chosen.by-a_person-1")?;
+    choose(first)?;
     wait_for_account(database, "visitor", "has not requested a copy")?;
     other.make_namespace()?;
     let asks = json!({ACCOUNT: "visitor", ACCOUNT_NAMESPACE: home.namespace});
@@ -191,7 +199,7 @@ fn check_cross_namespace_binding(
     application.start_client_for(database, &fixture.image("client")?)?;
     let probe = WriteProbe::new(&application)?;
     probe.without_failed_writes("a password by hand", || {
-        choose("chosen.by-a_person-2")?;
+        choose(second)?;
         wait_for_account(database, "visitor", "has a new password")?;
         application.refresh_binding()
     })?;
@@ -203,7 +211,7 @@ fn check_cross_namespace_binding(
         "/bindings/db/password",
     ])?;
     ensure!(
-        mounted == "chosen.by-a_person-2",
+        mounted == second,
         "the binding does not have the new password"
     );
     home.run(&["delete", "databaseaccount", "visitor", "--timeout=60s"])?;

@@ -53,7 +53,7 @@ pub struct DatabaseAccountSpec {
     /// Secret that provides the password. By default, the operator generates one. The Secret must
     /// have the label `backlot.dev/account=NAME`, where NAME is the name of this DatabaseAccount.
     /// The password must have 16 to 128 letters, digits, `-`, `_` or `.`, and start with a letter
-    /// or digit. Update the Secret to rotate the password.
+    /// or digit. Engines that use tokens require a UUID. Update the Secret to rotate the password.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub password_secret_ref: Option<PasswordSecretRef>,
     /// Other namespaces that receive a copy of the credentials. Each namespace must opt in with an

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::binding::{AddressKind, Binding};
+use crate::binding::{AddressKind, Binding, SecretFormat};
 use crate::changes::{release_line, version_numbers};
 use crate::config::{Apply, TypedSetting};
 use crate::link::{Mechanism, Topology};
@@ -14,6 +14,13 @@ impl Manifest {
     /// Returns the replication link topology and mechanism that the image supports, if any.
     pub fn link(&self) -> Option<(Topology, &Mechanism)> {
         self.links.as_ref()?.offered().next()
+    }
+
+    /// Returns the format of account passwords, which is that of the binding's password.
+    pub fn account_password_format(&self) -> SecretFormat {
+        let name = self.binding.password_secret.as_ref();
+        let secret = self.secrets.iter().find(|it| Some(&it.name) == name);
+        secret.map(|it| it.generate.format).unwrap_or_default()
     }
 
     /// Whether the image declares the version `standard` or a later minor version, so that callers

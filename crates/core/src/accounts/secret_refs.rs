@@ -8,6 +8,7 @@ use backlot_api::DatabaseAccount;
 use backlot_api::Reason;
 use backlot_api::account::PasswordSecretRef;
 use backlot_api::labels::{ACCOUNT, ACCOUNT_NAMESPACE, MANAGED_BY, MANAGED_BY_VALUE};
+use backlot_standard::binding::SecretFormat;
 use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt as _;
 use serde_json::json;
@@ -99,6 +100,15 @@ pub(super) fn password(
     })?;
     let value = entry(secret, key).unwrap_or_default();
     let value = value.strip_suffix(b"\n").unwrap_or(value);
+    let format = facts
+        .desired
+        .map(|it| it.manifest.account_password_format());
+    if format == Some(SecretFormat::Uuid) && !is_uuid(value) {
+        return Err(refused(format!(
+            "the password in key {key} of Secret {name} must be a UUID, because this database \
+             type accepts no other format. Generate one with uuidgen"
+        )));
+    }
     let is_valid = (MIN_PASSWORD_LENGTH..=MAX_PASSWORD_LENGTH).contains(&value.len())
         && value[0].is_ascii_alphanumeric()
         && value
@@ -107,6 +117,13 @@ pub(super) fn password(
     is_valid.then(|| Some(String::from_utf8_lossy(value).into_owned())).ok_or_else(|| {
         refused(format!("the password in key {key} of Secret {name} must have {MIN_PASSWORD_LENGTH} to {MAX_PASSWORD_LENGTH} letters, digits, `-`, `_` or `.`, and start with a letter or digit. The password is read only from a Secret with at most {MAX_KEYS} keys"))
     })
+}
+
+/// Whether `value` is a UUID in its hyphenated form.
+fn is_uuid(value: &[u8]) -> bool {
+    let groups = value.split(|it| *it == b'-');
+    groups.map(<[u8]>::len).eq([8, 4, 4, 4, 12])
+        && value.iter().all(|it| it.is_ascii_hexdigit() || *it == b'-')
 }
 
 /// Plans copying an account's connection (binding) Secret to `spec.bindingNamespaces`. If a copy is

@@ -7,6 +7,7 @@ use backlot_api::{DatabaseAccount, Shared};
 use backlot_core::accounts::{self, Facts};
 use backlot_core::lifecycle::validate;
 use backlot_core::planning::plan::Write;
+use backlot_standard::binding::SecretFormat;
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt as _;
@@ -389,6 +390,23 @@ fn custom_password_requires_a_labeled_secret_and_rotates_with_overlap() {
     assert!(fixture.login("shop").1 == second && !fixture.works(&old));
     fixture.apply("shop", &json!({"rotation": {"interval": "30d"}}));
     assert!(fixture.ready("shop").contains("only overlap can be set"));
+}
+
+#[test]
+fn custom_password_must_be_a_uuid_if_the_bindings_password_is_one() {
+    let mut image = Shape::Quorum.with_tls_and_accounts();
+    image.manifest.secrets[0].generate.format = SecretFormat::Uuid;
+    image.manifest.binding.password_secret = Some(image.manifest.secrets[0].name.clone());
+    let mut fixture = Fixture::new();
+    fixture.world = World::of(image, json!({"members": 3}));
+    fixture.world.settle();
+    fixture.lent = password("shop", "first-of-sixteen-letters");
+    fixture.apply("shop", &json!({"passwordSecretRef": {"name": "mine"}}));
+    assert!(fixture.ready("shop").contains("must be a UUID"));
+    let token = "3f2b8c1e-7a4d-4e9b-9c55-0d6f1a2b3c4d";
+    fixture.lent = password("shop", token);
+    fixture.settle();
+    assert_eq!(fixture.login("shop").1, token);
 }
 
 #[test]

@@ -138,6 +138,13 @@ impl<A: Agents> Controller for AccountController<A> {
             .iter()
             .flat_map(|it| caches.secrets_for_account(it));
         let lent: Vec<_> = lent.map(Shared::from).collect();
+        let format = desired
+            .as_ref()
+            .map(|it| it.manifest.account_password_format());
+        let generate = Generate {
+            format: format.unwrap_or_default(),
+            ..Generate::default()
+        };
         let step = accounts::step(&Facts {
             now: Timestamp::now(),
             snapshot: snapshot.as_ref(),
@@ -145,7 +152,7 @@ impl<A: Agents> Controller for AccountController<A> {
             accounts: &accounts,
             secrets: &secrets,
             referenced_secrets: &lent,
-            password: &|| pki::password(Generate::default()),
+            password: &|| pki::password(generate),
         });
         let mut failures = match &snapshot {
             Some(snapshot) => self.write_secrets(&snapshot.database, &step).await,
