@@ -12,6 +12,7 @@ durability: [{level: Quorum, confirms: flushed}]
 membership: {quorum: true, change: one}
 ports:
   - {name: http, port: 8500, purpose: client}
+  - {name: https, port: 8501, purpose: client}
   - {name: server, port: 18300, purpose: peer} # plus the member's ordinal
   - {name: gossip, port: 8301, purpose: peer}
   - {name: gossip-udp, port: 8301, protocol: UDP, purpose: peer}
@@ -20,6 +21,7 @@ metrics: {port: metrics, path: /cgi-bin/metrics}
 volumes:
   - {name: data, path: /data}
 secrets:
+  # Consul accepts only UUIDs as tokens. The passwords of accounts have the same format as `app`.
   - {name: app, generate: {format: uuid}}
   - {name: admin, generate: {format: uuid}}
   # 32 letters and digits are also base64: a key of 24 bytes.
@@ -34,6 +36,27 @@ binding:
   extra:
     token: "{password}"
     hosts: "{hosts}"
+  shell: [/db/lib/shell]
+# Consul configures its listeners only at startup. Raft and gossip are encrypted in every stage.
+tls: {port: https, uri: "https://{host}:{port}", restarts: [Allowed, Required],
+  sharedAuthority: true}
+accounts:
+  overlap: native
+  reserved: [app]
+  grants:
+    - {kind: keys, access: [Read, Write], patterns: true, workload: "workload/*",
+       description: "A key, or a key prefix such as shop/*"}
+    - {kind: services, access: [Read, Write], patterns: true,
+       description: "A service name, or a prefix such as shop-*"}
+    - {kind: nodes, access: [Read, Write], patterns: true,
+       description: "A node name or prefix. Service discovery needs Read on the services' nodes"}
+    - {kind: sessions, access: [Read, Write], patterns: true,
+       description: "The nodes on which sessions are created. Locks need Write on *"}
+refusals:
+  # Requests without a token use the anonymous token, which Consul 1.14 names by its ID.
+  authentication: [ACL not found, anonymous token, 00000000-0000-0000-0000-000000000002]
+  authorization: [Permission denied]
+  certificate: [SSL certificate problem, certificate verify failed]
 startup: {maxSeconds: 600}
 # Consul exits with 1 after a signal.
 stop: {sequence: [{signal: SIGTERM, seconds: 20}], okExitCodes: [1]}
@@ -71,8 +94,9 @@ passThrough:
     server, server_rejoin_age_max, skip_leave_on_interrupt, start_join*,
     # Credentials and encryption, with their deprecated names
     acl.enabled, acl.enable_token_*, acl.tokens.*, acl_*, auto_config.*, auto_encrypt.*, ca_file,
-    ca_path, cert_file, disable_keyring_file, enable_acl_replication, encrypt*, key_file, tls.*,
-    tls_*, verify_*,
+    ca_path, cert_file, disable_keyring_file, enable_acl_replication, encrypt*, key_file,
+    tls.defaults.*, tls.grpc.*, tls.https.*_file, tls.https.ca_path, tls.https.use_auto_cert,
+    tls.https.verify_*, tls.internal_rpc.*, tls_*, verify_*,
     # Behavior that the verbs depend on
     auto_reload_config, connect.*, http_config.block_endpoints, peering.*,
     # Accepted by Consul, but overridden or ignored

@@ -4,10 +4,14 @@
 DATA=/data/consul
 
 # api HOST METHOD PATH [OPTION…]: calls the HTTP API with the admin token, which is passed through a
-# pipe. Fails with 22 on an HTTP error.
+# pipe. Fails with 22 on an HTTP error. localhost accepts plaintext in every TLS stage.
 api() {
-  method=$2 url=http://$1:8500/v1/$3
+  host=$1 method=$2 url=http://$1:8500/v1/$3 endpoint=$3
   shift 3
+  if [ "$host" != localhost ] && { [ "$DB_TLS" = Preferred ] || [ "$DB_TLS" = Required ]; }; then
+    url=https://$host:8501/v1/$endpoint
+    set -- --cacert "$DB_SECRETS/tls/ca.crt" "$@"
+  fi
   { printf 'X-Consul-Token: ' && cat "$(secret admin)"; } |
     curl -sS --fail-with-body -m 4 -H @- -X "$method" "$@" "$url"
 }
