@@ -1,6 +1,6 @@
-standard: "0.11"
+standard: "0.13"
 engine: couchbase
-version: 7.6.2
+version: 7.6.13
 # Every member runs all services and votes.
 components:
   - {name: data, leader: none, members: {min: 1, default: 3, max: 30},
