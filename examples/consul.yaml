@@ -1,4 +1,4 @@
-# A Consul server cluster. The image does not support TLS.
+# A Consul server cluster.
 # Applications connect with the Secret discovery-binding. See docs/engines/consul.md.
 apiVersion: backlot.dev/v1beta1
 kind: Database
