@@ -1,4 +1,4 @@
-# An Elasticsearch cluster of master-eligible data nodes. The image is a minimal distribution.
+# An Elasticsearch cluster of master-eligible data nodes.
 # Applications connect with the Secret search-binding. See docs/engines/elasticsearch.md.
 apiVersion: backlot.dev/v1beta1
 kind: Database
@@ -7,5 +7,5 @@ metadata:
 spec:
   className: elasticsearch
   members: 3 # 1 to 9
-  resources: {limits: {memory: 512Mi}} # Use 4Gi or more in production.
+  resources: {limits: {memory: 2Gi}} # Use 4Gi or more in production.
   storage: {size: 5Gi}

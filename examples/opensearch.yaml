@@ -7,5 +7,5 @@ metadata:
 spec:
   className: opensearch
   members: 3 # 1 to 9
-  resources: {limits: {memory: 640Mi}} # Use 4Gi or more in production.
+  resources: {limits: {memory: 2Gi}} # Use 4Gi or more in production.
   storage: {size: 5Gi}

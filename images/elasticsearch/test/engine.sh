@@ -13,18 +13,9 @@ LINES
   echo '401 GET /logs-1' | shop
 }
 
-test_engine_settings() {
-  # Breaker limits are percentages. A heap that does not fit in memory is reduced.
-  expect '.output.values["indices.breaker.total.limit"]=="80%"' "$a" reconfigure \
-    'config={"indices.breaker.total.limit":"80"}'
-  expect '.output.argv|index("-Xmx458752k")' "$a" render resources.memoryBytes=805306368 \
-    'config={"heap":"4Gi"}'
-}
-
 test_engine_replicas() {
   # An index without replicas does not block restarts, and a read-only one does not block scaling.
-  app PUT /single '{"settings": {"number_of_replicas": 0, "write.wait_for_active_shards": 1,
-    "blocks.read_only": true}}'
+  app PUT /single '{"settings": {"number_of_replicas": 0, "blocks.read_only": true}}'
   app PUT /pair '{"settings": {"number_of_replicas": 1}}'
   within 60 expect '.exit=="done"' "$a" rebalance
   # Replica counts that a user has chosen are kept.

@@ -1,13 +1,15 @@
-standard: "0.9"
+standard: "0.13"
 engine: opensearch
 version: 2.19.4
 components: [{name: data, minimumMemoryBytes: 671088640, members: {min: 1, default: 3, max: 9}}]
 elections: engine
-# Each shard has one copy per member, up to three. Writes require two active copies.
-durability: [{level: Quorum, confirms: flushed}]
+# A write is flushed to every in-sync copy of its shard. Quorum also requires two active copies, so
+# the server then rejects number_of_replicas: 0.
+durability: [{level: Async, confirms: flushed}, {level: Quorum, confirms: flushed}]
 membership: {change: one, start: serial, quorum: true}
 ports:
-  - {name: client, port: 9200, purpose: client}
+  - {name: client, port: 9280, purpose: client}
+  - {name: tls, port: 9200, purpose: client}
   - {name: peer, port: 9300, purpose: peer}
   - {name: metrics, port: 9114, purpose: metrics}
 metrics:
@@ -28,7 +30,10 @@ binding:
   uri: "http://{username}:{password}@{host}:{port}"
   extra: {hosts: "{hosts}"}
   shell: [/db/lib/console]
-tls: {port: client, uri: "https://{username}:{password}@{host}:{port}"}
+tls:
+  port: tls
+  uri: "https://{username}:{password}@{host}:{port}"
+  restarts: [Allowed] # The server chooses between TLS and plaintext at startup.
 accounts:
   overlap: twinUser
   reserved: [admin, app, metrics]
@@ -38,17 +43,16 @@ accounts:
 refusals:
   authentication: ["Denied: 401", "401 b'"]
   authorization: [security_exception]
+  plaintext: [Connection refused] # the plaintext port is closed
   certificate: [certificate verify failed]
 objects:
   template:
     description: A composable index template, applied to indices created later
     config:
       index_patterns: {type: string, description: "Comma-separated patterns. Defaults to NAME-*"}
-      priority: {type: integer, minimum: 0, maximum: 1000000,
+      priority: {type: integer, minimum: 0,
         description: Only the matching template with the highest priority applies}
-      number_of_shards: {type: integer, minimum: 1, maximum: 1024, description: Shards per index}
-      number_of_replicas: {type: integer, minimum: 1, maximum: 8,
-        description: "Replicas per shard. With 1, writes wait while a copy is unavailable"}
+    passThrough: {} # Index settings, with or without the prefix `index.`.
 upgrade:
   ranges:
     - from: "2.11"
@@ -59,44 +63,48 @@ startup: {maxSeconds: 900}
 stop: {sequence: [{signal: SIGTERM, seconds: 60}], okExitCodes: [143]}
 security: {uid: 10001, scratch: [/tmp]}  # native libraries are unpacked there
 poll: {seconds: 15}
-backup: {methods: [{name: documents, consistency: perShard, containsSecrets: false}]}
+backup:
+  methods:
+    - {name: documents, consistency: perShard, containsSecrets: false,
+       excludes: system indices and lifecycle policies}
 verbs: {found: {engine: running, timeoutSeconds: 300, long: true}}  # it loads a backup
 links:
   instead:
-    Mirror: The image has no replication plugin. Restore a backup at the other site
+    Mirror: Backlot does not manage the replication plugin. Restore a backup at the other site
 config:
-  heap: {type: bytes, minimum: 201326592, maximum: 33285996544, default: half of the memory or less,
-    example: 224Mi, description: "JVM heap size. Capped at 80% of (memory limit - 272Mi)."}
-  # Limits for applications.
-  action.auto_create_index: {type: boolean, apply: live, default: true,
-    description: Whether a write to an index that does not exist creates it.}
+  heap: {type: bytes, minimum: 201326592, default: half of the memory or less,
+    example: 224Mi, description: "JVM heap size. At most 80% of (memory limit - 272Mi)."}
   action.destructive_requires_name: {type: boolean, apply: live, default: true,
     description: Whether deleting indices requires explicit names instead of wildcards.}
-  cluster.max_shards_per_node: {type: integer, apply: live, minimum: 10, maximum: 100000,
-    default: 1000, example: "500", description: Maximum primary and replica shards per data node.}
-  http.max_content_length: {type: bytes, minimum: 1048576, maximum: 2147483647, default: 100Mi,
-    description: Maximum HTTP request size. Capped at a quarter of the heap.}
-  search.allow_expensive_queries: {type: boolean, apply: live, default: true,
-    description: "Whether expensive queries such as script, wildcard and join are allowed."}
-  search.default_allow_partial_results: {type: boolean, apply: live, default: true,
-    description: Whether a search returns partial results when shards fail or time out.}
-  search.default_search_timeout: {type: duration, apply: live, minimum: 1000, default: no limit,
-    maximum: 86400000, description: Time after which a search returns the results collected so far.}
-  search.max_buckets: {type: integer, apply: live, minimum: 1000, maximum: 10000000, default: 65536,
-    description: Maximum number of aggregation buckets in one response.}
-  # Memory and load. Sizes are capped at a quarter of the heap.
-  indices.fielddata.cache.size: {type: bytes, minimum: 1048576, default: no limit,
-    description: Maximum size of the field data cache.}
-  indices.memory.index_buffer_size: {type: bytes, minimum: 4194304, default: a tenth of the heap,
-    description: Size of the buffer for documents not yet written to a segment.}
-  indices.queries.cache.size: {type: bytes, minimum: 1048576, default: a tenth of the heap,
-    description: Size of the node query cache for filter results.}
-  thread_pool.search.queue_size: {type: integer, minimum: 10, maximum: 100000, default: 1000,
-    description: Maximum queued search requests. Further requests are rejected.}
-  thread_pool.write.queue_size: {type: integer, minimum: 10, maximum: 100000, default: 10000,
-    example: "5000", description: Maximum queued write requests. Further requests are rejected.}
-  # Shard recovery.
-  cluster.routing.allocation.node_concurrent_recoveries: {type: integer, apply: live, default: 2,
-    minimum: 1, maximum: 100, description: Maximum concurrent shard recoveries per node.}
-  indices.recovery.max_bytes_per_sec: {type: bytes, apply: live, minimum: 1048576, default: 40Mi,
-    description: Maximum shard recovery traffic per node in bytes per second.}
+  cluster.max_shards_per_node: {type: integer, apply: live, minimum: 10, default: 1000,
+    example: "500", description: Maximum primary and replica shards per data node.}
+# Other settings of opensearch.yml. Dynamic settings are applied without a restart.
+passThrough:
+  apply: live
+  reserved: [
+    # Paths, addresses, identity and membership.
+    "path.*", pidfile, "network.*host", "http.*host", "http.*port", "http.type*",
+    "transport.*host", "transport.*port", "transport.type*", "transport.profiles.*",
+    cluster.name, "cluster.initial_*", "cluster.metadata.*",
+    cluster.auto_shrink_voting_configuration,
+    "discovery.seed_*", discovery.type, "discovery.zen.*", discovery.initial_state_timeout,
+    node.name, "node.id.*", node.roles, node.attr.zone, node.portsfile, "gateway.*",
+    "cluster.routing.allocation.exclude._id", "cluster.routing.allocation.awareness.*",
+    "resource.reload.*",
+    node.master, node.data, node.ingest, node.remote_cluster_client, node.local_storage,
+    node.max_local_storage_nodes, "node.attr.remote_*", "cluster.remote_*", "aux.*",
+    # Authentication and TLS. The prefix opendistro_security is an alias of plugins.security.
+    "opendistro_security.*", plugins.security.disabled, "plugins.security.ssl*",
+    "plugins.security.allow_*", "plugins.security.nodes_dn*", "plugins.security.authcz.*",
+    "plugins.security.restapi.*", plugins.security.config_index_name]
+  restricted: [
+    # These connect to other hosts.
+    "reindex.*", "cluster.remote.*", "repositories.*", "*.client.*",
+    # These can block writes, scaling or recovery, or weaken durability.
+    "cluster.blocks.*", "cluster.no_*", "cluster.routing.allocation.enable",
+    "cluster.routing.allocation.exclude.*", "cluster.routing.allocation.include.*",
+    "cluster.routing.allocation.require.*", cluster.routing.allocation.disk.threshold_enabled,
+    # These change access control, load code, or send data to other hosts.
+    "plugins.security.*", "opensearch.experimental.*", "telemetry.*", "*deny_list", "*denylist",
+    "plugins.ml_commons.allow_*", "plugins.ml_commons.trusted_*", "*.private_ip_enabled"]
+  examples: {indices.recovery.max_bytes_per_sec: 80mb, search.max_buckets: "20000"}

@@ -64,6 +64,4 @@ warns_about_binding() {
     jq -se "any(.[].result.warnings[]?; test(\"binding\")) == $expected"
 }
 
-test_engine_settings() { :; }
-
 test_engine_replicas() { :; }

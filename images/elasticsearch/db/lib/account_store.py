@@ -4,7 +4,9 @@ the files when they change. Accounts are not part of the cluster state or of bac
 import hmac
 import json
 import os
+from base64 import b64encode
 from contextlib import suppress
+from hashlib import pbkdf2_hmac, sha256
 from pathlib import Path
 from time import monotonic, sleep
 
@@ -23,18 +25,31 @@ RIGHTS = {"Read": READ, "Write": WRITE, "Own": OWN}
 RESTRICTED_PATTERN = "/{prefix}.*&~(backlot-.*|[.].*)/"
 ROLES = {
     "app": {
-        "cluster": ["monitor", "manage_index_templates"],
+        "cluster": ["monitor", "manage_index_templates", "manage_pipeline", "manage_ilm"]
+        + ["manage_search_synonyms", "cluster:admin/script/*"],
         "indices": [{"names": ["*"], "privileges": ["all"]}],
     },
     "metrics": {"cluster": ["monitor"]},
 }
 
 
-def wanted(password_of):
-    """Returns (password, role) by user, the roles, and errors by account. `password_of` looks up
-    the passwords of built-in users."""
-    users = {name: (password_of(name), name) for name in ROLES}
-    users["admin"], roles, refused = (password_of("admin"), "superuser"), dict(ROLES), {}
+def hash_password(password):
+    """Analyzers can read files in the configuration directory, so it must contain no password.
+    Passwords are long and random, so few rounds and a fixed salt are sufficient."""
+    salt = sha256(env["DB_CLUSTER_UID"].encode()).digest()
+    key = pbkdf2_hmac("sha512", password.encode(), salt, 1000, 32)
+    return f"{{PBKDF2}}1000${b64encode(salt).decode()}${b64encode(key).decode()}"
+
+
+def hash_secret(name):
+    return hash_password(secret(name))
+
+
+def wanted(hash_of):
+    """Returns (password hash, role) by user, the roles, and errors by account. `hash_of` looks up
+    the hashes of built-in users."""
+    users = {name: (hash_of(name), name) for name in ROLES}
+    users["admin"], roles, refused = (hash_of("admin"), "superuser"), dict(ROLES), {}
     for name, grants in accounts.declared():
         valid, error = accounts.parse_grants(grants, RESTRICTED_PATTERN)
         if error:
@@ -42,7 +57,7 @@ def wanted(password_of):
         indices = [{"names": [pattern], "privileges": RIGHTS[access]} for access, pattern in valid]
         roles[f"account-{name}"] = {"cluster": ["cluster:monitor/main"], "indices": indices}
         for login, password in accounts.logins(name).items():
-            users[login] = password, f"account-{name}"
+            users[login] = hash_password(password), f"account-{name}"
     return users, roles, refused
 
 
@@ -51,7 +66,7 @@ def files(users, roles):
     sentinel cannot read data. It has its role only once the server has loaded all three files."""
     key, text = secret("peer").encode(), json.dumps([users, roles])
     password, role = (hmac.new(key, (it + text).encode(), "sha256").hexdigest() for it in "pr")
-    users = {**users, SENTINEL: (password, role)}
+    users = {**users, SENTINEL: (hash_password(password), role)}
     roles = {**roles, role: {"indices": [{"names": [SENTINEL], "privileges": ["monitor"]}]}}
     holders = {}
     for name, (_, user_role) in users.items():
@@ -75,25 +90,25 @@ def write_initial_users():
 
 
 def rendered():
-    """Passes the files to `render` by reference, because its result must not contain passwords."""
-    contents, _ = files(*wanted(secret)[:2])
+    """Passes the files to `render` by reference, because its result must not contain secrets."""
+    contents, _ = files(*wanted(hash_secret)[:2])
     for name, text in contents.items():
         write(f"{env['DB_SCRATCH']}/{name}", text)
     return [{"path": f"{CONFIG}/{name}", "from": name} for name in contents]
 
 
-def passwords():
+def hashes():
     return dict(line.split(":", 1) for line in Path(CONFIG, "users").read_text().splitlines())
 
 
 def set_passwords(names):
-    users = passwords() | {name: secret(name) for name in names}
-    if users != passwords():
+    users = hashes() | {name: hash_secret(name) for name in names}
+    if users != hashes():
         write(f"{CONFIG}/users", "".join(f"{name}:{it}\n" for name, it in users.items()))
 
 
 def reconcile():
-    users, roles, refused = wanted(passwords().get)
+    users, roles, refused = wanted(hashes().get)
     (contents, sentinel), deadline = files(users, roles), monotonic() + 30
     new = [name for name, text in contents.items() if Path(CONFIG, name).read_text() != text]
     for name in new:

@@ -3,13 +3,24 @@
 from sdk import env, members
 
 NAME = "elasticsearch"
+HOME = "/usr/share/elasticsearch"
+PREFIX = "es"  # of system properties and environment variables
 DATA = "/data/db"
 LEADER = "master"  # as spelled in the API and in settings
 LEADER_TITLE = "master"
 NO_LEADER_REASON = "NoMaster"
-MINIMUM_MEMORY = 448 << 20
-RESERVED_MEMORY = (160 + 48) << 20  # JVM code and threads + verbs, agent and exporter
-PERCENT_SETTINGS = ("indices.breaker.total.limit",)
+MINIMUM_MEMORY = 576 << 20
+RESERVED_MEMORY = (160 + 112 + 48) << 20  # JVM code and threads + launcher + verbs and helpers
+DYNAMIC_SETTINGS = ("cluster.max_shards_per_node",)  # the manifest's live settings
+# Otherwise the server creates the security index although no realm uses it.
+JAVA_OPTIONS = ["-Des.queryable_built_in_roles_enabled=false"]
+KEYSTORE_PASSWORD = ""  # the server's default
+HTTP_TLS_SETTINGS = {
+    "xpack.security.http.ssl.enabled": True,
+    "xpack.security.http.ssl.keystore.path": "http.p12",
+}
+# Data streams in which the server and Kibana log their own activity. They are not system indices.
+INTERNAL_INDICES = r"\.ds-(\.|ilm-history-).*"
 REFRESH_SEEDS = True  # all masters that a node knew at startup may have been replaced
 CAN_RESTORE_DATA_STREAMS = False
 PIT_PATH = "/_pit"
@@ -46,13 +57,13 @@ def startup_problem(_error):
     return None
 
 
-def java_options(heap):
-    return ["-XX:G1HeapRegionSize=4m"] if 1 << 30 <= heap < 8 << 30 else []
+def reloads_certificates(_version):
+    return True
 
 
 def node_settings(_heap):
     """Data nodes are master-eligible only if there are no dedicated masters."""
     roles = {"master": "master", "coordinating": ""}
     if members("master"):
-        roles["data"] = "data,ingest,remote_cluster_client"
+        roles["data"] = "data,ingest,ml,remote_cluster_client,transform"
     return {"node.roles": roles.get(env["DB_SELF_COMPONENT"])}

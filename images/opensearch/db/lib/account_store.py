@@ -13,6 +13,7 @@ from random import uniform
 from time import monotonic, sleep
 
 import accounts
+import bcrypt
 from member import CONFIG, Denied, Refused, call, observe
 from sdk import done, env, later, secret
 
@@ -33,8 +34,6 @@ MULTI_INDEX = ["read/mget", "read/msearch", "read/mtv", "read/scroll*", "write/b
 def hash_password(password):
     """Passwords are long and random, so more bcrypt rounds would only let unauthenticated clients
     consume CPU."""
-    import bcrypt  # `render` imports this module without access to installed packages
-
     return bcrypt.hashpw(password.encode(), bcrypt.gensalt(4)).decode()
 
 

@@ -1,13 +1,29 @@
 """OpenSearch-specific values and hooks for the code in images/shared/search."""
 
 NAME = "opensearch"
+HOME = "/usr/share/opensearch"
+PREFIX = "opensearch"  # of system properties and environment variables
 DATA = "/data/db/nodes/0"
 LEADER = "cluster_manager"  # as spelled in the API and in settings
 LEADER_TITLE = "cluster manager"
 NO_LEADER_REASON = "NoManager"
 MINIMUM_MEMORY = 640 << 20
 RESERVED_MEMORY = (224 + 48) << 20  # JVM code and threads + verbs, agent and exporter
-PERCENT_SETTINGS = ()
+# The manifest's live settings.
+DYNAMIC_SETTINGS = ("action.destructive_requires_name", "cluster.max_shards_per_node")
+JAVA_OPTIONS = ["-Djna.tmpdir=/tmp"]
+KEYSTORE_PASSWORD = "changeit"  # the server's default
+HTTP_TLS_SETTINGS = {
+    "plugins.security.ssl.http.enabled": True,
+    "plugins.security.ssl.http.clientauth_mode": "NONE",
+    "plugins.security.ssl.http.keystore_type": "PKCS12",
+    "plugins.security.ssl.http.keystore_filepath": "http.p12",
+}
+# Accounts, and the indices that plugins fill in every new cluster. Not all are system indices.
+INTERNAL_INDICES = (
+    r"\.opendistro_security|\.opendistro-job-scheduler-lock|\.plugins-ml-config|\.ql-datasources"
+    r"|\.opensearch-sap-log-types-config|top_queries-[0-9.-]+"
+)
 REFRESH_SEEDS = False
 CAN_RESTORE_DATA_STREAMS = True
 PIT_PATH = "/_search/point_in_time"
@@ -40,10 +56,14 @@ def startup_problem(error):
     return "NoAccounts", f"the security plugin is not initialized yet: it needs {needs}"
 
 
-def java_options(_heap):
-    return []
+def reloads_certificates(version):
+    return version >= (2, 19)
 
 
 def node_settings(heap):
-    """Only G1, which larger heaps use, collects garbage before the real memory breaker trips."""
-    return {"indices.breaker.total.use_real_memory": heap >= 1 << 30}
+    return {
+        # Only G1, which larger heaps use, collects garbage before the real memory breaker trips.
+        "indices.breaker.total.use_real_memory": heap >= 1 << 30,
+        # Otherwise a minority partition exposes writes that are later rolled back.
+        "cluster.no_cluster_manager_block": "write",
+    }

@@ -12,6 +12,7 @@ import sdk
 sdk.env = defaultdict(str, os.environ, DB_SELF_ID="db-2")
 sdk.request, sdk.run = lambda: {"members": []}, lambda *_, **__: None
 sdk.done, sdk.pending = lambda *_: sys.exit("done"), lambda *_: sys.exit("pending")
+sys.modules["account_store"] = Mock()  # it needs packages that only the image has
 verbs = runpy.run_path(f"{sys.argv[1]}/cluster")["leave"].__globals__
 
 

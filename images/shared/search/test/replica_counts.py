@@ -4,12 +4,14 @@ import os
 import runpy
 import sys
 from collections import defaultdict
+from unittest.mock import Mock
 
 sys.path.insert(0, sys.argv[1])
 import sdk
 
-sdk.env = defaultdict(str, os.environ, DB_PLAN_TARGET="3")
+sdk.env = defaultdict(str, os.environ, DB_PLAN_TARGET="3", DB_DURABILITY="Quorum")
 sdk.request, sdk.run = lambda: {"members": []}, lambda *_, **__: None
+sys.modules["account_store"] = Mock()  # it needs packages that only the image has
 import backup
 from backup import REPLICAS, WAIT
 

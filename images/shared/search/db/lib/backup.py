@@ -1,4 +1,4 @@
-#!/usr/bin/python3 -IB
+#!/opt/backlot/bin/python3 -IB
 """Backup and restore through the search API. Native snapshots would need a shared volume.
 
 A backup is a sequence of lines in load order: HEAD, records `[kind, name, body]`, and a checksum.
@@ -22,7 +22,7 @@ from urllib.parse import quote
 
 sys.path.insert(0, "/db/lib")
 import engine
-from member import CHOSEN, COPIES, PORT, Busy, Denied, Refused, as_admin
+from member import CHOSEN, COPIES, Busy, Denied, Refused, as_admin, dial
 from sdk import done, env, fail, later, pending, run
 
 HEAD = b'["documents", "%s", 1]\n' % engine.NAME.encode()
@@ -48,7 +48,9 @@ def exchange(method, path, body=None, ignored=None, limit=None, login=None):
     headers = {"Authorization": f"Basic {token}", "Content-Type": "application/json"}
     body = json.dumps(body) if isinstance(body, dict) else body
     try:
-        with closing(HTTPConnection("127.0.0.1", PORT, timeout=240)) as connection:
+        with closing(HTTPConnection("localhost")) as connection:
+            connection.sock = dial()
+            connection.sock.settimeout(240)
             connection.request(method, path, body, headers)
             answer = connection.getresponse()
             content = answer.read(limit)
@@ -98,7 +100,7 @@ def list_indices():
     metadata, names, skipped = {"indices": {}, **state.get("metadata", {})}, [], []
     for name, index in sorted(metadata["indices"].items()):
         index["mapping"] = next(iter(index.get("mappings", {}).values()), {})
-        if name != ACCOUNTS and not index.get("system"):
+        if not (index.get("system") or re.fullmatch(engine.INTERNAL_INDICES, name)):
             opts_out = index["mapping"].get("_meta", {}).get("backup") is False
             (skipped if opts_out else names).append(name)
     return metadata, names, skipped
@@ -397,7 +399,8 @@ def restore_settings(name, wanted):
         chosen = {CHOSEN + present["index.uuid"]: wanted[REPLICAS]}
         call_json("PUT", "/_cluster/settings", {"persistent": chosen})
     elif wait in ("1", "2"):
-        copies, wait = min(size, 3) if wanted.get("index.blocks.read_only") == "true" else 1, "2"
+        copies = min(size, 3) if wanted.get("index.blocks.read_only") == "true" else 1
+        wait = "2" if env["DB_DURABILITY"] == "Quorum" else wait
     else:
         copies = int(wanted[REPLICAS]) + 1
     wanted[REPLICAS] = str(copies - 1)
@@ -405,6 +408,12 @@ def restore_settings(name, wanted):
     call_json("POST", f"{url(name)}/_refresh")
     if any(present.get(key) != value for key, value in wanted.items()):
         call_json("PUT", f"{url(name)}/_settings", wanted)
+
+
+def is_built_in(kind, name, body):
+    """Whether a module of this server has installed its own version of a template or pipeline."""
+    is_managed = body.get("_meta", {}).get("managed") is True
+    return is_managed and exchange("GET", f"/_{kind}{url(name)}", ignored="404 {") != b"{}"
 
 
 def load():
@@ -443,7 +452,7 @@ def load():
                 "PUT", template, {"index_patterns": [TEMPLATE_PREFIX], "priority": (1 << 63) - 2}
             )
             call_json("DELETE", template)
-        else:
+        elif not is_built_in(kind, name, body):
             call_json("PUT", f"/_{kind}{url(name)}", body)
         os.remove(f"{PIECES}/{file}")
         flush(PIECES)

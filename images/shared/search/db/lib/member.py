@@ -1,15 +1,14 @@
-"""Per-member verbs, and the HTTP client and settings that all verbs use."""
+"""The polled verbs, and the HTTP client that all verbs use."""
 
 import json
-import os
 from binascii import b2a_base64
 from socket import create_connection
 
 import engine
-from sdk import done, env, members, memory, report, settings, table, warn
+from sdk import done, env, members, report, warn
 
-CONFIG, TEMPLATES = "/run/db/config", "/db/lib/config"
-PORT = 9201  # the server listens on loopback; the proxy listens on 9200
+CONFIG, STAGE_FILE = "/run/db/config", "/run/db/tls-stage"
+TLS_PORT, PLAINTEXT_PORT = 9200, 9280
 LEADER_NODE = f"{engine.LEADER}_node"
 CHOSEN = "cluster.metadata.replicas."  # by index UUID: replica counts that users chose
 COPIES = "backlot-copies"  # the template `copies` as a component, for declared templates
@@ -25,6 +24,20 @@ class Busy(Refused):
 
 class Denied(Refused):
     """The server rejected the password."""
+
+
+class Invalid(Refused):
+    """The server rejected the content of the request. `reason` is its complete explanation."""
+
+    def __init__(self, text, content):
+        super().__init__(text)
+        self.reason = text
+        if content.startswith(b'{"error":{'):
+            cause, reasons = json.loads(content)["error"], []
+            while cause:
+                reasons.append(cause.get("reason"))
+                cause = cause.get("caused_by")
+            self.reason = ": ".join(dict.fromkeys(filter(None, reasons)))
 
 
 def login_of(name, version):
@@ -47,15 +60,41 @@ def as_admin(request):
     raise Denied("401 Unauthorized: the server rejected every admin password on this member")
 
 
-def dial(host, trusted):
-    """Connects to the local server or to a host's proxy. Uses TLS if `trusted` contains CAs."""
-    connection = create_connection((host, 9200) if host else ("127.0.0.1", PORT), 2)
-    if not (host and trusted):
+def tls_stage():
+    with open(STAGE_FILE, encoding="utf-8") as file:
+        return file.read()
+
+
+def loopback_context():
+    """Verifies nothing, because the certificate does not cover loopback and may have expired."""
+    import ssl
+
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    return context
+
+
+def dial(host=None, trusted=None):
+    """Connects to the local server, or to a host. Uses TLS with a host if `trusted` has CAs."""
+    has_tls = trusted if host else tls_stage() != "Disabled"
+    connection = create_connection(
+        (host or "127.0.0.1", TLS_PORT if has_tls else PLAINTEXT_PORT), 2
+    )
+    if not has_tls:
         return connection
     import ssl
 
     connection.settimeout(4)
-    return ssl.create_default_context(cadata=trusted).wrap_socket(connection, server_hostname=host)
+    context = ssl.create_default_context(cadata=trusted) if host else loopback_context()
+    return context.wrap_socket(connection, server_hostname=host)
+
+
+def accepts_plaintext():
+    try:
+        dial("127.0.0.1").close()
+    except OSError:
+        return False
+    return True
 
 
 def call(path, method="GET", body="", host=None, seconds=4, login=None, trusted=None):
@@ -72,8 +111,10 @@ def call(path, method="GET", body="", host=None, seconds=4, login=None, trusted=
         connection.sendall("\r\n".join(head).encode())
         status, content = engine.read_response(stream)
     if status[0] != "2":
-        kind = {"401": Denied, "429": Busy, "503": Busy}.get(status, Refused)
-        raise kind(f"{status} {content[:400].decode()}")
+        why = f"{status} {content[:400].decode(errors='replace')}"
+        if status == "400":
+            raise Invalid(why, content)
+        raise {"401": Denied, "429": Busy, "503": Busy}.get(status, Refused)(why)
     return json.loads(content or "{}")
 
 
@@ -118,7 +159,7 @@ def health():
     try:
         state = observe()
         response = call("/_cluster/health?local=true")
-    except ConnectionRefusedError:
+    except (ConnectionRefusedError, FileNotFoundError):
         report(
             "unknown",
             "Loading",
@@ -141,10 +182,6 @@ def health():
             "Blocked",
             "a global cluster block prevents writes. See GET /_cluster/state/blocks",
         )
-    try:
-        dial("127.0.0.1", None).close()
-    except OSError as error:
-        report("unknown", "NoRelay", f"the client proxy is not accepting connections: {error}")
     if state["nodes"][state[LEADER_NODE]]["name"] == env["DB_SELF_ID"]:
         check_binding()
     unassigned = f"{response['unassigned_shards']} shard copies are unassigned"
@@ -165,62 +202,10 @@ def health():
         report(
             "degraded", "MembersMissing", f"not all {joined} members are connected to the cluster"
         )
+    if tls_stage() in ("Allowed", "Preferred") and not accepts_plaintext():
+        report("degraded", "NoPlaintext", f"the plaintext port {PLAINTEXT_PORT} is not open")
     report("ok")
-
-
-def server_settings(apply):
-    """Returns settings in the server's format, including units."""
-    units, values = {"bytes": "b", "duration": "ms"}, {}
-    for key, when, kind, *value in table("DB_SETTINGS"):
-        if when == apply:
-            unit = "%" if key in engine.PERCENT_SETTINGS else units.get(kind, "")
-            values[key] = value[0] + unit if value else None
-    return values
 
 
 def seeds():
     return "\n".join(one["name"] for one in members() if one["state"] != "new")
-
-
-def render():
-    import account_store
-    import relay
-
-    limit, config = memory(engine.MINIMUM_MEMORY), server_settings("restart")
-    # Leave half of the heap size for network buffers, plus the reserved memory. An oversized heap
-    # is reduced, because rejecting it during a restart would take down a healthy member.
-    room = (limit or 40 << 30) - engine.RESERVED_MEMORY
-    default_heap = min(limit // 2, room * 2 // 3, 31 << 30) or 512 << 20
-    heap = min(settings("restart")["heap"] or default_heap, room * 4 // 5)
-    del config["heap"]
-    for key, value in config.items():
-        if value and key.startswith(("indices.", "http.max_content")):
-            config[key] = f"{min(int(value[:-1]), heap // 4)}b"
-    java = [f"-Xms{heap >> 10}k", f"-Xmx{heap >> 10}k", f"-XX:MaxDirectMemorySize={heap >> 11}k"]
-    small = ["-XX:+UseParallelGC", "-XX:TieredStopAtLevel=1", "-XX:ReservedCodeCacheSize=64m"]
-    large = ["-XX:+UseG1GC", "-XX:InitiatingHeapOccupancyPercent=30", "-XX:G1ReservePercent=25"]
-    java += small if heap < 1 << 30 else large  # the server refuses the serial collector
-    java += engine.java_options(heap)
-    if cores := -(-int(env["DB_CPU_MILLIS"] or 0) // 1000):
-        java.append(f"-XX:ActiveProcessorCount={cores}")
-
-    config |= {"node.name": env["DB_SELF_ID"], **engine.node_settings(heap)}
-    config |= {"cluster.name": env["DB_ENGINE_NAME"], "node.attr.zone": env["DB_SELF_ZONE"] or None}
-    config["network.publish_host"] = env["DB_SELF_ADDRESS"] or None  # default: 127.0.0.1 over IPv6
-    config["http.publish_host"] = env["DB_SELF_NAME"]  # for sniffing clients; matches certificates
-    if env["DB_FOUNDING"] == "true":  # on an empty volume, this bootstraps a new cluster
-        config[f"cluster.initial_{engine.LEADER}_nodes"] = env["DB_SELF_ID"]
-
-    files = {}
-    for name in os.listdir(TEMPLATES):
-        with open(f"{TEMPLATES}/{name}", encoding="utf-8") as file:
-            files[name] = file.read()
-    for key, value in config.items():
-        if value is not None:
-            files[f"{engine.NAME}.yml"] += f"{key}: {json.dumps(value)}\n"
-    files["unicast_hosts.txt"] = seeds()
-    files = [{"path": f"{CONFIG}/{name}", "content": text} for name, text in files.items()]
-    stage, variables = relay.rendered(limit, cores)
-    files += [stage, *account_store.rendered()]
-    argv = ["/db/lib/start", env["DB_ENGINE_NAME"], *java]
-    done(output={"argv": argv, "env": variables, "files": files})

@@ -1,4 +1,4 @@
-#!/usr/bin/python3 -IB
+#!/opt/backlot/bin/python3 -IB
 """Manages declared index templates. The server assigns them no ID, so one is stored in `_meta`."""
 
 import os
@@ -7,7 +7,7 @@ import sys
 
 sys.path.insert(0, "/db/lib")
 import engine
-from member import COPIES, Busy, Refused, call
+from member import COPIES, Busy, Invalid, Refused, call
 from sdk import done, env, fail, refuse, run
 
 ACT, NAME, ID = env["DB_PARAM_ACT"], env["DB_PARAM_NAME"], "backlot_id"
@@ -24,14 +24,31 @@ def get(path):
             raise
 
 
+def setting_name(key):
+    """Index settings can be written with or without their prefix."""
+    return key if key.startswith("index.") else f"index.{key}"
+
+
+def flatten(settings, prefix=""):
+    flat = {}
+    for key, value in settings.items():
+        flat |= (
+            flatten(value, f"{prefix}{key}.") if isinstance(value, dict) else {prefix + key: value}
+        )
+    return flat
+
+
 def read():
     """Returns the template, which is empty if it does not exist, and the verb's output."""
     if not (response := get(PATH)):
         return {}, {"exists": False}
     it = response["index_templates"][0]["index_template"]
-    values = it.get("template", {}).get("settings", {}).get("index", {})
-    own = {"index_patterns": ",".join(it["index_patterns"]), "priority": it.get("priority")}
-    values = {key: str(value) for key in wanted if (value := (values | own).get(key)) is not None}
+    settings = flatten(it.get("template", {}).get("settings", {}))
+    own = {"index_patterns": it["index_patterns"], "priority": it.get("priority")}
+    values = {}
+    for key in wanted:
+        if (value := own.get(key, settings.get(setting_name(key)))) is not None:
+            values[key] = ",".join(value) if isinstance(value, list) else str(value)
     return it, {"exists": True, "id": str(it.get("_meta", {}).get(ID, "")), "values": values}
 
 
@@ -46,8 +63,8 @@ def write(template, values):
         elif key == "priority":
             template[key] = int(value)
         else:
-            settings = template.setdefault("template", {}).setdefault("settings", {})
-            settings.setdefault("index", {})[key] = value
+            body = template.setdefault("template", {})
+            body["settings"] = flatten(body.get("settings", {})) | {setting_name(key): value}
     for pattern in template["index_patterns"]:
         start, star, _ = pattern.partition("*")
         is_plain = re.fullmatch(r"(?!backlot-)[a-z0-9][a-z0-9_.*-]*", pattern)
@@ -60,7 +77,10 @@ def write(template, values):
     if is_new and not get(f"/_component_template/{COPIES}"):  # an administrator deleted it
         copies = {"template": {"settings": call("/_template/copies")["copies"]["settings"]}}
         call(f"/_component_template/{COPIES}?create=true&{TIMEOUT}", "PUT", copies)
-    call(f"{PATH}?create={str(is_new).lower()}&{TIMEOUT}", "PUT", template, seconds=6)
+    try:
+        call(f"{PATH}?create={str(is_new).lower()}&{TIMEOUT}", "PUT", template, seconds=6)
+    except Invalid as error:
+        fail(20, "InvalidTemplate", f"the server rejected template {NAME}: {error.reason}")
 
 
 def drop():
@@ -74,6 +94,9 @@ def drop():
 
 
 def reconcile():
+    for key in wanted:
+        if f"index.{key}" in wanted:
+            fail(20, "DuplicateSetting", f"{key} and index.{key} are the same setting. Remove one")
     template, found = read()
     if NAME == "copies" or NAME.startswith("backlot-") or template.get("_meta", {}).get("managed"):
         fail(

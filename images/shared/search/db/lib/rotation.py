@@ -1,4 +1,4 @@
-#!/usr/bin/python3 -IB
+#!/opt/backlot/bin/python3 -IB
 """Rotates the passwords of `app` and `admin`. The server accepts one password per user."""
 
 import sys

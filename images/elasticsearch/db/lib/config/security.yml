@@ -1,0 +1,13 @@
+xpack.security:
+  enabled: true
+  autoconfiguration.enabled: false
+  authc.reserved_realm.enabled: false
+  authc.realms.native.native.enabled: false
+  authc.realms.file.file.order: 0
+  transport.ssl:
+    enabled: true
+    verification_mode: certificate
+    client_authentication: required
+    key: peer.pem
+    certificate: peer.crt
+    certificate_authorities: peer.crt

@@ -1,1 +1,0 @@
-../../../shared/search/db/lib/relay.py
