@@ -18,6 +18,9 @@ HTTP_TLS_SETTINGS = {
     "plugins.security.ssl.http.clientauth_mode": "NONE",
     "plugins.security.ssl.http.keystore_type": "PKCS12",
     "plugins.security.ssl.http.keystore_filepath": "http.p12",
+    # Unused without client certificates, but certificate reloading fails without a trust store.
+    "plugins.security.ssl.http.truststore_type": "PKCS12",
+    "plugins.security.ssl.http.truststore_filepath": "http-trust.p12",
 }
 # Accounts, and the indices that plugins fill in every new cluster. Not all are system indices.
 INTERNAL_INDICES = (

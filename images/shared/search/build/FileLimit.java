@@ -7,6 +7,12 @@ import java.lang.management.ManagementFactory;
  */
 public class FileLimit {
     public static void premain(String probeClass) throws Exception {
+        Class<?> probe;
+        try {
+            probe = Class.forName(probeClass);
+        } catch (ClassNotFoundException absent) {
+            return; // The start script also runs a JVM without the server, to read its flags.
+        }
         var system = (UnixOperatingSystemMXBean) ManagementFactory.getOperatingSystemMXBean();
         if (system.getMaxFileDescriptorCount() >= 65535) {
             return;
@@ -14,7 +20,7 @@ public class FileLimit {
         var field = sun.misc.Unsafe.class.getDeclaredField("theUnsafe");
         field.setAccessible(true);
         var unsafe = (sun.misc.Unsafe) field.get(null);
-        var count = Class.forName(probeClass).getDeclaredField("getMaxFileDescriptorCountField");
+        var count = probe.getDeclaredField("getMaxFileDescriptorCountField");
         unsafe.putObject(unsafe.staticFieldBase(count), unsafe.staticFieldOffset(count), null);
     }
 }
