@@ -62,7 +62,7 @@ upgrade:
 startup: {maxSeconds: 900}
 stop: {sequence: [{signal: SIGTERM, seconds: 60}], okExitCodes: [143]}
 security: {uid: 10001, scratch: [/tmp]}  # native libraries are unpacked there
-poll: {seconds: 15}
+poll: {seconds: 20} # Each poll starts Python and opens TLS connections.
 backup:
   methods:
     - {name: documents, consistency: perShard, containsSecrets: false,
