@@ -1,4 +1,4 @@
-# A MongoDB replica set. Backups need slightly more than half of the volume to be free.
+# A MongoDB replica set.
 # Applications connect with the Secret catalog-binding. See docs/engines/mongodb.md.
 apiVersion: backlot.dev/v1beta1
 kind: Database

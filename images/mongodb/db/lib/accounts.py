@@ -106,7 +106,7 @@ def plan(admin):
 def write(admin, command, name, fields):
     majority = {"w": "majority", "wtimeout": 10000}
     if "writeConcernError" in admin.command(command, name, **fields, writeConcern=majority):
-        later("a majority of members has not acknowledged the user or role change")
+        later(f"a majority of members has not acknowledged the command {command} yet")
 
 
 def lead(admin):

@@ -9,7 +9,8 @@ LOCALHOST = "127.0.0.1"
 
 def client(hosts=LOCALHOST, **options):
     """Returns a client. Verifies certificates except on localhost, where the certificate does not
-    match the address and may have expired."""
+    match the address and may have expired. Without `replicaSet`, it uses only the given host."""
+    options |= {"directConnection": "replicaSet" not in options, "serverMonitoringMode": "poll"}
     if env.get("DB_TLS", env.get("STAGE")) in ("Preferred", "Required"):
         if hosts == LOCALHOST:
             options |= {"tls": True, "tlsInsecure": True}

@@ -102,7 +102,7 @@ pub(crate) fn binding_of(
     secret: &Secret,
 ) -> Option<Object> {
     let mut data = binding_entries(desired, &login, inside, secret)?;
-    let outside = outside.and_then(|it| binding_entries(desired, &login, it, secret));
+    let outside = outside.and_then(|it| external_entries(desired, &login, it, secret));
     for (key, value) in outside.into_iter().flatten() {
         if key == "port" || data.get(&key) != Some(&value) {
             data.insert(format!("{EXTERNAL}{key}"), value);
@@ -116,6 +116,27 @@ pub(crate) fn binding_of(
         "data": data,
     });
     Some(Object::new(Kind::Secret, name, body))
+}
+
+/// Builds the binding's entries for clients outside Kubernetes.
+///
+/// An engine that recognizes these clients by a member's server name (SNI) sends internal addresses
+/// to a client that uses the Database's name. That name is removed from a `uri` that lists members.
+fn external_entries(
+    desired: &Desired,
+    login: &Login,
+    outside: &Addresses,
+    secret: &Secret,
+) -> Option<BTreeMap<String, ByteString>> {
+    let mut entries = binding_entries(desired, login, outside, secret)?;
+    if desired.manifest.discovery.iter().any(|it| it.needs_tls)
+        && let Some(uri) = entries.get_mut("uri")
+    {
+        let seed = format!("@{}:{},", outside.host.0, outside.host.1);
+        let members_only = String::from_utf8_lossy(&uri.0).replace(&seed, "@");
+        uri.0 = members_only.into_bytes();
+    }
+    Some(entries)
 }
 
 /// Turns the desired connection (binding) Secret into a merge patch for the existing Secret `live`.

@@ -1,0 +1,60 @@
+"""Checks that a backup restores the files as they were under the lock. Runs in the image."""
+
+import io
+import os
+import sys
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from time import sleep
+
+sys.path.insert(0, "/db/lib")
+import archive
+
+BLOCK = archive.COMPARED_BYTES
+
+
+def contents(folder):
+    return {name: (folder / name).read_bytes() for name in archive.data_files(folder)}
+
+
+def change_files(data):
+    with open(data / "patched.wt", "r+b") as file:
+        file.seek(BLOCK - 1)
+        file.write(bytes(2 * BLOCK))
+    with open(data / "grown.wt", "ab") as file:
+        file.write(bytes(2 * BLOCK) + os.urandom(17 << 20))
+    os.truncate(data / "shrunk.wt", BLOCK + 7)
+    os.remove(data / "dropped.wt")
+    (data / "journal/WiredTigerLog.2").write_bytes(b"log" + bytes(3 * BLOCK))
+    (data / "WiredTiger.backup").write_text("tables")
+
+
+def check(volume, has_room):
+    data = volume / "db"
+    (data / "journal").mkdir(parents=True)
+    for name in "same", "patched", "grown", "shrunk", "dropped":
+        (data / f"{name}.wt").write_bytes(os.urandom(4 * BLOCK + 100))
+    archive.VOLUME, archive.DATA, archive.has_room = volume, data, lambda: has_room
+    archive.SETTLED_SECONDS = 300 if has_room else -1  # also covers skipping unchanged files
+    sys.stdout = sys.stdin = io.TextIOWrapper(stream := io.BytesIO())
+
+    backup = archive.Backup()
+    backup.send_files()
+    sleep(0.1)  # file timestamps are coarse
+    change_files(data)
+    before_lock = stream.tell()
+    backup.collect_changes()
+    assert (stream.tell() == before_lock) == has_room, "only a full volume uploads under the lock"
+    expected = contents(data)
+    (data / "same.wt").write_text("written after the lock")
+    backup.finish()
+    assert stream.tell() - before_lock < (17 << 20) + 10 * BLOCK, "unchanged blocks were resent"
+
+    stream.seek(0)
+    archive.unpack(volume / "restored")
+    assert contents(volume / "restored") == expected
+
+
+for has_room in True, False:
+    with TemporaryDirectory(dir="/var/lib/mongodb") as folder:
+        check(Path(folder), has_room)
