@@ -15,8 +15,8 @@ metrics:
     - {title: Queries, metric: mongodb_ss_metrics_commands_find_total, rate: true}
     - {title: Inserts, metric: mongodb_ss_metrics_commands_insert_total, rate: true}
     - {title: Updates, metric: mongodb_ss_metrics_commands_update_total, rate: true}
-    - {title: Connections, metric: mongodb_ss_network_serviceExecutors_passthrough_clientsInTotal}
-    - {title: Cache, metric: mongodb_ss_wiredTiger_cache_bytes_currently_in_the_cache, unit: bytes}
+    - {title: Sessions, metric: mongodb_ss_logicalSessionRecordCache_activeSessionsCount}
+    - {title: Cache, metric: mongodb_ss_wt_cache_bytes_currently_in_the_cache, unit: bytes}
 # Not /data: the vendor's image declares a VOLUME at /data/db, which would hide the persistent one.
 volumes: [{name: data, path: /var/lib/mongodb}]
 secrets:

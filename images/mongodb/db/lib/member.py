@@ -62,9 +62,10 @@ def defaults(limit):
 
 def render():
     limit = memory(512 << 20)
-    configured = {key: value for key, value in settings().items() if value is not None}
+    # mongod converts each string to the type of its option.
+    configured = {key: it for key, it in settings(typed=False).items() if it is not None}
     # Only warn: the memory limit may have been lowered, and a refusal would keep the member down.
-    if limit and configured.get(CACHE_SIZE, 0) * 2**30 > (limit - (128 << 20)) * 0.7:
+    if limit and float(configured.get(CACHE_SIZE, 0)) * 2**30 > (limit - (128 << 20)) * 0.7:
         warn(
             f"{CACHE_SIZE} leaves too little memory for connections and queries, so the member "
             "can run out of memory. Lower the setting or raise the memory limit"
