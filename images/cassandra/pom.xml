@@ -1,14 +1,20 @@
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>image</groupId><artifactId>cassandra</artifactId><version>1</version>
+  <properties><cassandra.version>5.0.9</cassandra.version></properties>
   <dependencies>
     <dependency>
       <groupId>org.apache.cassandra</groupId><artifactId>cassandra-all</artifactId>
-      <version>5.0.9</version>
+      <version>${cassandra.version}</version>
     </dependency>
     <dependency>
       <groupId>io.prometheus.jmx</groupId><artifactId>jmx_prometheus_javaagent</artifactId>
       <version>1.0.1</version>
+    </dependency>
+    <dependency>
+      <groupId>org.jolokia</groupId><artifactId>jolokia-agent-jvm</artifactId>
+      <version>2.6.0</version><classifier>javaagent</classifier>
+      <exclusions><exclusion><groupId>*</groupId><artifactId>*</artifactId></exclusion></exclusions>
     </dependency>
   </dependencies>
 </project>

@@ -1,0 +1,252 @@
+"""Reads all data through CQL at quorum, because one member's SSTables may be incomplete.
+
+A stream consists of JSON arrays, one per line. Values are in base64, in the encoding of the CQL
+protocol. The records are:
+
+    ["header", FORMAT, backup set, number of shares, share or null]
+    ["keyspace", name, whether Backlot manages it, statement]
+    ["schema", kind, name, statement]
+    ["auth", table in system_auth, row]
+    ["table", keyspace, name, key columns]
+    ["row", key values, [[column, operation, value, write time, expiry time or 0], ...]]
+    ["end", SHA-256 of the preceding lines]
+"""
+
+import json
+import sys
+from base64 import b64encode
+from hashlib import sha256
+from time import sleep, time
+
+import accounts
+import cql
+import jmx
+import keyspaces
+from cassandra import ConsistencyLevel
+from cassandra.cluster import EXEC_PROFILE_DEFAULT
+from cassandra.cqltypes import BytesType
+from cassandra.protocol import ProtocolHandler, ResultMessage
+from cassandra.query import tuple_factory
+from cql import quote
+from sdk import done, env, fail
+
+FORMAT = "backlot cassandra cql 1"
+AUTH_TABLES = ("roles", "role_members", "role_permissions", "resource_role_permissons_index")
+PAGE_BYTES, PAGE_ROWS, ATTEMPTS = 2 << 20, 200, 8
+MIN_TOKEN, MAX_TOKEN = -(1 << 63), (1 << 63) - 1
+digest = sha256()
+
+
+class RawResult(ResultMessage):
+    """Treats every column as a blob. Converting values to Python types would change some."""
+
+    @classmethod
+    def read_type(cls, stream, user_types):
+        ResultMessage.read_type(stream, user_types)
+        return BytesType
+
+
+class RawProtocol(ProtocolHandler):
+    message_types_by_opcode = ProtocolHandler.message_types_by_opcode | {
+        RawResult.opcode: RawResult
+    }
+
+
+def raw_session():
+    session = cql.new_session()
+    session.client_protocol_handler = RawProtocol
+    session.get_execution_profile(EXEC_PROFILE_DEFAULT).row_factory = tuple_factory
+    return session
+
+
+def to_bytes(number, length=8):
+    return number.to_bytes(length, "big", signed=True)
+
+
+def to_number(value):
+    return int.from_bytes(value or b"", "big", signed=True)
+
+
+def majority(keyspace):
+    """QUORUM is unreachable if the replication factor is far above the number of members."""
+    factor, size = jmx.replication_factors()[keyspace], len(jmx.ring())
+    if size > factor // 2:
+        return ConsistencyLevel.QUORUM
+    return {1: ConsistencyLevel.ONE, 2: ConsistencyLevel.TWO}.get(size, ConsistencyLevel.THREE)
+
+
+def user_keyspaces():
+    built_in = set(keyspaces.BUILT_IN) - {"app"}
+    return sorted(set(jmx.read("NonLocalStrategyKeyspaces")) - built_in)
+
+
+def describe(keyspace):
+    """Returns the keyspace's objects, each after those that it depends on."""
+    return cql.run(f"DESCRIBE KEYSPACE {quote(keyspace)}")
+
+
+def portable_auth_row(table, row, managed):
+    """Removes passwords, DatabaseAccounts and the attributes that `found` sets on its roles."""
+    excluded = {*managed, cql.USER, "cassandra"}
+    if row["role"] in excluded or row.get("member") in excluded:
+        return None
+    if table != "roles":
+        return row
+    kept = () if row["role"] in accounts.BUILT_IN_ROLES else ("can_login", "is_superuser")
+    parents = [it for it in row["member_of"] or () if it not in excluded]
+    return {key: row[key] for key in ("role", *kept)} | {"member_of": parents}
+
+
+def write(*record):
+    line = json.dumps(record, separators=(",", ":"), default=lambda it: b64encode(it).decode())
+    digest.update(line.encode() + b"\n")
+    sys.stdout.write(line + "\n")
+
+
+def write_schema():
+    managed = keyspaces.created()
+    for keyspace in user_keyspaces():
+        for it in describe(keyspace):
+            if not it.create_statement.startswith("CREATE"):
+                message = f"{keyspace}.{it.name} has COMPACT STORAGE, which cannot be backed up"
+                fail(30, "BackupFailed", message)
+            if it.type == "keyspace":
+                write("keyspace", keyspace, keyspace in managed, it.create_statement)
+            else:
+                write("schema", it.type, f"{it.keyspace_name}.{it.name}", it.create_statement)
+    managed = accounts.managed_roles()
+    for table in AUTH_TABLES:
+        for (text,) in cql.run(f"SELECT JSON * FROM system_auth.{table}"):
+            if row := portable_auth_row(table, json.loads(text), managed):
+                write("auth", table, row)
+
+
+def elements(collection):
+    """Splits a collection into its encoded items, each with its length prefix."""
+    offset, items = 4, []
+    while offset < len(collection):
+        end = offset + 4 + max(0, to_number(collection[offset : offset + 4]))
+        items.append(collection[offset:end])
+        offset = end
+    return items
+
+
+def cells(column, values, now):
+    """Consumes a column's value, write time and TTL from `values`, and returns its cells."""
+    name, value = column.column_name, next(values)
+    if column.type == "counter":
+        return [] if value is None else [(name, "counter", value, 0, 0)]
+    written, ttl = next(values), next(values)
+    if value is None:
+        return []
+    if len(written) == 8:
+        return [(name, "insert", value, to_number(written), ttl and now + to_number(ttl) or 0)]
+    # The elements of non-frozen collections and user-defined types have their own times.
+    times = [to_number(it[4:]) for it in elements(written)]
+    ttls = [to_number(it[4:]) for it in elements(ttl or b"")] or [0] * len(times)
+    if column.type.startswith(("set<", "map<")):
+        items, groups = elements(value), {}
+        size = len(items) // len(times)
+        for index, (at, ttl) in enumerate(zip(times, ttls)):
+            item = b"".join(items[index * size : (index + 1) * size])
+            groups.setdefault((at, ttl and now + ttl), []).append(item)
+        return [
+            (name, "add", to_bytes(len(it), 4) + b"".join(it), *at) for at, it in groups.items()
+        ]
+    ttls = [ttl for at, ttl in zip(times, ttls) if at] or [0]
+    operation = "list" if column.type.startswith("list<") else "insert"
+    return [(name, operation, value, max(times), min(ttls) and now + max(ttls))]
+
+
+def read_rows(session, statement, first, last):
+    """Yields the rows of a token range, whose first column is the token. After an error, it reads
+    the current partition again with a smaller range, because tombstones can make a read fail."""
+    span, rows, largest, failures, paging = last - first, 1, 1, 0, None
+    while first < last:
+        if not paging:
+            bounds = to_bytes(first), to_bytes(end := min(last, first + span))
+        query = statement.bind(bounds)
+        query.fetch_size = rows
+        try:
+            result = session.execute(query, paging_state=paging)
+        except cql.ERRORS:
+            failures += 1
+            if failures == ATTEMPTS:
+                raise
+            span, rows, paging = max(1, span // 16), 1, None
+            sleep(failures - 1)
+            continue
+        for row in result.current_rows:
+            largest = max(largest, sum(len(it or b"") for it in row))
+            if to_number(row[0]) - 1 > first:
+                first, failures = to_number(row[0]) - 1, 0
+            yield row[1:]
+        # Pages count rows, and must fit in memory also when large rows follow small ones.
+        rows, paging = max(1, min(2 * rows, PAGE_ROWS, PAGE_BYTES // largest)), result.paging_state
+        if not paging:
+            first, span, failures = end, span * 2, 0
+
+
+def write_table(session, keyspace, table, first, last):
+    query = "SELECT * FROM system_schema.columns WHERE keyspace_name = %s AND table_name = %s"
+    columns = sorted(cql.run(query, keyspace, table), key=lambda it: it.position)
+    partition = [it.column_name for it in columns if it.kind == "partition_key"]
+    keys = partition + [it.column_name for it in columns if it.kind == "clustering"]
+    columns = [it for it in columns if it.column_name not in keys]
+    token = f"token({', '.join(map(quote, partition))})"
+    selectors = [token, *map(quote, keys)]
+    for it in columns:
+        forms = ["%s"] if it.type == "counter" else ["%s", "writetime(%s)", "ttl(%s)"]
+        selectors += [form % quote(it.column_name) for form in forms]
+    source = f"{quote(keyspace)}.{quote(table)} WHERE {token} > ? AND {token} <= ?"
+    statement = session.prepare(f"SELECT {', '.join(selectors)} FROM {source}")
+    statement.consistency_level = majority(keyspace)
+    write("table", keyspace, table, keys)
+    previous = None
+    for row in read_rows(session, statement, first, last):
+        key, values, static, regular = row[: len(keys)], iter(row[len(keys) :]), [], []
+        for it in columns:
+            (static if it.kind == "static" else regular).extend(cells(it, values, int(time())))
+        if static and key[: len(partition)] != previous:
+            write("row", key[: len(partition)], static)
+        if None not in key:  # otherwise the partition has only static columns
+            write("row", key, regular)
+        previous = key[: len(partition)]
+
+
+def write_share(share, shares):
+    session = raw_session()
+    first, last = (MIN_TOKEN + (MAX_TOKEN - MIN_TOKEN) * it // shares for it in (share, share + 1))
+    query = "SELECT table_name FROM system_schema.tables WHERE keyspace_name = %s"
+    for keyspace in user_keyspaces():
+        for (table,) in cql.run(query, keyspace):
+            try:
+                write_table(session, keyspace, table, first, last)
+            except cql.ERRORS as error:
+                fail(30, "BackupFailed", f"table {keyspace}.{table} cannot be read: {error}")
+
+
+def backup():
+    """The ID of the backup set is the schema version."""
+    part, share = env["DB_PARAM_PART"], int(env.get("DB_PARAM_SHARE", 0))
+    shares = min(64, int(env.get("DB_PARAM_SHARES") or env.get("DB_PARAM_MEMBERS") or 1))
+    cql.session()
+    cql.wait_for_schema_agreement(150)  # a member that was down pulls the schema once a minute
+    version = env.get("DB_PARAM_SET") or jmx.read("SchemaVersion")
+
+    def check_schema():
+        if jmx.read("SchemaVersion") != version:
+            fail(30, "BackupFailed", "the schema was changed during the backup")
+
+    check_schema()
+    if part == "commit":
+        done(output={"position": f"schema {version}"})
+    write("header", FORMAT, version, shares, share if part == "share" else None)
+    if part == "share":
+        write_share(share, shares)
+    else:
+        write_schema()
+    check_schema()
+    write("end", digest.hexdigest())
+    sys.stdout.flush()
+    done(output={"share": share} if part == "share" else {"shares": shares, "set": version})

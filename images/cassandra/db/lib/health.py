@@ -1,0 +1,45 @@
+"""The polled verbs."""
+
+import jmx
+import maintenance
+import relocation
+from sdk import done, report, warn
+
+
+def role():
+    try:
+        mode = jmx.mode()
+        is_open = mode != "STARTING" and jmx.read("NativeTransportRunning")
+    except OSError:
+        mode, is_open = "STARTING", False
+    name = {"NORMAL": "peer", "STARTING": "unknown"}.get(mode, "observer")
+    done(output={"role": name, "writable": is_open})
+
+
+def health():
+    try:
+        mode = jmx.mode()
+    except TimeoutError:
+        report("unknown", "NoAnswer", "Cassandra is not responding", "hung")
+    if mode == "STARTING":
+        report("unknown", "Loading", "Cassandra is still loading its data", "starting")
+    if mode != "NORMAL" or not jmx.read("NativeTransportRunning"):
+        message = f"Cassandra is not accepting clients (operation mode: {mode.lower()})"
+        report("unknown", "NotServing", message, ready=False)
+    relocation.record_addresses()
+    for warning in maintenance.warnings():
+        warn(warning)
+    up = list(jmx.ring().values())
+    message = f"only {sum(up)} of {len(up)} members are up"
+    if sum(up) <= len(up) // 2:  # requests that need fewer replicas still succeed
+        report("noQuorum", "MembersMissing", message, ready=True)
+    schemas_differ = any(jmx.read("OutstandingSchemaVersionsWithPort").values())
+    # An intact ring stays "ok", because adding a member is one remedy.
+    if jmx.is_disk_full(jmx.own_endpoint()):
+        cluster = "ok" if all(up) and not schemas_differ else "degraded"
+        report(cluster, "WritesBlocked", "the volume is nearly full; raise spec.storage.size")
+    if not all(up):
+        report("degraded", "MembersMissing", message)
+    if schemas_differ:
+        report("degraded", "SchemasDiffer", "members have not reached schema agreement yet")
+    report("ok")
