@@ -59,6 +59,13 @@ def raw_session():
     return session
 
 
+def prepare(session, text):
+    """Returns a prepared statement that accepts encoded values."""
+    statement = session.prepare(text)
+    statement.column_metadata = [it._replace(type=BytesType) for it in statement.column_metadata]
+    return statement
+
+
 def to_bytes(number, length=8):
     return number.to_bytes(length, "big", signed=True)
 
@@ -199,7 +206,7 @@ def write_table(session, keyspace, table, first, last):
         forms = ["%s"] if it.type == "counter" else ["%s", "writetime(%s)", "ttl(%s)"]
         selectors += [form % quote(it.column_name) for form in forms]
     source = f"{quote(keyspace)}.{quote(table)} WHERE {token} > ? AND {token} <= ?"
-    statement = session.prepare(f"SELECT {', '.join(selectors)} FROM {source}")
+    statement = prepare(session, f"SELECT {', '.join(selectors)} FROM {source}")
     statement.consistency_level = majority(keyspace)
     write("table", keyspace, table, keys)
     previous = None

@@ -1,6 +1,7 @@
 """The keyspaces that Backlot manages: their creation, replication factors and DatabaseObjects."""
 
 import re
+from contextlib import suppress
 from time import monotonic, sleep
 
 import cql
@@ -110,10 +111,13 @@ def restore_logins(size):
         factors = jmx.replication_factors()
         for name in cql.KEYSPACE, "system_auth":
             if size <= factors[name] // 2:
+                with suppress(jmx.Error):
+                    cql.session()  # the first login attempt registers the MBean
                 jmx.write("ReadConsistencyLevel", "LOCAL_ONE", properties)
                 set_replication_factor(name, size)
     finally:
-        jmx.write("ReadConsistencyLevel", "LOCAL_QUORUM", properties)
+        with suppress(jmx.NotRegistered):
+            jmx.write("ReadConsistencyLevel", "LOCAL_QUORUM", properties)
 
 
 def adjust_replication(size, leaving_since=None):

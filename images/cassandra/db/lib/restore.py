@@ -117,7 +117,7 @@ def load_schema(stream):
 
 @lru_cache(1000)
 def prepared(statement):
-    return raw_session().prepare(statement)
+    return backup.prepare(raw_session(), statement)
 
 
 def bind(statement, values, level):
