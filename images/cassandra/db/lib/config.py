@@ -174,12 +174,14 @@ def validate(config, heap):
     command = temporary_server(config, heap, env["DB_SCRATCH"], "-DlogLevel=OFF")
     result = subprocess.run(command, capture_output=True, text=True, errors="replace", check=False)
     output = " ".join((result.stdout + result.stderr).split())
-    error = re.search(r"encountered during startup: (.*?)(?: at [\w.$/]+\(|$)", output)
+    # The message is followed by a stack trace that repeats it.
+    pattern = r"encountered during startup: (.+?)(?: [\w.]+Exception: \1| at [\w.$/]+\(|$)"
+    error = re.search(pattern, output)
     if not error:
         later(f"Cassandra could not validate the settings (exit code {result.returncode})")
     if marker not in error[1]:
         message = error[1].replace(f"file://{env['DB_SCRATCH']}/", "")
-        reject(f"Cassandra rejected the settings: {message[: len(message) // 2 + 200][:500]}")
+        reject(f"Cassandra rejected the settings: {message[:500]}")
 
 
 def render():
