@@ -173,15 +173,17 @@ def validate(config, heap):
     }
     command = temporary_server(config, heap, env["DB_SCRATCH"], "-DlogLevel=OFF")
     result = subprocess.run(command, capture_output=True, text=True, errors="replace", check=False)
-    output = " ".join((result.stdout + result.stderr).split())
-    # The message is followed by a stack trace that repeats it.
-    pattern = r"encountered during startup: (.+?)(?: [\w.]+Exception: \1| at [\w.$/]+\(|$)"
-    error = re.search(pattern, output)
+    output = result.stdout + result.stderr
+    error = re.search("encountered during startup: (.+)", output)
     if not error:
         later(f"Cassandra could not validate the settings (exit code {result.returncode})")
-    if marker not in error[1]:
-        message = error[1].replace(f"file://{env['DB_SCRATCH']}/", "")
-        reject(f"Cassandra rejected the settings: {message[:500]}")
+    if marker in error[1]:
+        return
+    # For a value of the wrong type, only the stack trace has the key and the reason.
+    if keys := dict.fromkeys(re.findall(r"Cannot create property=(\w+)", output)):
+        reason = re.findall(r"Caused by: (?:[\w.$]+: )?(.+)", output)[-1]
+        reject(f"Cassandra rejected the value of {'.'.join(keys)}: {reason}")
+    reject(f"Cassandra rejected the settings: {error[1]}")
 
 
 def render():
