@@ -1,13 +1,13 @@
-standard: "0.10"
+standard: "0.13"
 engine: kafka
-version: 4.1.2
+version: 4.4.0 # The build reads the version from the engine.
 # Without `controller` members, each `data` member is both a broker and a controller. The leader is
 # the active controller.
 components:
   - {name: controller, minimumMemoryBytes: 335544320, ids: {min: 1001, max: 1999},
      members: {min: 0, default: 0, max: 5, odd: true}}
   - {name: data, minimumMemoryBytes: 335544320, ids: {min: 1, max: 999}, joins: controller,
-     members: {min: 1, default: 3, max: 9}}
+     members: {min: 1, default: 3, max: 99}}
   - {name: mirror, minimumMemoryBytes: 335544320, ids: {min: 2001, max: 2999}, joins: data,
      stateless: true, members: {min: 0, default: 0, max: 1}}
 elections: engine
@@ -36,10 +36,10 @@ binding:
   port: client
   username: app
   passwordSecret: app
-  uri: "kafka://{username}:{password}@{hosts}"
+  uri: "kafka://{username}:{password}@{host}:{port}"
   shell: [/db/lib/shell]
   extra:
-    bootstrap.servers: "{hosts}"
+    bootstrap.servers: "{host}:{port}"
     security.protocol: SASL_PLAINTEXT
     sasl.mechanism: SCRAM-SHA-512
     sasl.username: "{username}"
@@ -50,7 +50,7 @@ binding:
 discovery: {by: advertised, port: outside}
 tls:
   port: tls
-  uri: "kafka+ssl://{username}:{password}@{hosts}"
+  uri: "kafka+ssl://{username}:{password}@{host}:{port}"
   extra:
     security.protocol: SASL_SSL
     ssl.endpoint.identification.algorithm: https
@@ -64,25 +64,25 @@ accounts:
   reserved: [app, peer]
   grants:
     - {kind: topics, access: [Read, Write, Own], patterns: true, workload: workload,
-       description: "A topic name, or a prefix pattern such as shop.*. Own can also create topics"}
+       description: "A topic name, or a prefix pattern such as shop.*. Own can also create,
+         alter and delete topics and delete records"}
     - {kind: groups, access: [Write], patterns: true,
        description: "Consumer groups that the account can join and commit offsets for"}
     - {kind: transactions, access: [Write], patterns: true, description: Transactional IDs}
+    - {kind: cluster, access: [Own],
+       description: "Administration of the cluster and all its data. The name is ignored"}
 objects:
   topic:
-    description: "A topic with the cluster's default replication factor"
+    description: "A topic. Other keys are Kafka's topic configs"
     config:
       partitions: {type: integer, minimum: 1, maximum: 10000,
                    description: "Number of partitions. It can only increase, which changes how keys
                      map to partitions"}
-      retention.ms: {type: integer, minimum: -1,
-                     description: Age at which records are deleted; -1 means no limit}
-      retention.bytes: {type: integer, minimum: -1,
-                        description: Maximum size of each partition; -1 means no limit}
-      cleanup.policy: {type: string, enum: [delete, compact, "compact,delete"],
-                       description: "Whether old records are deleted, compacted or both"}
-      max.message.bytes: {type: bytes, minimum: 1024, maximum: 104857600,
-                          description: "Maximum size of a record batch"}
+      replicationFactor: {type: integer, minimum: 1, maximum: 99,
+                          description: "Number of replicas of each partition. A change starts
+                            to copy or delete replicas"}
+    passThrough:
+      reserved: ["*.replication.throttled.replicas", remote.*]
 links:
   mirror: {mechanism: MirrorMaker 2, port: 9097, lagUnit: records, worker: mirror, selects: topics}
   instead:
@@ -95,87 +95,88 @@ stop: {sequence: [{signal: SIGTERM, seconds: 45}], okExitCodes: [143]}
 security: {uid: 10001}
 poll: {seconds: 15}
 backup:
-  methods: [{name: batches, consistency: perShard, containsSecrets: false}]
-  restoreNeedsClientRestart: true # librdkafka ignores lower leader epochs (its issue 4898).
+  # Transactions are complete across partitions. Other writes are cut per partition (ADR 52).
+  methods: [{name: records, consistency: perShard, containsSecrets: false}]
+  restorePhase: running
+  restoreNeedsClientRestart: true # Offsets and leader epochs start again at zero.
 refusals:
   authentication: [Authentication failed, sasl.password must be set]
   authorization: [authorization failed]
 upgrade:
   ranges:
-    - {from: "4.0", pointOfNoReturn: upgradeStep,
-       why: "metadata.version is raised, so Kafka 4.0 can no longer read the cluster metadata"}
+    - {from: "4.3", pointOfNoReturn: upgradeStep,
+       why: "metadata.version is raised, so Kafka 4.3 can no longer read the cluster metadata"}
   order: [controller, data, mirror]
   forbids: [membership] # a new volume is formatted for the new version
 resize: [cpu]
 verbs:
   found: {engine: running, timeoutSeconds: 60, long: true}
   link-seed: {engine: running}
+  restore: {engine: running}
+passThrough:
+  examples: {replica.fetch.max.bytes: "2097152", log.retention.hours: "72"}
+  reserved: [
+    node.id, broker.id, broker.rack, process.roles, log.dir, log.dirs, metadata.log.dir,
+    cordoned.log.dirs, listeners, advertised.listeners, early.start.listeners,
+    listener.security.protocol.map, listener.name.peer.*, listener.name.controller.*,
+    listener.name.link.*, inter.broker.listener.name, security.inter.broker.protocol,
+    controller.listener.names, controller.quorum.voters, controller.quorum.bootstrap.servers,
+    controller.quorum.auto.join.enable, config.providers*, authorizer.class.name, super.users,
+    "*principal.builder.class", "*ssl.principal.mapping.rules", "*ssl.client.auth",
+    "*ssl.keystore.*", "*ssl.key.password", "*ssl.truststore.*", ssl.allow.*,
+    ssl.endpoint.identification.algorithm, sasl.mechanism.*, "*sasl.jaas.config",
+    "*sasl.server.callback.handler.class", "*sasl.enabled.mechanisms", delete.topic.enable,
+    unstable.*]
+  restricted: [
+    allow.everyone.if.no.acl.found, unclean.leader.election.enable, "*.class", "*.class.name",
+    "*.class.path", "*.reporters", "*security.providers", "*ssl.provider", "*sasl.oauthbearer.*",
+    "*sasl.kerberos.*", delegation.token.*, remote.*, rsm.*, rlmm.*, controlled.shutdown.enable,
+    log.cleaner.enable, transaction.partition.verification.enable, transaction.two.phase.*]
 config:
   heap: {type: bytes, minimum: 100663296, default: half of the memory less 48Mi,
-    description: "JVM heap size. Capped at the memory limit minus 192Mi. Remaining memory is used
+    description: "JVM heap size, at most the memory limit minus 192Mi. Remaining memory is used
       for the page cache."}
   logLevel: {type: string, enum: [error, warn, info, debug], default: info,
     description: "Server log level."}
   restore.keepExpired: {type: boolean, apply: live, default: false,
     description: "Whether restored topics get retention.ms=-1, so that expired records are kept."}
+  # Backlot's defaults for these settings differ from Kafka's.
   sasl.enabled.mechanisms: {type: string, enum: [SCRAM-SHA-512, "SCRAM-SHA-512,PLAIN"],
     default: "SCRAM-SHA-512,PLAIN", description: "SASL mechanisms for clients. PLAIN sends the
       password itself to the broker."}
-  # Defaults for topics that are created without these settings.
-  num.partitions: {type: integer, minimum: 1, maximum: 1000, default: 1, example: "2",
-    description: "Default number of partitions for a new topic."}
+  min.insync.replicas: {type: integer, apply: live, minimum: 2, default: 2,
+    description: "Replicas that must have a write with acks=all. Topics can set a lower value."}
+  default.replication.factor: {type: native, default: "3, or the number of brokers if smaller",
+    description: "Replication factor of a topic that is created without one."}
   auto.create.topics.enable: {type: boolean, default: false,
     description: Whether a topic is created when a client first asks for it.}
-  # The retention defaults are descriptions of Kafka's defaults, not values, so that a restore or
-  # mirror can detect which settings are unset.
-  log.retention.ms: {type: duration, apply: live, minimum: 1000, maximum: 3153600000000,
-    default: one week, example: 3d, description: Age at which records are deleted.}
-  log.retention.bytes: {type: bytes, apply: live, minimum: 1048576, default: no limit,
-    description: "Partition size above which the oldest records are deleted."}
-  log.segment.bytes: {type: bytes, apply: live, minimum: 1048576, maximum: 2147483647, default: 1Gi,
-    description: "Size of a log segment. Retention deletes whole segments."}
-  log.roll.ms: {type: duration, apply: live, minimum: 60000, maximum: 3153600000000, default: 7d,
-    description: "Age at which a new log segment is started."}
-  log.cleanup.policy: {type: string, apply: live, enum: [delete, compact, "compact,delete"],
-    default: deletion, description: "Whether old records are deleted, compacted or both."}
-  log.cleaner.delete.retention.ms: {type: duration, apply: live, maximum: 3153600000000,
-    default: 1d, description: "How long compacted topics retain tombstones."}
-  log.message.timestamp.type: {type: string, apply: live, enum: [CreateTime, LogAppendTime],
-    default: CreateTime, description: "Whether the producer or the broker sets record timestamps."}
-  compression.type: {type: string, apply: live, default: producer,
-    description: Compression codec for stored records.,
-    enum: [producer, uncompressed, gzip, lz4, snappy, zstd]}
-  message.max.bytes: {type: bytes, apply: live, minimum: 1024, maximum: 104857600, default: 1048588,
-    description: "Maximum size of a record batch."}
-  max.connections: {type: integer, apply: live, minimum: 100, maximum: 1000000, default: no limit,
-    description: "Maximum number of connections per broker."}
-  max.connections.per.ip: {type: integer, apply: live, minimum: 100, maximum: 1000000,
-    default: no limit, description: "Maximum connections per client IP address on each broker."}
-  max.connection.creation.rate: {type: integer, apply: live, minimum: 10, maximum: 1000000,
-    default: no limit, description: "Maximum new connections per second on each broker."}
-  connections.max.idle.ms: {type: duration, minimum: 60000, maximum: 86400000, default: 10min,
-    description: Idle time after which a connection is closed.}
-  connections.max.reauth.ms: {type: duration, minimum: 60000, maximum: 2592000000, default: 1h,
+  connections.max.reauth.ms: {type: integer, default: 3600000,
     description: "Time after which a connection must reauthenticate or is closed."}
-  offsets.retention.minutes: {type: integer, minimum: 1, maximum: 5256000, default: 10080,
-    description: "Minutes to retain the committed offsets of an empty consumer group."}
-  group.initial.rebalance.delay.ms: {type: duration, maximum: 300000, default: 3s,
-    description: "How long a new consumer group waits for more consumers before it rebalances."}
-  group.max.session.timeout.ms: {type: duration, minimum: 6000, maximum: 86400000, default: 30min,
-    description: "Maximum session timeout that a consumer can request."}
-  transaction.max.timeout.ms: {type: duration, minimum: 1000, maximum: 86400000, default: 15min,
-    description: "Maximum transaction timeout that a producer can request."}
-  offsets.topic.num.partitions: {type: integer, apply: immutable, minimum: 1, maximum: 200,
-    default: 12, description: "Number of partitions of the __consumer_offsets topic."}
-  transaction.state.log.num.partitions: {type: integer, apply: immutable, minimum: 1, maximum: 200,
-    default: 12, description: "Number of partitions of the __transaction_state topic."}
-  num.network.threads: {type: integer, minimum: 1, maximum: 64, default: 3,
-    description: "Number of threads that receive requests and send responses."}
-  num.io.threads: {type: integer, minimum: 1, maximum: 128, default: 8,
-    description: "Number of threads that process requests."}
-  num.replica.fetchers: {type: integer, minimum: 1, maximum: 16, default: 1,
-    description: "Number of threads that replicate from each source broker."}
-  num.recovery.threads.per.data.dir: {type: integer, minimum: 1, maximum: 32, default: 2,
-    description: "Number of threads for log recovery after a crash."}
-  replica.lag.time.max.ms: {type: duration, minimum: 5000, maximum: 600000, default: 30s,
-    description: "How long a follower can lag before it is removed from the in-sync replicas."}
+  sasl.server.max.receive.size: {type: integer, default: 4096,
+    description: "Largest request that an unauthenticated connection can send, in bytes."}
+  replica.selector.class: {type: native, default: reads from the leader,
+    example: org.apache.kafka.common.replica.RackAwareReplicaSelector,
+    description: "Lets consumers with client.rack read from a replica in their zone."}
+  offsets.topic.num.partitions: {type: integer, apply: immutable, minimum: 1, default: 12,
+    description: "Number of partitions of the __consumer_offsets topic."}
+  transaction.state.log.num.partitions: {type: integer, apply: immutable, minimum: 1, default: 12,
+    description: "Number of partitions of the __transaction_state topic."}
+  # These have Kafka's defaults, and are declared so that they change without a restart.
+  log.retention.ms: {type: native, apply: live, default: "604800000", example: "259200000",
+    description: Age at which records are deleted.}
+  log.retention.bytes: {type: native, apply: live, default: "-1",
+    description: "Partition size above which the oldest records are deleted."}
+  log.segment.bytes: {type: native, apply: live, default: "1073741824",
+    description: "Size of a log segment. Retention deletes whole segments."}
+  log.roll.ms: {type: native, apply: live, default: "604800000",
+    description: "Age at which a new log segment is started."}
+  log.cleanup.policy: {type: native, apply: live, default: delete,
+    description: "Whether old records are deleted, compacted or both."}
+  compression.type: {type: native, apply: live, default: producer,
+    description: Compression codec for stored records.}
+  message.max.bytes: {type: native, apply: live, default: "1048588",
+    description: "Maximum size of a record batch."}
+  max.connections: {type: native, apply: live, default: no limit,
+    description: "Maximum number of connections per broker."}
+  num.partitions: {type: native, default: "1", example: "2",
+    description: "Default number of partitions for a new topic."}

@@ -1,110 +1,94 @@
 """Manages accounts. An account is two SCRAM users with the same ACLs. Kafka has no conditional
 updates for them, so one broker writes at a time and the others wait to receive the change.
 
-Extra state is stored in notes, which are DENY ACLs on delegation tokens that do not exist. They
-record that a user belongs to an account, its password digest, and the last applied view."""
+The state topic records which users belong to accounts, and digests of their passwords."""
 
 import hmac
 import os
 import re
-from collections import namedtuple
+from base64 import b64encode
 from hashlib import pbkdf2_hmac
 from time import monotonic, sleep
 
-from kafka import INTERNAL, Refused
+from acls import CLUSTER_NAME, Acl, acls, create_acls, delete_acls, user_of
+from kafka import INTERNAL, NOT_FOUND, Refused
 from sdk import env, later, secret
+from state import State
 
-Acl = namedtuple("Acl", "kind name pattern principal host operation permission")
-TOPIC, GROUP, TRANSACTION, TOKEN = 2, 3, 5, 6
-ANY, LITERAL, PREFIX = 1, 3, 4
-DENY, ALLOW = 2, 3
-ALL, READ, WRITE, CREATE, DELETE, DESCRIBE_CONFIGS = 2, 3, 4, 5, 6, 10
-SHA_512, ROUNDS, NOT_FOUND = 2, 4096, 91
+READ, OWN = ["READ", "DESCRIBE_CONFIGS"], ["CREATE", "DELETE", "ALTER", "ALTER_CONFIGS"]
 RIGHTS = {
-    ("Read", "topics"): (TOPIC, [READ, DESCRIBE_CONFIGS]),
-    ("Write", "topics"): (TOPIC, [READ, DESCRIBE_CONFIGS, WRITE]),
-    ("Own", "topics"): (TOPIC, [READ, DESCRIBE_CONFIGS, WRITE, CREATE]),
-    ("Write", "groups"): (GROUP, [READ, DELETE]),
-    ("Write", "transactions"): (TRANSACTION, [WRITE]),
+    ("Read", "topics"): ("TOPIC", READ),
+    ("Write", "topics"): ("TOPIC", [*READ, "WRITE"]),
+    ("Own", "topics"): ("TOPIC", [*READ, "WRITE", *OWN]),
+    ("Write", "groups"): ("GROUP", ["READ", "DELETE"]),
+    ("Write", "transactions"): ("TRANSACTIONAL_ID", ["WRITE"]),
 }
-MANAGED, VIEW = "backlot account", f"backlot view {env['DB_CLUSTER_UID']} "
-BATCH = 1000  # the controller accepts at most 10000 changes per request
+SHA_512, ROUNDS = 2, 4096
+NO_PASSWORD = "none"
 
 
 def users(client):
-    return {it["name"] for it in client.call("DescribeUserScramCredentials", users=None)["results"]}
+    return {it["User"] for it in client.call("DescribeUserSCRAMCredentials")["Results"]}
 
 
 def set_passwords(client, passwords):
     for name, password in passwords.items():
         salt = os.urandom(24)
         salted = pbkdf2_hmac("sha512", password.encode(), salt, ROUNDS)
-        user = {"name": name, "kind": SHA_512, "rounds": ROUNDS, "salt": salt, "salted": salted}
-        client.call("AlterUserScramCredentials", drop=[], set=[user])
+        user = {"Name": name, "Mechanism": SHA_512, "Iterations": ROUNDS}
+        user |= {"Salt": b64encode(salt).decode(), "SaltedPassword": b64encode(salted).decode()}
+        client.call("AlterUserSCRAMCredentials", Upsertions=[user])
 
 
 def drop_passwords(client, names):
     for name in names:
         try:
-            client.call("AlterUserScramCredentials", drop=[{"name": name, "kind": SHA_512}], set=[])
+            user = {"Name": name, "Mechanism": SHA_512}
+            client.call("AlterUserSCRAMCredentials", Deletions=[user])
         except Refused as error:
             if error.code != NOT_FOUND:
                 raise
 
 
-def acls(client):
-    every = Acl(ANY, None, ANY, None, None, ANY, ANY)._asdict()
-    resources = client.call("DescribeAcls", **every)["resources"]
-    return {
-        Acl(it["kind"], it["name"], it["pattern"], **acl) for it in resources for acl in it["acls"]
-    }
+def digest(user, password):
+    return hmac.new(secret("peer").encode(), f"{user} {password}".encode(), "sha256").hexdigest()
 
 
-def change(client, api, entries):
-    entries = [it._asdict() for it in entries]
-    for at in range(0, len(entries), BATCH):
-        client.call(api, acls=entries[at : at + BATCH])
-
-
-def user_of(acl):
-    return acl.principal.removeprefix("User:")
-
-
-def note(user, text):
-    return Acl(TOKEN, text, LITERAL, f"User:{user}", "*", ALL, DENY)
-
-
-def password_note(user, password):
-    """Uses a keyed digest, because `app` can list ACLs."""
-    digest = hmac.new(secret("peer").encode(), f"{user} {password}".encode(), "sha256")
-    return note(user, f"backlot password {digest.hexdigest()}")
+def full_access(user, *cluster_operations):
+    """Returns the ACLs for all topics, groups and transactions."""
+    rights = [(kind, "*", "ALL") for kind in ("TOPIC", "GROUP", "TRANSACTIONAL_ID")]
+    operations = "CREATE", "DESCRIBE", "DESCRIBE_CONFIGS", "IDEMPOTENT_WRITE", *cluster_operations
+    rights += [("CLUSTER", CLUSTER_NAME, it) for it in operations]
+    return {Acl(kind, name, "LITERAL", f"User:{user}", "*", it, "ALLOW") for kind, name, it in rights}
 
 
 def granted(user, grant):
     """Returns the ACLs for a grant. Raises ValueError if the grant is invalid."""
     access, kind, name = grant.split(":", 2)
+    if kind == "cluster":  # without CLUSTER_ACTION, which is for members
+        return full_access(user, "ALTER", "ALTER_CONFIGS")
     resource, operations = RIGHTS[access, kind]
     stem = name.removesuffix("*")
     if "*" in stem:
         raise ValueError(
             f"invalid grant on {kind} {name}: Kafka supports * only at the end of a name"
         )
-    if resource == TOPIC and (name in INTERNAL or not re.fullmatch(r"[\w.-]{0,249}", stem)):
+    if resource == "TOPIC" and (name in INTERNAL or not re.fullmatch(r"[\w.-]{0,249}", stem)):
         raise ValueError(f"topic name {name} is invalid or reserved. Remove the grant")
-    target = (stem, PREFIX) if stem and stem != name else (name, LITERAL)
-    entries = {Acl(resource, *target, f"User:{user}", "*", it, ALLOW) for it in operations}
+    target = (stem, "PREFIXED") if stem and stem != name else (name, "LITERAL")
+    entries = {Acl(resource, *target, f"User:{user}", "*", it, "ALLOW") for it in operations}
     # Internal topics hold the offsets and transactions of all users.
-    own = [it for it in INTERNAL if resource == TOPIC and stem != name and it.startswith(stem)]
-    entries |= {Acl(TOPIC, it, LITERAL, f"User:{user}", "*", ALL, DENY) for it in own}
+    own = [it for it in INTERNAL if resource == "TOPIC" and stem != name and it.startswith(stem)]
+    entries |= {Acl("TOPIC", it, "LITERAL", f"User:{user}", "*", "ALL", "DENY") for it in own}
     # Kafka creates them on demand, which fails if an existing name differs only in . versus _.
     reserved_prefixes = ("__", "_.", "._", "..") if access == "Own" else ()
     return entries | {
-        Acl(TOPIC, it, PREFIX, f"User:{user}", "*", CREATE, DENY) for it in reserved_prefixes
+        Acl("TOPIC", it, "PREFIXED", f"User:{user}", "*", "CREATE", "DENY") for it in reserved_prefixes
     }
 
 
 def wanted(unmanaged_users):
-    """Returns the desired ACLs, the passwords by user and the refusals by account."""
+    """Returns the desired ACLs, each user's password or None, and the refusals by account."""
     entries, passwords, refused = set(), {}, {}
     with open(env["DB_ACCOUNTS"], encoding="utf-8") as file:
         accounts = [line.split() for line in file]
@@ -118,7 +102,7 @@ def wanted(unmanaged_users):
             continue
         # A user without a password keeps its ACLs, so that its sessions survive a rotation.
         for user, path in twins.items():
-            entries.add(note(user, MANAGED))
+            passwords[user] = None
             if os.path.exists(path):
                 with open(path, encoding="utf-8") as file:
                     passwords[user] = file.read().strip()
@@ -130,49 +114,47 @@ def wanted(unmanaged_users):
     return entries, passwords, refused
 
 
-def claim(client, present):
+def claim(state):
     """Records the caller's view generation. Defers the verb if a newer one has been applied."""
-    notes = {it for it in present if it.kind == TOKEN and it.name.startswith(VIEW)}
-    newest = max((int(it.name.removeprefix(VIEW)) for it in notes), default=0)
+    key = f"view {env['DB_CLUSTER_UID']}"
+    newest = state.read().get(key, 0)
     view = int(env.get("DB_PARAM_GENERATION") or newest)
     if view < newest:
         later("waiting for this broker to receive the latest DatabaseAccount configuration")
-    own = {note("backlot", f"{VIEW}{view}")}
-    change(client, "CreateAcls", own - notes)
-    change(client, "DeleteAcls", notes - own)
+    state.write({key: view} if view > newest else {})
 
 
 def reconcile(client, number):
     """Applies the accounts and waits until the local broker has them. Returns whether anything
     changed, and the refusals."""
-    changed, deadline = False, monotonic() + 20
+    state, changed, deadline = State(client), False, monotonic() + 20
     while True:
-        # Read users before ACLs, so that a concurrently created user is seen with its note and is
-        # not mistaken for an unmanaged one.
-        known, present = users(client), acls(client)
-        managed = {user_of(it) for it in present if it == note(user_of(it), MANAGED)}
-        entries, passwords, refused = wanted((known | set(map(user_of, present))) - managed)
-        notes = {user: password_note(user, it) for user, it in passwords.items()}
-        entries |= set(notes.values())
+        # Read the state last, so that a concurrently created user is not mistaken for an unmanaged
+        # one.
+        known, present, managed = users(client), acls(client), state.section("user")
+        entries, passwords, refused = wanted((known | set(map(user_of, present))) - managed.keys())
+        digests = {user: digest(user, it) if it else NO_PASSWORD for user, it in passwords.items()}
         surplus = {it for it in present - entries if user_of(it) in managed}
-        missing, locked = entries - present, (known & managed) - passwords.keys()
-        new = {it: passwords[it] for it in notes if notes[it] in missing or it not in known}
-        if not (surplus or missing or locked or new):
+        locked = {it for it in known & managed.keys() if not passwords.get(it)}
+        outdated = {it for it in digests if digests[it] != managed.get(it)}
+        outdated |= {it for it in digests if passwords[it] and it not in known}
+        missing, removed = entries - present, managed.keys() - digests.keys()
+        if not (surplus or missing or locked or outdated or removed):
             return changed, refused
         if monotonic() > deadline:
             later("this broker has not received the account changes yet", 1)
         # The first broker can be up but miss a revocation. The second one then takes over.
         if number in sorted(client.brokers())[: 1 if monotonic() < deadline - 10 else 2]:
-            claim(client, present)
+            claim(state)
             # This order is safe to interrupt: users stay marked as managed and never have excess
             # permissions.
-            for permission in ALLOW, DENY:
-                part = {it for it in surplus if it.permission == permission and it.name != MANAGED}
-                change(client, "DeleteAcls", part)
+            delete_acls(client, surplus)
             drop_passwords(client, locked)
-            change(client, "DeleteAcls", {it for it in surplus if it.name == MANAGED})
-            change(client, "CreateAcls", {it for it in missing if it.name == MANAGED})
-            set_passwords(client, new)
-            change(client, "CreateAcls", sorted(missing, key=lambda it: it.permission))
+            state.write({f"user {it}": NO_PASSWORD for it in outdated})
+            set_passwords(client, {it: passwords[it] for it in outdated if passwords[it]})
+            create_acls(client, missing)
+            state.write({f"user {it}": digests[it] for it in outdated})
+            if not (surplus or locked):  # otherwise other brokers may still have to remove them
+                state.write({f"user {it}": None for it in removed})
             changed = True
         sleep(0.2)

@@ -1,15 +1,13 @@
 """Detects a link source or a mirror that has lost copied records (ADR 45).
 
 A source that returns from older volumes reuses offsets and leader epochs. The mirror therefore
-keeps the header of a recently copied batch per partition, and compares it after each reconnect.
+keeps the digest of a recently copied record per partition, and compares it after each reconnect.
 """
 
 from time import monotonic
 
-from backup import RecordsDeleted
-from journal import key_of
+from journal import RecordsDeleted, key_of
 from kafka import LATEST
-from stream import Head, head
 
 # Limits one pass over the partitions, because verbs wait for the worker.
 PASS_SECONDS = 0.5
@@ -24,16 +22,9 @@ def offset_key(connector, name, index):
     return key_of(connector, cluster="peer", partition=index, topic=name)
 
 
-def is_same_batch(saved, found):
-    """Compaction can remove a batch or some of its records, or set its delete horizon flag."""
-    if found.first > saved.first + saved.span:
-        return True
-    fixed = "first", "span", "producer", "sequence"
-    if any(getattr(saved, field) != getattr(found, field) for field in fixed):
-        return False
-    delete_horizon = 64
-    is_compacted = found.count < saved.count or found.flags & ~saved.flags & delete_horizon
-    return bool(is_compacted) or found.crc == saved.crc
+def is_same_record(saved, found):
+    """A later record means that compaction has removed the saved one."""
+    return found["Offset"] > saved["Offset"] or found["Digest"] == saved["Digest"]
 
 
 class Continuity:
@@ -48,22 +39,18 @@ class Continuity:
     def keys(self):
         return [key for key in self.peer.keys if key[0] not in self.excluded]
 
-    def header_key(self, key):
-        return key_of("batch", of=self.connector, partition=key[1], topic=key[0])
+    def record_key(self, key):
+        return key_of("record", of=self.connector, partition=key[1], topic=key[0])
 
     def last_copied(self, own, key):
         return own.noted(offset_key(self.connector, *key), -1)
 
-    def saved_header(self, own, key):
-        fields = own.noted(self.header_key(key))
-        return fields and Head(*fields)
-
-    def fetch_header(self, key, offset):
-        """The header of the first batch that reaches `offset`; None if it has been deleted."""
+    def fetch_record(self, key, offset):
+        """The first record or marker at or after `offset`; None if it has been deleted."""
         if key[0] not in self.peer.topics:
             return None
         try:
-            return head(self.peer.fetch(self.peer.topics[key[0]], key[1], offset, max_bytes=1)[0])
+            return self.peer.first_record(key, offset, Uncommitted=True, MaxBytes=1)[0]
         except RecordsDeleted:
             return None
 
@@ -93,23 +80,23 @@ class Continuity:
         deadline = monotonic() + PASS_SECONDS
         while self.unverified and monotonic() < deadline:
             key = self.unverified[-1]
-            if saved := self.saved_header(own, key):
-                found = self.fetch_header(key, saved.first + saved.span)
-                if found and not is_same_batch(saved, found):
+            if saved := own.noted(self.record_key(key)):
+                found = self.fetch_record(key, saved["Offset"])
+                if found and not is_same_record(saved, found):
                     raise RolledBack(f"the source Database has lost records of topic {key[0]}")
             self.unverified.pop()
         return not self.unverified
 
     def save(self, own):
-        """Saves the headers of newly copied batches. Call it only after `verify` returned true."""
+        """Saves digests of newly copied records. Call it only after `verify` returned true."""
         self.unsaved = self.unsaved or self.keys()
-        headers, deadline = {}, monotonic() + PASS_SECONDS
+        records, deadline = {}, monotonic() + PASS_SECONDS
         while self.unsaved and monotonic() < deadline:
             key = self.unsaved.pop()
-            saved, copied = self.saved_header(own, key), self.last_copied(own, key)
-            if copied > (saved.first + saved.span if saved else -1):
-                found = self.fetch_header(key, copied)
-                if found and found.first <= copied:
-                    headers[self.header_key(key)] = found
-        own.write(headers | self.mirror_ends)
+            saved, copied = own.noted(self.record_key(key)), self.last_copied(own, key)
+            if copied > (saved["Offset"] if saved else -1):
+                found = self.fetch_record(key, copied)
+                if found and found["Offset"] == copied:
+                    records[self.record_key(key)] = found
+        own.write(records | self.mirror_ends)
         self.mirror_ends = {}

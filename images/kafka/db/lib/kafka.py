@@ -1,86 +1,28 @@
-"""A minimal Kafka client with one connection and one request at a time.
+"""Calls Kafka through `kafka-client` (see ../../client). Requests and responses have the names and
+fields of franz-go's package kmsg.
 
 An OSError means that no response arrived. The request may still have taken effect, so the caller
 must read the state again."""
 
+import json
+import os
 from binascii import a2b_base64, b2a_base64
-from io import BytesIO
-from socket import create_connection
-from ssl import CERT_NONE, PROTOCOL_TLS_CLIENT, SSLContext
-from struct import calcsize, pack, unpack
+from itertools import count
 
+PROGRAM = "/opt/backlot/kafka-client"
 DATA = "/data/kafka"
 KEY = "/run/db/peer.pem"  # key and certificate of the members
 WORKER = "/run/db/mirror.socket"
-LINK_TOPIC_PREFIX = "__backlot_link_"  # prefix of a link's internal topics
+OWN_TOPIC_PREFIX = "__backlot_"
+LINK_TOPIC_PREFIX = "__backlot_link_"
 PORTS = {"data": 9094, "controller": 9093}
 LATEST, EARLIEST = -1, -2  # special timestamps for ListOffsets
 INTERNAL = "__cluster_metadata __consumer_offsets __share_group_state __transaction_state".split()
-
-# Format: name, API key and version; request fields; response fields, as far as they are read. A
-# nonzero `error` raises an exception, as does a `code`, which has no message. Types: ? boolean, b h
-# i q integers, H port, s string, y bytes, u UUID, I S lists, name[…] list of structures.
-APIS = """
-Produce 0 9; transaction:s acks:h timeout:i topics[name:s partitions[index:i records:s]];
-  topics[name:s partitions[index:i code:h]];
-Fetch 1 13; replica:i wait:i least:i most:i committed:? session:i epoch:i topics[id:u
-  partitions[index:i epoch:i offset:q last:i start:q most:i]] forgotten[id:u partitions:I] rack:s;
-  throttle:i code:h session:i topics[id:u partitions[index:i fault:h high:q stable:q start:q
-  aborted[producer:q first:q] replica:i records:y]];
-ListOffsets 2 6; replica:i committed:? topics[name:s partitions[index:i epoch:i time:q]];
-  throttle:i topics[name:s partitions[index:i code:h time:q offset:q epoch:i]];
-Metadata 3 12; topics[id:u name:s] create:? rights:?;
-  throttle:i brokers[id:i host:s port:i rack:s] cluster:s controller:i
-  topics[fault:h name:s id:u internal:? partitions[fault:h index:i leader:i epoch:i replicas:I isr:I
-  offline:I] rights:i];
-OffsetCommit 8 8; group:s generation:i member:s instance:s
-  topics[name:s partitions[index:i offset:q epoch:i note:s]];
-  throttle:i topics[name:s partitions[index:i code:h]];
-OffsetFetch 9 7; group:s topics[name:s partitions:I] stable:?;
-  throttle:i topics[name:s partitions[index:i offset:q epoch:i note:s code:h]] code:h;
-ListGroups 16 3; ; throttle:i code:h groups[name:s protocol:s];
-ApiVersions 18 4; name:s version:s; ;
-CreateTopics 19 5; topics[name:s partitions:i copies:h assignments[index:i replicas:I]
-  configs[name:s value:s]] timeout:i check:?; throttle:i topics[name:s error:h message:s];
-DeleteTopics 20 6; topics[name:s id:u] timeout:i; throttle:i topics[name:s id:u error:h message:s];
-DescribeAcls 29 3; kind:b name:s pattern:b principal:s host:s operation:b permission:b;
-  throttle:i error:h message:s
-  resources[kind:b name:s pattern:b acls[principal:s host:s operation:b permission:b]];
-CreateAcls 30 3; acls[kind:b name:s pattern:b principal:s host:s operation:b permission:b];
-  throttle:i results[error:h message:s];
-DeleteAcls 31 3; acls[kind:b name:s pattern:b principal:s host:s operation:b permission:b];
-  throttle:i results[error:h message:s acls[error:h message:s kind:b name:s pattern:b principal:s
-  host:s operation:b permission:b]];
-DescribeConfigs 32 4; resources[kind:b name:s keys:S] synonyms:? docs:?;
-  throttle:i results[error:h message:s kind:b name:s configs[name:s value:s readonly:? source:b
-  sensitive:? synonyms[name:s value:s source:b] type:b doc:s]];
-SaslAuthenticate 36 2; text:s; error:h message:s text:s;
-CreatePartitions 37 3; topics[name:s count:i assignments[replicas:I]] timeout:i check:?;
-  throttle:i results[name:s error:h message:s];
-IncrementalAlterConfigs 44 1; resources[kind:b name:s configs[name:s operation:b value:s]] check:?;
-  throttle:i results[error:h message:s kind:b name:s];
-AlterPartitionReassignments 45 0; timeout:i topics[name:s partitions[index:i replicas:I]];
-  throttle:i error:h message:s results[name:s results[index:i error:h message:s]];
-ListPartitionReassignments 46 0; timeout:i topics[name:s partitions:I];
-  throttle:i error:h message:s topics[name:s partitions[index:i replicas:I adding:I removing:I]];
-DescribeUserScramCredentials 50 0; users[name:s];
-  throttle:i error:h message:s results[name:s error:h message:s kinds[kind:b rounds:i]];
-AlterUserScramCredentials 51 0; drop[name:s kind:b] set[name:s kind:b rounds:i salt:s salted:s];
-  throttle:i results[name:s error:h message:s];
-DescribeQuorum 55 2; topics[name:s partitions[index:i]];
-  error:h message:s topics[name:s partitions[index:i error:h message:s leader:i epoch:i high:q
-  voters[id:i dir:u end:q fetched:q caught:q] observers[id:i dir:u end:q fetched:q caught:q]]];
-UpdateFeatures 57 1; timeout:i updates[name:s level:h kind:b] check:?; throttle:i error:h message:s;
-DescribeCluster 60 2; rights:? endpoint:b fenced:?;
-  throttle:i error:h message:s endpoint:b cluster:s controller:i
-  brokers[id:i host:s port:i rack:s fenced:?];
-UnregisterBroker 64 0; id:i; throttle:i error:h message:s;
-ControllerRegistration 70 0; id:i incarnation:u migrates:? listeners[name:s]
-  features[name:s least:h most:h]; throttle:i error:h message:s;
-AddRaftVoter 80 0; cluster:s timeout:i id:i dir:u listeners[name:s host:s port:H];
-  throttle:i error:h message:s;
-RemoveRaftVoter 81 0; cluster:s id:i dir:u; throttle:i error:h message:s;
-""".replace("[", "[ ").replace("]", " ]")
+OFFSET_OUT_OF_RANGE, UNKNOWN_TOPIC, TOPIC_EXISTS, INVALID_CONFIG = 1, 3, 36, 40
+INVALID_REQUEST, AUTHENTICATION_FAILED, NOT_FOUND = 42, 58, 91
+SOFTWARE = {"ClientSoftwareName": "backlot", "ClientSoftwareVersion": "1"}
+TOPIC_SOURCE = "DYNAMIC_TOPIC_CONFIG"
+CLUSTER_SOURCES = "DYNAMIC_DEFAULT_BROKER_CONFIG", "STATIC_BROKER_CONFIG"
 
 
 class Refused(Exception):
@@ -91,71 +33,48 @@ class Refused(Exception):
         self.code = code
 
 
-def parse(words):
-    """Fields as (name, type); the type of a list of structures is the list of its fields."""
-    fields = []
-    for word in words:
-        if word == "]":
-            break
-        fields.append((word[:-1], parse(words)) if word[-1] == "[" else tuple(word.split(":")))
-    return fields
+class Session:
+    """The `kafka-client` process, which holds the connections. It exits when its input closes."""
+
+    def __init__(self):
+        self.pid, self.closed, self.ids = None, [], count()
+
+    def start(self):
+        (child_input, output), (source, child_output) = os.pipe(), os.pipe()
+        files = [(os.POSIX_SPAWN_DUP2, child_input, 0), (os.POSIX_SPAWN_DUP2, child_output, 1)]
+        self.pid = os.posix_spawn(PROGRAM, [PROGRAM, "session"], {}, file_actions=files)
+        os.close(child_input)
+        os.close(child_output)
+        self.input, self.output = open(source, "rb"), open(output, "wb")
+
+    def stop(self):
+        if self.pid:
+            os.kill(self.pid, 9)
+            os.waitpid(self.pid, 0)
+            self.pid = None
+
+    def exchange(self, call):
+        if not self.pid:
+            self.start()
+        closed, self.closed = self.closed, []
+        try:
+            self.output.write(json.dumps(call | {"Closed": closed}).encode() + b"\n")
+            self.output.flush()
+            return json.loads(self.input.readline())
+        except (OSError, ValueError):
+            self.stop()
+            raise ConnectionError(f"{PROGRAM} exited unexpectedly") from None
 
 
-def length(value):
-    """Encodes an unsigned varint: seven bits per byte, least significant first."""
-    return bytes([value & 127 | 128]) + length(value >> 7) if value > 127 else bytes([value])
-
-
-def encode(kind, value):
-    if value is None:
-        return length(0)
-    if isinstance(value, dict):
-        return b"".join(encode(part, value[name]) for name, part in kind) + length(0)
-    if isinstance(value, list):
-        part = kind if isinstance(kind, list) else kind.lower()
-        return length(len(value) + 1) + b"".join(encode(part, item) for item in value)
-    if kind == "s":
-        data = value if isinstance(value, bytes) else value.encode()
-        return length(len(data) + 1) + data
-    if kind == "u":
-        return a2b_base64(value.replace("-", "+").replace("_", "/") + "==")
-    return pack(">" + kind, value)
+session = Session()
 
 
 def uuid(data):
     return b2a_base64(data).decode().rstrip("=\n").replace("+", "-").replace("/", "_")
 
 
-def read_length(data):
-    byte = data.read(1)[0]
-    return byte & 127 | read_length(data) << 7 if byte > 127 else byte
-
-
-def decode(kind, data):
-    if isinstance(kind, list):
-        return [structure(kind, data) for _ in range(read_length(data) - 1)]
-    if kind in "IS":
-        return [decode(kind.lower(), data) for _ in range(read_length(data) - 1)]
-    if kind == "s":
-        count = read_length(data)
-        return data.read(count - 1).decode() if count else None
-    if kind == "y":
-        return data.read(max(0, read_length(data) - 1))
-    if kind == "u":
-        return uuid(data.read(16))
-    return unpack(">" + kind, data.read(calcsize(">" + kind)))[0]
-
-
-def structure(fields, data):
-    values = {}
-    for name, kind in fields:
-        values[name] = decode(kind, data)
-        if name == "message" and values["error"]:
-            raise Refused(f"Kafka error {values['error']}: {values['message']}", values["error"])
-        if name == "code" and values[name]:
-            raise Refused(f"Kafka returned error code {values[name]}", values[name])
-    data.read(1)  # the number of tagged fields: Kafka sends none here
-    return values
+def uuid_bytes(text):
+    return list(a2b_base64(text.replace("-", "+").replace("_", "/") + "=="))
 
 
 def by_topic(partitions):
@@ -163,7 +82,11 @@ def by_topic(partitions):
     topics = {}
     for name, partition in partitions:
         topics.setdefault(name, []).append(partition)
-    return [{"name": name, "partitions": its} for name, its in topics.items()]
+    return [{"Topic": name, "Partitions": its} for name, its in topics.items()]
+
+
+def is_internal(topic):
+    return topic in INTERNAL or topic.startswith(OWN_TOPIC_PREFIX)
 
 
 def list_topics(names):
@@ -173,104 +96,155 @@ def list_topics(names):
 
 
 class Client:
-    """A connection to a member, authenticated with the members' key. If `listener` is given as
-    (port, uses TLS), it connects to that local client listener instead."""
+    """A client of one member. It uses the members' key, unless `port` and `login` are given."""
 
-    def __init__(self, host="127.0.0.1", component="data", seconds=3, listener=None):
-        self.knows_brokers = component == "data"
-        context = SSLContext(PROTOCOL_TLS_CLIENT)
-        context.check_hostname = False
-        if listener:
-            context.verify_mode = CERT_NONE
-        else:
-            context.load_verify_locations(KEY)
-            context.load_cert_chain(KEY)
-        port, encrypts = listener or (PORTS[component], True)
-        plain = create_connection((host, port), seconds)
-        self.socket = context.wrap_socket(plain) if encrypts else plain
-        self.stream = self.socket.makefile("rwb")
+    def __init__(self, host="127.0.0.1", component="data", seconds=3, port=None, **login):
+        self.id = next(session.ids)
+        self.knows_brokers, self.seconds = component == "data", seconds
+        self.endpoint = {"Address": f"{host}:{port or PORTS[component]}", **login}
+        self.features()  # fails if the server is unreachable
 
-    def send(self, api, values):
-        """Sends a request. Returns the response's field definitions and its bytes."""
-        head, *both, _ = APIS.split(f"\n{api} ")[1].split(";", 3)
-        request, answer = (parse(iter(text.split())) for text in both)
-        body = pack(">hhihx", *map(int, head.split()), 0, -1) + encode(request, values)
-        self.stream.write(pack(">i", len(body)) + body)
-        self.stream.flush()
-        return answer, BytesIO(self.read(*unpack(">i", self.read(4))))
+    def __del__(self):
+        if session:  # None while the interpreter exits
+            session.closed.append(self.id)
 
-    def call(self, api, /, **values):
-        answer, reply = self.send(api, values)
-        reply.read(5)  # correlation ID and empty tagged fields
-        return structure(answer, reply)
-
-    def read(self, size):
-        if len(data := self.stream.read(size)) < size:
-            raise ConnectionError("the Kafka server closed the connection")
-        return data
+    def call(self, api, /, **request):
+        call = {"Connection": self.id, "Endpoint": self.endpoint, "Seconds": self.seconds}
+        reply = session.exchange(call | {"API": api, "Request": request})
+        if reply["Code"]:
+            raise Refused(reply["Error"], reply["Code"])
+        if reply["Error"]:
+            kind = ConnectionRefusedError if reply["ConnectionRefused"] else ConnectionError
+            raise kind(f"{self.endpoint['Address']}: {reply['Error']}")
+        return reply["Response"]
 
     def quorum(self):
         """Returns the quorum state from the active controller. Brokers forward the request, and
         standby controllers reject it."""
-        topic = {"name": "__cluster_metadata", "partitions": [{"index": 0}]}
-        quorum = self.call("DescribeQuorum", topics=[topic])["topics"][0]["partitions"][0]
-        replicas = quorum["voters"] + quorum["observers"]
-        now = max(replica["caught"] for replica in replicas)
-        for replica in replicas:
-            replica["up"] = now - replica["caught"] < 5000
-        return quorum
+        topics = by_topic([("__cluster_metadata", {"Partition": 0})])
+        state = self.call("DescribeQuorum", Topics=topics)["Topics"][0]["Partitions"][0]
+        now = max(it["LastCaughtUpTimestamp"] for it in state["CurrentVoters"] + state["Observers"])
+
+        def replica(it):
+            is_up = now - it["LastCaughtUpTimestamp"] < 5000
+            return {"id": it["ReplicaID"], "dir": it["ReplicaDirectoryID"], "up": is_up}
+
+        return {
+            "leader": state["LeaderID"],
+            "epoch": state["LeaderEpoch"],
+            "voters": [replica(it) for it in state["CurrentVoters"]],
+            "observers": [replica(it) for it in state["Observers"]],
+        }
 
     def features(self):
-        """Returns this server's supported features and the cluster's finalized levels by name."""
-        _, reply = self.send("ApiVersions", {"name": "backlot", "version": "1"})
-        reply.read(6)  # correlation ID and error code
-        decode([("key", "h"), ("least", "h"), ("most", "h")], reply)
-        reply.read(4)  # throttle; both lists are tagged fields
-        count = read_length(reply)
-        tagged = {read_length(reply): reply.read(read_length(reply)) for _ in range(count)}
-        known = decode([("name", "s"), ("least", "h"), ("most", "h")], BytesIO(tagged[0]))
-        used = decode([("name", "s"), ("most", "h"), ("least", "h")], BytesIO(tagged[2]))
-        return known, {it["name"]: it["most"] for it in used}
+        """Returns this server's supported features, and the cluster's levels by name."""
+        reply = self.call("ApiVersions", **SOFTWARE)
+        levels = {it["Name"]: it["MaxVersionLevel"] for it in reply["FinalizedFeatures"]}
+        return reply["SupportedFeatures"], levels
 
     def brokers(self, fenced=False):
         """Returns the unfenced brokers by node ID, or all registered brokers with `fenced`."""
         if not self.knows_brokers:
             return {}
-        known = self.call("DescribeCluster", rights=False, endpoint=1, fenced=fenced)["brokers"]
-        return {broker["id"]: broker for broker in known}
+        known = self.call("DescribeCluster", EndpointType=1, IncludeFencedBrokers=fenced)
+        return {it["NodeID"]: {"host": it["Host"], "rack": it["Rack"]} for it in known["Brokers"]}
+
+    def topics(self, names=None):
+        """Returns the topics that exist by name, each with its partitions by index."""
+
+        def partition(it):
+            return {"leader": it["Leader"], "replicas": it["Replicas"], "isr": it["ISR"]}
+
+        wanted = names and [{"Topic": it} for it in names]
+        listed = self.call("Metadata", Topics=wanted, AllowAutoTopicCreation=False)["Topics"]
+        return {
+            topic["Topic"]: {
+                "id": topic["TopicID"],
+                "partitions": {it["Partition"]: partition(it) for it in topic["Partitions"]},
+            }
+            for topic in listed
+            if topic["Partitions"]
+        }
 
     def partitions(self):
         """Returns the partitions by (topic, index)."""
-        if not self.knows_brokers:
-            return {}
-        topics = self.call("Metadata", topics=None, create=False, rights=False)["topics"]
-        return {(topic["name"], p["index"]): p for topic in topics for p in topic["partitions"]}
+        topics = self.topics().items() if self.knows_brokers else []
+        return {(name, at): it for name, topic in topics for at, it in topic["partitions"].items()}
 
-    def topics(self):
-        """Returns the topics by name, each with its partitions by index."""
-        topics = self.call("Metadata", topics=None, create=False, rights=False)["topics"]
-        for topic in topics:
-            topic["partitions"] = {it["index"]: it for it in topic["partitions"]}
-        return {topic["name"]: topic for topic in topics}
+    def create_topic(self, name, partitions, factor, configs):
+        topic = {"Topic": name, "NumPartitions": partitions, "ReplicationFactor": factor}
+        topic["Configs"] = [{"Name": key, "Value": value} for key, value in configs.items()]
+        self.call("CreateTopics", Topics=[topic], TimeoutMillis=self.seconds * 800)
+
+    def delete_topic(self, topic_id):
+        topics = [{"TopicID": uuid_bytes(topic_id)}]
+        self.call("DeleteTopics", Topics=topics, TimeoutMillis=self.seconds * 800)
+
+    def configs(self, kind, names):
+        """Returns the settings of topics or brokers, by name and key. The broker named "" has the
+        cluster-wide dynamic settings."""
+        resources = [{"ResourceType": kind, "ResourceName": it} for it in names]
+        listed = self.call("DescribeConfigs", Resources=resources)["Resources"]
+        return {it["ResourceName"]: {one["Name"]: one for one in it["Configs"]} for it in listed}
+
+    def cluster_retention(self):
+        """Returns the retention settings that topics inherit from spec.config."""
+        number, broker = min(self.brokers().items())
+        # A broker describes only its own settings.
+        configs = Client(broker["host"]).configs("BROKER", [str(number)])[str(number)].items()
+        values = {key: it["Value"] for key, it in configs if it["Source"] in CLUSTER_SOURCES}
+        for unit, milliseconds in ("minutes", 60_000), ("hours", 3_600_000):
+            if amount := values.get(f"log.retention.{unit}"):
+                values.setdefault("log.retention.ms", str(max(-1, int(amount) * milliseconds)))
+        keys = "cleanup.policy", "retention.ms", "retention.bytes"
+        return {key: values[f"log.{key}"] for key in keys if f"log.{key}" in values}
+
+    def alter_configs(self, kind, name, values, validate_only=False):
+        """Applies all values or none. The value None removes a setting."""
+        changes = [
+            {"Name": key, "Op": "DELETE" if value is None else "SET", "Value": value}
+            for key, value in values.items()
+        ]
+        resource = {"ResourceType": kind, "ResourceName": name, "Configs": changes}
+        self.call("IncrementalAlterConfigs", Resources=[resource], ValidateOnly=validate_only)
 
     def offsets(self, keys, time, committed=False):
         """Returns offsets by (topic, index) for partitions that this broker leads. If `committed`
         is None, unreplicated records are included."""
-        isolation = {"replica": -2 if committed is None else -1, "committed": bool(committed)}
-        requested = by_topic((name, dict(index=index, epoch=-1, time=time)) for name, index in keys)
-        results = self.call("ListOffsets", topics=requested, **isolation)["topics"]
-        return {(it["name"], p["index"]): p["offset"] for it in results for p in it["partitions"]}
+        entry = {"CurrentLeaderEpoch": -1, "Timestamp": time}
+        reply = self.call(
+            "ListOffsets",
+            ReplicaID=-2 if committed is None else -1,
+            IsolationLevel=int(bool(committed)),
+            Topics=by_topic((name, entry | {"Partition": index}) for name, index in keys),
+        )
+        return {
+            (topic["Topic"], it["Partition"]): it["Offset"]
+            for topic in reply["Topics"]
+            for it in topic["Partitions"]
+        }
+
+    def read(self, topic_id, index, offset, **options):
+        """Returns records from the offset onward, and the next offset. This broker must lead."""
+        request = {"TopicID": uuid_bytes(topic_id), "Partition": index, "Offset": offset}
+        reply = self.call("Read", **request | {"MaxBytes": 1 << 18} | options)
+        return reply["Records"], reply["Next"]
+
+    def read_table(self, name, topic_id, table, offset=None):
+        """Adds the records of a compacted topic to a dictionary. Returns the next offset."""
+        key = name, 0
+        offset = offset or self.offsets([key], EARLIEST)[key]
+        end = self.offsets([key], LATEST)[key]
+        while offset < end:
+            records, offset = self.read(topic_id, 0, offset)
+            table.update((it["Key"], it["Value"]) for it in records)
+        return offset
 
     def is_fenced(self):
-        """Whether a link's ACL denies (2) all users write access (4) to all topics (2)."""
-        acl = dict(kind=2, name="*", pattern=3, principal="User:*", host="*")
-        return bool(self.call("DescribeAcls", operation=4, permission=2, **acl)["resources"])
-
-    def positions(self, group):
-        """Returns (topic, index, offset, metadata) for a group that this broker coordinates."""
-        results = self.call("OffsetFetch", group=group, topics=None, stable=False)["topics"]
-        listed = [(topic["name"], it) for topic in results for it in topic["partitions"]]
-        return {(name, it["index"], it["offset"], it["note"] or "") for name, it in listed}
+        """Whether a link's ACL denies all users write access to all topics."""
+        acl = {"ResourceType": "TOPIC", "ResourceName": "*", "ResourcePatternType": "LITERAL"}
+        acl |= {"Principal": "User:*", "Host": "*", "Operation": "WRITE", "PermissionType": "DENY"}
+        return bool(self.call("DescribeACLs", **acl)["Resources"])
 
 
 def volume():

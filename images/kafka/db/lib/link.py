@@ -1,25 +1,22 @@
 """The broker side of a link. The role is a set of ACLs that all brokers share.
 
-Kafka has no conditional ACL updates. A broker therefore records the epoch first, and computes its
-changes from the same ACL listing in which it found no newer epoch."""
+Kafka has no conditional ACL updates. A broker therefore records the epoch before it changes ACLs,
+and computes its changes from an ACL listing after which it found no newer epoch."""
 
 from contextlib import suppress
 from time import monotonic, sleep
 
-from accounts import ALLOW, CREATE, DELETE, DENY, GROUP, LITERAL, PREFIX, TOPIC, WRITE
-from accounts import Acl, acls, change, granted, note, user_of
+from accounts import granted
+from acls import CLUSTER_NAME, Acl, acls, create_acls, delete_acls, user_of
 from journal import SEEDED, Cluster, key_of
-from kafka import INTERNAL, LINK_TOPIC_PREFIX, Client, Refused
+from kafka import LINK_TOPIC_PREFIX, Client, Refused, is_internal
 from sdk import later
 
-CLUSTER, ALTER, DESCRIBE, ALTER_CONFIGS = 4, 7, 8, 11
-CHANGES = WRITE, CREATE, DELETE, ALTER, ALTER_CONFIGS
-FENCE = {Acl(TOPIC, "*", LITERAL, "User:*", "*", it, DENY) for it in CHANGES}
-FENCE.add(Acl(CLUSTER, "kafka-cluster", LITERAL, "User:*", "*", CREATE, DENY))
-GUARD = {Acl(TOPIC, LINK_TOPIC_PREFIX, PREFIX, "User:*", "*", it, DENY) for it in CHANGES}
-# COPIES: the worker may replicate. COPIED: it has replicated since clients last wrote.
-COPIES, COPIED = note("link", "backlot copies"), note("link", "backlot copied")
-EPOCH, REPLACED = "backlot link ", 1 << 65
+CHANGES = "WRITE", "CREATE", "DELETE", "ALTER", "ALTER_CONFIGS"
+FENCE = {Acl("TOPIC", "*", "LITERAL", "User:*", "*", it, "DENY") for it in CHANGES}
+FENCE.add(Acl("CLUSTER", CLUSTER_NAME, "LITERAL", "User:*", "*", "CREATE", "DENY"))
+GUARD = {Acl("TOPIC", LINK_TOPIC_PREFIX, "PREFIXED", "User:*", "*", it, "DENY") for it in CHANGES}
+REPLACED = 1 << 65
 TUNNEL = "127.3.0.1"
 
 
@@ -40,15 +37,13 @@ def converge(step, link):
         cluster.refresh()
 
 
-def wanted(cluster, present):
+def wanted(cluster):
     role = cluster.link["role"]
     if role == "Unlinked":
         return set()
-    entries = set(GUARD) if role == "Writer" else GUARD | FENCE | present & {COPIED}
-    if role == "Mirror":
-        entries |= {COPIES, COPIED}
+    entries = set(GUARD) if role == "Writer" else GUARD | FENCE
     if cluster.link.get("serves"):
-        entries.add(Acl(GROUP, "*", LITERAL, "User:link", TUNNEL, DESCRIBE, ALLOW))
+        entries.add(Acl("GROUP", "*", "LITERAL", "User:link", TUNNEL, "DESCRIBE", "ALLOW"))
         for name in [cluster.journal, *(cluster.link.get("include") or ["*"])]:
             with suppress(ValueError):  # not a valid topic name
                 rights = granted("link", f"Read:topics:{name}")
@@ -56,19 +51,16 @@ def wanted(cluster, present):
     return entries
 
 
-def claim(cluster, present):
+def claim(cluster):
     """Records the epoch and marks other links as replaced. Defers the verb if the epoch is
     stale."""
-    notes = {it for it in present if user_of(it) == "backlot" and it.name.startswith(EPOCH)}
-    ranks = [it.name.split()[2:] for it in notes]
+    ranks = cluster.state.section("link")
     own, rank = cluster.link["id"], 2 * cluster.link["epoch"] + (cluster.link["role"] == "Unlinked")
-    if any(name == own and int(it) > rank for name, it in ranks):
+    if ranks.get(own, 0) > rank:
         later("waiting for this broker to receive the latest DatabaseLink configuration", 1)
-    ranks = {name: REPLACED for name, _ in ranks} | {own: rank}
-    new = {note("backlot", f"{EPOCH}{name} {it}") for name, it in ranks.items()}
-    change(cluster.client, "CreateAcls", new - notes)
-    change(cluster.client, "DeleteAcls", notes - new)
-    return new != notes
+    new = dict.fromkeys(ranks, REPLACED) | {own: rank}
+    cluster.state.write({f"link {name}": it for name, it in new.items() if ranks.get(name) != it})
+    return new != ranks
 
 
 def note_promotion(cluster):
@@ -76,7 +68,8 @@ def note_promotion(cluster):
     cluster.refresh()
     ends = cluster.final_ends()
     # Otherwise another broker has already recorded the ends, and ours may include new records.
-    if all(acls(cluster.broker(it)) >= FENCE | {COPIED} for it in cluster.brokers):
+    is_fenced = all(acls(cluster.broker(it)) >= FENCE for it in cluster.brokers)
+    if is_fenced and cluster.state.read().get("copied"):
         topics = {
             name: [it["id"], [ends[name, at] for at in sorted(it["partitions"])]]
             for name, it in cluster.selected.items()
@@ -89,20 +82,32 @@ def note_promotion(cluster):
 def apply_role(cluster):
     client, role, serves = cluster.client, cluster.link["role"], cluster.link.get("serves")
     present = acls(client)
-    is_new, entries = claim(cluster, present), wanted(cluster, present)
-    if role == "Writer" and COPIED in present:
-        change(client, "DeleteAcls", present & {COPIES})
+    flags = cluster.state.read()
+    is_new, entries = claim(cluster), wanted(cluster)
+
+    def set_flags(value, *keys):
+        changes = {key: value for key in keys if flags.get(key) != value}
+        cluster.state.write(changes)
+        flags.update(changes)
+        return bool(changes)
+
+    if role != "Mirror":
+        is_new |= set_flags(None, "copies")
+    if role == "Writer" and flags.get("copied"):
         try:
             if not note_promotion(cluster):
                 return True
         except (OSError, Refused):
             if serves:  # a forced promotion does not wait, because the peer will be reseeded
                 raise
-        change(client, "DeleteAcls", {COPIED})
+    if role in ("Writer", "Unlinked"):
+        is_new |= set_flags(None, "copied")
     surplus = {it for it in present - entries if it in FENCE | GUARD or user_of(it) == "link"}
     # Revoke the peer's access before this cluster starts mirroring, to avoid a replication loop.
-    change(client, "DeleteAcls", surplus)
-    change(client, "CreateAcls", sorted(entries - present, key=lambda it: it.permission))
+    delete_acls(client, surplus)
+    create_acls(client, entries - present)
+    if role == "Mirror":
+        is_new |= set_flags(True, "copied", "copies")
     if serves and cluster.journal not in cluster.topics:
         cluster.create_journal()
         return True
@@ -115,7 +120,7 @@ def apply_role(cluster):
 def seed(link):
     def clear(cluster):
         present = acls(cluster.client)
-        if claim(cluster, present) or COPIES in present or not present >= FENCE:
+        if claim(cluster) or cluster.state.read().get("copies") or not present >= FENCE:
             later("waiting for client writes to be blocked before seeding the replica Database", 1)
         # Delete the journal first and recreate it last, because nothing is mirrored without it.
         names = [it for it in cluster.topics if it.startswith(LINK_TOPIC_PREFIX)] + list(
@@ -143,11 +148,7 @@ def status(link):
     cluster = Cluster(link, client, Client)
     if link["role"] in ("Writer", "Fenced") and not link.get("serves"):
         # Unselected topics also count, because the fence would block their producers.
-        return {
-            "empty": all(
-                it in INTERNAL or it.startswith(LINK_TOPIC_PREFIX) for it in cluster.topics
-            )
-        }
+        return {"empty": all(map(is_internal, cluster.topics))}
     if link["role"] != "Fenced":
         return {}
     try:

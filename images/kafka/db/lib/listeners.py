@@ -7,6 +7,7 @@ from socket import create_connection
 from ssl import CERT_NONE, PROTOCOL_TLS_CLIENT, SSLContext
 from time import monotonic, sleep
 
+from kafka import AUTHENTICATION_FAILED, Client, Refused
 from sdk import env, later
 
 STAGE, SERVER = env["DB_TLS"], f"{env['DB_SECRETS']}/tls/server.pem"
@@ -40,6 +41,19 @@ def properties(listeners):
     return values
 
 
+def accepts_password(password):
+    """Tries to log in as `app` on the local broker, because Kafka exposes no password hashes."""
+    port, protocol = for_clients()["OUTSIDE"]
+    login = {"Mechanism": "SCRAM-SHA-512", "User": "app", "Password": password}
+    try:
+        Client(port=port, TLS=protocol == ENCRYPTED, **login).brokers()
+    except Refused as error:
+        if error.code != AUTHENTICATION_FAILED:
+            raise
+        return False
+    return True
+
+
 def given_certificate():
     if STAGE == "Disabled":
         return None
@@ -61,10 +75,8 @@ def served_certificate(port):
 def reload_certificate(client):
     """Returns whether the broker had to reload the certificate, and the one that it now serves."""
     ports = {name.lower(): port for name, (port, it) in for_clients().items() if it == ENCRYPTED}
-    # Setting the keystore path on a broker (4) reloads the file, even if the path is unchanged.
-    keys = [f"listener.name.{name}.ssl.keystore.location" for name in ports]
-    paths = [{"name": key, "operation": 0, "value": SERVER} for key in keys]
-    own = {"kind": 4, "name": env["DB_SELF_NUMERIC_ID"], "configs": paths}
+    # Setting the keystore path on a broker reloads the file, even if the path is unchanged.
+    paths = {f"listener.name.{name}.ssl.keystore.location": SERVER for name in ports}
     changed, deadline = False, monotonic() + 10
     while True:
         given = given_certificate()
@@ -76,6 +88,6 @@ def reload_certificate(client):
                 "certificate. If this persists, check "
                 "whether they have reached their connection limit"
             )
-        client.call("IncrementalAlterConfigs", resources=[own], check=False)
+        client.alter_configs("BROKER", env["DB_SELF_NUMERIC_ID"], paths)
         changed = True
         sleep(0.5)

@@ -112,11 +112,11 @@ class Maker:
             return
         self.stop()
         given = json.dumps(settings(own, name, self.heap, excluded)).encode()
-        command = ["/opt/java/bin/java", *self.java, f"-Dbacklot.journal={own.journal}"]
+        command = ["java", *self.java, f"-Dbacklot.journal={own.journal}"]
         command += ["-Dlog4j2.configurationFile=/db/lib/mirror-log.properties", "-Xss512k"]
         command += ["-XX:-UsePerfData", "-XX:+ExitOnOutOfMemoryError", "-Djava.io.tmpdir=/run/db"]
         command += ["-Dsun.net.inetaddr.ttl=10", "-Dsun.net.inetaddr.negative.ttl=0"]
-        command += ["-cp", "/opt/mirror/*", "Mirror", READY]
+        command += ["-cp", "/opt/backlot/mirror/*", "Mirror", READY]
         self.process = subprocess.Popen(command, stdin=subprocess.PIPE)
         self.task, self.started = task, monotonic()
         with self.process.stdin as pipe:

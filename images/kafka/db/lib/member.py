@@ -1,15 +1,15 @@
 """The verbs. Each call reads the current cluster state from the active controller."""
 
 import os
-import sys
-from time import sleep
+from time import monotonic, sleep
 
-from kafka import DATA, KEY, WORKER, Client, Refused, list_topics, uuid, volume
+from kafka import DATA, INVALID_CONFIG, INVALID_REQUEST, KEY, OWN_TOPIC_PREFIX, WORKER
+from kafka import Client, Refused, list_topics, session, uuid, uuid_bytes, volume
 from sdk import done, env, fail, holds, later, member_key, members, memory, pending
-from sdk import refuse, report, request, risk, run, secret, settings, wait_for_room, warn
+from sdk import refuse, request, risk, run, secret, settings, wait_for_room, warn
 
 SELF = int(env["DB_SELF_NUMERIC_ID"])
-RESTORED = env.get("DB_VOLUME_RESTORED") == "true"
+OFF_HEAP_BYTES = 192 << 20  # for the JVM, the verbs and the agent
 present = members()
 joined = [one for one in present if one["state"] in ("joined", "leaving") or one["number"] == SELF]
 brokers = {one["number"]: one["state"] for one in present if one["component"] == "data"}
@@ -28,7 +28,7 @@ def connect(among=contact_points, seconds=4):
         try:
             client = Client(one["name"], one["component"], seconds)
             quorum = client.quorum()
-            client.socket.settimeout(25)
+            client.seconds = 25
             return client, quorum
         except (OSError, Refused):
             pass
@@ -61,6 +61,7 @@ def role():
 def restart_outage(partitions):
     """Describes the topics that cannot serve all clients during a restart, if there are any."""
     topics = {topic for (topic, _), it in partitions if len(it["replicas"]) < 3}
+    topics = {it for it in topics if not it.startswith(OWN_TOPIC_PREFIX)}
     return topics and (
         f"A broker restart interrupts {list_topics(topics)}: partitions with replication factor 1 "
         "go offline, and those with factor 2 reject acks=all writes unless min.insync.replicas "
@@ -74,9 +75,20 @@ def default_factor():
 
 def warn_of_stale_default():
     """The active controller applies the default replication factor that it was started with."""
+    if settings().get("default.replication.factor"):
+        return
     with open("/run/db/server.properties", encoding="utf-8") as file:
         if f"default.replication.factor={default_factor()}\n" not in file:
             warn(f"Restart the database to make {default_factor()} the default replication factor.")
+
+
+def report(cluster, reason=None, message="", process="up"):
+    """Exits `health`. With a fixed heap, the operator must not lower the memory limit too far."""
+    heap = settings("restart")["heap"]
+    output = {"process": process, "cluster": cluster, "message": message}
+    output["ready"] = cluster in ("ok", "degraded", "partlyLost")
+    output["minimumMemoryBytes"] = heap and heap + OFF_HEAP_BYTES
+    done(output=output | {"reasons": [reason] if reason else []})
 
 
 def health():
@@ -138,14 +150,6 @@ def prepare():
         holds("existing" if env["DB_SELF_STATE"] in ("joined", "leaving") else "fresh")
     member_key(KEY)
     is_used = env["DB_VOLUME_STARTED"] == "true"
-    if RESTORED and env["DB_VOLUME_FOUNDED"] != "true":
-        from restore import WAITING, remove
-
-        # A restarting broker discards logs that it had not loaded yet. Starting over is safe,
-        # because no client has had access.
-        if os.path.exists(WAITING):
-            remove(DATA)
-            holds("fresh")
     if not os.path.exists(DATA):
         holds("unreadable" if is_used else "fresh")
     wait_for_room(DATA)  # Kafka deletes logs for which it cannot write an index
@@ -167,25 +171,36 @@ def prepare():
     holds("existing")
 
 
+def escape(value):
+    """Quotes a value for a Java properties file."""
+    text = str(value).encode("utf-16-be")
+    units = (int.from_bytes(text[at : at + 2], "big") for at in range(0, len(text), 2))
+    return "".join(chr(it) if 32 <= it < 127 and it != 92 else f"\\u{it:04x}" for it in units)
+
+
 def render():
     from hashlib import sha256
 
     from listeners import for_clients, properties
+    from replicas import FACTOR_KEYS
 
     limit, given = memory(320 << 20), settings("restart", "immutable", typed=False)
     # Brokers rely on the page cache. The JVM needs 130 MiB off-heap, and verbs and agent 32 MiB.
     usual = min(max(limit // 2 - (48 << 20), 112 << 20), 6 << 30) if limit else 512 << 20
     heap = int(given.pop("heap") or usual)
-    if limit:  # cap the value: rejecting it during a restart would take down a healthy member
-        heap = min(heap, limit - (192 << 20))
+    if limit and heap > limit - OFF_HEAP_BYTES:
+        why = f"heap must be at most the memory limit minus 192Mi, which is {(limit >> 20) - 192}Mi"
+        fail(20, "HeapTooLarge", f"{why}. Lower heap, or raise the memory limit")
     java = [f"-Xmx{heap >> 10}k", f"-Dlog4j2.level={given.pop('logLevel')}"]
     java += [f"-Dbacklot.app={env['DB_SECRETS']}/app"]
     java += [f"-Dbacklot.link={env['DB_SECRETS']}/link/password"]
+    # Config providers would let an administrator read files through dynamic settings.
+    java += ["-Dorg.apache.kafka.automatic.config.providers=none"]
     small = ["-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-XX:ReservedCodeCacheSize=64m"]
     java += small if heap < 512 << 20 else ["-XX:+UseG1GC"]
     if IS_MIRROR:
         argv = ["/usr/bin/python3", "-BES", "/db/lib/mirror.py", str(heap), *java]
-        done(output={"argv": argv, "env": {it: env[it] for it in ("DB_SECRETS", "DB_CLUSTER_UID")}})
+        done(output={"argv": argv, "env": {it: env[it] for it in ("DB_SECRETS", "PATH")}})
 
     client_listeners = for_clients() if IS_BROKER else {}
     ports = {name: port for name, (port, _) in client_listeners.items()}
@@ -206,12 +221,13 @@ def render():
         "advertised": ",".join(f"{name}://{it}" for name, it in addresses.items() if it),
         "protocols": ",".join([*protocols, "PEER:SSL", "CONTROLLER:SSL"]),
         "seeds": ",".join(f"{one['name']}:9093" for one in joined if one["number"] in voters),
-        "copies": default_factor(),
-        "cleaner": min(128 << 20, heap >> 5),
     }
+    defaults = dict.fromkeys(FACTOR_KEYS, default_factor())
+    defaults["log.cleaner.dedupe.buffer.size"] = min(128 << 20, heap >> 5)
+    given |= {key: it for key, it in defaults.items() if given.get(key) is None}
     given["broker.rack"] = env["DB_SELF_ZONE"] or None
     given |= properties(client_listeners)
-    lines = [f"{key}={value}\n" for key, value in given.items() if value is not None]
+    lines = [f"{key}={escape(value)}\n" for key, value in given.items() if value is not None]
     with open("/db/lib/server.properties", encoding="utf-8") as file:
         content = "".join(lines) + file.read() % values
 
@@ -223,23 +239,12 @@ def render():
 
 
 def found():
-    from accounts import set_passwords
-    from restore import ARRIVING, WAITING, BackupError, load, remove
+    from accounts import full_access, set_passwords
+    from acls import create_acls
+    from state import PROTECTION
 
     client, _ = connect()
-    if RESTORED:
-        try:
-            load(client, settings())
-        except BackupError as error:
-            fail(30, "RestoreFailed", str(error))
-    remove(ARRIVING, WAITING)  # left by an abandoned restore
-    # `app` has all permissions (2) on topics (2), groups (3) and transactions (5). On the cluster
-    # (4), it can create topics (5), describe (8, 10) and write idempotently (12).
-    who = {"pattern": 3, "principal": "User:app", "host": "*", "permission": 3}
-    rights = [(2, 2), (3, 2), (5, 2), (4, 5), (4, 8), (4, 10), (4, 12)]
-    names = {4: "kafka-cluster"}
-    acls = [{"kind": it, "name": names.get(it, "*"), "operation": may, **who} for it, may in rights]
-    client.call("CreateAcls", acls=acls)
+    create_acls(client, full_access("app") | {PROTECTION})
     if is_new := env["DB_VOLUME_FOUNDED"] != "true":
         set_passwords(client, {"app": secret("app")})
     done(is_new, {"engineId": volume()})
@@ -250,9 +255,9 @@ def join():
         done()
     client, quorum = connect()
     if IS_VOTER and volume() not in [vote["dir"] for vote in quorum["voters"]]:
-        address = [{"name": "CONTROLLER", "host": env["DB_SELF_NAME"], "port": 9093}]
-        voter = {"cluster": None, "id": SELF, "dir": volume(), "listeners": address}
-        client.call("AddRaftVoter", timeout=20000, **voter)
+        address = {"Name": "CONTROLLER", "Host": env["DB_SELF_NAME"], "Port": 9093}
+        voter = {"VoterID": SELF, "VoterDirectoryID": uuid_bytes(volume()), "Listeners": [address]}
+        client.call("AddRaftVoter", TimeoutMillis=20000, **voter)
         pending("adding the node to the controller quorum", 0.6)
     if IS_BROKER and SELF not in client.brokers():
         pending("waiting for the Kafka controller to unfence the broker", 0.9)
@@ -270,7 +275,7 @@ def remove_voter(client, quorum, number, volume):
                     f"of {len(others)} remaining voters are available"
                 )
                 refuse((f"node {number}", reason, "Recover the unavailable controllers first"))
-            client.call("RemoveRaftVoter", cluster=None, id=number, dir=vote["dir"])
+            client.call("RemoveRaftVoter", VoterID=number, VoterDirectoryID=uuid_bytes(vote["dir"]))
             pending("removing the node from the controller quorum", 0.9)
 
 
@@ -305,7 +310,7 @@ def forget():
         )
     remove_voter(client, quorum, number, env["DB_SUBJECT_ENGINE_ID"])
     if is_known := number in client.brokers(True):
-        client.call("UnregisterBroker", id=number)
+        client.call("UnregisterBroker", BrokerID=number)
     done(is_known)
 
 
@@ -320,7 +325,7 @@ def rebalance():
     # Brokers that have left stay registered until their server has stopped.
     stale_brokers = client.brokers(True).keys() - client.brokers().keys() - brokers.keys()
     for stale_broker in stale_brokers:
-        client.call("UnregisterBroker", id=stale_broker)
+        client.call("UnregisterBroker", BrokerID=stale_broker)
     done(stale_brokers)
 
 
@@ -377,22 +382,34 @@ def apply_settings(client):
     wanted, changed = settings("live", typed=False), False
     # Not a setting of Kafka: a restore reads it from its own request.
     image_settings = {"restore.keepExpired": wanted.pop("restore.keepExpired")}
-    default = {"kind": 4, "name": "", "keys": None}  # cluster-wide broker defaults
+    deadline = monotonic() + 15
     while True:
-        reply = client.call("DescribeConfigs", resources=[default], synonyms=False, docs=False)
-        values = {one["name"]: one["value"] for one in reply["results"][0]["configs"]}
-        values.pop("min.insync.replicas", None)  # set by Kafka itself
-        changes = [
-            {"name": key, "operation": int(value is None), "value": value}
-            for key, value in {**dict.fromkeys(values), **wanted}.items()
-            if value != values.get(key)
-        ]
-        if not changes:
+        values = {key: it["Value"] for key, it in client.configs("BROKER", [""])[""].items()}
+        # Other dynamic settings belong to administrators.
+        values = {key: it for key, it in values.items() if key in wanted}
+        if not (changes := {key: it for key, it in wanted.items() if it != values.get(key)}):
             return changed, values | image_settings
-        resources = [{**default, "configs": changes}]
-        client.call("IncrementalAlterConfigs", resources=resources, check=False)
+        if monotonic() > deadline:
+            later(f"this broker has not received the settings {', '.join(changes)} yet")
+        try:
+            client.alter_configs("BROKER", "", changes)
+        except Refused as error:
+            if error.code not in (INVALID_CONFIG, INVALID_REQUEST):
+                raise
+            fail(20, "InvalidSetting", f"Kafka rejected {', '.join(changes)}: {error}")
         changed = True
         sleep(0.1)
+
+
+def read_startup_settings(client):
+    """Returns the values of the user's other settings, and warns of those that Kafka ignores."""
+    configs = client.configs("BROKER", [str(SELF)])[str(SELF)]
+    keys = [key for key, it in settings("restart", typed=False).items() if it and key in configs]
+    # Kafka has no type for per-listener settings either.
+    unknown = [it for it in keys if configs[it]["ConfigType"] == "UNKNOWN"]
+    if unknown := [it for it in unknown if not it.startswith("listener.name.")]:
+        warn(f"Kafka ignores these unknown settings unless a plugin reads them: {unknown}.")
+    return {key: configs[key]["Value"] for key in keys}
 
 
 def reconfigure():
@@ -404,6 +421,7 @@ def reconfigure():
     # Apply settings first: the certificate check may need a higher connection limit.
     changed, values = apply_settings(client)
     is_new, certificate = reload_certificate(client)
+    values |= read_startup_settings(client)
     done(changed or is_new, {"values": values, "certificate": certificate})
 
 
@@ -415,7 +433,7 @@ def rotate_secret():
     """Sets the cluster-wide SCRAM password from any broker. PLAIN reads the secret files
     instead."""
     from accounts import set_passwords
-    from login import accepts_password
+    from listeners import accepts_password
 
     password = secret("app")
     if not IS_BROKER or env["DB_PARAM_PHASE"] == "add" or accepts_password(password):
@@ -493,33 +511,12 @@ def upgrade_step():
 
 
 def backup():
-    from backup import Source, BackupError, write
+    from backup import back_up
 
-    source = Source(connect, settings()["transaction.max.timeout.ms"] / 1000)
-    try:
-        position = write(source, sys.stdout.buffer)
-    except (BackupError, Refused, OSError) as error:
-        fail(30, "BackupFailed", str(error))
-    done(output={"position": position})
+    back_up()
 
 
 def restore():
-    from struct import error as TooShort
+    import backup
 
-    from restore import BackupError, finish, receive
-
-    if controllers:
-        why = (
-            "cannot restore into a Database with dedicated controllers. Restore without the "
-            "`controller` component"
-        )
-        fail(21, "RestoreUnsupported", why)
-    if env["DB_PARAM_PART"] not in ("backup", "end"):
-        fail(20, "UnknownPart", "Kafka backups have no log archive segments to restore")
-    try:
-        receive(sys.stdin.buffer) if env["DB_PARAM_PART"] == "backup" else finish()
-    except (BackupError, OSError) as error:
-        fail(30, "RestoreFailed", str(error))
-    except (LookupError, NameError, TooShort, TypeError, ValueError) as error:
-        fail(30, "RestoreFailed", f"the backup is corrupt: {error!r}")
-    done(True)
+    backup.restore()

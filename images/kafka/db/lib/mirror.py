@@ -1,6 +1,6 @@
 """The main process of the `mirror` component.
 
-It runs MirrorMaker while both its own role and the brokers' ACLs allow it. It serves verb requests
+It runs MirrorMaker while both its own role and the brokers' state allow it. It serves verb requests
 on a socket, and reads both clusters after each request so that the response is current."""
 
 import json
@@ -10,18 +10,13 @@ import socket
 import sys
 from contextlib import suppress
 from random import choice
-from struct import pack, unpack
 from time import monotonic, time
 
-from accounts import acls
-from backup import RecordsDeleted
 from continuity import Continuity, RolledBack, offset_key
-from journal import SEEDED, Cluster, key_of
+from journal import SEEDED, Cluster, RecordsDeleted, key_of
 from kafka import EARLIEST, KEY, LATEST, WORKER, Client, Refused
-from link import COPIES
 from maker import Maker, make_identity, password
 from sdk import member_key
-from stream import MARKER, BackupError
 
 FOLLOWS, PROMOTED, WHOLE, DIVERGED = map(key_of, ["follows", "promoted", "whole", "diverged"])
 TICK_SECONDS, RECENT_SECONDS, CONFIGS_SECONDS, STALLED_SECONDS = 2, 10, 30, 60
@@ -37,12 +32,7 @@ class Diverged(Exception):
 
 
 def dial(host):
-    client = Client(host, listener=(7446, False))
-    # SaslHandshake, which does not support the flexible encoding.
-    client.socket.sendall(pack(">ihhihh5s", 17, 17, 1, 0, -1, 5, b"PLAIN"))
-    client.read(*unpack(">i", client.read(4)))
-    client.call("SaslAuthenticate", text=f"\0link\0{password()}")
-    return client
+    return Client(host, port=7446, Mechanism="PLAIN", User="link", Password=password())
 
 
 def follow(own, peer, maker):
@@ -82,12 +72,7 @@ def sync_configs(own, peer):
     wanted = peer.configs_for(own, names)
     for name, values in own.configs(names).items():
         if values != wanted[name]:
-            changes = [
-                {"name": key, "operation": int(it is None), "value": it}
-                for key, it in (dict.fromkeys(values) | wanted[name]).items()
-            ]
-            topic = {"kind": 2, "name": name, "configs": changes}
-            own.client.call("IncrementalAlterConfigs", resources=[topic], check=False)
+            own.client.alter_configs("TOPIC", name, dict.fromkeys(values) | wanted[name])
 
 
 class Progress:
@@ -110,13 +95,13 @@ class Progress:
         since = now if is_first or now < self.measured + RECENT_SECONDS else self.measured
         for key in ends.keys() - moved:
             # MirrorMaker's offsets do not cover markers and aborted records at the end of a log.
-            rest = peer.batches(peer.topics[key[0]], key[1], self.passed[key], ends[key])
-            for _, it, is_aborted in rest if monotonic() < now + 1 else ():
-                if it.count and not (it.flags & MARKER or is_aborted):
-                    if is_first and it.newest > 0:
-                        since = min(since, now - time() + it.newest / 1000)
+            while self.passed[key] < ends[key] and monotonic() < now + 1:
+                record, following = peer.first_record(key, self.passed[key])
+                self.passed[key] = record["Offset"] if record else following
+                if record:
+                    if is_first and record["Timestamp"] > 0:
+                        since = min(since, now - time() + record["Timestamp"] / 1000)
                     break
-                self.passed[key] = it.first + it.span + 1
         if moved:
             self.arrived = now
         self.measured = now
@@ -153,7 +138,7 @@ class Worker:
         try:
             self.own = self.own or Cluster(self.link, Client(choice(self.hosts)), Client)
             self.own.refresh()
-            if COPIES not in acls(self.own.client) or self.own.journal not in self.own.topics:
+            if not self.own.state.read().get("copies") or self.own.journal not in self.own.topics:
                 self.maker.stop(0)
                 raise Refused("the brokers are not configured as a DatabaseLink replica yet")
             self.own.read()
@@ -177,7 +162,7 @@ class Worker:
                     "replica Database's data, so back it up first."
                 ),
             }
-        except (OSError, Refused, RecordsDeleted, BackupError) as error:
+        except (OSError, Refused, RecordsDeleted) as error:
             if monotonic() > self.reached_at + UNREACHABLE_SECONDS:
                 self.maker.stop(1)
             self.own, self.peer = self.own if waiting_for == "the source Database" else None, None

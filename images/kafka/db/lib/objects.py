@@ -2,55 +2,67 @@
 
 from time import monotonic, sleep
 
-from kafka import INTERNAL, LINK_TOPIC_PREFIX, Refused
+from kafka import TOPIC_SOURCE, UNKNOWN_TOPIC, Refused, is_internal
+from replicas import assignments, set_factor
 from sdk import env, fail, later
+from state import State
 
-TOPIC, SET, OWN, UNKNOWN, WAIT = 2, 0, 1, 3, 4000
+SHAPE = "partitions", "replicationFactor"  # not topic configs
+# Kafka's error codes for an invalid name, partition count, replication factor, config or request.
+INVALID = 17, 37, 38, 40, 42
 
 
 def read(client, name, keys):
-    if not (topic := client.topics().get(name)):
+    if not (topic := client.topics([name]).get(name)):
         return {"exists": False}
-    resources = [{"kind": TOPIC, "name": name, "keys": None}]
     try:
-        reply = client.call("DescribeConfigs", resources=resources, synonyms=False, docs=False)
+        configs = client.configs("TOPIC", [name])[name]
     except Refused as error:
-        if error.code != UNKNOWN:
+        if error.code != UNKNOWN_TOPIC:
             raise
         return {"exists": False}
     # Ignore inherited values, which change with the Database's settings.
-    own = [it for it in reply["results"][0]["configs"] if it["source"] == OWN]
-    values = {it["name"]: it["value"] for it in own} | {"partitions": str(len(topic["partitions"]))}
+    values = {key: it["Value"] for key, it in configs.items() if it["Source"] == TOPIC_SOURCE}
+    values["partitions"] = str(len(topic["partitions"]))
+    if "replicationFactor" in keys:
+        counts = {len(it) for key, it in assignments(client)[0].items() if key[0] == name}
+        values["replicationFactor"] = ",".join(map(str, sorted(counts)))
     named = {key: it for key, it in values.items() if key in keys}
     return {"exists": True, "id": topic["id"], "values": named}
 
 
 def apply(client, name, wanted, found):
-    count = int(wanted.get("partitions", -1))
-    configs = [{"name": key, "value": it} for key, it in wanted.items() if key != "partitions"]
+    count, factor = (int(wanted.get(key, -1)) for key in SHAPE)
+    configs = {key: it for key, it in wanted.items() if key not in SHAPE}
     if not found["exists"]:
-        topic = dict(name=name, partitions=count, copies=-1, assignments=[], configs=configs)
-        client.call("CreateTopics", topics=[topic], timeout=WAIT, check=False)
+        client.create_topic(name, count, factor, configs)
         return
-    # Change the partition count first, because Kafka may reject it.
+    # Validate first, so that a rejected declaration changes nothing.
+    client.alter_configs("TOPIC", name, configs, validate_only=True)
+    if factor > (available := len(client.brokers())):
+        why = f"topic {name} cannot have {factor} replicas with {available} available brokers"
+        fail(20, "TooFewBrokers", f"{why}. Add members or lower replicationFactor")
     if count > 0 and str(count) != found["values"]["partitions"]:
-        topic = {"name": name, "count": count, "assignments": None}
-        client.call("CreatePartitions", topics=[topic], timeout=WAIT, check=False)
-    resource = {"kind": TOPIC, "name": name, "configs": [it | {"operation": SET} for it in configs]}
-    client.call("IncrementalAlterConfigs", resources=[resource], check=False)
+        topics = [{"Topic": name, "Count": count}]
+        client.call("CreatePartitions", Topics=topics, TimeoutMillis=4000)
+    client.alter_configs("TOPIC", name, configs)
+
+
+def record_factor(client, found, factor):
+    """Keeps scaling from changing a declared factor that happens to equal the default."""
+    state, key = State(client), f"declared {found['id']}"
+    if state.read().get(key) != factor:
+        state.write({key: factor})
 
 
 def reconcile(client):
     """Returns whether anything changed, and the topic's state."""
     act, name, known = env["DB_PARAM_ACT"], env["DB_PARAM_NAME"], env.get("DB_PARAM_ID")
     wanted = dict(it.split("=", 1) for it in env.get("DB_PARAM_CONFIG", "").split())
-    normalized = name.replace(".", "_")  # in Kafka, names that differ only in . versus _ collide
-    if normalized in INTERNAL or normalized.startswith(LINK_TOPIC_PREFIX):
-        fail(
-            20,
-            "Reserved",
-            f"the name {name} is reserved for an internal topic. Choose another name",
-        )
+    factor = wanted.get("replicationFactor")
+    if is_internal(name.replace(".", "_")):  # names that differ only in . versus _ collide
+        why = f"the name {name} is reserved for an internal topic. Choose another name"
+        fail(20, "Reserved", why)
 
     def is_done(found):
         if act == "create":
@@ -59,19 +71,25 @@ def reconcile(client):
             return found["exists"] and wanted.items() <= found["values"].items()
         return act == "read" or not found["exists"] or found["id"] != known
 
-    if is_done(found := read(client, name, wanted)):
-        return False, found
-    if client.is_fenced():
-        later(
-            "this Database is read-only because of a DatabaseLink. Declare "
-            "the topic on the primary Database"
-        )
-    if act != "drop":
-        apply(client, name, wanted, found)
-    else:
-        client.call("DeleteTopics", topics=[{"name": None, "id": known}], timeout=WAIT)
-    # Wait for the change to reach this broker.
-    deadline = monotonic() + 2
-    while not is_done(found := read(client, name, wanted)) and monotonic() < deadline:
-        sleep(0.1)
-    return True, found
+    if changed := not is_done(found := read(client, name, wanted)):
+        if client.is_fenced():
+            later(
+                "this Database is read-only because of a DatabaseLink. Declare "
+                "the topic on the primary Database"
+            )
+        try:
+            client.delete_topic(known) if act == "drop" else apply(client, name, wanted, found)
+        except Refused as error:
+            if error.code not in INVALID:
+                raise
+            fail(20, "InvalidTopic", f"Kafka rejected topic {name}: {error}")
+        # Wait for the change to reach this broker.
+        deadline = monotonic() + 2
+        while not is_done(found := read(client, name, wanted)) and monotonic() < deadline:
+            if act == "apply" and factor and found["exists"]:
+                set_factor(client, name, int(factor))
+            sleep(0.1)
+    if act in ("create", "apply") and factor and is_done(found):
+        if found["values"]["replicationFactor"] == factor:
+            record_factor(client, found, int(factor))
+    return changed, found

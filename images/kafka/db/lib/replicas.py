@@ -1,70 +1,116 @@
 """Places replicas on brokers, and keeps each topic's replication factor.
 
-The default factor is three, or the number of brokers if that is smaller. Kafka does not record
-whether a topic was created with the default, so a topic that has the default factor follows it.
-While a topic may lack its factor (during moves, with too few brokers, or after a restore), it is
-recorded in the cluster's metadata, in the same way as the state of accounts.
+Unless default.replication.factor is set, the default factor is three, or the number of brokers if
+that is smaller. Kafka does not record whether a topic was created with the default, so a topic that
+has the default factor follows it, unless a DatabaseObject declares its factor. While a topic may
+lack its factor (during moves, with too few brokers, or after a restore), the state topic has it.
 """
 
 from collections import Counter
 
-from accounts import acls, change, note
-from kafka import INTERNAL, LINK_TOPIC_PREFIX, list_topics
-from sdk import env, later, pending, refuse, warn
+from kafka import by_topic, is_internal, list_topics
+from sdk import env, later, pending, refuse, settings, warn
+from state import State
 
 DEFAULT = 3
-PREFIX = "backlot replicas "
-CLUSTER = "default"  # key of the default factor at the last reassignment; other keys are topic ids
+FACTOR_SETTINGS = {
+    "__consumer_offsets": "offsets.topic.replication.factor",
+    "__transaction_state": "transaction.state.log.replication.factor",
+    "__share_group_state": "share.coordinator.state.topic.replication.factor",
+}
+FACTOR_KEYS = "default.replication.factor", *FACTOR_SETTINGS.values()
 
 
-def records(client):
-    """The ACLs that hold recorded factors, by key."""
-    own = (it for it in acls(client) if it == note("backlot", it.name))
-    return {it.name.split()[-2]: it for it in own if it.name.startswith(PREFIX)}
+def configured_factor(key):
+    value = settings(typed=False).get(key)
+    return int(value) if value else None
 
 
-def record(client, factors):
-    """Records replication factors by key."""
-    entries = [note("backlot", f"{PREFIX}{key} {factor}") for key, factor in factors.items()]
-    change(client, "CreateAcls", entries)
+def assignments(client):
+    """Returns each partition's replicas after running moves, and the partitions that are moving."""
+    listed = client.call("ListPartitionReassignments", TimeoutMillis=4000)["Topics"]
+    moving = {
+        (topic["Topic"], it["Partition"]): [
+            node for node in it["Replicas"] if node not in it["RemovingReplicas"]
+        ]
+        for topic in listed
+        for it in topic["Partitions"]
+    }
+    return {key: it["replicas"] for key, it in client.partitions().items()} | moving, moving.keys()
 
 
-def intended_factor(factor, broker_count):
-    """The factor that a topic should have when there are enough brokers."""
-    return DEFAULT if factor == min(DEFAULT, broker_count) else factor
+def move(client, targets):
+    entries = ((name, {"Partition": at, "Replicas": it}) for (name, at), it in targets.items())
+    if targets:
+        client.call("AlterPartitionAssignments", Topics=by_topic(entries), TimeoutMillis=4000)
 
 
-def wanted_factors(client, brokers, assignment):
-    """The factors by topic name. They are recorded first: a move adds replicas for a while."""
-    states, stored = Counter(brokers.values()), records(client)
-    recorded = {key: int(it.name.split()[-1]) for key, it in stored.items()}
-    staying = states["joined"]
-    default = min(DEFAULT, staying)
-    previous = recorded.get(CLUSTER, min(DEFAULT, staying + states["leaving"]))
-    factors, new = {}, {}
+def intended_factors(client, assignment=None, broker_count=None):
+    """Returns the factors that topics should have when there are enough brokers, by name."""
+    recorded, factors = State(client).read(), {}
+    assignment = assignment or assignments(client)[0]
+    default = recorded.get("default", min(DEFAULT, broker_count or len(client.brokers(True))))
+    if configured_factor("default.replication.factor"):
+        default = None
     for name, topic in client.topics().items():
         current = len(assignment.get((name, 0), []))
-        if name in INTERNAL or name.startswith(LINK_TOPIC_PREFIX):
-            factors[name] = DEFAULT
-        elif topic["id"] in recorded:
-            factors[name] = recorded[topic["id"]]
-        elif current:
-            factors[name] = new[topic["id"]] = intended_factor(current, previous)
-        is_chosen = factors.get(name, DEFAULT) != DEFAULT
-        if env["DB_VERB"] == "leave" and is_chosen and min(current, factors[name]) > staying:
-            reason = f"its replication factor is {current}, but only {staying} brokers would remain"
-            refuse(
-                (
-                    f"topic {name}",
-                    reason,
-                    "Keep more members, or delete the topic to discard its data",
-                )
-            )
-    record(client, new)
-    if recorded.get(CLUSTER) != default:
-        change(client, "DeleteAcls", [stored[CLUSTER]] if CLUSTER in stored else [])
-        record(client, {CLUSTER: default})
+        known = recorded.get(f"declared {topic['id']}") or recorded.get(f"factor {topic['id']}")
+        if is_internal(name):
+            factors[name] = name in FACTOR_SETTINGS and configured_factor(FACTOR_SETTINGS[name])
+            factors[name] = factors[name] or DEFAULT
+        elif known or current:
+            factors[name] = known or (DEFAULT if current == default else current)
     return factors
+
+
+def check_leave(client, state, factors, assignment, staying):
+    """Refuses to go below a factor that a user has chosen."""
+    declared = state.section("declared")
+    for key in FACTOR_KEYS:
+        if (configured_factor(key) or 0) > staying:
+            reason = f"it is {configured_factor(key)}, but only {staying} brokers would remain"
+            refuse((f"setting {key}", reason, "Keep more members, or lower the setting"))
+    for name, topic in client.topics().items():
+        current = len(assignment.get((name, 0), []))
+        is_chosen = factors.get(name, DEFAULT) != DEFAULT or topic["id"] in declared
+        if is_chosen and min(current, factors.get(name, 0)) > staying:
+            reason = f"its replication factor is {current}, but only {staying} brokers would remain"
+            hint = "Keep more members, or lower the topic's replication factor"
+            refuse((f"topic {name}", reason, hint))
+
+
+def wanted_factors(client, state, brokers, assignment):
+    """The factors by topic name. They are recorded first: a move adds replicas for a while."""
+    states = Counter(brokers.values())
+    factors = intended_factors(client, assignment, states["joined"] + states["leaving"])
+    if env["DB_VERB"] == "leave":
+        check_leave(client, state, factors, assignment, states["joined"])
+    stored, topics = state.read(), client.topics()
+    new = {
+        f"factor {topic['id']}": factors[name]
+        for name, topic in topics.items()
+        if name in factors and not is_internal(name)
+    }
+    new["default"] = min(DEFAULT, states["joined"])
+    state.write({key: it for key, it in new.items() if stored.get(key) != it})
+    return factors
+
+
+def set_factor(client, name, factor):
+    """Starts adding or removing replicas of one topic. Existing replicas stay where they are."""
+    now, _ = assignments(client)
+    racks = {number: one["rack"] for number, one in client.brokers().items()}
+    load, targets = Counter(node for nodes in now.values() for node in nodes), {}
+    for key, old in now.items():
+        if key[0] == name and len(old) != factor:
+            # An unavailable broker is dropped first.
+            new = sorted(old, key=lambda node: node not in racks)[:factor]
+            while len(new) < factor and (free := racks.keys() - set(new)):
+                used = [racks.get(node) for node in new]
+                new.append(min(free, key=lambda node: (used.count(racks[node]), load[node])))
+                load[new[-1]] += 1
+            targets[key] = new
+    move(client, targets)
 
 
 def reassign(client, brokers):
@@ -78,12 +124,8 @@ def reassign(client, brokers):
             f"{sorted(stay - racks.keys())}",
             10,
         )
-    listed = client.call("ListPartitionReassignments", timeout=10000, topics=None)["topics"]
-    moving = {(topic["name"], it["index"]): it for topic in listed for it in topic["partitions"]}
-    now = {key: it["replicas"] for key, it in client.partitions().items()}
-    for key, it in moving.items():
-        now[key] = [node for node in it["replicas"] if node not in it["removing"]]
-    factors = wanted_factors(client, brokers, now)
+    (now, moving), state = assignments(client), State(client)
+    factors = wanted_factors(client, state, brokers, now)
     load = Counter(node for nodes in now.values() for node in nodes)
     leaders = Counter(nodes[0] for nodes in now.values())
     steps = {}
@@ -99,16 +141,14 @@ def reassign(client, brokers):
         load.update(new)
         leaders.update(new[:1])
         if set(new) != set(old) or new[0] != old[0]:
-            steps[key] = {"index": key[1], "replicas": new}
+            steps[key] = new
     # A broker's metadata can still list the extra replicas of a move that has just ended.
     before = {key: len(now[key][: factors.get(key[0])]) for key in steps}
-    if resized := {key[0] for key, it in steps.items() if len(it["replicas"]) != before[key]}:
+    if resized := {key[0] for key, it in steps.items() if len(it) != before[key]}:
         warn(f"Adjusting the replication factor of {list_topics(resized)} to the broker count.")
-    free = max(0, 20 - len(moving.keys() - steps.keys()))  # limits concurrent reassignments
-    topics = [{"name": key[0], "partitions": [step]} for key, step in steps.items()][:free]
-    if topics:
-        client.call("AlterPartitionReassignments", timeout=20000, topics=topics)
-    if left := len(steps.keys() | moving.keys()):
+    free = max(0, 20 - len(moving - steps.keys()))  # limits concurrent reassignments
+    move(client, dict(list(steps.items())[:free]))
+    if left := len(steps.keys() | moving):
         pending(f"{left} partitions remain to be reassigned")
     if len(stay) >= max([DEFAULT, *factors.values()]):
-        change(client, "DeleteAcls", [it for key, it in records(client).items() if key != CLUSTER])
+        state.write({f"factor {it}": None for it in state.section("factor")})

@@ -1,0 +1,343 @@
+package main
+
+import (
+	"bufio"
+	"cmp"
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"math"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+const flushBytes = 900 << 10
+
+// While a topic is loaded, it accepts every record unchanged and deletes none.
+var loadingConfigs = map[string]string{
+	"cleanup.policy": "delete", "retention.ms": "-1", "retention.bytes": "-1",
+	"max.message.bytes":               strconv.Itoa(math.MaxInt32),
+	"message.timestamp.type":          "CreateTime",
+	"message.timestamp.before.max.ms": strconv.Itoa(math.MaxInt64),
+	"message.timestamp.after.max.ms":  strconv.Itoa(math.MaxInt64),
+}
+
+// Indexed by the codec's number in a record batch.
+var codecs = []kgo.CompressionCodec{
+	kgo.NoCompression(), kgo.GzipCompression(), kgo.SnappyCompression(), kgo.Lz4Compression(),
+	kgo.ZstdCompression(),
+}
+
+type restoredPartition struct {
+	partitionKey
+	number int64
+	// The number of records, and the source's offset after the last one.
+	count, sourceEnd int64
+	commits          []*groupOffset
+}
+
+// A gap is a record whose offset at the source does not follow that of the previous record.
+type gap struct{ Partition, SourceOffset, Offset int64 }
+
+// A loader produces the records of a backup into a running cluster. Kafka assigns new offsets, so
+// the offsets of consumer groups are translated.
+type loader struct {
+	admin   *kadm.Client
+	options struct {
+		Brokers     int
+		KeepExpired bool
+		// The retention settings that topics inherit from this cluster's spec.config.
+		Retention map[string]string
+	}
+	topics map[string]topicInfo
+	// The timestamp of each topic's oldest record.
+	oldest     map[string]int64
+	partitions map[partitionKey]*restoredPartition
+	current    *restoredPartition
+	// Every transaction leaves a gap, so there can be too many for memory.
+	gaps *bufio.Writer
+
+	producers map[byte]*kgo.Client
+	codec     byte
+	buffered  int
+	failure   *kgo.FirstErrPromise
+}
+
+func restore() error {
+	client, err := newLocalClient()
+	if err != nil {
+		return err
+	}
+	gapFile, err := os.CreateTemp("/data", "restore-offsets")
+	if err != nil {
+		return err
+	}
+	os.Remove(gapFile.Name())
+	l := &loader{
+		admin: kadm.NewClient(client), gaps: bufio.NewWriter(gapFile),
+		topics: map[string]topicInfo{}, oldest: map[string]int64{},
+		partitions: map[partitionKey]*restoredPartition{}, producers: map[byte]*kgo.Client{},
+		failure: &kgo.FirstErrPromise{},
+	}
+	if err := readOptions(&l.options); err != nil {
+		return err
+	}
+	if err := readFrames(os.Stdin, l.load); err != nil {
+		return err
+	}
+	if err := errors.Join(l.flush(), l.gaps.Flush()); err != nil {
+		return err
+	}
+	if err := retry(l.verifyEnds); err != nil {
+		return err
+	}
+	if err := l.commitOffsets(io.NewSectionReader(gapFile, 0, math.MaxInt64)); err != nil {
+		return err
+	}
+	factors, expired := map[string]int{}, []string{}
+	for name, topic := range l.topics {
+		var hasExpired bool
+		err := retry(func() (err error) { hasExpired, err = l.configure(topic); return err })
+		if err != nil {
+			return fmt.Errorf("cannot restore the settings of topic %s: %w", name, err)
+		}
+		if factors[name] = topic.Factor; hasExpired {
+			expired = append(expired, name)
+		}
+	}
+	return writeResult(map[string]any{"Factors": factors, "Expired": expired})
+}
+
+func (l *loader) load(kind byte, content []byte) error {
+	switch kind {
+	case topicFrame:
+		var topic topicInfo
+		if json.Unmarshal(content, &topic) != nil || strings.HasPrefix(topic.Name, "__backlot_") {
+			return errCorrupt
+		}
+		if err := retry(func() error { return l.createTopic(topic) }); err != nil {
+			return fmt.Errorf("cannot create topic %s: %w", topic.Name, err)
+		}
+		l.topics[topic.Name] = topic
+		for index := range int32(topic.Partitions) {
+			if key := (partitionKey{topic.Name, index}); l.partitions[key] == nil {
+				number := int64(len(l.partitions))
+				l.partitions[key] = &restoredPartition{partitionKey: key, number: number}
+			}
+		}
+		return nil
+	case partitionFrame:
+		var key partitionKey
+		if json.Unmarshal(content, &key) != nil || l.partitions[key] == nil {
+			return errCorrupt
+		}
+		l.current = l.partitions[key]
+		return l.useCodec(0)
+	case recordFrame:
+		return l.produce(content)
+	case commitFrame:
+		var commit groupOffset
+		if json.Unmarshal(content, &commit) != nil || l.partitions[commit.partitionKey] == nil {
+			return errCorrupt
+		}
+		partition := l.partitions[commit.partitionKey]
+		partition.commits = append(partition.commits, &commit)
+		return nil
+	}
+	return errCorrupt
+}
+
+// createTopic creates a topic, or adds the partitions that it gained during the backup.
+func (l *loader) createTopic(topic topicInfo) error {
+	configs := map[string]*string{}
+	for key, value := range loadingConfigs {
+		configs[key] = &value
+	}
+	factor := int16(min(topic.Factor, l.options.Brokers))
+	_, err := l.admin.CreateTopic(background, int32(topic.Partitions), factor, configs, topic.Name)
+	if err != nil && !errors.Is(err, kerr.TopicAlreadyExists) {
+		return err
+	}
+	known := l.topics[topic.Name].Partitions
+	if known == 0 || known == topic.Partitions {
+		return nil
+	}
+	results, err := l.admin.UpdatePartitions(background, topic.Partitions, topic.Name)
+	if err = cmp.Or(err, results.Error()); err != nil && !errors.Is(err, kerr.InvalidPartitions) {
+		return err
+	}
+	// New producers see the new partitions.
+	if err := l.flush(); err != nil {
+		return permanent{err}
+	}
+	for _, producer := range l.producers {
+		producer.Close()
+	}
+	clear(l.producers)
+	time.Sleep(time.Second)
+	return nil
+}
+
+// useCodec selects a producer. The previous one is flushed to preserve the order of records.
+func (l *loader) useCodec(codec byte) (err error) {
+	if codec != l.codec {
+		err, l.codec = l.flush(), codec
+	}
+	return err
+}
+
+func (l *loader) produce(content []byte) error {
+	record, codec, err := decodeRecord(content)
+	partition := l.current
+	if err != nil || partition == nil || record.Offset < partition.sourceEnd {
+		return errCorrupt
+	}
+	// Consumers may lack other codecs, so a partition keeps the first one that it used.
+	if l.codec == 0 && int(codec) < len(codecs) {
+		if err := l.useCodec(codec); err != nil {
+			return err
+		}
+	}
+	if l.producers[l.codec] == nil {
+		l.producers[l.codec], err = newLocalClient(
+			kgo.ProducerBatchCompression(codecs[l.codec]),
+			kgo.ProducerBatchMaxBytes(maxFrameBytes+1<<20),
+			kgo.RecordDeliveryTimeout(retryTimeout), kgo.UnknownTopicRetries(-1))
+		if err != nil {
+			return err
+		}
+	}
+	if record.Offset != partition.sourceEnd || partition.count == 0 {
+		binary.Write(l.gaps, binary.BigEndian, gap{partition.number, record.Offset, partition.count})
+	}
+	partition.count, partition.sourceEnd = partition.count+1, record.Offset+1
+	if millis := record.Timestamp.UnixMilli(); millis > 0 {
+		l.oldest[partition.Topic] = min(millis, cmp.Or(l.oldest[partition.Topic], millis))
+	}
+	if l.buffered += len(content); l.buffered > flushBytes {
+		if err := l.flush(); err != nil {
+			return err
+		}
+		l.buffered = len(content)
+	}
+	record.Topic, record.Partition = partition.Topic, partition.Partition
+	l.producers[l.codec].Produce(background, record, l.failure.Promise())
+	return nil
+}
+
+func (l *loader) flush() error {
+	if producer := l.producers[l.codec]; producer != nil {
+		producer.Flush(background)
+	}
+	l.buffered = 0
+	if err := l.failure.Err(); err != nil {
+		return fmt.Errorf("cannot write the restored records: %w", err)
+	}
+	return nil
+}
+
+func (l *loader) verifyEnds() error {
+	ends, err := l.admin.ListEndOffsets(background, slices.Collect(maps.Keys(l.topics))...)
+	for key, partition := range l.partitions {
+		end, ok := ends.Lookup(key.Topic, key.Partition)
+		if !ok || end.Err != nil {
+			return fmt.Errorf("cannot verify partition %d of topic %s: %w",
+				key.Partition, key.Topic, cmp.Or(end.Err, err, error(kerr.LeaderNotAvailable)))
+		}
+		if end.Offset != partition.count {
+			return fmt.Errorf("the restored partition %d of topic %s has %d records instead of %d",
+				key.Partition, key.Topic, end.Offset, partition.count)
+		}
+	}
+	return nil
+}
+
+// commitOffsets moves each group to the first restored record that it had not consumed.
+func (l *loader) commitOffsets(gapFile io.Reader) error {
+	byNumber, translated := map[int64]*restoredPartition{}, map[*groupOffset]int64{}
+	for _, partition := range l.partitions {
+		byNumber[partition.number] = partition
+	}
+	for input := bufio.NewReader(gapFile); ; {
+		var next gap
+		if err := binary.Read(input, binary.BigEndian, &next); err == io.EOF {
+			break
+		} else if err != nil {
+			return err
+		}
+		for _, commit := range byNumber[next.Partition].commits {
+			if distance := commit.Offset - next.SourceOffset; distance >= 0 {
+				translated[commit] = next.Offset + distance
+			} else {
+				translated[commit] = min(translated[commit], next.Offset)
+			}
+		}
+	}
+	groups := map[string]kadm.Offsets{}
+	for _, partition := range l.partitions {
+		for _, commit := range partition.commits {
+			offsets := groups[commit.Group]
+			offsets.Add(kadm.Offset{
+				Topic: commit.Topic, Partition: commit.Partition, Metadata: commit.Metadata,
+				At: min(translated[commit], partition.count), LeaderEpoch: -1,
+			})
+			groups[commit.Group] = offsets
+		}
+	}
+	for group, offsets := range groups {
+		err := retry(func() error { return l.admin.CommitAllOffsets(background, group, offsets) })
+		if err != nil {
+			return fmt.Errorf("cannot restore the offsets of consumer group %q: %w", group, err)
+		}
+	}
+	return nil
+}
+
+// configure replaces loadingConfigs with the topic's own settings. It adds the source's retention
+// unless this cluster sets one. It reports whether retention will delete restored records.
+func (l *loader) configure(topic topicInfo) (hasExpired bool, err error) {
+	wanted, effective := map[string]string{}, map[string]string{}
+	maps.Copy(wanted, topic.Configs)
+	maps.Copy(effective, l.options.Retention)
+	for key, value := range topic.Inherited {
+		if _, isSet := effective[key]; !isSet {
+			wanted[key] = value
+		}
+	}
+	if l.options.KeepExpired {
+		wanted["retention.ms"] = "-1"
+	}
+	var changes []kadm.AlterConfig
+	for key, value := range wanted {
+		changes = append(changes, kadm.AlterConfig{Op: kadm.SetConfig, Name: key, Value: &value})
+	}
+	for key := range loadingConfigs {
+		if _, isWanted := wanted[key]; !isWanted {
+			changes = append(changes, kadm.AlterConfig{Op: kadm.DeleteConfig, Name: key})
+		}
+	}
+	results, err := l.admin.AlterTopicConfigs(background, changes, topic.Name)
+	for _, result := range results {
+		if result.Err != nil {
+			err = fmt.Errorf("%w %s", result.Err, result.ErrMessage)
+		}
+	}
+	maps.Copy(effective, wanted)
+	retention, unset := strconv.ParseInt(effective["retention.ms"], 10, 64)
+	if unset != nil {
+		retention = (7 * 24 * time.Hour).Milliseconds()
+	}
+	oldest := l.oldest[topic.Name]
+	deletes := strings.Contains(cmp.Or(effective["cleanup.policy"], "delete"), "delete")
+	return deletes && oldest > 0 && retention >= 0 && retention < time.Now().UnixMilli()-oldest, err
+}

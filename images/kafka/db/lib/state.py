@@ -1,0 +1,76 @@
+"""The image's cluster-wide state: JSON values in a compacted topic that only members can access.
+
+user NAME      a SCRAM user of an account, and a keyed digest of its password
+view UID       the generation of the cluster view from which accounts were last applied
+factor ID      a topic's replication factor while it may have another number of replicas
+declared ID    a topic's replication factor from its DatabaseObject
+default        the default replication factor at the last reassignment
+link ID        the newest epoch and role of a link
+copies         whether the mirror's worker may replicate
+copied         whether it has replicated since clients last wrote
+restore        the progress of a restore
+"""
+
+import json
+from time import monotonic, sleep
+
+from acls import Acl, create_acls
+from kafka import TOPIC_EXISTS, Client, Refused
+
+TOPIC = "__backlot_state"
+# Replicas must be restorable while only one is in sync, and that needs a write to this topic.
+CONFIGS = {"min.insync.replicas": "1", "flush.messages": "1", "cleanup.policy": "compact"}
+CONFIGS |= dict.fromkeys(["segment.bytes", "max.message.bytes"], str(1 << 20))
+PROTECTION = Acl("TOPIC", TOPIC, "LITERAL", "User:*", "*", "ALL", "DENY")
+LEADER_SECONDS = 3
+
+
+class State:
+    def __init__(self, client):
+        self.client, self.leader = client, None
+        self.records, self.next = {}, None
+
+    def read(self):
+        """Returns the current values by key. Waits briefly for a leader election."""
+        deadline = monotonic() + LEADER_SECONDS
+        while True:
+            try:
+                self.refresh()
+                return {key: json.loads(it) for key, it in self.records.items() if it}
+            except (OSError, Refused) as error:
+                self.leader = None
+                if monotonic() > deadline:
+                    raise ConnectionError(f"cannot read topic {TOPIC}: {error}") from None
+                sleep(0.2)
+
+    def refresh(self):
+        if not (topic := self.client.topics([TOPIC]).get(TOPIC)):
+            return
+        if not self.leader:
+            broker = self.client.brokers().get(topic["partitions"][0]["leader"])
+            if not broker:
+                raise Refused("it has no leader")
+            self.leader = Client(broker["host"])
+        self.next = self.leader.read_table(TOPIC, topic["id"], self.records, self.next)
+
+    def section(self, kind):
+        """Returns the values whose keys are `kind NAME`, by name."""
+        pairs = ((key.partition(" "), value) for key, value in self.read().items())
+        return {name: value for (prefix, _, name), value in pairs if prefix == kind}
+
+    def write(self, values):
+        """Writes the values in order. The value None removes a key."""
+        if not values:
+            return
+        if not self.client.topics([TOPIC]):
+            self.create_topic()
+        records = [(key, "" if it is None else json.dumps(it)) for key, it in values.items()]
+        self.client.call("Append", Topic=TOPIC, Records=records)
+
+    def create_topic(self):
+        create_acls(self.client, [PROTECTION])
+        try:
+            self.client.create_topic(TOPIC, 1, min(3, len(self.client.brokers())), CONFIGS)
+        except Refused as error:
+            if error.code != TOPIC_EXISTS:
+                raise
