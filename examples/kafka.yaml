@@ -6,6 +6,6 @@ metadata:
   name: events
 spec:
   className: kafka
-  members: 3 # 1 to 9
+  members: 3 # 1 to 99
   resources: {limits: {memory: 384Mi}} # The minimum is 320Mi.
   storage: {size: 5Gi}

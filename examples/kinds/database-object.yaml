@@ -8,5 +8,6 @@ spec:
   type: topic # List the types with `kubectl backlot explain kafka`.
   config:
     partitions: 12 # Can only be increased.
+    replicationFactor: 3
     retention.ms: 604800000 # Records older than seven days are deleted.
   deletionPolicy: Retain # With Delete, deleting this resource drops the topic and its data.

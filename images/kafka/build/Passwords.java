@@ -57,7 +57,8 @@ public class Passwords implements AuthenticateCallbackHandler {
   }
 
   @Override
-  public void configure(Map<String, ?> configs, String mechanism, List<AppConfigurationEntry> jaas) {}
+  public void configure(
+      Map<String, ?> configs, String mechanism, List<AppConfigurationEntry> jaas) {}
 
   @Override
   public void close() {}

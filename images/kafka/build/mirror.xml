@@ -6,5 +6,7 @@
       <artifactId>connect-mirror</artifactId><version>4.3.2</version></dependency>
     <dependency><groupId>io.prometheus.jmx</groupId>
       <artifactId>jmx_prometheus_javaagent</artifactId><version>1.0.1</version></dependency>
+    <dependency><groupId>org.apache.logging.log4j</groupId>
+      <artifactId>log4j-slf4j-impl</artifactId><version>2.25.5</version></dependency>
   </dependencies>
 </project>

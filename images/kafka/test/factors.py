@@ -5,15 +5,33 @@ import sys
 import tempfile
 
 scratch = tempfile.TemporaryDirectory()
-os.environ.update(DB_CLUSTER_UID="uid", DB_RESULT=f"{scratch.name}/result")
+os.environ.update(DB_RESULT=f"{scratch.name}/result")
 sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)) + "/../db/lib")
-from accounts import Acl
-from replicas import reassign, record
+import replicas
+from replicas import reassign
+from state import State
+
+settings = {}
+replicas.settings = lambda typed: settings
+
+
+class Records(State):
+    def __init__(self, cluster):
+        self.values = cluster.state
+
+    def read(self):
+        return {key: it for key, it in self.values.items() if it is not None}
+
+    def write(self, values):
+        self.values.update(values)
+
+
+replicas.State = Records
 
 
 class Cluster:
-    def __init__(self, size, *factors):
-        self.size, self.acls = size, set()
+    def __init__(self, size, *factors, **state):
+        self.size, self.state = size, state
         self.replicas = {f"t{index}": list(range(it)) for index, it in enumerate(factors)}
         self.scale(size)
 
@@ -26,12 +44,10 @@ class Cluster:
     def partitions(self):
         return {(name, 0): {"replicas": it} for name, it in self.replicas.items()}
 
-    def call(self, api, acls=(), topics=None, **_):
-        entries = {Acl(**it) for it in acls}
-        self.acls = self.acls - entries if api == "DeleteAcls" else self.acls | entries
-        self.replicas |= {it["name"]: it["partitions"][0]["replicas"] for it in topics or []}
-        listed = [it._asdict() | {"acls": [dict(zip(it._fields[3:], it[3:]))]} for it in self.acls]
-        return {"topics": [], "resources": listed}
+    def call(self, _, **request):
+        for topic in request.get("Topics", []):
+            self.replicas[topic["Topic"]] = topic["Partitions"][0]["Replicas"]
+        return {"Topics": []}
 
     def scale(self, size, verb="rebalance"):
         """Returns the factors afterwards, or the result of a refusal."""
@@ -59,8 +75,14 @@ assert cluster.scale(3) == [1, 2, 3], "and replaced"
 default = Cluster(1, 1)
 assert [default.scale(3), default.scale(1, "leave"), default.scale(5)] == [[3], [1], [3]]
 
-restored = Cluster(1, 1, 1, 1)
-restored.acls.clear()  # a restore records the factors before the first rebalance
-record(restored, {"t0": 1, "t1": 2, "t2": 5})
+restored = Cluster(1, 1, 1, 1, **{"factor t0": 1, "factor t1": 2, "factor t2": 5})
 assert [restored.scale(3), restored.scale(5)] == [[1, 2, 3], [1, 2, 5]]
-assert len(restored.acls) == 1, "only the default remains recorded"
+assert Records(restored).read().keys() == {"default"}
+
+assert Cluster(1, 1, **{"declared t0": 1}).scale(3) == [1]
+assert "its replication factor is 3" in Cluster(3, 3, **{"declared t0": 3}).scale(2, "leave")
+
+settings["default.replication.factor"] = "2"
+configured = Cluster(2, 2)
+assert configured.scale(3) == [2]
+assert "setting default.replication.factor" in configured.scale(1, "leave")

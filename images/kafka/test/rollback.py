@@ -8,10 +8,10 @@ from contextlib import suppress
 from time import monotonic, sleep
 
 import mirror
-from continuity import is_same_batch
-from journal import SEEDED, Cluster, batch_of, key_of
-from kafka import Client, Refused
-from stream import head
+from continuity import is_same_record
+from journal import SEEDED, Cluster, key_of
+from kafka import LATEST, Client, Refused
+from state import State
 
 LINK = {"id": "rollback", "role": "Mirror", "include": ["orders"]}
 CONNECTOR = "records-0"
@@ -43,8 +43,7 @@ def retry(action):
 def replace_source(*values):
     cluster.delete(cluster.selected)
     sleep(2)
-    topic = dict(name="orders", partitions=1, copies=3, assignments=[], configs=[])
-    cluster.client.call("CreateTopics", topics=[topic], timeout=15000, check=False)
+    cluster.client.create_topic("orders", 1, min(3, len(cluster.brokers)), {})
     for value in values:
         produce(value)
     notes = {key_of("id", of=CONNECTOR, topic="orders"): cluster.topics["orders"]["id"]}
@@ -52,9 +51,8 @@ def replace_source(*values):
 
 
 def produce(value):
-    topics = [{"name": "orders", "partitions": [{"index": 0, "records": batch_of([(b"", value)])}]}]
-    request = dict(transaction=None, acks=-1, timeout=3000, topics=topics)
-    retry(lambda: cluster.leader(("orders", 0)).call("Produce", **request))
+    retry(lambda: Client(seconds=10).call("Append", Topic="orders", Records=[["key", value]]))
+    retry(lambda: cluster.offsets([("orders", 0)], LATEST))
 
 
 def start_worker(expected_flow):
@@ -83,17 +81,14 @@ def unreachable(_):
 
 
 # Compaction is not a rollback.
-saved = head(batch_of([(b"a", b"1"), (b"b", b"2")]))
-assert not is_same_batch(saved, saved._replace(crc=0))
-assert not is_same_batch(saved, saved._replace(crc=0, count=1, span=0))
-assert is_same_batch(saved, saved._replace(crc=0, count=1))
-assert is_same_batch(saved, saved._replace(crc=0, flags=saved.flags | 64))
-assert is_same_batch(saved, saved._replace(crc=0, first=2))
+saved = {"Offset": 1, "Digest": "a"}
+assert not is_same_record(saved, {"Offset": 1, "Digest": "b"})
+assert is_same_record(saved, {"Offset": 2, "Digest": "b"})
 
-mirror.dial, mirror.acls = Client, lambda _: {mirror.COPIES}
+mirror.dial, State.read = Client, lambda _: {"copies": True}
 cluster = Cluster(LINK, Client(seconds=20), Client)
 cluster.create_journal()
-replace_source(b"first", b"second")
+replace_source("first", "second")
 cluster.write({mirror.FOLLOWS: SEEDED, mirror.offset_key(CONNECTOR, "orders", 0): 1})
 start_worker("Replicating")
 restarted = start_worker("Replicating")
@@ -112,13 +107,13 @@ partial = start_worker("Stalled")
 assert partial.maker.task == (CONNECTOR, ["orders"])
 assert partial.progress.configured > 0, "topic configurations were not copied"
 mirror.dial, partial.peer.client = Client, Client()
-replace_source(b"first", b"other")
+replace_source("first", "other")
 assert partial.tend()["flow"] == "Diverged"
 
 # Producers have reached the copied offset again.
-replace_source(b"first", b"other")
+replace_source("first", "other")
 start_worker("Diverged")
-replace_source(b"first")
+replace_source("first")
 start_worker("Diverged")
 
 # MirrorMaker does not run when an unreachable source returns.

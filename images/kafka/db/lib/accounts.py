@@ -59,7 +59,9 @@ def full_access(user, *cluster_operations):
     rights = [(kind, "*", "ALL") for kind in ("TOPIC", "GROUP", "TRANSACTIONAL_ID")]
     operations = "CREATE", "DESCRIBE", "DESCRIBE_CONFIGS", "IDEMPOTENT_WRITE", *cluster_operations
     rights += [("CLUSTER", CLUSTER_NAME, it) for it in operations]
-    return {Acl(kind, name, "LITERAL", f"User:{user}", "*", it, "ALLOW") for kind, name, it in rights}
+    return {
+        Acl(kind, name, "LITERAL", f"User:{user}", "*", it, "ALLOW") for kind, name, it in rights
+    }
 
 
 def granted(user, grant):
@@ -83,7 +85,8 @@ def granted(user, grant):
     # Kafka creates them on demand, which fails if an existing name differs only in . versus _.
     reserved_prefixes = ("__", "_.", "._", "..") if access == "Own" else ()
     return entries | {
-        Acl("TOPIC", it, "PREFIXED", f"User:{user}", "*", "CREATE", "DENY") for it in reserved_prefixes
+        Acl("TOPIC", it, "PREFIXED", f"User:{user}", "*", "CREATE", "DENY")
+        for it in reserved_prefixes
     }
 
 

@@ -48,7 +48,8 @@ def load(client, state):
     while application_topics(client):
         sleep(0.2)
     options = {"Brokers": len(client.brokers(True)), "Retention": client.cluster_retention()}
-    summary = transfer("restore", options | {"KeepExpired": settings()["restore.keepExpired"]})
+    options["KeepExpired"] = settings(typed=False)["restore.keepExpired"] == "true"
+    summary = transfer("restore", options)
     ids = application_topics(client)
     factors = {f"factor {ids[name]}": it for name, it in summary["Factors"].items()}
     state.write(factors | {"restore": {"phase": "loaded", "expired": summary["Expired"]}})

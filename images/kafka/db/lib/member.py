@@ -75,7 +75,7 @@ def default_factor():
 
 def warn_of_stale_default():
     """The active controller applies the default replication factor that it was started with."""
-    if settings().get("default.replication.factor"):
+    if settings(typed=False).get("default.replication.factor"):
         return
     with open("/run/db/server.properties", encoding="utf-8") as file:
         if f"default.replication.factor={default_factor()}\n" not in file:
@@ -84,10 +84,10 @@ def warn_of_stale_default():
 
 def report(cluster, reason=None, message="", process="up"):
     """Exits `health`. With a fixed heap, the operator must not lower the memory limit too far."""
-    heap = settings("restart")["heap"]
+    heap = settings(typed=False)["heap"]
     output = {"process": process, "cluster": cluster, "message": message}
     output["ready"] = cluster in ("ok", "degraded", "partlyLost")
-    output["minimumMemoryBytes"] = heap and heap + OFF_HEAP_BYTES
+    output["minimumMemoryBytes"] = heap and int(heap) + OFF_HEAP_BYTES
     done(output=output | {"reasons": [reason] if reason else []})
 
 
@@ -408,7 +408,8 @@ def read_startup_settings(client):
     # Kafka has no type for per-listener settings either.
     unknown = [it for it in keys if configs[it]["ConfigType"] == "UNKNOWN"]
     if unknown := [it for it in unknown if not it.startswith("listener.name.")]:
-        warn(f"Kafka ignores these unknown settings unless a plugin reads them: {unknown}.")
+        names = ", ".join(unknown)
+        warn(f"Kafka ignores these unknown settings unless a plugin reads them: {names}.")
     return {key: configs[key]["Value"] for key in keys}
 
 

@@ -1,5 +1,6 @@
 """Manages declared topics."""
 
+from decimal import Decimal
 from time import monotonic, sleep
 
 from kafka import TOPIC_SOURCE, UNKNOWN_TOPIC, Refused, is_internal
@@ -12,7 +13,15 @@ SHAPE = "partitions", "replicationFactor"  # not topic configs
 INVALID = 17, 37, 38, 40, 42
 
 
-def read(client, name, keys):
+def is_same(value, declared):
+    """Kafka reports numbers in its own notation, such as 1.0 for 1."""
+    try:
+        return Decimal(value) == Decimal(declared)
+    except (ArithmeticError, TypeError):
+        return value == declared
+
+
+def read(client, name, wanted):
     if not (topic := client.topics([name]).get(name)):
         return {"exists": False}
     try:
@@ -24,10 +33,11 @@ def read(client, name, keys):
     # Ignore inherited values, which change with the Database's settings.
     values = {key: it["Value"] for key, it in configs.items() if it["Source"] == TOPIC_SOURCE}
     values["partitions"] = str(len(topic["partitions"]))
-    if "replicationFactor" in keys:
+    if "replicationFactor" in wanted:
         counts = {len(it) for key, it in assignments(client)[0].items() if key[0] == name}
         values["replicationFactor"] = ",".join(map(str, sorted(counts)))
-    named = {key: it for key, it in values.items() if key in keys}
+    named = {key: it for key, it in values.items() if key in wanted}
+    named |= {key: wanted[key] for key, it in named.items() if is_same(it, wanted[key])}
     return {"exists": True, "id": topic["id"], "values": named}
 
 

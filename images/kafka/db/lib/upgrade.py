@@ -8,9 +8,9 @@ from sdk import done, pending
 
 
 def raise_features(client, quorum, present):
-    """Upgrades (type 1) the feature levels to those of a new cluster of this version."""
+    """Raises the feature levels to those of a new cluster of this version."""
     known, used = client.features()
-    raised = ("metadata.version", "eligible.leader.replicas.version")
+    raised = ("metadata.version", "share.version")
     wanted = {it["Name"]: it["MaxVersion"] for it in known if it["Name"] in raised}
     updates = [
         {"Feature": name, "MaxVersionLevel": level, "UpgradeType": 1}

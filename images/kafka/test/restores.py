@@ -1,0 +1,127 @@
+"""Backs up the cluster while transactions run, and restores it in place.
+
+`extra` runs it in a broker's container, while the cluster has `log.retention.ms: 10d`.
+"""
+
+import os
+import tempfile
+from contextlib import contextmanager
+from threading import Event, Thread
+from time import sleep, time
+from unittest.mock import Mock
+
+from confluent_kafka import Consumer, Producer, TopicPartition
+
+import backup
+from journal import Cluster, outlasts_default
+from kafka import KEY, Client
+from state import State
+
+TEN_DAYS = {"retention.ms": "864000000"}
+MEMBER = {"bootstrap.servers": "localhost:9094", "security.protocol": "SSL", "log_level": 0}
+MEMBER |= {f"ssl.{it}.location": KEY for it in ("ca", "certificate", "key")}
+MEMBER["ssl.endpoint.identification.algorithm"] = "none"
+UNUSUAL = [(b"key", None, [("a", None)]), (None, b"", [("a", b""), ("a", b"1")]), (b"", b"x", None)]
+os.environ["DB_SCRATCH"] = tempfile.mkdtemp(dir="/run/db")
+client = Client(seconds=30)
+
+
+def consumer(group):
+    options = {"group.id": group, "enable.auto.commit": False, "enable.partition.eof": True}
+    return Consumer(MEMBER | options | {"queued.max.messages.kbytes": 1024})
+
+
+def read(topic):
+    reader, messages = consumer("reader"), []
+    reader.assign([TopicPartition(topic, 0, -2)])
+    while not (message := reader.poll(60)).error():
+        messages.append(message)
+    reader.close()
+    return messages
+
+
+def process():
+    """Like Kafka Streams, commits an offset, an output and a state in each transaction."""
+    producer, group = Producer(MEMBER | {"transactional.id": "restores"}), consumer("restores")
+    producer.init_transactions(120)
+    for number in range(1, 2000):
+        for finish in [producer.abort_transaction] * (number % 3 == 1) + [
+            producer.commit_transaction
+        ]:
+            producer.begin_transaction()
+            producer.produce("t-output", str(number))
+            producer.produce("t-state", str(number), "count")
+            producer.flush()
+            position = [TopicPartition("t-input", 0, number)]
+            producer.send_offsets_to_transaction(position, group.consumer_group_metadata(), 120)
+            finish(120)
+        if number == 5:
+            started.set()
+        if stop.is_set():
+            break
+    group.close()
+
+
+@contextmanager
+def redirected(descriptor):
+    saved = os.dup(descriptor)
+    os.lseek(stream.fileno(), 0, os.SEEK_SET)
+    os.dup2(stream.fileno(), descriptor)
+    yield
+    os.dup2(saved, descriptor)
+
+
+def restore(retention, keep_expired="false"):
+    """Returns the settings of a topic that inherited its retention, and the expired topics."""
+    backup.settings = lambda typed: {"restore.keepExpired": keep_expired}
+    client.cluster_retention = lambda: retention
+    with redirected(0):
+        backup.load(client, State(client))
+    sleep(2)
+    return cluster.configs(["t-old"])["t-old"], State(client).read()["restore"]["expired"]
+
+
+factor = min(3, len(client.brokers()))
+for name in "t-input", "t-output", "t-old":
+    client.create_topic(name, 1, factor, {})
+client.create_topic("t-state", 1, factor, {"cleanup.policy": "compact"})
+writer, long_ago = Producer(MEMBER | {"compression.type": "gzip"}), int(time() - 9 * 86400) * 1000
+for index in range(2010):
+    writer.produce("t-input", str(index))
+for key, value, headers in UNUSUAL:
+    writer.produce("t-old", value, key, timestamp=long_ago, headers=headers or [])
+assert not writer.flush(120)
+
+# Offsets start at zero after a restore, so the groups' offsets must be translated.
+purge = [{"Topic": "t-input", "Partitions": [{"Partition": 0, "Offset": 2}]}]
+cluster = Cluster({"id": "restores"}, client, Client)
+cluster.leader(("t-input", 0)).call("DeleteRecords", Topics=purge, TimeoutMillis=20000)
+
+mirror_without_settings = Mock(client=Mock(cluster_retention=dict))
+assert cluster.configs_for(mirror_without_settings, ["t-old"]) == {"t-old": TEN_DAYS}
+assert cluster.configs_for(cluster, ["t-old"]) == {"t-old": {}}
+assert not outlasts_default("retention.ms", "1000") and not outlasts_default("retention.bytes", "9")
+
+started, stop, stream = Event(), Event(), tempfile.TemporaryFile(dir="/data")
+(application := Thread(target=process, daemon=True)).start()
+assert started.wait(180)
+with redirected(1):
+    assert backup.transfer("backup", {})["IsSimultaneous"]
+assert application.is_alive()
+stop.set()
+application.join()
+
+assert restore({}) == (TEN_DAYS, [])
+outputs = [int(it.value()) for it in read("t-output")]
+(position,) = consumer("restores").committed([TopicPartition("t-input", 0)], 60)
+consumed = int(read("t-input")[position.offset].value())
+assert outputs == list(range(1, consumed + 1)) and consumed >= 5, (outputs, consumed)
+assert int(read("t-state")[-1].value()) == consumed
+assert [(it.key(), it.value(), it.headers()) for it in read("t-old")] == UNUSUAL
+assert {it.timestamp()[1] for it in read("t-old")} == {long_ago}
+assert cluster.configs(["t-state"])["t-state"] == TEN_DAYS | {"cleanup.policy": "compact"}
+
+assert restore({"retention.ms": "86400000"}) == ({}, ["t-old"])
+assert restore({"retention.ms": "86400000"}, keep_expired="true") == ({"retention.ms": "-1"}, [])
+cluster.refresh()
+cluster.delete([it for it in cluster.topics if it.startswith("t-")])
