@@ -56,6 +56,9 @@ def apply(client, name, wanted, found):
         topics = [{"Topic": name, "Count": count}]
         client.call("CreatePartitions", Topics=topics, TimeoutMillis=4000)
     client.alter_configs("TOPIC", name, configs)
+    if factor > 0:
+        record_factor(client, found, factor)
+        set_factor(client, name, factor)
 
 
 def record_factor(client, found, factor):
@@ -96,8 +99,6 @@ def reconcile(client):
         # Wait for the change to reach this broker.
         deadline = monotonic() + 2
         while not is_done(found := read(client, name, wanted)) and monotonic() < deadline:
-            if act == "apply" and factor and found["exists"]:
-                set_factor(client, name, int(factor))
             sleep(0.1)
     if act in ("create", "apply") and factor and is_done(found):
         if found["values"]["replicationFactor"] == factor:
