@@ -106,10 +106,9 @@ pub async fn run(
 }
 
 fn spec_patch(link: &DatabaseLink, status: &DatabaseLinkStatus, verb: &Verb) -> Result<Value> {
-    let topology = link.spec.topology;
     ensure!(
-        topology == Topology::Mirror,
-        "cannot switch over or reseed: both Databases of a {topology:?} link accept writes. For a Stretch link that has lost its source Database, see docs/how-to/replication/recover-stretch.md"
+        link.spec.topology == Topology::Mirror,
+        "cannot switch over or reseed: both Databases of a Peer link accept writes"
     );
     let (token, spec) = match verb {
         Verb::Reseed { token } => (
@@ -151,7 +150,6 @@ fn text(link: &DatabaseLink, status: &DatabaseLinkStatus) -> String {
         .filter(|it| it.status == "True");
     let (first, second) = match link.spec.topology {
         Topology::Mirror => ("Writer", "Mirror"),
-        Topology::Stretch => ("Writer", "Stretch target"),
         Topology::Peer => ("Peer", "Peer"),
     };
     let rows = [

@@ -33,8 +33,7 @@ pub struct Pair {
     /// The Database that should accept writes. It tracks how many test records both Databases must
     /// have.
     pub writer: Kit,
-    /// The Database that replicates from `writer`. In Stretch and Peer links, it also accepts
-    /// writes.
+    /// The Database that replicates from `writer`. In a Peer link, it also accepts writes.
     pub mirror: Kit,
     _hub: Hub,
 }

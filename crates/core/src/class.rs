@@ -172,10 +172,7 @@ fn first_problem(manifest: &Manifest, verbs: &[String]) -> Option<String> {
         ),
         (Verb::Object, !manifest.objects.is_empty()),
         (Verb::LinkApply, topology.is_some()),
-        (
-            Verb::LinkSeed,
-            mirrors || topology == Some(Topology::Stretch),
-        ),
+        (Verb::LinkSeed, mirrors),
         (Verb::LinkStatus, topology.is_some()),
         (
             Verb::LinkFollow,

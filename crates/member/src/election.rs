@@ -72,7 +72,7 @@ impl LeaderMode {
     /// Returns how the leader must run when its database has `role` in a replication link.
     pub fn of(role: Option<LinkRole>) -> Self {
         match role {
-            None | Some(LinkRole::Writer | LinkRole::Guest | LinkRole::Unlinked) => Self::Writing,
+            None | Some(LinkRole::Writer | LinkRole::Unlinked) => Self::Writing,
             Some(LinkRole::Mirror) => Self::Mirroring,
             Some(LinkRole::Fenced | LinkRole::Seeding) => Self::Fenced,
         }

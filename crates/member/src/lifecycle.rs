@@ -98,9 +98,6 @@ pub struct Facts<'a> {
     pub needs_copy: bool,
     /// Whether a replication link requires replacing the data while the engine is stopped.
     pub needs_seed: bool,
-    /// Whether all members are copying initial data for a replication link. None may start until
-    /// all have finished.
-    pub awaits_seeds: bool,
     /// Whether the engine must be running or stopped during the bootstrap verb `found`. `None` if
     /// the image has no such verb.
     pub found_needs: Option<EngineState>,
@@ -137,7 +134,6 @@ impl<'a> Facts<'a> {
             can_clone: false,
             needs_copy: false,
             needs_seed: false,
-            awaits_seeds: false,
             found_needs: None,
             found_done: false,
             awaits_promotion: false,
@@ -327,9 +323,6 @@ fn step_while_stopped(facts: &Facts<'_>) -> Step {
     }
     if facts.needs_seed {
         return Step::Seed;
-    }
-    if facts.awaits_seeds {
-        return Step::Wait(None);
     }
     let Some(data) = facts.data else {
         return Step::Prepare;

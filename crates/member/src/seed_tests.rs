@@ -26,12 +26,6 @@ fn a_seed_replaces_only_own_data_and_only_of_a_stopped_engine() {
             with(|it| it.data = Some(DataState::Existing)),
             "seed",
         ),
-        ("all seeding", with(|it| it.awaits_seeds = true), "seed"),
-        (
-            "other members still seeding",
-            with(|it| (it.needs_seed, it.awaits_seeds) = (false, true)),
-            "rest",
-        ),
         ("held", with(|it| it.held = true), "rest"),
         (
             "after a failure",

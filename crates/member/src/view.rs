@@ -109,7 +109,7 @@ pub fn check_namespace(view: &ClusterView, own: Option<&str>) -> Result<(), Refu
 /// link state in new generations.
 pub fn may_replace_link(new: Option<&LinkView>, held: &LinkView) -> bool {
     let version = |it: &LinkView| (it.serial, it.link.epoch);
-    new.map_or(held.link.role.is_independent(), |new| {
+    new.map_or(held.link.role.accepts_writes(), |new| {
         version(new) >= version(held)
     })
 }

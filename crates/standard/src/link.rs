@@ -26,8 +26,6 @@ pub enum Topology {
     /// One database accepts writes, and the other is a read-only replica.
     #[default]
     Mirror,
-    /// One cluster spans both sites. Members at the target site do not vote.
-    Stretch,
     /// Both databases accept writes and replicate them to each other.
     Peer,
 }
@@ -40,9 +38,6 @@ pub struct Links {
     /// Absent if they are unsupported.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mirror: Option<Mechanism>,
-    /// Configuration for stretch links, in which members join the linked database's cluster.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub stretch: Option<Mechanism>,
     /// Configuration for peer links, which replicate writes in both directions.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub peer: Option<Mechanism>,
@@ -55,7 +50,6 @@ impl Links {
     pub fn offered(&self) -> impl Iterator<Item = (Topology, &Mechanism)> {
         [
             (Topology::Mirror, &self.mirror),
-            (Topology::Stretch, &self.stretch),
             (Topology::Peer, &self.peer),
         ]
         .into_iter()
@@ -86,11 +80,6 @@ pub struct Mechanism {
     /// Whether both linked databases must run the same engine version, apart from the patch number.
     #[serde(default)]
     pub same_line: bool,
-    /// Connection details that replace entries of `binding.extra` once this database's members have
-    /// joined another database's cluster through a stretch link. `{link}` expands to that link's
-    /// ID.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub guest_binding: BTreeMap<String, String>,
 }
 
 impl Mechanism {
@@ -112,9 +101,6 @@ pub enum LinkRole {
     Seeding,
     /// The cluster replicates from the linked database and rejects client writes.
     Mirror,
-    /// The members are part of the linked database's cluster (a stretch link) and accept client
-    /// writes.
-    Guest,
     /// The replication link has ended, and the cluster accepts client writes.
     Unlinked,
 }
@@ -122,11 +108,6 @@ pub enum LinkRole {
 impl LinkRole {
     /// Whether clients may write.
     pub fn accepts_writes(self) -> bool {
-        self.is_independent() || self == Self::Guest
-    }
-
-    /// Whether the cluster operates independently of the linked database.
-    pub fn is_independent(self) -> bool {
         matches!(self, Self::Writer | Self::Unlinked)
     }
 }
@@ -153,10 +134,6 @@ pub struct Link {
     /// Names or patterns of the objects to mirror. An empty list selects all objects.
     #[serde(default)]
     pub include: Vec<String>,
-    /// ID of the most recent stretch link through which this database's members joined another
-    /// database's cluster. It stays set after that link ends.
-    #[serde(default, rename = "guestOf", skip_serializing_if = "Option::is_none")]
-    pub guest_of: Option<String>,
 }
 
 impl Link {
@@ -170,7 +147,7 @@ impl Link {
     pub fn dials(&self) -> bool {
         match self.family {
             Topology::Mirror => matches!(self.role, LinkRole::Seeding | LinkRole::Mirror),
-            Topology::Stretch | Topology::Peer => self.serves,
+            Topology::Peer => self.serves,
         }
     }
 }
@@ -205,16 +182,8 @@ pub struct Seed {
     /// The link's role assignment number when the data replacement was requested. See
     /// [`Link::epoch`].
     pub epoch: u64,
-    /// The member that replaces its data by running the `link-seed` verb. Absent if all members
-    /// must do so, as in a stretch link.
-    pub member: Option<String>,
-}
-
-impl Seed {
-    /// Whether `member` must replace its data by running the `link-seed` verb.
-    pub fn is_for(&self, member: &str) -> bool {
-        self.member.as_ref().is_none_or(|it| it == member)
-    }
+    /// The member that replaces its data by running the `link-seed` verb.
+    pub member: String,
 }
 
 /// The replication state of a link.

@@ -115,15 +115,10 @@ fn mirror_version_port_worker_and_secret_name_are_validated() {
 }
 
 #[test]
-fn stretch_peer_and_additional_ports_are_validated() {
+fn peer_and_additional_ports_are_validated() {
     let mechanism = "mechanism: log, lagUnit: bytes, port: 4000";
     for (standard, family, extra_fields, field) in [
-        (
-            "0.11",
-            "stretch",
-            "otherPorts: [1, 2, 3], guestBinding: {site: 'at-{link}'}",
-            None,
-        ),
+        ("0.11", "peer", "otherPorts: [1, 2, 3]", None),
         ("0.10", "peer", "", Some("standard")),
         ("0.10", "mirror", "otherPorts: [1]", Some("standard")),
         (
@@ -140,20 +135,14 @@ fn stretch_peer_and_additional_ports_are_validated() {
         ),
         (
             "0.11",
-            "stretch",
-            "guestBinding: {other: x}",
-            Some("links.stretch.guestBinding"),
-        ),
-        (
-            "0.11",
-            "stretch",
+            "mirror",
             &format!("}}, peer: {{{mechanism}"),
             Some("links"),
         ),
     ] {
         let yaml = format!(
             "links: {{{family}: {{{mechanism}, {extra_fields}}}}}\nsecrets: [{{name: app}}]\n\
-             binding: {{type: acme, port: client, uri: 'acme://{{hosts}}', extra: {{site: home}}}}"
+             binding: {{type: acme, port: client, uri: 'acme://{{hosts}}'}}"
         );
         assert_eq!(invalid_fields(standard, &yaml), field.as_slice(), "{yaml}");
     }

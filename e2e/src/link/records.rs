@@ -71,8 +71,8 @@ impl Link<'_> {
         })
     }
 
-    /// Like [`Self::verify_arrival`]. Also checks that a mirror refuses writes, or that a stretch
-    /// or peer link replicates in both directions.
+    /// Like [`Self::verify_arrival`]. Also checks that a mirror refuses writes, or that a Peer
+    /// link replicates in both directions.
     ///
     /// # Errors
     ///

@@ -10,16 +10,16 @@ use serde_json::json;
 use crate::fixture::{local_link, set_up, wait_for_local_message, while_source_isolated};
 
 pub fn invalid_specs_are_refused(link: &Link<'_>) -> Result<()> {
-    link.create(json!({"topology": Topology::Stretch}))?;
+    link.create(json!({"topology": Topology::Peer}))?;
     let instead = link
         .end(Source)
         .profile
         .capabilities
         .links
         .instead
-        .get(&Topology::Stretch);
+        .get(&Topology::Peer);
     link.wait_for_message(&format!(
-        "does not support Stretch. {}",
+        "does not support Peer. {}",
         instead.map_or("", |it| it)
     ))?;
     let source = local_link(link, Target)?["spec"]["peer"].take();
@@ -105,20 +105,24 @@ pub fn link_ends_without_the_peer(link: &Link<'_>) -> Result<()> {
     target.verify(own, own)
 }
 
-/// Promotes the target, and checks that it has all records and accepts `record`.
+/// Removes the target from the link, which for a mirror requires a promotion. Checks that the
+/// target has all records and accepts `record`.
 pub fn release(link: &Link<'_>, record: u32) -> Result<()> {
     let target = link.end(Target);
     let (kubectl, name) = (&target.kubectl, &link.name);
+    let before = local_link(link, Target)?;
     kubectl.run(&["delete", "localdatabaselink", name, "--wait=false"])?;
-    wait_for_local_message(link, Target, "requires promoting")?;
-    let blocked = local_link(link, Target)?;
-    let annotations = json!({"backlot.dev/promote-accept-data-loss": blocked["spec"]["linkUid"]});
-    let patch = json!({"metadata": {"annotations": annotations}});
-    kubectl.patch("database", name, &patch)?;
+    if target.profile.mirrors() {
+        wait_for_local_message(link, Target, "requires promoting")?;
+        let link_uid = &before["spec"]["linkUid"];
+        let annotations = json!({"backlot.dev/promote-accept-data-loss": link_uid});
+        let patch = json!({"metadata": {"annotations": annotations}});
+        kubectl.patch("database", name, &patch)?;
+    }
     // The hub re-creates the LocalDatabaseLink while the link exists.
     wait_for("the LocalDatabaseLink to be deleted", LIMIT, || {
         let current = kubectl.get("localdatabaselink", name)?.unwrap_or_default();
-        Ok((current["metadata"]["uid"] != blocked["metadata"]["uid"]).then_some(()))
+        Ok((current["metadata"]["uid"] != before["metadata"]["uid"]).then_some(()))
     })?;
     target.write(record, record)?;
     target.verify(1, link.last())

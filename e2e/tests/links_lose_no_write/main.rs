@@ -7,7 +7,7 @@
 mod absences;
 mod ends;
 mod fixture;
-mod joint;
+mod peer;
 mod switchovers;
 
 use std::time::Instant;
@@ -51,8 +51,8 @@ const MIRROR: &[(&str, Step)] = &[
     ("unlinked while cut", ends::link_ends_without_the_peer),
 ];
 
-/// Steps for the Stretch and Peer topologies.
-const JOINT: &[(&str, Step)] = &[
+/// Steps for the Peer topology.
+const PEER: &[(&str, Step)] = &[
     ("two Databases", fixture::set_up),
     ("both ways", |link| link.begin()),
     (
@@ -60,11 +60,8 @@ const JOINT: &[(&str, Step)] = &[
         absences::data_flows_without_the_hub,
     ),
     ("keys have expired", absences::expired_keys_are_renewed),
-    ("the sites are partitioned", joint::source_outlasts_a_cut),
-    (
-        "the source is lost",
-        joint::target_is_promoted_without_source,
-    ),
+    ("the sites are partitioned", peer::both_sides_outlast_a_cut),
+    ("the source is lost", peer::target_leaves_without_source),
 ];
 
 #[test]
@@ -91,7 +88,7 @@ fn acknowledged_writes_are_replicated() -> Result<()> {
     for profile in &profiles {
         let link = Link::new(&east, [&west, &north], profile);
         link.remove()?;
-        for (what, step) in if profile.mirrors() { MIRROR } else { JOINT } {
+        for (what, step) in if profile.mirrors() { MIRROR } else { PEER } {
             let started = Instant::now();
             step(&link).with_context(|| {
                 format!("{}: {what}\n{}", link.name, fixture::diagnostics(&link))

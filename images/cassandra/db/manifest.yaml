@@ -82,8 +82,6 @@ verbs:
 links:
   instead:
     Mirror: Cassandra has no read-only replicas. Restore a backup in the other cluster
-    Stretch: A second data center needs routes between all pods, which links do not provide.
-      Restore a backup in the other cluster
     Peer: Two Cassandra rings that contain data cannot be merged. Write to both from the application
 config:
   heap: {type: bytes, minimum: 134217728, default: "half of (memory minus 432Mi), at most 16Gi",

@@ -48,7 +48,6 @@ links:
     lagUnit: changes}
   instead:
     Mirror: Use a Peer link (never run on a real server), and write to only one side.
-    Stretch: Couchbase needs a low-latency network. Use a Peer link (never run on a real server).
 config:
   # Memory of each member in MiB. Data and indexes together get at most 70 %.
   memoryQuota: {type: integer, apply: live, minimum: 256, maximum: 1000000,

@@ -75,7 +75,6 @@ links:
     Mirror: >-
       etcd has no resumable replication. Restore backups at the other site, or copy keys with
       etcdctl make-mirror
-    Stretch: Spread one Database over the zones of a region, and restore its backups in another
     Peer: Give each site its own Database, and copy selected keys with etcdctl make-mirror
 config:
   auto-compaction-retention:

@@ -86,7 +86,6 @@ objects:
 links:
   mirror: {mechanism: MirrorMaker 2, port: 9097, lagUnit: records, worker: mirror, selects: topics}
   instead:
-    Stretch: Spread one Database across the zones of a region, and mirror it to another region.
     Peer: Give each site its own writable Database, and a mirror of the other site's Database.
 # Startup includes waiting for the controller quorum and, after a crash, log recovery.
 startup: {maxSeconds: 3600}

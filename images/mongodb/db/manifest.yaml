@@ -69,8 +69,6 @@ links:
   instead:
     Mirror: A replica set cannot replicate from another, and mongosync is proprietary. Restore a
       backup at the other site instead
-    Stretch: Members and clients must reach the primary by its host name. Spread one Database across
-      the zones of a region, and restore its backups in another region
     Peer: A replica set has only one primary. Use spec.exposure with TLS so that clients at the
       other site can write to it
 config:

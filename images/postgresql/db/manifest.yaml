@@ -97,7 +97,6 @@ backup:
 links:
   mirror: {mechanism: physical streaming, port: 5432, lagUnit: bytes, sameLine: true}
   instead:
-    Stretch: "Members must be in one Kubernetes cluster. Spread them across zones and add a Mirror"
     Peer: "PostgreSQL supports only one primary. Use a Mirror link and switch over when needed"
 resize: [cpu]
 maintenance:

@@ -98,7 +98,6 @@ links:
   instead:
     Mirror: RabbitMQ cannot replicate consumption. Use its federation or shovel plugin.
     Peer: Add rabbitmq_federation to the setting plugins, and define an upstream on each side.
-    Stretch: A RabbitMQ cluster requires a local network. Use its federation or shovel plugin.
 config:
   default_queue_type: {type: native, default: classic, example: quorum,
     description: "Type of queues that are declared without x-queue-type: classic, quorum or stream.

@@ -59,7 +59,6 @@ backup: {methods: [{name: rdb, consistency: exact}]}
 links:
   mirror: {mechanism: REPLICAOF, port: 6381, lagUnit: bytes, sameLine: true}
   instead:
-    Stretch: Leader election works only within one site. Use a Mirror
     Peer: Only one site can accept writes. Use a Mirror and switch over
 upgrade:
   ranges: # For Valkey. See README.md before adding a range.

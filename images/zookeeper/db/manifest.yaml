@@ -65,8 +65,6 @@ resize: [cpu]
 links:
   instead:
     Mirror: An ensemble cannot replicate from another one. Restore its backups at the other site
-    Stretch: Observers must reach every voter directly. Spread one Database across the zones of a
-      region, and restore its backups in another region
     Peer: ZooKeeper sends all writes through one leader. Give each site its own Database
 config:
   heap: {type: bytes, minimum: 50331648, default: 75% of the memory limit minus 64Mi,

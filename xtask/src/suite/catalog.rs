@@ -208,7 +208,7 @@ fn conformance(engine: &str) -> Result<Vec<Job>> {
     levels.extend(manifest["backup"].is_object().then_some(3));
     levels.push(4);
     let links = &manifest["links"];
-    let has_links = ["mirror", "stretch", "peer"]
+    let has_links = ["mirror", "peer"]
         .iter()
         .any(|family| links[family].is_object());
     levels.extend(has_links.then_some(5));

@@ -42,18 +42,15 @@ use crate::address::Address;
     validation = Rule::new("self.topology == oldSelf.topology && self.source == oldSelf.source && self.target == oldSelf.target && self.include == oldSelf.include")
         .message("spec.topology, source, target and include are immutable. To switch over, set spec.writer"),
     validation = Rule::new("self.topology == 'Mirror' || self.writer == 'Source' && !has(self.forceFailover) && !has(self.reseed)")
-        .message("spec.writer, forceFailover and reseed require the Mirror topology. If a link \
-             with the Stretch topology has lost its source Database, promote the target \
-             Database (see docs/how-to/replication/recover-stretch.md)"),
+        .message("spec.writer, forceFailover and reseed require the Mirror topology"),
     validation = Rule::new("!has(self.forceFailover) || self.forceFailover.acceptDataLoss")
         .message("spec.forceFailover.acceptDataLoss must be true: unreplicated writes are lost"),
     validation = Rule::new("!has(self.reseed) || self.reseed.acceptDataLoss")
         .message("spec.reseed.acceptDataLoss must be true: all data of the mirror is replaced")
 )]
 pub struct DatabaseLinkSpec {
-    /// Replication topology: Mirror (one writer), Stretch (one database cluster across both sites)
-    /// or Peer (two writable clusters). An image supports at most one. Defaults to Mirror.
-    /// Immutable.
+    /// Replication topology: Mirror (one writer) or Peer (two writable clusters). An image supports
+    /// at most one. Defaults to Mirror. Immutable.
     #[serde(default)]
     pub topology: Topology,
     /// The Database that initially holds the data. Immutable.

@@ -59,10 +59,9 @@ pub enum Phase {
     /// A failover was forced. The previous writer is blocked from accepting writes once it is
     /// reachable, and keeps its data.
     Forced,
-    /// Both linked Databases accept writes (Stretch or Peer topology).
+    /// Both linked Databases accept writes (Peer topology).
     Joined,
-    /// The link was deleted. A mirror, or the target of a Stretch link, rejects writes until a user
-    /// promotes it.
+    /// The link was deleted. A mirror rejects writes until a user promotes it.
     Ended,
 }
 

@@ -20,8 +20,8 @@ use crate::address::Address;
     status = "LocalDatabaseLinkStatus",
     derive = "PartialEq",
     doc = "One site's part of a DatabaseLink, created by the hub and named after the Database. \
-           Deleting it removes the Database from the link. For a mirror, a fenced Database or a \
-           stretch target, the deletion waits until the Database has the annotation \
+           Deleting it removes the Database from the link. For a mirror or a fenced \
+           Database, the deletion waits until the Database has the annotation \
            backlot.dev/promote-accept-data-loss set to spec.linkUid.",
     printcolumn(name = "Link", type_ = "string", json_path = ".spec.linkName"),
     printcolumn(name = "Role", type_ = "string", json_path = ".status.role"),
@@ -83,11 +83,7 @@ impl LocalDatabaseLinkSpec {
     /// Whether the local Database starts empty and receives a copy of the other linked Database's
     /// data.
     pub fn is_seeded(&self) -> bool {
-        match self.topology {
-            Topology::Mirror => self.side != self.decision.writer,
-            Topology::Stretch => self.side == Side::Target,
-            Topology::Peer => false,
-        }
+        self.topology == Topology::Mirror && self.side != self.decision.writer
     }
 }
 

@@ -275,38 +275,6 @@ fn mirror_archives_no_log_and_is_backed_up_again_after_seeding() {
 }
 
 #[test]
-fn one_stretch_member_restarts_for_a_setting_if_all_are_unready() {
-    for (role, expected) in [("Writer", 0), ("Guest", 1)] {
-        let mut world = World::ready(Shape::Quorum, json!({"members": 3}));
-        go_through(&mut world, 1..=1);
-        let mut record = json!(LinkRecord::of(world.objects.secret.as_deref()));
-        record["view"]["link"]["role"] = json!(role);
-        let data = world
-            .objects
-            .secret
-            .as_mut()
-            .unwrap()
-            .data
-            .as_mut()
-            .unwrap();
-        data.insert(
-            LinkRecord::ENTRY.to_owned(),
-            ByteString(record.to_string().into()),
-        );
-        world.engine.members.clear();
-        world.edit(json!({"config": {"max-connections": 200}}));
-        (0..10).for_each(|_| drop(world.step()));
-        let restarts = world.delivered.iter().filter(|it| it.contains("restart/"));
-        assert_eq!(
-            restarts.count(),
-            expected,
-            "{}",
-            world.condition("Progressing")
-        );
-    }
-}
-
-#[test]
 fn summary_reports_fencing_before_unready_members() {
     let mut world = World::ready(Shape::Quorum, json!({"members": 3}));
     go_through(&mut world, 1..=6);

@@ -278,45 +278,32 @@ fn link_deletion_never_creates_two_writers_or_loses_a_write() {
 }
 
 #[test]
-fn stretch_and_peer_links_never_fence_the_source_or_discard_data() {
+fn peer_link_never_fences_a_database_or_discards_data() {
     for seed in 0..seeds() {
-        let topology = if seed % 5 == 0 {
-            Topology::Peer
-        } else {
-            Topology::Stretch
-        };
-        let mut run = Run::new(seed, World::of(topology));
-        // In some runs a client writes to the target, maybe too early.
+        let mut run = Run::new(seed, World::of(Topology::Peer));
+        // In some runs a client writes to the target, maybe before the link has started.
         let early = run.random.random_range(0..EVENTS / 2);
         for event in 0..EVENTS / 3 {
             run.event();
             if event == early {
                 run.world.write(1);
             }
-            assert!(run.world.sites[0].is_writable(), "seed {seed}");
+            assert_eq!(run.world.writable(), [true; 2], "seed {seed}");
         }
         (0..2).for_each(|side| run.clear_faults(side));
         (
             run.world.link.spec.force_failover,
             run.world.link.spec.reseed,
         ) = (None, None);
-        let (reason, is_stretch_target) = (run.world.settle(), run.world.sites[1].was_seeded());
+        assert_eq!(run.world.settle(), "Replicating", "seed {seed}");
         let [source, target] = &run.world.sites;
-        let expected = if is_stretch_target || topology == Topology::Peer {
-            ("Replicating", true)
-        } else {
-            ("NotEmpty", false)
-        };
-        assert_eq!(
-            ((&*reason, source.data == target.data), run.world.writable()),
-            (expected, [true; 2]),
-            "seed {seed}"
-        );
+        assert_eq!(source.data, target.data, "seed {seed}");
+        assert_eq!(run.world.writable(), [true; 2], "seed {seed}");
         run.delete_link();
         run.world.settle();
         assert_eq!(
             (run.world.round(), run.world.writable()),
-            (true, [true, !is_stretch_target]),
+            (true, [true; 2]),
             "seed {seed}"
         );
     }

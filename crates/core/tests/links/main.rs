@@ -6,7 +6,7 @@
 
 mod interleavings;
 mod interventions;
-mod joint;
+mod peer;
 mod safeguards;
 mod world;
 
@@ -58,7 +58,7 @@ fn invalid_link_is_refused_without_fencing() {
         }),
         ("NotEmpty", "use a new Database", |it| assert!(it.write(1))),
         ("Unsupported", "Mirror it", |it| {
-            it.link.spec.topology = Topology::Stretch;
+            it.link.spec.topology = Topology::Peer;
         }),
         ("Unsupported", "spec.include", |it| {
             it.link.spec.include = vec!["a".into()];

@@ -1,6 +1,6 @@
 //! Explicit promotion, data loss confirmations and the selection of grants.
 
-use backlot_api::link::{LinkGrant, LinkRole, Side, Topology};
+use backlot_api::link::{LinkGrant, LinkRole, Side};
 use backlot_core::link::site::{self, Facts, Step};
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -14,11 +14,7 @@ fn a_deletion_waits_for_a_promotion_that_names_this_link() {
     for (mut world, side, role) in [
         (World::linked(), 1, LinkRole::Mirror),
         (switching(), 0, LinkRole::Fenced),
-        (World::of(Topology::Stretch), 1, LinkRole::Guest),
     ] {
-        if role == LinkRole::Guest {
-            world.settle();
-        }
         let member_role = |world: &World| world.sites[side].views[0].as_ref().unwrap().link.role;
         delete_local_link(&mut world, side);
         for annotation in [None, Some("earlier-link".to_owned())] {

@@ -57,7 +57,7 @@ impl Site {
             is_ready: true,
             ..Member::default()
         };
-        let links = json!({"mirror": {"mechanism": "log", "port": 1, "lagUnit": "records"}, "instead": {"Stretch": "Mirror it"}});
+        let links = json!({"mirror": {"mechanism": "log", "port": 1, "lagUnit": "records"}, "instead": {"Peer": "Mirror it"}});
         let end = LinkedDatabase {
             cluster_uid: format!("uid-{side}"),
             engine: "acme".to_owned(),
@@ -251,37 +251,25 @@ impl World {
         let Some(view) = self.sites[side].views[member].clone() else {
             return;
         };
-        if view.link.family != Topology::Mirror {
-            return self.exchange(side, member, view);
-        }
         let Some(peer_records) = self.peers_data(side, &view).filter(|_| self.can_replicate) else {
             return;
         };
         let site = &mut self.sites[side];
+        if view.link.family == Topology::Peer {
+            site.data.extend(peer_records);
+            site.data.sort_unstable();
+            site.data.dedup();
+            return;
+        }
         let seed = view
             .seed
-            .filter(|it| it.is_for(&site.end.members[member].name));
+            .filter(|it| it.member == site.end.members[member].name);
         if view.link.role == LinkRole::Seeding && seed.is_some() && seed != site.seeded[member] {
             (site.data, site.seeded[member]) = (peer_records, seed);
         } else if view.link.role == LinkRole::Mirror && peer_records.starts_with(&site.data) {
             site.data
                 .extend(peer_records.iter().skip(site.data.len()).take(8));
         }
-    }
-
-    /// Replicates data in a Stretch or Peer link.
-    fn exchange(&mut self, side: usize, member: usize, view: LinkView) {
-        let (peer_records, site) = (
-            self.peers_data(side, &view).filter(|_| self.can_replicate),
-            &mut self.sites[side],
-        );
-        if view.link.role == LinkRole::Seeding && view.seed != site.seeded[member] {
-            assert!(site.data.is_empty(), "a seed discards {:?}", site.data);
-            site.seeded[member] = view.seed;
-        }
-        site.data.extend(peer_records.unwrap_or_default());
-        site.data.sort_unstable();
-        site.data.dedup();
     }
 
     /// Delivers a member's report to the operator.

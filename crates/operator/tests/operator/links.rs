@@ -46,15 +46,7 @@ impl Site {
     async fn new(topology: Topology) -> Self {
         let mut image = FakeImage::new(Elections::Engine).unwrap();
         image.manifest.standard = from(json!("0.11"));
-        let mut link_spec = json!({"mechanism": "log", "port": 4000, "lagUnit": "bytes"});
-        image
-            .manifest
-            .binding
-            .extra
-            .insert("site".into(), "home".into());
-        if topology == Topology::Stretch {
-            link_spec["guestBinding"] = json!({"site": "at-{link}"});
-        }
+        let link_spec = json!({"mechanism": "log", "port": 4000, "lagUnit": "bytes"});
         image.manifest.links = from(json!({format!("{topology:?}").to_lowercase(): link_spec}));
         image
             .verbs
@@ -163,7 +155,10 @@ impl Site {
         self.keys
             .extend(json!(record)["keys"]["public"].as_str().map(str::to_owned));
         if self.must_stay_linked {
-            assert!(!record.unwrap().role().is_independent() && !self.role().is_independent());
+            for role in [record.unwrap().role(), self.role()] {
+                assert_ne!(role, LinkRole::Unlinked);
+                assert_eq!(role.accepts_writes(), self.topology == Topology::Peer);
+            }
         }
     }
 
@@ -195,20 +190,20 @@ impl Site {
         server
             .create(&new_local_link(NAMESPACE, NAME, from(spec)))
             .unwrap();
-        self.until("fit", |it| it.reports("the Database is empty"))
-            .await;
-        assert_eq!((self.role(), self.has_endpoint()), (LinkRole::Writer, true));
-        let (phase, role) = match self.topology {
-            Topology::Mirror => ("Seeding", LinkRole::Mirror),
-            _ => ("Joined", LinkRole::Guest),
+        let (validated, phase, role) = match self.topology {
+            Topology::Mirror => ("the Database is empty", "Seeding", LinkRole::Mirror),
+            Topology::Peer => ("link is Writer", "Joined", LinkRole::Writer),
         };
+        self.until("fit", |it| it.reports(validated)).await;
+        assert_eq!((self.role(), self.has_endpoint()), (LinkRole::Writer, true));
         self.edit_local_link(|it| {
             it.spec.decision = from(decision(2, phase));
             it.spec.peer_identity =
                 from(json!({"clusterUid": "west", "publicKey": format!("{:A<43}=", "CQ")}));
         });
         self.until("joined", |it| {
-            it.reports(&format!("role in the replication link is {role:?}"))
+            let epoch = it.local_link().and_then(|it| it.status?.epoch);
+            epoch == Some(2) && it.reports(&format!("role in the replication link is {role:?}"))
         })
         .await;
         assert_eq!(self.role(), role);
@@ -218,10 +213,7 @@ impl Site {
     /// Creates a link, disrupts it and removes it.
     async fn run_lifecycle(&mut self) {
         self.join().await;
-        let (before, id) = (
-            self.local_link().unwrap(),
-            self.record().unwrap().view.link.id,
-        );
+        let before = self.local_link().unwrap();
         self.edit_local_link(|it| it.metadata.finalizers = None);
         self.delete_local_link();
         assert_eq!(self.local_link(), None);
@@ -235,33 +227,26 @@ impl Site {
             .unwrap();
         self.until("closed", |it| it.reports("LinkGrant") && !it.has_endpoint())
             .await;
-        let (role, site) = match self.topology {
-            Topology::Mirror => (LinkRole::Fenced, "home".to_owned()),
-            _ => (LinkRole::Guest, format!("at-{id}")),
+        let role = match self.topology {
+            Topology::Mirror => LinkRole::Fenced,
+            Topology::Peer => LinkRole::Writer,
         };
         assert_eq!(self.role(), role);
 
         self.delete_local_link();
-        self.until("blocked", |it| it.reports(PROMOTE)).await;
+        if self.topology == Topology::Mirror {
+            self.until("blocked", |it| it.reports(PROMOTE)).await;
+            self.confirm_promotion();
+        }
         self.must_stay_linked = false;
-        self.confirm_promotion();
         self.until("released", |it| {
             // Ready may date from before the release if the reconcile after it has failed.
             it.local_link().is_none()
                 && it.role() == LinkRole::Unlinked
                 && it.world.condition(NAME, "Ready").0 == "True"
+                && it.world.database().status.unwrap().link.is_none()
         })
         .await;
-        assert_eq!(
-            (self.role(), self.world.database().status.unwrap().link),
-            (LinkRole::Unlinked, None)
-        );
-        let binding: Secret = self
-            .world
-            .server
-            .get(NAMESPACE, &names::binding_secret(NAME))
-            .unwrap();
-        assert_eq!(binding.data.unwrap()["site"].0, site.as_bytes());
         let published_key = before.status.unwrap().identity.unwrap().public_key;
         assert_eq!(
             std::mem::take(&mut self.keys),
@@ -273,12 +258,17 @@ impl Site {
 /// Runs the replication link lifecycle repeatedly with `fault` injected into every third API write,
 /// so that each write fails in some run.
 async fn survives(fault: Fault) {
-    for topology in [Topology::Mirror, Topology::Stretch] {
+    for topology in [Topology::Mirror, Topology::Peer] {
         run_lifecycles(Site::new(topology).await, fault).await;
     }
 }
 
 async fn run_lifecycles(mut site: Site, fault: Fault) {
+    // A Peer link needs fewer writes, because it is neither seeded nor promoted.
+    let min_faults: u8 = match site.topology {
+        Topology::Mirror => 6,
+        Topology::Peer => 3,
+    };
     for first in 1..=3 {
         site.world.restart_operator();
         let (connection, epoch) = (site.world.connection.clone(), site.world.epoch);
@@ -287,7 +277,8 @@ async fn run_lifecycles(mut site: Site, fault: Fault) {
         }
         site.run_lifecycle().await;
         let injected = connection.writes().iter().filter_map(|it| it.fault).count();
-        assert!(injected > 5 || site.world.epoch > epoch + 5);
+        let restarts = site.world.epoch - epoch;
+        assert!(injected >= usize::from(min_faults) || restarts >= u64::from(min_faults));
     }
 }
 
@@ -351,7 +342,7 @@ async fn an_unreadable_record_does_not_close_the_endpoint() {
 
 #[tokio::test(start_paused = true)]
 async fn a_revoked_grant_is_enforced_while_the_local_link_is_unreadable() {
-    let mut site = Site::new(Topology::Stretch).await;
+    let mut site = Site::new(Topology::Peer).await;
     site.join().await;
     site.lists_local_links = false;
     site.world
@@ -373,5 +364,5 @@ async fn deleting_the_database_unblocks_the_deletion_of_its_local_link() {
         .delete::<Database>(NAMESPACE, NAME, None)
         .unwrap();
     site.until("deleted", |it| it.local_link().is_none()).await;
-    assert!(site.record().is_none_or(|it| !it.role().is_independent()));
+    assert!(site.record().is_none_or(|it| !it.role().accepts_writes()));
 }

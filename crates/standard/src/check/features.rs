@@ -5,7 +5,6 @@ use crate::binding::AddressKind;
 use crate::layout::{AGENT_PORT, LAST_TUNNEL_PORT, TUNNEL_PORT};
 use crate::link::{Links, Topology};
 use crate::manifest::{Elections, Manifest, PortPurpose};
-use crate::verb::{EngineState, Verb};
 
 impl Manifest {
     pub(super) fn check_features(&self, errors: &mut Errors) {
@@ -90,7 +89,7 @@ impl Manifest {
             );
         }
         if self.links.iter().flat_map(Links::offered).count() > 1 {
-            errors.add("links", "set only one of mirror, stretch and peer");
+            errors.add("links", "set only one of mirror and peer");
         }
         if family != Topology::Mirror && self.elections == Elections::Agent {
             errors.add(
@@ -123,19 +122,6 @@ impl Manifest {
             errors.add(
                 format!("{field_path}.worker"),
                 "must name a component listed in `components`",
-            );
-        }
-        let is_replaced = |key| family == Topology::Stretch && self.binding.extra.contains_key(key);
-        if !link.guest_binding.keys().all(is_replaced) {
-            errors.add(
-                format!("{field_path}.guestBinding"),
-                "is valid only for `links.stretch`, and only for keys of `binding.extra`",
-            );
-        }
-        if family == Topology::Stretch && self.rule(Verb::LinkSeed).engine != EngineState::Stopped {
-            errors.add(
-                "verbs.link-seed.engine",
-                "must be `stopped` if `links.stretch` is set",
             );
         }
         if self

@@ -167,7 +167,7 @@ fn link(agent: &Agent) -> Option<LinkReport> {
         link: view.link,
         serial: view.serial,
         applied: agent.phase == Phase::Running,
-        seeded: view.seed.filter(|it| it.is_for(&agent.member)),
+        seeded: view.seed.filter(|it| it.member == agent.member),
         output: LinkOutput {
             empty: Some(true),
             ..LinkOutput::default()

@@ -35,7 +35,7 @@ impl Runtime {
         state
             .seed()
             .cloned()
-            .filter(|it| it.is_for(&self.member.id) && state.link.seeded.as_ref() != Some(it))
+            .filter(|it| it.member == self.member.id && state.link.seeded.as_ref() != Some(it))
     }
 
     /// Makes one attempt to copy a replication link's initial data while the engine is stopped.

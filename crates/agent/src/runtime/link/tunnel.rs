@@ -33,8 +33,7 @@ const SETUP_TIMEOUT: Duration = Duration::from_secs(5);
 const HEAD_START: Duration = Duration::from_millis(250);
 /// Time after which TCP keepalive closes a connection to an unresponsive host.
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Maximum connections per direction, which bounds the memory that a peer can consume. In a stretch
-/// topology, every member has several connections to every other member.
+/// Maximum connections per direction, which bounds the memory that a peer can consume.
 const CONNECTIONS: usize = 256;
 /// The size of one TLS record.
 const BUFFER_BYTES: usize = 16 << 10;

@@ -94,7 +94,6 @@ fn next_step(runtime: &Runtime) -> Step {
         needs_seed: runtime.pending_seed().is_some()
             && image
                 .is_ok_and(|it| it.manifest.rule(Verb::LinkSeed).engine == EngineState::Stopped),
-        awaits_seeds: state.seed().is_some_and(|it| it.member.is_none()),
         found_needs: image
             .ok()
             .filter(|image| image.has(Verb::Found))

@@ -1,67 +1,20 @@
-//! Link checks and helpers shared by several topologies.
+//! Helpers that the link checks of both topologies share.
 
 use std::collections::BTreeSet;
 use std::thread::{self, sleep};
 use std::time::Instant;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
-use backlot_api::Reason;
-use backlot_api::labels::PROMOTE;
-use backlot_api::link::{LocalDatabaseLink, Phase};
 use backlot_standard::layout::RUN_DIR;
 use backlot_standard::link::{DIRECTORY, PASSWORD};
-use kube::ResourceExt as _;
 
 use crate::kit::Kit;
 use crate::pair::Pair;
 use crate::processes;
-use crate::world::NAMESPACE;
 
 /// Number of test records written while replication is cut. Exceeds what any check writes
 /// afterwards.
 pub(super) const UNREPLICATED_RECORDS: u32 = 100;
-
-/// Checks that a replication link to a non-empty target is refused, and that the target keeps its
-/// records and stays writable.
-///
-/// # Errors
-///
-/// Fails if the image does not behave as required or a step times out.
-pub fn target_with_data(pair: &mut Pair) -> Result<()> {
-    pair.mirror
-        .write(pair.writer.records + UNREPLICATED_RECORDS)?;
-    pair.propose()?;
-    let has_begun = || (pair.status().decision).is_some_and(|it| it.phase != Phase::Proposed);
-    pair.wait(
-        "the DatabaseLink is refused because its target Database contains data (NotEmpty)",
-        || {
-            has_begun()
-                || pair
-                    .status()
-                    .conditions
-                    .iter()
-                    .any(|it| it.reason == Reason::NotEmpty)
-        },
-    )?;
-    ensure!(
-        !has_begun(),
-        "the image's `link-status` command reports that the Database is empty, although it contains test records"
-    );
-    pair.mirror.write_more().context(
-        "the target Database failed a write and read check after its DatabaseLink was \
-             refused",
-    )?;
-    pair.unlink()?;
-    pair.wait("the target's LocalDatabaseLink is deleted", || {
-        pair.mirror.local_link().is_none()
-    })?;
-    pair.mirror
-        .write_more()
-        .context("writing or reading test records failed after the DatabaseLink was refused")?;
-    pair.mirror.delete()?;
-    pair.mirror.create_end()?;
-    pair.wait_healthy()
-}
 
 /// Calls `repeat` in a loop while `work` runs on another thread.
 pub(super) fn repeat_during(
@@ -114,32 +67,4 @@ pub(super) fn expect_no_password_leak(
     }
     ensure!(found.is_empty(), "{}", Vec::from_iter(found).join("; "));
     Ok(())
-}
-
-/// Promotes the Database that was left read-only when its replication link was deleted. Checks that
-/// it still has its test records and accepts writes.
-pub(super) fn release(pair: &mut Pair) -> Result<()> {
-    let server = &pair.mirror.world.server;
-    let local_link = server.get::<LocalDatabaseLink>(NAMESPACE, pair.mirror.name);
-    let link_uid = local_link
-        .context("the replica Database has no LocalDatabaseLink")?
-        .spec
-        .link_uid;
-    pair.mirror.edit(|it| {
-        it.annotations_mut()
-            .insert(PROMOTE.to_owned(), link_uid.clone());
-    })?;
-    server.delete::<LocalDatabaseLink>(NAMESPACE, pair.mirror.name, None)?;
-    pair.wait("the LocalDatabaseLink is deleted", || {
-        pair.mirror.local_link().is_none()
-    })?;
-    // Retry: no status shows when the members have applied the promotion, and the workload may give
-    // up at the first refusal.
-    pair.wait("the promoted Database accepts writes", || {
-        pair.mirror.clone().write(1).is_ok()
-    })?;
-    pair.mirror
-        .write_more()
-        .context("writing or reading records failed on the promoted Database")?;
-    pair.wait_healthy()
 }

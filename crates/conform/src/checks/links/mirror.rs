@@ -6,12 +6,15 @@ use std::thread::sleep;
 use std::time::Instant;
 
 use anyhow::{Context as _, Result, ensure};
-use backlot_api::link::{DatabaseLink, LinkRole, Phase, ReplicationState};
+use backlot_api::Reason;
+use backlot_api::labels::PROMOTE;
+use backlot_api::link::{DatabaseLink, LinkRole, LocalDatabaseLink, Phase, ReplicationState};
 use backlot_core::model::names;
 use backlot_core::records::link_record::LinkRecord;
 use backlot_testkit::simulated::Workload as _;
+use kube::ResourceExt as _;
 
-use super::any_topology::{UNREPLICATED_RECORDS, expect_no_password_leak, release, repeat_during};
+use super::any_topology::{UNREPLICATED_RECORDS, expect_no_password_leak, repeat_during};
 use crate::checks::cluster::OBSERVATION_PERIOD;
 use crate::hub::LINK;
 use crate::kit::Kit;
@@ -20,6 +23,48 @@ use crate::world::NAMESPACE;
 
 /// An address on which nothing listens.
 const UNREACHABLE_ENDPOINT: &str = "127.0.0.1:9";
+
+/// Checks that a replication link to a non-empty target is refused, and that the target keeps its
+/// records and stays writable.
+///
+/// # Errors
+///
+/// Fails if the image does not behave as required or a step times out.
+pub fn target_with_data(pair: &mut Pair) -> Result<()> {
+    pair.mirror
+        .write(pair.writer.records + UNREPLICATED_RECORDS)?;
+    pair.propose()?;
+    let has_begun = || (pair.status().decision).is_some_and(|it| it.phase != Phase::Proposed);
+    pair.wait(
+        "the DatabaseLink is refused because its target Database contains data (NotEmpty)",
+        || {
+            has_begun()
+                || pair
+                    .status()
+                    .conditions
+                    .iter()
+                    .any(|it| it.reason == Reason::NotEmpty)
+        },
+    )?;
+    ensure!(
+        !has_begun(),
+        "the image's `link-status` command reports that the Database is empty, although it contains test records"
+    );
+    pair.mirror.write_more().context(
+        "the target Database failed a write and read check after its DatabaseLink was \
+             refused",
+    )?;
+    pair.unlink()?;
+    pair.wait("the target's LocalDatabaseLink is deleted", || {
+        pair.mirror.local_link().is_none()
+    })?;
+    pair.mirror
+        .write_more()
+        .context("writing or reading test records failed after the DatabaseLink was refused")?;
+    pair.mirror.delete()?;
+    pair.mirror.create_end()?;
+    pair.wait_healthy()
+}
 
 /// Checks that a new mirror receives records from before and after linking, and rejects writes.
 ///
@@ -302,4 +347,32 @@ pub fn unlinked(pair: &mut Pair) -> Result<()> {
         },
     )?;
     release(pair)
+}
+
+/// Promotes the Database that was left read-only when its replication link was deleted. Checks that
+/// it still has its test records and accepts writes.
+fn release(pair: &mut Pair) -> Result<()> {
+    let server = &pair.mirror.world.server;
+    let local_link = server.get::<LocalDatabaseLink>(NAMESPACE, pair.mirror.name);
+    let link_uid = local_link
+        .context("the replica Database has no LocalDatabaseLink")?
+        .spec
+        .link_uid;
+    pair.mirror.edit(|it| {
+        it.annotations_mut()
+            .insert(PROMOTE.to_owned(), link_uid.clone());
+    })?;
+    server.delete::<LocalDatabaseLink>(NAMESPACE, pair.mirror.name, None)?;
+    pair.wait("the LocalDatabaseLink is deleted", || {
+        pair.mirror.local_link().is_none()
+    })?;
+    // Retry: no status shows when the members have applied the promotion, and the workload may give
+    // up at the first refusal.
+    pair.wait("the promoted Database accepts writes", || {
+        pair.mirror.clone().write(1).is_ok()
+    })?;
+    pair.mirror
+        .write_more()
+        .context("writing or reading records failed on the promoted Database")?;
+    pair.wait_healthy()
 }

@@ -1,8 +1,8 @@
 //! Conformance checks of level 5: two Databases linked with the topology that the image supports.
 
-pub mod any_topology;
-pub mod joint;
+mod any_topology;
 pub mod mirror;
+pub mod peer;
 
 use anyhow::Result;
 use backlot_api::link::Topology;
@@ -25,17 +25,11 @@ pub fn no_mirror(claims: &Claims) -> Option<&'static str> {
     ))
 }
 
-/// Returns the reason to skip the checks for links in which both Databases accept writes, if any.
-pub fn one_writer(claims: &Claims) -> Option<&'static str> {
+/// Returns the reason to skip the checks for Peer links, if any.
+pub fn no_peer(claims: &Claims) -> Option<&'static str> {
     skip_reason(claims).or((claims.topology() == Some(Topology::Mirror)).then_some(
         "the check needs two writable Databases, but the image's link topology is Mirror",
     ))
-}
-
-/// Returns the reason to skip the checks for links that replace the target's data, if any.
-pub fn no_seed(claims: &Claims) -> Option<&'static str> {
-    skip_reason(claims).or((claims.topology() == Some(Topology::Peer))
-        .then_some("the check does not apply to the Peer topology, which never replaces the target Database's data"))
 }
 
 /// Checks that the replication link's password does not leak.
@@ -47,6 +41,6 @@ pub fn password(pair: &mut Pair) -> Result<()> {
     if pair.is_of(Topology::Mirror) {
         mirror::password(pair)
     } else {
-        any_topology::expect_no_password_leak(pair, joint::cut)
+        any_topology::expect_no_password_leak(pair, peer::cut)
     }
 }

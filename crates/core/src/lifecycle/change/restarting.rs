@@ -7,7 +7,6 @@
 
 use backlot_api::Reason;
 use backlot_api::database::{Change, ChangeKind, GroupStatus, MemberRecord};
-use backlot_standard::link::LinkRole;
 use backlot_standard::operation::OperationAction;
 use backlot_standard::request::{CallReason, MemberState};
 use backlot_standard::result::ClusterHealth;
@@ -26,7 +25,6 @@ use crate::model::snapshot::{Observed, PodUpdate, Question, belongs_to};
 use crate::planning::build;
 use crate::planning::cluster::{self, Group, stays};
 use crate::planning::plan::Plan;
-use crate::records::link_record::LinkRecord;
 
 /// Restarts the next member that needs an engine restart or a new pod. Returns `Busy` while any
 /// member needs one.
@@ -247,15 +245,11 @@ const REASONS_TO_WAIT: &[fn(&RestartContext<'_>) -> Option<Activity>] = &[
     claim_is_terminating,
     credential_is_missing,
     files_are_missing,
-    another_member_must_recover_first,
+    another_member_is_unhealthy,
 ];
 
 fn upgrade_is_halted(context: &RestartContext<'_>) -> Option<Activity> {
     upgrading::why_halted(context.group).filter(|_| context.is_update)
-}
-
-fn another_member_must_recover_first(context: &RestartContext<'_>) -> Option<Activity> {
-    another_member_is_unhealthy(context).filter(|_| !is_idle_stretch_member(context))
 }
 
 /// Checks that nothing blocks the member's restart and that the engine allows it.
@@ -267,24 +261,8 @@ fn check_restart_allowed(context: &RestartContext<'_>) -> Result<(), Obstacle> {
     if context.is_update {
         check_pod_admission(context.group, context.member, PodUpdate::Replace)?;
     }
-    if is_idle_stretch_member(context) {
-        return Ok(());
-    }
     check_quorum(context)?;
     may_disrupt(context.group, &context.member.name)
-}
-
-/// Whether the member is unready and has joined another Database's cluster through a Stretch link.
-/// Restarting it is safe, because it neither votes nor serves clients, and may be necessary to make
-/// it ready (SPEC.md §5.13).
-fn is_idle_stretch_member(context: &RestartContext<'_>) -> bool {
-    let is_stretch_member = LinkRecord::from_snapshot(context.group.snapshot)
-        .is_some_and(|it| it.role() == LinkRole::Guest);
-    let health = context
-        .group
-        .status(&context.member.name)
-        .and_then(|it| it.health.as_ref());
-    is_stretch_member && health.is_some_and(|it| !it.ready)
 }
 
 /// Checks that the other voters form a quorum while the member restarts. The image's `can-disrupt`

@@ -4,7 +4,7 @@
 use backlot_api::Reason;
 use backlot_api::link::{
     DataLossConfirmation, DatabaseLink, DatabaseLinkStatus, Decision, Lag, LocalDatabaseLink,
-    LocalDatabaseLinkStatus, Phase, ReplicationState, Side, Topology,
+    LocalDatabaseLinkStatus, Phase, ReplicationState, Side,
 };
 use jiff::{SignedDuration, Timestamp};
 use serde_json::json;
@@ -240,9 +240,9 @@ impl<'a> Context<'a> {
     }
 
     /// Checks that both linked Databases have applied their assigned roles and data replicates in
-    /// both directions. In the Stretch topology, the source need not report a replication state.
+    /// both directions.
     pub(super) fn check_bidirectional(&self) -> Result<(), Blocker> {
-        // Stretch members may be unready because they are disconnected. Report that cause first.
+        // Report a disconnected or diverged target before the target's other problems.
         if let Ok(status) = self.current(Side::Target)
             && self.applied(Side::Source).is_ok()
             && let Some(flow @ (ReplicationState::Connecting | ReplicationState::Diverged)) =
@@ -251,15 +251,11 @@ impl<'a> Context<'a> {
             return Err((flow.into(), self.reported_blocker(Side::Target, status).1));
         }
         let [source, target] = [self.applied(Side::Source)?, self.applied(Side::Target)?];
-        let source_omits_state =
-            self.link.spec.topology == Topology::Stretch && source.replication_state.is_none();
         for (side, status) in [(Side::Target, target), (Side::Source, source)] {
             let flow = status
                 .replication_state
                 .unwrap_or(ReplicationState::Connecting);
-            if flow != ReplicationState::Replicating
-                && !(source_omits_state && side == Side::Source)
-            {
+            if flow != ReplicationState::Replicating {
                 return Err((flow.into(), self.reported_blocker(side, status).1));
             }
         }

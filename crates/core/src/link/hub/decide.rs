@@ -7,8 +7,7 @@
 //!                └─reseed──── Forced ◄────┘
 //! ```
 //!
-//! The diagram shows the Mirror topology. Stretch and Peer links move from `Proposed` to `Joined`,
-//! and each site performs the remaining steps.
+//! The diagram shows the Mirror topology. A Peer link moves from `Proposed` to `Joined`.
 
 use backlot_api::Reason;
 use backlot_api::link::{Decision, LinkRole, Phase, Side, Topology};
@@ -72,8 +71,8 @@ fn advance(context: &mut Context<'_>) {
         spec.topology == Topology::Mirror,
         context.link.metadata.deletion_timestamp.is_some(),
     );
-    // The writer of a Stretch or Peer link never changes, so the link can end regardless of the
-    // decisions that the sites hold.
+    // The writer of a Peer link never changes, so the link can end regardless of the decisions that
+    // the sites hold.
     if !is_mirror && is_deleted && (phase != Phase::Ended || context.ahead().is_some()) {
         context.decision.epoch = newest;
         return transition(context, writer, Phase::Ended);

@@ -1,9 +1,7 @@
 //! Builds the status of a DatabaseLink.
 
 use backlot_api::Reason;
-use backlot_api::link::{
-    DatabaseLinkStatus, Lag, LinkRole, Phase, ReplicationState, Side, Topology,
-};
+use backlot_api::link::{DatabaseLinkStatus, Lag, LinkRole, Phase, Side, Topology};
 use jiff::SignedDuration;
 
 use super::context::{Blocker, Context};
@@ -28,7 +26,7 @@ pub(super) fn status(context: &Context<'_>) -> DatabaseLinkStatus {
             Reason::SingleWriter,
             "at most one of the linked Databases accepts writes to the replicated data",
         ),
-        Topology::Stretch | Topology::Peer => (
+        Topology::Peer => (
             Reason::MultipleWriters,
             "both linked Databases accept writes in this topology",
         ),
@@ -55,7 +53,7 @@ pub(super) fn status(context: &Context<'_>) -> DatabaseLinkStatus {
         lag: context.lag().map(sanitize_lag),
         writer: match topology {
             Topology::Mirror => format!("{:?}", context.decision.writer),
-            Topology::Stretch | Topology::Peer => "Both".to_owned(),
+            Topology::Peer => "Both".to_owned(),
         },
         conditions,
         ..context.status.clone()
@@ -96,25 +94,6 @@ fn with_failover_hint(context: &Context<'_>, (reason, message): Blocker) -> Bloc
             "{message}. To fail over to {desired} and lose unreplicated writes, set spec.forceFailover: {confirmation}"
         ),
     )
-}
-
-fn with_promotion_hint(context: &Context<'_>, (reason, message): Blocker) -> Blocker {
-    let spec = &context.link.spec;
-    let is_isolated = context.current(Side::Target).is_ok_and(|it| {
-        it.consistent
-            && !matches!(
-                it.replication_state,
-                Some(ReplicationState::Replicating | ReplicationState::CatchingUp)
-            )
-    });
-    if spec.topology != Topology::Stretch || reason != Reason::SiteUnreachable || !is_isolated {
-        return (reason, message);
-    }
-    let explanation = format!(
-        "If the source is lost, delete the LocalDatabaseLink {} and confirm the promotion, which makes that Database permanently independent",
-        spec.target
-    );
-    (reason, format!("{message}. {explanation}"))
 }
 
 /// Fails if a confirmed forced failover or reseed is blocked, or if a site has a newer link
@@ -223,7 +202,6 @@ fn ready(context: &Context<'_>) -> Result<String, Blocker> {
             .map(|_| healthy_message("from", "to")),
         Phase::Joined => context
             .check_bidirectional()
-            .map_err(|it| with_promotion_hint(context, it))
             .map(|()| healthy_message("between", "and")),
     }
 }
@@ -262,22 +240,12 @@ fn split_brain(context: &Context<'_>) -> Option<String> {
     let was_at_risk = context.status.is("SplitBrainRisk");
     let is_just_forced =
         phase == Phase::Forced && context.status.decision.as_ref() != Some(&context.decision);
-    let reported = |side| {
-        context
-            .awaiting_promotion(side)
-            .map_or_else(|| context.reported(side), Ok)
-    };
-    let is_at_risk = match reported(other) {
+    let reported = context
+        .awaiting_promotion(other)
+        .map_or_else(|| context.reported(other), Ok);
+    let is_at_risk = match reported {
         _ if phase == Phase::Proposed || context.link.spec.topology == Topology::Peer => false,
         _ if has_left(other) => true,
-        // Stretch members keep acknowledging writes that a source which left the link never
-        // receives.
-        status if context.link.spec.topology == Topology::Stretch => {
-            let is_fenced = status.is_ok_and(|it| !writes(it.role) && it.confirmed);
-            let lacks_status = Side::BOTH.into_iter().any(|it| reported(it).is_err());
-            !is_fenced
-                && (phase == Phase::Ended || has_left(Side::Source) || was_at_risk && lacks_status)
-        }
         Ok(it) if writes(it.role) && !matches!(phase, Phase::Seeding | Phase::Ended) => true,
         Ok(it) if !writes(it.role) && it.confirmed && it.epoch == Some(context.decision.epoch) => {
             false

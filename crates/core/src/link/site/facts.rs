@@ -7,7 +7,7 @@ use backlot_api::link::{
 };
 use backlot_standard::backup::LogState;
 use backlot_standard::changes::release_line;
-use backlot_standard::link::{Link, LinkOutput, LinkReport, Links, Mechanism, Seed};
+use backlot_standard::link::{Link, LinkOutput, LinkReport, Links, Mechanism};
 use backlot_standard::manifest::Elections;
 use backlot_standard::request::MemberState;
 use backlot_standard::result::Role;
@@ -253,24 +253,13 @@ impl LinkedDatabase {
         flags.min().filter(|_| self.has_confirmed(link))
     }
 
-    /// Returns a member that has not completed the initial data copy (`seed`) yet.
-    pub(super) fn unseeded(&self, seed: &Seed) -> Option<&Member> {
-        self.members.iter().find(|it| {
-            seed.is_for(&it.name)
-                && it
-                    .report
-                    .as_ref()
-                    .is_none_or(|it| it.seeded.as_ref() != Some(seed))
-        })
-    }
-
     /// Whether any member reports a replication role, such as mirror, that prevents it from
-    /// accepting writes independently.
+    /// accepting writes.
     pub(super) fn is_held(&self) -> bool {
         self.members
             .iter()
             .filter_map(|it| it.report.as_ref())
-            .any(|it| !it.link.role.is_independent())
+            .any(|it| !it.link.role.accepts_writes())
     }
 
     /// Returns the sequence number for the configuration of a link that starts or ends at `at`. The
@@ -320,7 +309,7 @@ impl<'a> Facts<'a> {
         let (is_granted, permission) = match spec.topology {
             Topology::Mirror if spec.is_seeded() => (receives, "receive"),
             Topology::Mirror => (sends, "send"),
-            Topology::Stretch | Topology::Peer => (sends && receives, "both send and receive"),
+            Topology::Peer => (sends && receives, "both send and receive"),
         };
         if is_granted {
             return Ok(());

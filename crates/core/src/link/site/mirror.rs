@@ -106,7 +106,7 @@ fn seed(end: &LinkedDatabase, record: &mut LinkRecord) -> LinkRole {
         view.seed.as_ref().filter(|it| it.epoch == epoch),
     );
     if let Some(seed) = started {
-        let seeder = end.members.iter().find(|it| seed.is_for(&it.name));
+        let seeder = end.members.iter().find(|it| it.name == seed.member);
         if link.role == LinkRole::Mirror
             || seeder.and_then(|it| it.report.as_ref()?.seeded.as_ref()) == Some(seed)
         {
@@ -136,7 +136,7 @@ fn seed(end: &LinkedDatabase, record: &mut LinkRecord) -> LinkRole {
     view.seed = Some(Seed {
         serial: view.serial,
         epoch,
-        member: Some(seeder.name.clone()),
+        member: seeder.name.clone(),
     });
     join(record);
     LinkRole::Seeding

@@ -1,13 +1,13 @@
 //! The operator's logic for replication links, which also works while the hub is unreachable.
-//! `facts` collects the inputs, `role` updates the stored link state (using `mirror` or `joint`),
+//! `facts` collects the inputs, `role` updates the stored link state (using `mirror` or `peer`),
 //! and `report` builds the status.
 //!
 //! Invariants: a LocalDatabaseLink with an older epoch has no effect. The status only describes a
 //! record that has been stored.
 
 mod facts;
-mod joint;
 mod mirror;
+mod peer;
 mod promotion;
 mod report;
 mod role;
@@ -52,11 +52,6 @@ pub fn step(facts: &Facts<'_>) -> Step {
         }
         _ => new_record(facts),
     };
-    let next = next.map(|mut it| {
-        it.guest_of = it.guest_of.or_else(|| stored?.guest_of.clone());
-        it.view.link.guest_of.clone_from(&it.guest_of);
-        it
-    });
     if let Some(record) = next.as_ref().ok().filter(|it| Some(*it) != stored) {
         return Step::StoreRecord(Box::new(record.clone()));
     }

@@ -39,7 +39,7 @@ fn would_promote(end: &LinkedDatabase, spec: &LocalDatabaseLinkSpec) -> bool {
     };
     end.is_held()
         || end.is_record_unreadable
-        || record.is_some_and(|it| !it.role().is_independent())
+        || record.is_some_and(|it| !it.role().accepts_writes())
         || is_held_by_decision && !is_confirmed
 }
 

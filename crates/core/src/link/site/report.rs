@@ -126,7 +126,7 @@ fn token(end: &LinkedDatabase, link: &Link) -> Option<String> {
 
 fn check_spec(facts: &Facts<'_>, end: &LinkedDatabase, record: &LinkRecord) -> Result<(), Refusal> {
     let (spec, grant) = (&record.spec, facts.grant_for(&record.spec));
-    if spec.decision.phase == Phase::Ended && record.role() != LinkRole::Seeding {
+    if spec.decision.phase == Phase::Ended {
         return Err((
             Reason::LinkDeleted,
             "the DatabaseLink was deleted. Promoting this Database loses unreplicated writes. To \
@@ -205,14 +205,10 @@ fn check_members(end: &LinkedDatabase, record: &LinkRecord) -> Result<String, Re
     {
         return Err((
             Reason::Seeding,
-            match &seed.member {
-                Some(member) => format!("{member} is copying the linked Database's data{detail}"),
-                None => format!(
-                    "all members are restarting to join the linked Database's cluster; if {} is \
-                     permanently lost, recreate this Database{detail}",
-                    end.unseeded(seed).map_or("a member", |it| &it.name)
-                ),
-            },
+            format!(
+                "{} is copying the linked Database's data{detail}",
+                seed.member
+            ),
         ));
     }
     if let Some(unready) = end

@@ -4,7 +4,7 @@ use backlot_api::link::{LinkRole, Phase, Topology};
 use jiff::Timestamp;
 
 use super::facts::{Facts, LinkedDatabase};
-use super::{joint, mirror};
+use super::{mirror, peer};
 use crate::records::link_record::LinkRecord;
 
 /// Computes the next link state to store in the cluster Secret.
@@ -13,22 +13,18 @@ pub(super) fn advance(facts: &Facts<'_>, end: &LinkedDatabase, stored: &LinkReco
     accept(facts, &mut next);
     match next.spec.topology {
         Topology::Mirror => mirror::advance(facts, end, next),
-        Topology::Stretch | Topology::Peer => joint::advance(facts, end, next),
+        Topology::Peer => peer::advance(facts, end, next),
     }
 }
 
 /// Returns the link state to store after the LocalDatabaseLink was deleted at time `at`.
 pub(super) fn release(facts: &Facts<'_>, end: &LinkedDatabase, at: Timestamp) -> LinkRecord {
     let may_seed = |record: &LinkRecord| {
-        let seed = record
-            .view
-            .seed
-            .as_ref()
-            .filter(|it| !record.is_whole && it.member.is_some());
+        let seed = record.view.seed.as_ref().filter(|_| !record.is_whole);
         let mut seeders = end
             .members
             .iter()
-            .filter(|it| seed.is_some_and(|seed| seed.is_for(&it.name)));
+            .filter(|it| seed.is_some_and(|seed| seed.member == it.name));
         seeders.any(|it| {
             record.role() == LinkRole::Seeding || it.output_for(&record.view.link).is_none()
         })
@@ -38,12 +34,6 @@ pub(super) fn release(facts: &Facts<'_>, end: &LinkedDatabase, at: Timestamp) ->
             if done.has_ended() && done.view.serial >= at.as_millisecond().unsigned_abs() =>
         {
             done
-        }
-        // Seeding a Stretch target does not need the peer, so it runs to completion.
-        Some(record)
-            if record.spec.topology == Topology::Stretch && record.role() == LinkRole::Seeding =>
-        {
-            joint::advance(facts, end, record)
         }
         // Stop the seed first. If it finished after the promotion, it would overwrite client
         // writes.

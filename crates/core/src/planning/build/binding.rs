@@ -15,7 +15,6 @@ use crate::model::snapshot::entry;
 use crate::planning::build::secret::password_key;
 use crate::planning::desired::{Desired, DesiredTls};
 use crate::records::keyring::Keyring;
-use crate::records::link_record::LinkRecord;
 
 /// The credentials and database name in the Secret from which applications read their connection
 /// details.
@@ -164,14 +163,7 @@ pub(crate) fn binding_entries(
     secret: &Secret,
 ) -> Option<BTreeMap<String, ByteString>> {
     let is_encrypted = desired.tls.as_ref().is_some_and(DesiredTls::is_bound);
-    let mut binding = desired.manifest.binding_with(is_encrypted);
-    let guest_of = LinkRecord::of(Some(secret)).and_then(|it| it.guest_of);
-    if let Some((id, (_, link))) = guest_of.zip(desired.manifest.link()) {
-        let own = link.guest_binding.iter();
-        binding
-            .extra
-            .extend(own.map(|(key, it)| (key.clone(), it.replace("{link}", &id))));
-    }
+    let binding = desired.manifest.binding_with(is_encrypted);
     let list = |one: &dyn Fn(&str, u16) -> String| {
         let all: Vec<_> = addresses
             .members

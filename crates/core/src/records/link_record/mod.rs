@@ -39,9 +39,6 @@ pub struct LinkRecord {
     pub(crate) is_whole: bool,
     pub(crate) is_copy: bool,
     pub(crate) seeded_at: Option<Time>,
-    /// ID of the most recent Stretch link in which this Database's members joined the peer's
-    /// cluster.
-    pub(crate) guest_of: Option<String>,
     /// The link's keys; `None` after the link has ended.
     pub(crate) keys: Option<Keys>,
 }
@@ -105,7 +102,6 @@ impl LinkRecord {
             is_whole: false,
             is_copy: false,
             seeded_at: None,
-            guest_of: None,
             keys,
         }
     }

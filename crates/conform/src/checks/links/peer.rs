@@ -1,16 +1,15 @@
-//! Checks for Stretch and Peer links, where both Databases accept writes (SPEC §5.13). Between
-//! checks, the pair's `writer` is the source.
+//! Checks for Peer links, where both Databases accept writes (SPEC §5.13). Between checks, the
+//! pair's `writer` is the source.
 
-use anyhow::{Context as _, Result, anyhow, ensure};
-use backlot_api::link::{LinkRole, ReplicationState, Topology};
+use anyhow::{Context as _, Result, ensure};
+use backlot_api::link::ReplicationState;
 
-use super::any_topology::{UNREPLICATED_RECORDS, release};
+use super::any_topology::UNREPLICATED_RECORDS;
 use crate::checks::max_members;
 use crate::kit::Kit;
 use crate::pair::Pair;
 
-/// Checks that writes replicate in both directions, and that a Stretch target also has the test
-/// records written before the link.
+/// Checks that writes replicate in both directions.
 ///
 /// # Errors
 ///
@@ -18,13 +17,6 @@ use crate::pair::Pair;
 pub fn joined(pair: &mut Pair) -> Result<()> {
     pair.propose()?;
     pair.wait_replicating()?;
-    if pair.is_of(Topology::Stretch) {
-        pair.read_mirror(pair.writer.records)?.map_err(|output| {
-            anyhow!(
-                "the DatabaseLink is Ready, but the test records written before the link was created cannot be read from the target Database: {output}"
-            )
-        })?;
-    }
     verify_replication(pair)
 }
 
@@ -123,14 +115,8 @@ fn write_unreplicated(pair: &mut Pair) -> Result<()> {
 /// Fails if the image does not behave as required or a step times out.
 pub fn cut(pair: &mut Pair) -> Result<()> {
     write_unreplicated(pair)?;
-    let lacks = if pair.is_of(Topology::Stretch) {
-        // Disconnected stretch members are not required to serve reads.
-        pair.read_mirror(pair.writer.records)?.is_err()
-    } else {
-        pair.mirror_lacks(pair.writer.records)?
-    };
     ensure!(
-        lacks,
+        pair.mirror_lacks(pair.writer.records)?,
         "test records were replicated although the LinkGrant no longer allows the Database to send data"
     );
     pair.writer
@@ -145,8 +131,7 @@ pub fn cut(pair: &mut Pair) -> Result<()> {
     verify_replication(pair)
 }
 
-/// Restarts the source Database and deletes the DatabaseLink while replication is interrupted. With
-/// the Stretch topology, the target Database must reject writes until it is promoted. Both
+/// Restarts the source Database and deletes the DatabaseLink while replication is interrupted. Both
 /// Databases must then work independently.
 ///
 /// # Errors
@@ -165,11 +150,6 @@ pub fn unlinked(pair: &mut Pair) -> Result<()> {
              the target Database",
     )?;
     pair.unlink()?;
-    if pair.is_of(Topology::Stretch) {
-        pair.mirror.wait_role(LinkRole::Fenced)?;
-        pair.mirror_refuses_writes()?;
-        release(pair)?;
-    }
     pair.wait("the target's LocalDatabaseLink is deleted", || {
         pair.mirror.local_link().is_none()
     })?;
