@@ -271,6 +271,31 @@ fn engine_that_advertises_only_over_tls_is_not_exposed_without_tls() {
 }
 
 #[test]
+fn external_uri_lists_only_members_if_the_engine_advertises_only_over_tls() {
+    for needs_tls in [true, false] {
+        let mut image = Shape::Quorum.with_tls_and_accounts();
+        let port = &image.manifest.binding.port;
+        image.manifest.discovery =
+            from(json!({"by": "advertised", "port": port, "needsTls": needs_tls}));
+        image.manifest.tls.as_mut().unwrap().uri = "acmes://app@{host}:{port},{hosts}/x".into();
+        let mut world = World::of(image, json!({"members": 3}));
+        world.settle();
+        world.edit(json!({"exposure": {"type": "PodAddress"}}));
+        world.settle();
+        let bound = |prefix: &str, key: &str| world.bound(&format!("{prefix}{key}")).unwrap();
+        for (prefix, has_service) in [("", true), ("external-", !needs_tls)] {
+            let mut hosts = bound(prefix, "hosts");
+            assert_eq!(hosts.split(',').count(), 3);
+            if has_service {
+                let (host, port) = (bound(prefix, "host"), bound(prefix, "port"));
+                hosts = format!("{host}:{port},{hosts}");
+            }
+            assert_eq!(bound(prefix, "uri"), format!("acmes://app@{hosts}/x"));
+        }
+    }
+}
+
+#[test]
 fn exposure_may_be_narrowed_while_members_accept_plaintext() {
     let mut world = ready(json!({"tls": {"mode": "Disabled"}, "exposure": balancer()["exposure"]}));
     world.edit(json!({"tls": {"mode": "Required"}, "exposure": {"sourceRanges": ["10.1.0.0/16"]}}));
