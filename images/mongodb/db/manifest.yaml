@@ -76,6 +76,9 @@ config:
     default: 40 % of the memory, example: "0.26", description: Size of the WiredTiger cache.}
   net.maxIncomingConnections: {type: integer, minimum: 100, default: 10000,
     description: "Maximum number of connections per member, including those of other members."}
+  # mongod starts with a value such as ZSTD, but cannot create a collection with it.
+  storage.wiredTiger.collectionConfig.blockCompressor: {type: string, default: snappy,
+    enum: [none, snappy, zlib, zstd], description: Compression algorithm for new collections.}
   # The settings below are declared so that they apply without a restart.
   replication.oplogSizeMB: {type: integer, apply: live, minimum: 990, maximum: 1073741824,
     default: 5 % of the volume,
@@ -141,4 +144,5 @@ passThrough:
     setParameter.maxBSONDepth, setParameter.allowDocumentsGreaterThanMaxUserSize,
     setParameter.createRollbackDataFiles, setParameter.forceRollbackViaRefetch,
     setParameter.rollbackTimeLimitSecs, setParameter.initialSyncMethod,
-    setParameter.writePeriodicNoops, setParameter.periodicNoopIntervalSecs]
+    setParameter.writePeriodicNoops, setParameter.periodicNoopIntervalSecs,
+    setParameter.requireApiVersion]
