@@ -6,6 +6,7 @@ import sys
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from time import sleep
+from unittest import TestCase, mock
 
 sys.path.insert(0, "/db/lib")
 import archive
@@ -38,7 +39,7 @@ def check(volume, has_room):
     archive.SETTLED_SECONDS = 300 if has_room else -1  # also covers skipping unchanged files
     sys.stdout = sys.stdin = io.TextIOWrapper(stream := io.BytesIO())
 
-    backup = archive.Backup()
+    backup = archive.Backup(check=lambda: None)
     backup.send_files()
     sleep(0.1)  # file timestamps are coarse
     change_files(data)
@@ -55,6 +56,23 @@ def check(volume, has_room):
     assert contents(volume / "restored") == expected
 
 
+def check_aborts(data):
+    """A backup is aborted if its check fails, or if its changes would fill the volume."""
+    archive.has_room, archive.CHECK_SECONDS, archive.fail = lambda: True, 0, mock.Mock()
+    with TestCase().assertRaises(InterruptedError):
+        archive.Backup(check=mock.Mock(side_effect=InterruptedError)).collect_changes()
+    for is_large in True, False:
+        archive.fail.reset_mock()
+        backup = archive.Backup(check=lambda: None)
+        backup.collect_changes()
+        with mock.patch("shutil.disk_usage", return_value=mock.Mock(free=100 << 20)):
+            backup.finish()
+        assert archive.fail.called == is_large
+        (data / "grown.wt").unlink(missing_ok=True)
+
+
 for has_room in True, False:
     with TemporaryDirectory(dir="/var/lib/mongodb") as folder:
         check(Path(folder), has_room)
+        if has_room:
+            check_aborts(archive.DATA)

@@ -20,7 +20,7 @@ from glob import glob
 from hashlib import sha256
 from tarfile import BLOCKSIZE, GNU_FORMAT, TarInfo
 from tempfile import TemporaryFile
-from time import time
+from time import monotonic, time
 
 from sdk import fail, warn
 
@@ -32,7 +32,9 @@ FILES = re.compile(
 )
 SIZES, CHANGE = "changes/sizes", re.compile(r"changes/(.+)@(\d+)", re.ASCII)
 COMPARED_BYTES, DIGEST_BYTES = 128 << 10, 32
-SETTLED_SECONDS, STALL_SECONDS = 300, 30
+SETTLED_SECONDS, STALL_SECONDS, CHECK_SECONDS = 300, 30, 5
+# Changes of up to this size are set aside even on a nearly full volume.
+SMALL_CHANGES_BYTES = 16 << 20
 
 
 def data_files(folder):
@@ -74,9 +76,10 @@ def abort_stalled_upload(*_):
 
 class Backup:
     """Writes a backup to standard output. Its temporary files are unnamed, so they disappear when
-    the process exits."""
+    the process exits. `check` is called periodically under the lock, and may abort the backup."""
 
-    def __init__(self):
+    def __init__(self, check):
+        self.check, self.checked_at = check, 0
         self.checksum = sha256()
         self.digests = TemporaryFile(dir=VOLUME)
         self.changes = TemporaryFile(dir=VOLUME)  # None once changes are sent directly
@@ -107,6 +110,7 @@ class Backup:
 
     def collect_changes(self):
         """Finds the blocks that differ from those sent. The server must be locked."""
+        self.checked_at = monotonic()
         current = {name: os.stat(f"{DATA}/{name}") for name in data_files(DATA)}
         sizes = {name: status.st_size for name, status in current.items()}
         self.add_change(entry(SIZES, json.dumps(sizes).encode()))
@@ -119,6 +123,9 @@ class Backup:
     def compare(self, name, size, sent_size):
         with open(f"{DATA}/{name}", "rb") as file:
             for offset, length in blocks(size):
+                if monotonic() - self.checked_at >= CHECK_SECONDS:
+                    self.check()
+                    self.checked_at = monotonic()
                 if len(block := file.read(length)) < length:
                     text = f"the backup failed because data file {name} shrank while it was read"
                     fail(30, "BackupFailed", text)
@@ -131,7 +138,7 @@ class Backup:
 
     def add_change(self, content):
         """Sets a change aside until the server is unlocked, or sends it if the volume is full."""
-        if self.changes and (self.changes.tell() < 16 << 20 or has_room()):
+        if self.changes and (self.changes.tell() < SMALL_CHANGES_BYTES or has_room()):
             self.changes.write(content)
             return
         if self.changes:
@@ -156,7 +163,8 @@ class Backup:
         self.changes = None
 
     def send_unless_full(self, content):
-        if shutil.disk_usage(VOLUME).free < 32 << 20:
+        """Aborts while mongod can still allocate a journal file, which takes 100 MiB."""
+        if shutil.disk_usage(VOLUME).free < 128 << 20:
             text = "the backup was aborted because the data volume is almost full"
             fail(30, "NoRoom", f"{text}. Increase spec.storage.size")
         self.send(content)
@@ -164,7 +172,8 @@ class Backup:
     def finish(self):
         self.digests.close()
         if self.changes:
-            self.send_changes(self.send_unless_full)
+            is_small = self.changes.tell() < SMALL_CHANGES_BYTES
+            self.send_changes(self.send if is_small else self.send_unless_full)
         self.send(bytes(2 * BLOCKSIZE))
         sys.stdout.buffer.write(self.checksum.digest())
         sys.stdout.buffer.flush()
