@@ -19,8 +19,15 @@ HTTP_TLS_SETTINGS = {
     "xpack.security.http.ssl.enabled": True,
     "xpack.security.http.ssl.keystore.path": "http.p12",
 }
-# Data streams in which the server and Kibana log their own activity. They are not system indices.
-INTERNAL_INDICES = r"\.ds-(\.|ilm-history-).*"
+# Caches, and logs of the server's and Kibana's own activity. Backups skip them without a warning.
+INTERNAL_INDICES = (
+    r"\.tasks|\.async-search|\.geoip_databases"
+    r"|\.ds-((ilm|\.slm|\.watcher)-history-\d+|\.kibana-event-log-ds"
+    r"|\.logs-(deprecation\.elasticsearch|elasticsearch\.deprecation)-default)-[0-9.]{10}-\d+"
+)
+# Kibana creates such data streams, for example for value lists. They cannot be restored, but must
+# not make every backup fail.
+UNFLAGGED_SYSTEM_INDICES = r"\.ds-\..*"
 REFRESH_SEEDS = True  # all masters that a node knew at startup may have been replaced
 CAN_RESTORE_DATA_STREAMS = False
 PIT_PATH = "/_pit"

@@ -22,11 +22,14 @@ HTTP_TLS_SETTINGS = {
     "plugins.security.ssl.http.truststore_type": "PKCS12",
     "plugins.security.ssl.http.truststore_filepath": "http-trust.p12",
 }
-# Accounts, and the indices that plugins fill in every new cluster. Not all are system indices.
+# Accounts, and the indices that the server and its plugins fill in every cluster. Backups skip them
+# without a warning.
 INTERNAL_INDICES = (
-    r"\.opendistro_security|\.opendistro-job-scheduler-lock|\.plugins-ml-config|\.ql-datasources"
-    r"|\.opensearch-sap-log-types-config|top_queries-[0-9.-]+"
+    r"\.opendistro_security|\.tasks|\.opendistro-job-scheduler-lock|\.plugins-ml-config"
+    r"|\.opensearch-sap-log-types-config|top_queries-\d{4}\.\d\d\.\d\d-\d{5}"
 )
+# Not every version marks this as a system index. It contains the SQL plugin's data sources.
+UNFLAGGED_SYSTEM_INDICES = r"\.ql-datasources"
 REFRESH_SEEDS = False
 CAN_RESTORE_DATA_STREAMS = True
 PIT_PATH = "/_search/point_in_time"

@@ -87,7 +87,8 @@ def line(*record):
 
 
 def list_indices():
-    """Returns the cluster metadata, the indices to back up, and the indices that opt out."""
+    """Returns the cluster metadata, the indices to back up, those that opt out, and the system
+    indices that are excluded although they can contain user data."""
     fields = "state system routing_num_shards settings.index.uuid settings.index.mode"
     fields += " settings.index.blocks mappings.*._source mappings.*._meta.backup"
     fields = [f"metadata.indices.*.{field}" for field in fields.split()]
@@ -97,13 +98,19 @@ def list_indices():
     )
     if "1" in state.get("blocks", {}).get("global", {}):  # indices would be missing
         raise Busy("the cluster state has not been recovered from disk yet")
-    metadata, names, skipped = {"indices": {}, **state.get("metadata", {})}, [], []
+    metadata = {"indices": {}, **state.get("metadata", {})}
+    names, skipped, excluded = [], [], []
     for name, index in sorted(metadata["indices"].items()):
         index["mapping"] = next(iter(index.get("mappings", {}).values()), {})
-        if not (index.get("system") or re.fullmatch(engine.INTERNAL_INDICES, name)):
-            opts_out = index["mapping"].get("_meta", {}).get("backup") is False
-            (skipped if opts_out else names).append(name)
-    return metadata, names, skipped
+        if re.fullmatch(engine.INTERNAL_INDICES, name):
+            continue
+        if index.get("system") or re.fullmatch(engine.UNFLAGGED_SYSTEM_INDICES, name):
+            excluded.append(name)
+        elif index["mapping"].get("_meta", {}).get("backup") is False:
+            skipped.append(name)
+        else:
+            names.append(name)
+    return metadata, names, skipped, excluded
 
 
 def reject_index(name, why):
@@ -253,7 +260,7 @@ def is_delayed(key):
 
 
 def backup():
-    metadata, names, skipped = list_indices()
+    metadata, names, skipped, excluded = list_indices()
     total = sha256()
     with open(1, "wb", 1 << 16, closefd=False) as out, closing(lines(metadata, names)) as made:
         for one in made:
@@ -264,7 +271,10 @@ def backup():
         f"index {name} was skipped because its mapping sets _meta.backup to false"
         for name in skipped
     ]
-    done(output={"position": f"{len(names)} indices, {len(skipped)} skipped"}, warnings=warnings)
+    if excluded:
+        warnings.insert(0, f"the backup does not contain the system indices {', '.join(excluded)}")
+    position = f"{len(names)} indices, {len(skipped) + len(excluded)} skipped"
+    done(output={"position": position}, warnings=warnings)
 
 
 def flush(folder):
@@ -460,7 +470,7 @@ def load():
 
 
 def verify():
-    metadata, names, _ = list_indices()
+    metadata, names, *_ = list_indices()
     if REJECTED in names:
         why = (
             "some documents could not be restored because they were rejected by their index "
