@@ -61,7 +61,8 @@ objects:
       index_patterns: {type: string, description: "Comma-separated patterns. Defaults to NAME-*"}
       priority: {type: integer, minimum: 0,
         description: Only the matching template with the highest priority applies}
-    passThrough: {} # Index settings, with or without the prefix `index.`.
+    # Index settings, with or without the prefix `index.`.
+    passThrough: {reserved: ["*.0"], restricted: ["*translog.durability"]}
 upgrade:
   ranges:
     - from: "8.18"
@@ -90,6 +91,8 @@ config:
 passThrough:
   apply: live
   reserved: [
+    # The server reads KEY.0 as the first element of the list KEY.
+    "*.0",
     # Paths, addresses, identity and membership.
     "path.*", pidfile, "network.*host", "http.*host", "http.*port", "http.type*",
     "transport.*host", "transport.*port", "transport.type*", "transport.profiles.*",

@@ -46,11 +46,13 @@ def default_watermarks(wanted):
     shared. They are close together, because replicas are not reassigned after a restart above the
     low watermark. The server rejects a mix of sizes and percentages, so a user's value for one
     watermark disables all three defaults."""
+    percents = {WATERMARK + "low": 7, WATERMARK + "high": 6, WATERMARK + "flood_stage": 5}
+    if any(key.startswith(WATERMARK) and "frozen" not in key for key in wanted):
+        return dict.fromkeys(percents)
     if env["DB_SELF_COMPONENT"] != "data":
         return {}
-    percents = {WATERMARK + "low": 7, WATERMARK + "high": 6, WATERMARK + "flood_stage": 5}
     volume = int(env.get("DB_VOLUME_BYTES_DATA") or 0)
-    if not volume or any(key.startswith(WATERMARK) and "frozen" not in key for key in wanted):
+    if not volume:
         return dict.fromkeys(percents)
     return {key: f"{min(volume // 100, 10 << 30) * it}b" for key, it in percents.items()}
 
