@@ -12,7 +12,7 @@ from pathlib import Path
 from time import monotonic, sleep
 
 import engine
-from member import STAGE_FILE, accepts_plaintext, dial
+from member import CONFIG, STAGE_FILE, accepts_plaintext, dial
 from sdk import env, later
 
 STAGE, FOLDER = env["DB_TLS"], Path(env["DB_SECRETS"], "tls")
@@ -56,4 +56,8 @@ def apply():
     certificate = a2b_base64(re.search("BEGIN CERTIFICATE-+([^-]+)", pem)[1])
     if is_new_certificate:
         wait_for(lambda: served_certificate() == certificate)
-    return is_new_stage or is_new_certificate, sha256(served_certificate()).hexdigest()
+    served = served_certificate()
+    if served != certificate:
+        # The server does not retry a failed reload, as of a certificate that was not valid yet.
+        os.utime(f"{CONFIG}/http.p12")
+    return is_new_stage or is_new_certificate, sha256(served).hexdigest()
