@@ -58,6 +58,6 @@ def apply():
         wait_for(lambda: served_certificate() == certificate)
     served = served_certificate()
     if served != certificate:
-        # The server does not retry a failed reload, as of a certificate that was not valid yet.
+        # A reload fails if the certificate is not valid yet. Only a changed file triggers another.
         os.utime(f"{CONFIG}/http.p12")
     return is_new_stage or is_new_certificate, sha256(served).hexdigest()
