@@ -48,7 +48,7 @@ def settings(*apply, typed=True):
     """Returns the settings by key, optionally only those with the given `apply` modes.
 
     Unset values are None. With `typed=False`, values are strings such as `true` or `8388608`."""
-    types = {"string": str, "number": number, "boolean": "true".__eq__}
+    types = {"string": str, "native": str, "number": number, "boolean": "true".__eq__}
     values = {}
     for key, when, kind, *value in table("DB_SETTINGS"):
         if not apply or when in apply:
