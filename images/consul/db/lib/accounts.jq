@@ -38,13 +38,15 @@ def passwords:
 | INDEX($policies[]; .Name) as $policy_by_name
 | $tokens[0] as $tokens
 
-# The tokens to keep, and the description of the token that has or will have each secret ID.
+# The tokens to keep, and the description of the token that has or will have each secret ID. Consul
+# also rejects a secret ID that is the accessor ID of a token.
 | INDEX($accounts[]; token_description) as $account_by_description
 | [$tokens[] | .SecretID as $secret
   | select((is_managed | not) or IN($account_by_description[.Description].passwords[]?; $secret))
 ] as $kept
 | (reduce ($accounts[] | {SecretID: .passwords[], Description: token_description}) as $token
-  (INDEX($kept[]; .SecretID | ascii_downcase); .[$token.SecretID | ascii_downcase] //= $token)
+  (INDEX($kept[]; .AccessorID | ascii_downcase) + INDEX($kept[]; .SecretID | ascii_downcase);
+    .[$token.SecretID | ascii_downcase] //= $token)
 ) as $token_by_secret
 | def token_for($password):
     token_description as $description | $token_by_secret[$password | ascii_downcase]
