@@ -49,10 +49,10 @@ links:
   instead:
     Mirror: Use a Peer link (never run on a real server), and write to only one side.
 config:
-  # Memory of each member in MiB. Data and indexes together get at most 70 %.
+  # Memory of each member in MiB. Data and indexes together must not exceed 70 %.
   memoryQuota: {type: integer, apply: live, minimum: 256, maximum: 1000000,
     default: 40 % of the memory, description: Data service memory quota per member in MiB.}
-  indexMemoryQuota: {type: integer, apply: live, minimum: 256, maximum: 1000000,
+  indexMemoryQuota: {type: integer, apply: live, minimum: 256, maximum: 1000000, example: "512",
     default: 10 % of the memory, description: Index service memory quota per member in MiB.}
   bucketRamQuota: {type: integer, apply: live, minimum: 100, maximum: 1000000,
     default: half of memoryQuota, description: Memory quota of the bucket app per member in MiB.}

@@ -3,7 +3,8 @@
 import os
 
 from couchbase import Refused, call
-from sdk import done, env, holds, later, members, memory, pending, refuse, report, secret, settings
+from sdk import done, env, fail, holds, later, members, memory, pending, refuse, report
+from sdk import secret, settings
 
 SELF, LOCAL = env["DB_SELF_NAME"], "127.0.0.1"
 SERVICES = "kv,n1ql,index"
@@ -163,17 +164,29 @@ def prepare():
 def quotas():
     """Returns the data, index and bucket quotas in MiB.
 
-    30% of memory is reserved for other processes and the page cache. Excessive values are clamped,
-    because rejecting them at a restart would take down a healthy member."""
+    30% of memory is reserved for other processes and the page cache."""
     size, given = memory(2560 << 20) >> 20 or 2560, settings("live")
     room = size * 7 // 10
-    data = min(given["memoryQuota"] or size * 2 // 5, room - 256)
-    index = min(given["indexMemoryQuota"] or size // 10, room - data)
-    return data, index, min(given["bucketRamQuota"] or data // 2, data)
+    data = given["memoryQuota"] or size * 2 // 5
+    index = given["indexMemoryQuota"] or size // 10
+    bucket = given["bucketRamQuota"] or data // 2
+    if data + index > room:
+        text = (
+            f"memoryQuota ({data}) and indexMemoryQuota ({index}) together exceed {room} MiB, "
+            "which is 70% of the memory limit. Lower them, or raise spec.resources.limits.memory"
+        )
+        fail(20, "InvalidConfig", text)
+    if bucket > data:
+        text = (
+            f"bucketRamQuota ({bucket}) exceeds memoryQuota ({data}). Lower bucketRamQuota, or "
+            "raise memoryQuota"
+        )
+        fail(20, "InvalidConfig", text)
+    return data, index, bucket
 
 
 def render():
-    quotas()  # refuses too little memory
+    quotas()  # refuses too little memory and excessive quotas
     # For the exporter of metrics.
     password = {"path": "/run/db/secrets/system/current", "content": "${secret:system}"}
     environment = {"DB_SECRETS": "/run/db/secrets"}
