@@ -130,7 +130,8 @@ def initialize(server):
     # The creator of a keyspace gets all permissions on it.
     session.execute("GRANT CREATE ON ALL KEYSPACES TO app")
     session = cql.connect(["127.0.0.1"], cql.USER, secret(cql.USER), None)
-    session.execute("ALTER ROLE cassandra WITH SUPERUSER = false AND LOGIN = false")
+    unknown = accounts.password_clause("cassandra", os.urandom(16).hex())
+    session.execute(f"ALTER ROLE cassandra WITH SUPERUSER = false AND LOGIN = false AND {unknown}")
     return str(session.execute("SELECT host_id FROM system.local").one().host_id)
 
 
