@@ -10,6 +10,7 @@ PORT = 8778
 STORAGE = "org.apache.cassandra.db:type=StorageService"
 PROXY = "org.apache.cassandra.db:type=StorageProxy"
 GOSSIP = "org.apache.cassandra.net:type=FailureDetector"
+STREAMS = "org.apache.cassandra.net:type=StreamManager"
 AUTH = "org.apache.cassandra.auth:type="
 TIMEOUT = min(30, int(env.get("DB_DEADLINE_SECONDS", 60)) * 0.8)
 

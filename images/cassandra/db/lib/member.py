@@ -186,7 +186,9 @@ def adjust_replication(size, leaving_since=None):
 def join():
     mode = jmx.mode()
     if mode == "JOINING_FAILED":
-        jmx.start("resumeBootstrap")
+        # The mode does not change during the new attempt, and each call would start another one.
+        if not jmx.read("CurrentStreams", jmx.STREAMS):
+            jmx.start("resumeBootstrap")
         in_progress("bootstrap streaming failed and is being resumed")
     if mode != "NORMAL" or not jmx.read("NativeTransportRunning"):
         in_progress(f"this member is joining the ring (operation mode: {mode.lower()})")
