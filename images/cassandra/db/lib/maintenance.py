@@ -88,7 +88,9 @@ def schedule(state):
     offset = int(jmx.read("LocalHostId")[:8], 16) % WEEK
     week, ring = int(time() + offset) // WEEK, repair.topology()
     state.setdefault("repaired", time())
-    if state.setdefault("week", week) != week and not state.get("repair", {}).get("pending"):
+    # A segment that always fails must not prevent the next repair of the other ranges.
+    is_busy = any(not it["failures"] for it in state.get("repair", {}).get("pending", []))
+    if state.setdefault("week", week) != week and not is_busy:
         plan_repair(state)
         state["week"] = week
     if state.setdefault("cleaned", ring) == ring or time() < state.get("cleanupAfter", 0):
