@@ -10,12 +10,16 @@ protocol. The records are:
     ["table", keyspace, name, key columns]
     ["row", key values, [[column, operation, value, write time, expiry time or 0], ...]]
     ["end", SHA-256 of the preceding lines]
+
+For the operation "field", the column is [column, field]. A column can have several cells. CQL
+cannot read the write time or the TTL of a primary key, so a row without cells has neither.
 """
 
 import json
 import sys
 from base64 import b64encode
 from hashlib import sha256
+from itertools import groupby
 from time import sleep, time
 
 import accounts
@@ -34,6 +38,7 @@ FORMAT = "backlot cassandra cql 1"
 AUTH_TABLES = ("roles", "role_members", "role_permissions", "resource_role_permissons_index")
 PAGE_BYTES, PAGE_ROWS, ATTEMPTS = 2 << 20, 200, 8
 MIN_TOKEN, MAX_TOKEN = -(1 << 63), (1 << 63) - 1
+NULL = b"\xff" * 4  # the length -1
 digest = sha256()
 
 
@@ -138,8 +143,13 @@ def elements(collection):
     return items
 
 
-def cells(column, values, now):
-    """Consumes a column's value, write time and TTL from `values`, and returns its cells."""
+def collection(items):
+    return to_bytes(len(items), 4) + b"".join(items)
+
+
+def cells(column, type_fields, values, now):
+    """Consumes a column's value, write time and TTL from `values`, and returns its cells.
+    `type_fields` maps the names of user-defined types to their field names."""
     name, value = column.column_name, next(values)
     if column.type == "counter":
         return [] if value is None else [(name, "counter", value, 0, 0)]
@@ -151,18 +161,22 @@ def cells(column, values, now):
     # The elements of non-frozen collections and user-defined types have their own times.
     times = [to_number(it[4:]) for it in elements(written)]
     ttls = [to_number(it[4:]) for it in elements(ttl or b"")] or [0] * len(times)
+    times = [(at, ttl and now + ttl) for at, ttl in zip(times, ttls)]
     if column.type.startswith(("set<", "map<")):
         items, groups = elements(value), {}
         size = len(items) // len(times)
-        for index, (at, ttl) in enumerate(zip(times, ttls)):
-            item = b"".join(items[index * size : (index + 1) * size])
-            groups.setdefault((at, ttl and now + ttl), []).append(item)
-        return [
-            (name, "add", to_bytes(len(it), 4) + b"".join(it), *at) for at, it in groups.items()
-        ]
-    ttls = [ttl for at, ttl in zip(times, ttls) if at] or [0]
-    operation = "list" if column.type.startswith("list<") else "insert"
-    return [(name, operation, value, max(times), min(ttls) and now + max(ttls))]
+        for index, at in enumerate(times):
+            groups.setdefault(at, []).append(b"".join(items[index * size : (index + 1) * size]))
+        return [(name, "add", collection(it), *at) for at, it in groups.items()]
+    if column.type.startswith("list<"):
+        runs = groupby(zip(elements(value), times), lambda it: it[1][1])
+        return [(name, "list", collection([it for it, _ in run]), 0, at) for at, run in runs]
+    # A user-defined type is encoded like a collection without the count.
+    fields = zip(type_fields[column.type], elements(bytes(4) + value), times)
+    fields = [(field, item[4:], at) for field, item, at in fields if item != NULL]
+    if len({at for _, _, at in fields}) == 1:
+        return [(name, "insert", value, *fields[0][2])]
+    return [((name, field), "field", item, *at) for field, item, at in fields]
 
 
 def read_rows(session, statement, first, last):
@@ -200,6 +214,9 @@ def write_table(session, keyspace, table, first, last):
     partition = [it.column_name for it in columns if it.kind == "partition_key"]
     keys = partition + [it.column_name for it in columns if it.kind == "clustering"]
     columns = [it for it in columns if it.column_name not in keys]
+    query = "SELECT type_name, field_names FROM system_schema.types WHERE keyspace_name = %s"
+    # A column's type is quoted only if necessary.
+    type_fields = {it: row[1] for row in cql.run(query, keyspace) for it in (row[0], quote(row[0]))}
     token = f"token({', '.join(map(quote, partition))})"
     selectors = [token, *map(quote, keys)]
     for it in columns:
@@ -212,8 +229,9 @@ def write_table(session, keyspace, table, first, last):
     previous = None
     for row in read_rows(session, statement, first, last):
         key, values, static, regular = row[: len(keys)], iter(row[len(keys) :]), [], []
+        now = int(time())
         for it in columns:
-            (static if it.kind == "static" else regular).extend(cells(it, values, int(time())))
+            (static if it.kind == "static" else regular).extend(cells(it, type_fields, values, now))
         if static and key[: len(partition)] != previous:
             write("row", key[: len(partition)], static)
         if None not in key:  # otherwise the partition has only static columns

@@ -139,29 +139,53 @@ class TableWriter:
 
     def add_row(self, key, cells):
         key = [b64decode(it) for it in key]
-        keys, inserts, now = self.keys[: len(key)], {}, int(time())
+        keys, inserts, lists, now = self.keys[: len(key)], {}, {}, int(time())
         where = " AND ".join(f"{it} = ?" for it in keys)
         for column, operation, value, written, expiry in cells:
-            column, value = quote(column), b64decode(value)
+            column = ".".join(map(quote, column)) if operation == "field" else quote(column)
+            value = b64decode(value)
             if expiry and expiry <= now:
                 continue
             times = (to_bytes(expiry and expiry - now, 4), to_bytes(written))
             if operation == "counter":
                 self.set_counter(column, to_number(value), where, key)
-            elif operation == "list":  # a repeated write at the original time would add duplicates
-                statement = f"UPDATE {self.name} USING TTL ? SET {column} = ? WHERE {where}"
-                self.add(statement, [times[0], value, *key])
-            elif operation == "add":
+            elif operation == "list":
+                lists.setdefault(column, []).append((times[0], value))
+            elif operation in ("add", "field"):
                 update = f"UPDATE {self.name} USING TTL ? AND TIMESTAMP ?"
-                statement = f"{update} SET {column} = {column} + ? WHERE {where}"
+                new_value = f"{column} + ?" if operation == "add" else "?"
+                statement = f"{update} SET {column} = {new_value} WHERE {where}"
                 self.add(statement, [*times, value, *key])
             else:
                 inserts.setdefault(times, {})[column] = value
+        for column, runs in lists.items():
+            self.set_list(column, runs, where, key)
         for times, values in (inserts if cells else {(): {}}).items():
             columns, using = [*keys, *values], " USING TTL ? AND TIMESTAMP ?" if times else ""
             insert = f"INSERT INTO {self.name} ({', '.join(columns)})"
             statement = f"{insert} VALUES ({', '.join('?' * len(columns))}){using}"
             self.add(statement, [*key, *values.values(), *times])
+
+    def set_list(self, column, runs, where, key):
+        """Writes a list at the current time, because a repeated write at the original time would
+        add duplicates. Each run is a TTL and the consecutive elements that have it."""
+        update = f"UPDATE {self.name} USING TTL ? SET {column} ="
+        overwrite, append = f"{update} ? WHERE {where}", f"{update} {column} + ? WHERE {where}"
+        if len(runs) == 1:
+            self.add(overwrite, [*runs[0], *key])
+            return
+        self.check_disks()
+        # An append is not idempotent, so each attempt starts by overwriting the list.
+        for attempt in range(backup.ATTEMPTS):
+            level = self.majority if attempt else self.level
+            try:
+                for index, run in enumerate(runs):
+                    raw_session().execute(bind(append if index else overwrite, [*run, *key], level))
+                return
+            except cql.ERRORS:
+                if attempt == backup.ATTEMPTS - 1:
+                    raise
+                sleep(attempt)
 
     def set_counter(self, column, wanted, where, key):
         """Adds the difference to the current value, because a counter cannot be set."""
