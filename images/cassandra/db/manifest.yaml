@@ -66,7 +66,8 @@ poll: {seconds: 15}
 # A backup is not a point-in-time snapshot: each row is as of the time it was read.
 backup:
   methods:
-    - {name: cql, scope: member, consistency: sample, containsSecrets: false}
+    - {name: cql, scope: member, consistency: sample, containsSecrets: false,
+       excludes: the TTL of rows that have only a primary key}
   restorePhase: running
   restoreNeedsClientRestart: true # Drivers cache the cluster's name and its members' addresses.
 resize: [cpu]

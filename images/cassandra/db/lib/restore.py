@@ -65,6 +65,7 @@ def discard_earlier_attempt(is_first_attempt):
         reject("cannot restore over existing keyspaces, tables or roles", 23)
     attempt = str(uuid4())
     cql.set_state("restore", "attempt", attempt)
+    cql.run(f"DELETE FROM {cql.KEYSPACE}.state WHERE kind IN ('skipped', 'keysOnly')")
     for it in reversed(objects):
         kind = it.type.replace("_", " ")
         target = f"{kind} {it.name if kind == 'keyspace' else f'{it.keyspace_name}.{it.name}'}"
@@ -104,7 +105,7 @@ def load_schema(stream):
                     if kind in ("type", "table"):
                         reject(f"{kind} {name} cannot be created: {error}", 20)
                     # These objects have no data of their own, and depend on optional features.
-                    warn(f"{kind.replace('_', ' ')} {name} was not restored: {error}")
+                    cql.set_state("skipped", f"{kind.replace('_', ' ')} {name}", error)
             case ["auth", table, row] if table in backup.AUTH_TABLES:
                 if row := backup.portable_auth_row(table, row, managed_roles):
                     cql.run(
@@ -136,11 +137,15 @@ class TableWriter:
         fits = jmx.replication_factors()[keyspace] <= len(jmx.ring())
         self.level = ConsistencyLevel.ALL if fits else self.majority
         self.batch, self.batch_bytes, self.disks_checked = [], 0, 0
+        self.has_key_only_rows = False
 
     def add_row(self, key, cells):
         key = [b64decode(it) for it in key]
         keys, inserts, lists, now = self.keys[: len(key)], {}, {}, int(time())
         where = " AND ".join(f"{it} = ?" for it in keys)
+        if not cells and not self.has_key_only_rows:
+            self.has_key_only_rows = True
+            cql.set_state("keysOnly", self.name, "")
         for column, operation, value, written, expiry in cells:
             column = ".".join(map(quote, column)) if operation == "field" else quote(column)
             value = b64decode(value)
@@ -251,6 +256,17 @@ def load_rows(stream):
         later(f"cannot write to table {writer.name}: {error}")
 
 
+def warn_about_differences():
+    """Only the last part returns warnings, because each call replaces those of the previous one."""
+    if tables := cql.state("keysOnly"):
+        warn(
+            "expired rows may have reappeared, because backups do not contain the TTL of rows that "
+            f"have only a primary key. These tables have such rows: {', '.join(tables)}"
+        )
+    for name, error in cql.state("skipped").items():
+        warn(f"{name} was not restored: {error}")
+
+
 def restore():
     part = env["DB_PARAM_PART"]
     if not env.get("DB_PARAM_VERSION", "5.").startswith("5."):
@@ -276,6 +292,7 @@ def restore():
         for share in range(int(shares)):
             if progress.get(f"share {share}") != attempt:
                 reject(f"part {share} of the backup was not restored", 30)
+        warn_about_differences()
         cql.set_state("restore", "ended", attempt)
         done(True)
 
