@@ -17,6 +17,7 @@ ports:
   - {name: metrics, port: 15692, purpose: metrics}
   - {name: epmd, port: 4369, purpose: peer}
   - {name: distribution, port: 25672, purpose: peer}
+  - {name: queue-files, port: 25673, purpose: peer} # for backups
 metrics:
   port: metrics
   panels:
@@ -46,6 +47,8 @@ accounts:
     - {kind: resources, access: [Read, Write, Own], patterns: true, workload: "workload*",
        description: "Exchanges and queues in the virtual host /, such as shop.*. Read consumes and
          purges, Write also publishes, Own also declares and deletes"}
+    - {kind: publish, access: [Write], patterns: true,
+       description: "Exchanges in the virtual host / to publish to, without access to any message"}
     - {kind: database, access: [Read, Write, Own],
        description: Another virtual host with all its exchanges and queues. Own creates it}
 refusals:
@@ -74,10 +77,11 @@ startup: {maxSeconds: 3600}
 stop: {sequence: [{signal: SIGTERM, seconds: 60}]}
 security: {uid: 10001}
 backup:
-  # `sample`, because the messages in classic and quorum queues are not included (ADR 50).
+  # `sample`, because queues are copied one after another while clients use them (ADR 56).
   methods:
-    - {name: definitions-and-streams, consistency: sample, containsSecrets: true,
-       excludes: the messages in classic and quorum queues}
+    - {name: definitions-and-messages, consistency: sample, containsSecrets: true,
+       excludes: "non-durable and exclusive queues, non-persistent messages in classic queues,
+         retained MQTT messages and stored stream offsets"}
   restoreSpaceFactor: 2
 upgrade:
   ranges:
@@ -131,10 +135,13 @@ passThrough:
     prometheus.authentication.*, log.console, log.dir, log.file*, log.*.file, log.journald*,
     management.http_log_dir, "*proxy_protocol", ssl_options.fail_if_no_peer_cert,
     management.ssl.fail_if_no_peer_cert, credential_validator.*]
+  fileSettings: [
+    ssl_options.cacertfile, ssl_options.dhfile, management.ssl.cacertfile, management.ssl.dhfile,
+    motd_file]
   restricted: [
     auth_*, http_dispatch.*, anonymous_login_*, default_users.*, "*ssl_cert_*", trust_store.*,
     mqtt.allow_anonymous, stomp.default_user, stomp.default_pass, stomp.implicit_connect,
-    management.oauth_*, motd_file, "*.cacertfile", "*.dhfile", ssl_options.crl_*,
+    management.oauth_*, ssl_options.crl_*,
     ssl_allow_poodle_attack, log.syslog*, log.exchange*, cluster_partition_handling*,
     quorum_queue.continuous_membership_reconciliation.auto_remove, tracing.*, aws.*,
     management.http.max_body_size]

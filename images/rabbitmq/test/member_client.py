@@ -22,9 +22,9 @@ def secret(name):
         return file.read()
 
 
-def login(user="shop_a", password="secret-of-shop", vhost="/"):
+def login(user="shop_a", password="secret-of-shop", vhost="/", host="localhost"):
     credentials, options = pika.PlainCredentials(user, password), pika.SSLOptions(tls)
-    server = pika.ConnectionParameters("localhost", 5671, vhost, credentials, ssl_options=options)
+    server = pika.ConnectionParameters(host, 5671, vhost, credentials, ssl_options=options)
     channel = pika.BlockingConnection(server).channel()
     channel.confirm_delivery()
     return channel

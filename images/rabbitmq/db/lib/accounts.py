@@ -7,6 +7,7 @@ import os
 import re
 
 import broker
+import limits
 import sdk
 from broker import api, get, put
 from sdk import done, env, later
@@ -33,7 +34,7 @@ def permissions_of(account):
         is_vhost = grant["kind"] == "database"
         vhost, regex = (grant["name"], ".*") if is_vhost else ("/", pattern_regex(grant["name"]))
         choices = vhosts.setdefault(vhost, {name: set() for name in broker.FULL_ACCESS})
-        for name in PERMISSIONS[grant["access"]]:
+        for name in ["write"] if grant["kind"] == "publish" else PERMISSIONS[grant["access"]]:
             choices[name].add(regex)
     return {
         vhost: {
@@ -68,10 +69,10 @@ def claim_generation():
 
 def repair_built_in_users(users):
     """Restores `app` and `admin` after they were deleted or replaced by imported definitions."""
-    intact = {name for name, user in users.items() if broker.BUILT_IN_TAG in user["tags"]}
-    replaced = {"app", "admin"} - intact
+    hashes = broker.publish_password_hashes()
+    replaced = [it for it in hashes if users.get(it, {}).get("password_hash") not in hashes[it]]
     for name in replaced:
-        put("users", name, **broker.user_definition(sdk.secret(name), broker.BUILT_IN_USERS[name]))
+        put("users", name, **broker.built_in_definition(name))
     return bool(replaced)
 
 
@@ -123,6 +124,7 @@ def account():
     accounts = [it for it in sdk.request().get("accounts", []) if not it.get("drop")]
     users = {user["name"]: user for user in get("users")}
     is_repaired = repair_built_in_users(users)
+    limits.revert(users.values())
     managed = {name for name, user in users.items() if TAG in user["tags"]}
     if accounts or managed:
         claim_generation()
@@ -145,12 +147,13 @@ def account():
 
 def rotate_secret():
     params, is_changed = sdk.request()["params"], False
+    broker.publish_password_hashes()
     if params["phase"] == "add" or not broker.is_member():
         done()
     for name in set(params["names"]) & {"app", "admin"}:
         user, password = get("users", name), sdk.secret(name)
         if not user or not broker.has_password(user, password):
-            put("users", name, **broker.user_definition(password, broker.BUILT_IN_USERS[name]))
+            put("users", name, **broker.built_in_definition(name))
             is_changed = True
             if not broker.has_password(get("users", name), password):
                 later(f"the new password of the user {name} has not reached this member yet")

@@ -1,104 +1,43 @@
-"""Backups of the definitions and of the messages in streams (ADR 50).
+"""The verb `backup`: definitions, messages of streams, and files of queues (ADR 56)."""
 
-A backup is a header line, a sequence of frames, and the SHA-256 of both. The first frame has the
-definitions as JSON. Each stream follows as a frame with its name, and two frames per message:
-its route and properties as RabbitMQ encoded them, and its body.
-"""
-
+import contextlib
 import hashlib
+import itertools
 import json
-import os
-import shutil
-import ssl
-import struct
 import sys
 import time
-from urllib.parse import urlsplit
 
 import accounts
 import amqp
 import broker
+import frames
+import limits
+import queue_files
 from broker import api, describe
-from messages import RawMessage, raw_frame_handler
-from sdk import done, env, fail, later, warn
+from messages import RawMessage, connect, consume
+from sdk import done, later, warn
 
-HEADER = b"backlot rabbitmq 2\n"
-FRAME = struct.Struct(">cI")
-DEFINITIONS, STREAM, PROPERTIES, BODY = b"D", b"S", b"P", b"B"
-DIGEST_BYTES = 32
-RESTORED = "/data/restored"
-REMOTE_PARAMETERS = "/data/remote-parameters.json"
-RESTORE_EXCHANGE = "backlot.restore"
-WINDOW = 200
 # Global parameters that describe the source cluster.
 CLUSTER_PARAMETERS = {"cluster_name", "cluster_tags", "internal_cluster_id"}
 CLUSTER_PARAMETERS |= {"imported_definition_hash"}
-# In the order of their dependencies.
 SECTIONS = (
     "vhosts users permissions topic_permissions global_parameters parameters policies exchanges "
     "queues bindings"
 ).split()
+# RabbitMQ writes the name of a new quorum queue to disk within three seconds.
+REGISTRATION_SECONDS = 4
 
 
-def connect(vhost, host):
-    broker.allow_internal_user(vhost)
-    tls = broker.uses_tls() and {
-        "ca_certs": broker.tls_file("ca.crt"),
-        "cert_reqs": ssl.CERT_REQUIRED,
-        "server_hostname": host,
-    }
-    password = broker.built_in_password(broker.INTERNAL_USER)
-    address = f"{host}:{5671 if tls else 5672}"
-    options = {"ssl": tls, "connect_timeout": 20, "frame_handler": raw_frame_handler}
-    connection = amqp.Connection(
-        address, broker.INTERNAL_USER, password, virtual_host=vhost, **options
-    )
-    connection.connect()
-    return connection
+class Output:
+    def __init__(self):
+        self.digest = hashlib.sha256()
 
+    def write(self, data):
+        self.digest.update(data)
+        sys.stdout.buffer.write(data)
 
-def read_stream(connection, stream, start):
-    """Yields messages from the offset `start`, until none arrives for five seconds."""
-    channel, received = connection.channel(), []
-    channel.auto_decode = False
-    channel.basic_qos(0, WINDOW, False)
-    arguments = {"x-stream-offset": start}
-    channel.basic_consume(stream["name"], callback=received.append, arguments=arguments)
-    while True:
-        while received:
-            message = received.pop(0)
-            yield message
-            if message.delivery_tag % (WINDOW // 2) == 0:
-                channel.basic_ack(message.delivery_tag, multiple=True)
-        try:
-            connection.drain_events(timeout=5)
-        except TimeoutError:
-            return
-
-
-def offset_of(message):
-    return RawMessage(message.raw).offset()
-
-
-def stream_messages(stream):
-    """Yields every message that the stream had at the call. Reading does not change a stream."""
-    _, end = broker.stream_offsets(stream)
-    if end < 0:
-        return
-    host, position = stream["leader"].partition("@")[2], -1
-    with connect(stream["vhost"], host) as connection:
-        for message in read_stream(connection, stream, "first"):
-            yield message
-            position = offset_of(message)
-            if position >= end:
-                return
-    # The last offsets can belong to consumer tracking entries, which are not delivered. The backup
-    # is complete only if the last chunk of messages has been read as well.
-    with connect(stream["vhost"], host) as connection:
-        tail = [offset_of(message) for message in read_stream(connection, stream, "last")]
-        count = connection.channel().queue_declare(stream["name"], passive=True).message_count
-    if max(tail, default=position) > position or position < 0 and count:
-        later(f"reading {describe(stream)} stalled at offset {position} of {end}")
+    def write_json(self, kind, value):
+        frames.write(self, kind, json.dumps(value, sort_keys=True).encode())
 
 
 def export_definitions():
@@ -106,6 +45,7 @@ def export_definitions():
     definitions = {section: exported.get(section, []) for section in SECTIONS}
     managed = {it["name"] for it in definitions["users"] if accounts.TAG in it["tags"]}
     generated = managed | {*broker.BUILT_IN_USERS, broker.RECORD_PREFIX + accounts.GENERATION}
+    generated |= set(limits.records(definitions["users"]))
     for section, field, excluded in (
         ("users", "name", generated),
         ("permissions", "user", managed | {broker.INTERNAL_USER}),
@@ -133,204 +73,168 @@ def export_definitions():
     }
 
 
-def is_stream(definition):
-    return "stream" in (definition.get("type"), definition["arguments"].get("x-queue-type"))
+def read_stream(connection, stream, start):
+    """Yields messages from the offset `start`, until none arrives for five seconds."""
+    with connection.channel() as channel:
+        for message in consume(channel, stream["name"], 200, 5, {"x-stream-offset": start}):
+            if message is None:
+                return
+            yield message
+
+
+def offset_of(message):
+    return RawMessage(message.raw).offset()
+
+
+def write_stream(output, connection, stream):
+    """Writes every message that the stream had at the call. Reading does not change a stream."""
+    _, end = broker.stream_offsets(stream)
+    if end < 0:
+        return
+    output.write_json(frames.STREAM, {"vhost": stream["vhost"], "name": stream["name"]})
+    position = -1
+    with contextlib.closing(read_stream(connection, stream, "first")) as messages:
+        for message in messages:
+            frames.write(output, frames.PROPERTIES, message.raw)
+            frames.write(output, frames.BODY, bytes(message.body or b""))
+            position = offset_of(message)
+            if position >= end:
+                return
+    # The last offsets can belong to consumer tracking entries, which are not delivered. The backup
+    # is complete only if the last chunk of messages has been read as well.
+    tail = [offset_of(message) for message in read_stream(connection, stream, "last")]
+    with connection.channel() as channel:
+        count = channel.queue_declare(stream["name"], passive=True).message_count
+    if max(tail, default=position) > position or position < 0 and count:
+        later(f"reading {describe(stream)} stalled at offset {position} of {end}")
+
+
+def connect_despite_limit(vhost, host):
+    try:
+        return connect(vhost, host)
+    except amqp.NotAllowed as error:
+        if "connection limit" not in str(error):
+            raise
+    with limits.one_more_connection(vhost):
+        return connect(vhost, host)
+
+
+def write_streams(output, streams):
+    def location(stream):
+        if "leader" not in stream:
+            later(f"{describe(stream)} has no leader")
+        return stream["vhost"], broker.host_name(stream["leader"])
+
+    for (vhost, host), group in itertools.groupby(sorted(streams, key=location), location):
+        try:
+            with connect_despite_limit(vhost, host) as connection:
+                for stream in group:
+                    write_stream(output, connection, stream)
+        except (OSError, amqp.AMQPError) as error:
+            later(f"cannot read the streams in virtual host {vhost} from {host}: {error}")
+
+
+def replica_indexes(queue):
+    """Returns the commit index, and how much of the committed log each node has written."""
+    rows = broker.quorum_status(queue)
+    rows = [row for row in rows if row["Raft State"] in ("leader", "follower")]
+    commits = [row["Commit Index"] for row in rows if row["Raft State"] == "leader"]
+    written = {it["Node Name"]: min(it["Last Written"], it["Last Applied"]) for it in rows}
+    return max(commits, default=None), written
+
+
+def choose_replica(queue, preferred):
+    """Returns a node that has all confirmed messages, and the log index that covers them."""
+    broker.allow_internal_user(queue["vhost"])
+    target = None
+    for attempt in range(100):
+        commit, written = replica_indexes(queue)
+        target = commit if target is None else target
+        ready = [node for node, index in written.items() if target is not None and index >= target]
+        # Each additional node adds a copy of all its replicas, so wait briefly for a preferred one.
+        choices = [node for node in preferred if node in ready]
+        if choices or ready and (attempt >= 10 or not written.keys() & preferred):
+            return (choices or ready)[0], target
+        if not written and not broker.get("queues", queue["vhost"], queue["name"]):
+            return None, None
+        time.sleep(0.1)
+    later(f"{describe(queue)} has no leader")
+
+
+def assign_queues(queues):
+    """Returns the queues to copy from each node."""
+    running, own = broker.cluster_nodes(), broker.node_name()
+    assigned, preferred, skipped = {}, [own], []
+    for queue in queues:
+        entry = {key: queue[key] for key in ("vhost", "name", "type")}
+        if queue["type"] == "classic":
+            node, priority = queue["node"], queue["arguments"].get("x-max-priority")
+            entry["arguments"] = {} if priority is None else {"x-max-priority": priority}
+            if not running.get(node):
+                later(f"{describe(queue)} is unavailable, because its node {node} is down")
+        elif queue["type"] == "quorum" and len(queue["vhost"] + queue["name"]) <= 250:
+            entry["arguments"] = {}
+            node, entry["index"] = choose_replica(queue, preferred)
+            preferred += [node] if node not in preferred else []
+        else:
+            # The files of a quorum queue with a longer name are stored under a random name.
+            node = None
+            skipped.append(describe(queue))
+        if node:
+            assigned.setdefault(node, []).append(entry)
+    if skipped:
+        warn(
+            f"The backup lacks the messages of {broker.summarize(skipped)}. It supports classic "
+            "queues, streams, and quorum queues whose name and virtual host have at most 250 "
+            "characters together."
+        )
+    return assigned
+
+
+def remaining_queues(node, queues):
+    """Omits the queues that were deleted during the copy, and verifies that the others stayed."""
+    current = {(it["vhost"], it["name"], it["type"]): it for it in broker.list_queues()}
+    for queue in queues:
+        if not (now := current.get((queue["vhost"], queue["name"], queue["type"]))):
+            continue
+        if queue["type"] == "classic":
+            has_stayed = now["node"] == node
+        else:
+            rows = [row for row in broker.quorum_status(queue) if row["Node Name"] == node]
+            index = rows[0]["Last Log Index"] if rows else None
+            has_stayed = isinstance(index, int) and index >= queue["index"]
+        if not has_stayed:
+            later(f"{describe(queue)} was moved, stopped or re-created during the backup")
+        yield queue
+
+
+def write_member(output, node, queues):
+    host, started = broker.host_name(node), int(time.time())
+    try:
+        for kind, data in queue_files.fetch(host, sorted({queue["type"] for queue in queues})):
+            frames.write(output, kind, data)
+    except (OSError, EOFError) as error:
+        later(f"cannot copy the queues of {host}: {str(error) or 'the connection was closed'}")
+    member = {"node": node, "time": started, "queues": list(remaining_queues(node, queues))}
+    output.write_json(frames.MEMBER, member)
 
 
 def backup():
     if not broker.is_member() or not broker.has_quorum(broker.cluster_nodes()):
         later("this member is not part of a RabbitMQ cluster with a quorum", need="otherMember")
     position = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
-    definitions, digest = export_definitions(), hashlib.sha256()
+    limits.revert(broker.get("users"))
+    definitions, output = export_definitions(), Output()
     exported = {(queue["vhost"], queue["name"]) for queue in definitions["queues"]}
     queues = [it for it in broker.list_queues() if (it["vhost"], it["name"]) in exported]
-
-    def write(data):
-        digest.update(data)
-        sys.stdout.buffer.write(data)
-
-    def write_frame(kind, data):
-        write(FRAME.pack(kind, len(data)))
-        write(data)
-
-    write(HEADER)
-    write_frame(DEFINITIONS, json.dumps(definitions, sort_keys=True).encode())
-    for stream in [queue for queue in queues if queue["type"] == "stream"]:
-        if "leader" not in stream:
-            later(f"{describe(stream)} has no leader")
-        write_frame(STREAM, json.dumps([stream["vhost"], stream["name"]]).encode())
-        try:
-            for message in stream_messages(stream):
-                write_frame(PROPERTIES, message.raw)
-                write_frame(BODY, bytes(message.body or b""))
-        except (OSError, amqp.AMQPError) as error:
-            hint = ""
-            if "connection limit" in str(error):
-                hint = ". A backup needs one connection. Raise max-connections or connection_max"
-            later(f"cannot read {describe(stream)}: {error}{hint}")
-    sys.stdout.buffer.write(digest.digest())
+    registered = time.monotonic() + REGISTRATION_SECONDS
+    output.write(frames.HEADER)
+    output.write_json(frames.DEFINITIONS, definitions)
+    write_streams(output, [queue for queue in queues if queue["type"] == "stream"])
+    assigned = assign_queues([queue for queue in queues if queue["type"] != "stream"])
+    time.sleep(max(registered - time.monotonic(), 0) if assigned else 0)
+    for node in sorted(assigned):
+        write_member(output, node, assigned[node])
+    frames.write(sys.stdout.buffer, frames.END, output.digest.digest())
     sys.stdout.buffer.flush()
-    if any(queue["type"] != "stream" for queue in queues):
-        warn(
-            "Messages in classic and quorum queues are not backed up, so a restore creates these "
-            "queues empty. Backups contain only definitions and the messages in streams."
-        )
     done(output={"position": position})
-
-
-def verify_file(path):
-    remaining, digest = os.path.getsize(path) - DIGEST_BYTES, hashlib.sha256()
-    with open(path, "rb") as file:
-        header = file.read(len(HEADER))
-        if header == b"backlot rabbitmq 1\n":
-            fail(21, "UnknownFormat", "This backup can be restored only by the RabbitMQ 3 image.")
-        file.seek(0)
-        while remaining > 0:
-            data = file.read(min(remaining, 1 << 20))
-            digest.update(data)
-            remaining -= len(data)
-        if header != HEADER or file.read() != digest.digest():
-            fail(30, "RestoreFailed", "The backup is truncated or corrupt.")
-
-
-def restore():
-    """Stores and verifies the backup. `found` loads it into the running broker."""
-    part, received = env["DB_PARAM_PART"], RESTORED + ".new"
-    if part == "backup":
-        broker.remove_file(RESTORED)
-        try:
-            with open(received, "wb") as file:
-                shutil.copyfileobj(sys.stdin.buffer, file)
-                file.flush()
-                os.fsync(file.fileno())
-        except OSError as error:
-            fail(30, "RestoreFailed", f"Cannot write the backup to the volume: {error}")
-        done(True)
-    if part != "end":
-        fail(20, "InvalidRequest", "RabbitMQ does not support point-in-time recovery.")
-    if os.path.exists(RESTORED):
-        done()
-    if not os.path.exists(received):
-        fail(30, "RestoreFailed", "No backup was received.")
-    verify_file(received)
-    broker.rename(received, RESTORED)
-    done(True)
-
-
-def read_frames(path):
-    end = os.path.getsize(path) - DIGEST_BYTES
-    with open(path, "rb") as file:
-        file.seek(len(HEADER))
-        while file.tell() < end:
-            kind, length = FRAME.unpack(file.read(FRAME.size))
-            yield kind, file.read(length)
-
-
-def connects_elsewhere(parameter):
-    """Whether a shovel or a federation upstream has a URI with a host name."""
-    value = parameter["value"] if isinstance(parameter["value"], dict) else {}
-    uris = [value.get(key, []) for key in ("uri", "src-uri", "dest-uri")]
-    uris = [uri for it in uris for uri in ([it] if isinstance(it, str) else it)]
-    return any(urlsplit(uri).hostname for uri in uris)
-
-
-def import_definitions(definitions):
-    """Imports the definitions. Returns the parameters that must wait for the streams."""
-    # A restored copy must not consume from brokers that the source still consumes from.
-    parameters = definitions["parameters"]
-    if remote := [it for it in parameters if connects_elsewhere(it)]:
-        broker.write_file(REMOTE_PARAMETERS, json.dumps({"parameters": remote}))
-        names = broker.summarize([f"{it['component']} {it['name']}" for it in remote])
-        warn(
-            f"The restore did not start {names}, which would exchange messages with other "
-            f"brokers. To start them, run rabbitmqctl import_definitions {REMOTE_PARAMETERS} in "
-            f"the pod {env['DB_SELF_ID']}."
-        )
-    local = [it for it in parameters if not connects_elsewhere(it)]
-    # Shovels declare missing queues, and would read streams that are still being loaded.
-    # Limits could reject the restored queues, or the connection that loads the streams.
-    deferred = "shovel", "vhost-limits"
-    definitions["parameters"] = [it for it in local if it["component"] not in deferred]
-    for section in SECTIONS:
-        import_section(section, definitions[section])
-    return [it for it in local if it["component"] in deferred]
-
-
-def import_section(section, items):
-    for start in range(0, len(items), WINDOW):
-        try:
-            api("POST", "definitions", body={section: items[start : start + WINDOW]}, timeout=600)
-        except broker.Refused as error:
-            hint = "Check that the setting plugins lists the plugins of the source."
-            fail(30, "RestoreFailed", f"Cannot restore the {section}. {hint} {error}")
-
-
-class StreamWriter:
-    """Publishes through a temporary exchange, so that messages keep their routing keys."""
-
-    def __init__(self, vhost, name):
-        self.connection = connect(vhost, env["DB_SELF_NAME"])
-        self.channel, self.unconfirmed, self.count = self.connection.channel(), set(), 0
-        self.channel.exchange_delete(RESTORE_EXCHANGE)
-        self.channel.exchange_declare(RESTORE_EXCHANGE, "fanout", durable=True, auto_delete=False)
-        self.channel.queue_bind(name, RESTORE_EXCHANGE)
-        self.channel.confirm_select()
-        self.channel.events["basic_ack"].add(self.confirm)
-        self.channel.events["basic_nack"].add(self.reject)
-
-    def confirm(self, tag, multiple):
-        self.unconfirmed -= {it for it in self.unconfirmed if it <= tag} if multiple else {tag}
-
-    def reject(self, *_):
-        fail(31, "RestoreFailed", "RabbitMQ rejected a message of a restored stream.")
-
-    def wait(self, limit):
-        while len(self.unconfirmed) > limit:
-            self.connection.drain_events(timeout=300)
-
-    def publish(self, message):
-        message.record_origin()
-        self.count += 1
-        self.unconfirmed.add(self.count)
-        self.channel.basic_publish(message, RESTORE_EXCHANGE, message.routing_key)
-        self.wait(WINDOW)
-
-    def close(self):
-        self.wait(0)
-        self.channel.exchange_delete(RESTORE_EXCHANGE)
-        self.connection.close()
-
-
-def load_streams(frames):
-    writer = None
-    for kind, data in frames:
-        if kind == STREAM:
-            if writer:
-                writer.close()
-            writer = StreamWriter(*json.loads(data))
-        else:
-            writer.publish(RawMessage(data, next(frames)[1]))
-    if writer:
-        writer.close()
-
-
-def load():
-    """Loads the restored backup into a broker that has no clients yet."""
-    if not os.path.exists(RESTORED):
-        fail(30, "RestoreFailed", "The backup is missing from the volume. Restore it again.")
-    for vhost in broker.get("vhosts"):  # left by an interrupted attempt
-        api("DELETE", "vhosts", vhost["name"], "deletion", "protection")
-        api("DELETE", "vhosts", vhost["name"], timeout=600)
-    frames = read_frames(RESTORED)
-    definitions = json.loads(next(frames)[1])
-    deferred = import_definitions(definitions)
-    try:
-        load_streams(frames)
-    except (OSError, amqp.AMQPError) as error:
-        hint = "Check the volume's free space and the setting max_message_size."
-        fail(31, "RestoreFailed", f"Cannot load the streams. {hint} {error!r}")
-    import_section("parameters", deferred)
-    if not all(map(is_stream, definitions["queues"])):
-        warn(
-            "Classic and quorum queues were restored empty. Backups do not contain their messages."
-        )

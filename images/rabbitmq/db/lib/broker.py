@@ -1,9 +1,11 @@
 """Access to RabbitMQ through its HTTP API and its CLI tools."""
 
 import base64
+import contextlib
 import fcntl
 import hashlib
 import http.client
+import itertools
 import json
 import os
 import socket
@@ -21,16 +23,19 @@ CHANGING_MARKER = "/run/db/changing"
 # Exists once the broker has finished booting.
 BOOTED_MARKER = "/run/db/booted"
 BOOT_DEFINITIONS = "/run/db/definitions.json"
+# The password hashes that `app` and `admin` may have, one user per line. `poll` compares them.
+PASSWORD_HASHES = "/run/db/password-hashes"
+MEMBER_KEY = "/run/db/member.pem"
 INTERNAL_USER = "backlot"
-# Imported definitions that replace `app` or `admin` remove this tag, which `poll` detects.
-BUILT_IN_TAG = "backlot-built-in"
 BUILT_IN_USERS = {
-    "app": ["policymaker", BUILT_IN_TAG],
-    "admin": ["administrator", BUILT_IN_TAG],
+    "app": ["policymaker"],
+    "admin": ["administrator"],
     INTERNAL_USER: ["administrator", "impersonator"],  # A restore keeps the user_id of messages.
 }
 RECORD_PREFIX = "backlot-record:"
 FULL_ACCESS = {"configure": ".*", "write": ".*", "read": ".*"}
+# A restore changes the port to that of its temporary broker.
+local_api_port = 15672
 
 
 class Unavailable(Exception):
@@ -64,13 +69,42 @@ def has_password(user, password):
     return stored == password_hash(password, base64.b64decode(stored)[:4])
 
 
-def user_definition(password, tags):
-    algorithm = "rabbit_password_hashing_sha256"
-    return {"password_hash": password_hash(password), "hashing_algorithm": algorithm, "tags": tags}
+def user_definition(password, tags, salt=None):
+    hashed, algorithm = password_hash(password, salt), "rabbit_password_hashing_sha256"
+    return {"password_hash": hashed, "hashing_algorithm": algorithm, "tags": tags}
+
+
+def built_in_salt(user):
+    """All members use the same salt, so that `poll` can compare hashes without computing them."""
+    return bytes.fromhex(derived_secret(f"salt:{user}"))[:4]
+
+
+def built_in_definition(user):
+    return user_definition(built_in_password(user), BUILT_IN_USERS[user], built_in_salt(user))
+
+
+def publish_password_hashes():
+    """Returns the valid hashes of `app` and `admin`, and writes them for `poll`.
+
+    During a rotation, other members can be one phase ahead or behind."""
+    hashes = {"app": [], "admin": []}
+    for user, version in itertools.product(hashes, ("next", "current", "previous")):
+        path = f"{env['DB_SECRETS']}/{user}/{version}"
+        with contextlib.suppress(FileNotFoundError), open(path) as file:
+            hashes[user].append(password_hash(file.read().strip(), built_in_salt(user)))
+    temporary = f"{PASSWORD_HASHES}.{os.getpid()}"
+    with open(temporary, "w") as file:
+        file.writelines(" ".join(it) + "\n" for it in hashes.values())
+    os.rename(temporary, PASSWORD_HASHES)
+    return hashes
 
 
 def node_name(host=None):
     return "rabbit@" + (host or env["DB_SELF_NAME"])
+
+
+def host_name(node):
+    return node.partition("@")[2]
 
 
 def is_member():
@@ -121,10 +155,7 @@ def tls_file(name):
 
 
 def write_built_in_users():
-    users = [
-        {"name": name, **user_definition(built_in_password(name), tags)}
-        for name, tags in BUILT_IN_USERS.items()
-    ]
+    users = [{"name": name, **built_in_definition(name)} for name in BUILT_IN_USERS]
     write_file(BOOT_DEFINITIONS, json.dumps({"users": users}))
 
 
@@ -147,7 +178,8 @@ def send_request(method, path, body=None, query="", host=None, timeout=25):
         context.load_verify_locations(tls_file("ca.crt"))
         connection = http.client.HTTPSConnection(host, 15671, timeout=timeout, context=context)
     else:
-        connection = http.client.HTTPConnection(host or "127.0.0.1", 15672, timeout=timeout)
+        address = (host, 15672) if host else ("127.0.0.1", local_api_port)
+        connection = http.client.HTTPConnection(*address, timeout=timeout)
     login = f"{INTERNAL_USER}:{built_in_password(INTERNAL_USER)}".encode()
     headers = {
         "Authorization": "Basic " + base64.b64encode(login).decode(),
@@ -233,6 +265,11 @@ def summarize(names):
 def allow_internal_user(vhost):
     if not get("permissions", vhost, INTERNAL_USER):
         put("permissions", vhost, INTERNAL_USER, **FULL_ACCESS)
+
+
+def quorum_status(queue):
+    """Returns the Raft state of each replica."""
+    return get("queues", "quorum", queue["vhost"], queue["name"], "status") or []
 
 
 def stream_command(command, stream, *arguments):

@@ -135,7 +135,7 @@ def enable_feature_flags():
 
 
 def found():
-    import backup
+    import restore
 
     broker.lock("membership")
     is_new = not broker.is_member()
@@ -143,14 +143,14 @@ def found():
         if env["DB_FOUNDING"] != "true":
             fail(20, "InvalidRequest", "This member is not permitted to bootstrap a cluster.")
         if env["DB_VOLUME_RESTORED"] == "true":
-            backup.load()
+            restore.load()
         if not broker.get("vhosts", "/"):
             broker.put("vhosts", "/")
         for user in broker.BUILT_IN_USERS:
             broker.put("permissions", "/", user, **broker.FULL_ACCESS)
         settings.apply_default_queue_type()
         broker.write_file(broker.MEMBER_MARKER)
-    broker.remove_file(backup.RESTORED)
+    restore.remove_files()
     done(is_new, {"engineId": node_name()})
 
 
@@ -200,7 +200,7 @@ def removal_blockers(node, queues):
 
 
 def refuse_to_delete_queues(peer):
-    queues = broker.list_queues(host=peer.partition("@")[2])
+    queues = broker.list_queues(host=broker.host_name(peer))
     if blockers := removal_blockers(node_name(), queues):
         if os.path.exists(broker.CHANGING_MARKER):
             cli("rabbitmq-upgrade", "revive")

@@ -3,17 +3,22 @@
 RabbitMQ accepts values that client libraries cannot decode, such as binary correlation IDs.
 """
 
+import ssl
 import struct
 
 import amqp
+import broker
 from amqp.method_framing import frame_handler
 
 METHOD_FRAME, HEADER_FRAME = 1, 2
 BASIC_DELIVER = struct.pack(">HH", 60, 60)
-CONTENT_TYPE, CONTENT_ENCODING = 0x8000, 0x4000
+CONTENT_TYPE, CONTENT_ENCODING, HEADERS, EXPIRATION = 0x8000, 0x4000, 0x2000, 0x100
 # The size of each type of table value. The other types start with their size.
 VALUE_SIZES = {"V": 0, "t": 1, "b": 1, "B": 1, "s": 2, "u": 2, "I": 4, "i": 4, "f": 4, "D": 5}
 VALUE_SIZES |= {"l": 8, "L": 8, "d": 8, "T": 8}
+RESTORE_EXCHANGE = b"backlot.restore"
+BUILT_IN_EXCHANGES = b"amq.direct", b"amq.fanout", b"amq.headers", b"amq.match", b"amq.topic"
+MAX_UNCONFIRMED, MAX_UNCONFIRMED_BYTES = 500, 16 << 20
 
 
 def split_short_string(data):
@@ -49,20 +54,54 @@ def raw_frame_handler(connection, callback):
     return on_frame
 
 
+def connect(vhost, host, plaintext_port=None):
+    broker.allow_internal_user(vhost)
+    tls = False
+    if not plaintext_port and broker.uses_tls():
+        authority = broker.tls_file("ca.crt")
+        tls = {"ca_certs": authority, "cert_reqs": ssl.CERT_REQUIRED, "server_hostname": host}
+    password = broker.built_in_password(broker.INTERNAL_USER)
+    address = f"{host}:{5671 if tls else plaintext_port or 5672}"
+    options = {"ssl": tls, "connect_timeout": 20, "frame_handler": raw_frame_handler}
+    connection = amqp.Connection(
+        address, broker.INTERNAL_USER, password, virtual_host=vhost, **options
+    )
+    connection.connect()
+    return connection
+
+
+def consume(channel, name, prefetch, timeout, arguments=None):
+    """Yields messages, and None whenever none has arrived for `timeout` seconds."""
+    received, channel.auto_decode = [], False
+    channel.basic_qos(0, prefetch, False)
+    channel.basic_consume(name, callback=received.append, arguments=arguments)
+    while True:
+        while received:
+            message = received.pop(0)
+            yield message
+            if message.delivery_tag % max(prefetch // 2, 1) == 0:
+                channel.basic_ack(message.delivery_tag, multiple=True)
+        try:
+            channel.connection.drain_events(timeout=timeout)
+        except TimeoutError:
+            yield None
+
+
 class RawMessage(amqp.Message):
-    """A delivery from a stream. Each value in `raw_headers` starts with its type."""
+    """A delivery. Each value in `raw_headers` starts with its type."""
 
     def __init__(self, raw, body=b""):
         super().__init__(body)
         self.exchange, rest = split_short_string(raw)
         self.routing_key, properties = split_short_string(rest)
-        flags, start = struct.unpack_from(">H", properties)[0], 2
+        self.flags, start = struct.unpack_from(">H", properties)[0], 2
         for flag in CONTENT_TYPE, CONTENT_ENCODING:
-            if flags & flag:
+            if self.flags & flag:
                 start += 1 + properties[start]
-        # The headers are always present, because RabbitMQ adds x-stream-offset.
-        end = start + 4 + struct.unpack_from(">I", properties, start)[0]
-        self.before, self.after = properties[:start], properties[end:]
+        end = start
+        if self.flags & HEADERS:
+            end += 4 + struct.unpack_from(">I", properties, start)[0]
+        self.before, self.after = properties[2:start], properties[end:]
         self.raw_headers, table = {}, properties[start + 4 : end]
         while table:
             name, table = split_short_string(table)
@@ -74,11 +113,86 @@ class RawMessage(amqp.Message):
     def offset(self):
         return int.from_bytes(self.raw_headers[b"x-stream-offset"][1:], "big")
 
-    def record_origin(self):
-        headers = self.raw_headers
-        headers[b"x-backlot-offset"] = headers.pop(b"x-stream-offset")
-        headers.setdefault(b"x-backlot-exchange", b"S" + with_size(self.exchange))
+    def has_expiration(self):
+        return bool(self.flags & EXPIRATION)
+
+    def remove_delivery_headers(self, queue_type):
+        if queue_type == "stream":
+            self.raw_headers[b"x-backlot-offset"] = self.raw_headers.pop(b"x-stream-offset")
+        elif queue_type == "quorum":
+            self.raw_headers.pop(b"x-delivery-count", None)
+
+    def record_exchange(self):
+        self.raw_headers.setdefault(b"x-backlot-exchange", b"S" + with_size(self.exchange))
 
     def _serialize_properties(self):
-        table = b"".join(bytes([len(name)]) + name + it for name, it in self.raw_headers.items())
-        return self.before + with_size(table) + self.after
+        flags, table = self.flags | (HEADERS if self.raw_headers else 0), b""
+        if flags & HEADERS:
+            headers = self.raw_headers.items()
+            table = with_size(b"".join(bytes([len(name)]) + name + it for name, it in headers))
+        return struct.pack(">H", flags) + self.before + table + self.after
+
+
+class Publisher:
+    """Publishes to exactly one queue, with the messages' own routing keys.
+
+    `keep_exchanges` requires that the virtual host has no bindings and only built-in exchanges."""
+
+    def __init__(self, connection, queue, keep_exchanges):
+        self.queue, self.keep_exchanges = queue, keep_exchanges
+        self.connection, self.channel, self.bindings = connection, connection.channel(), set()
+        # The size of each unconfirmed message, by its sequence number.
+        self.unconfirmed, self.unconfirmed_bytes, self.count, self.rejected = {}, 0, 0, 0
+        self.channel.confirm_select()
+        self.channel.events["basic_ack"].add(self.confirm)
+        self.channel.events["basic_nack"].add(self.reject)
+
+    def confirm(self, tag, multiple):
+        tags = [it for it in self.unconfirmed if it <= tag] if multiple else [tag]
+        self.unconfirmed_bytes -= sum(self.unconfirmed.pop(it) for it in tags)
+        return len(tags)
+
+    def reject(self, tag, multiple):
+        self.rejected += self.confirm(tag, multiple)
+
+    def wait(self, limit):
+        while len(self.unconfirmed) > limit or self.unconfirmed_bytes > MAX_UNCONFIRMED_BYTES:
+            self.connection.drain_events(timeout=300)
+
+    def bind(self, exchange, key):
+        if (exchange, key) not in self.bindings:
+            if exchange not in BUILT_IN_EXCHANGES:
+                self.channel.exchange_declare(exchange, "fanout", durable=True, auto_delete=False)
+            self.channel.queue_bind(self.queue, exchange, key)
+            self.bindings.add((exchange, key))
+        return exchange
+
+    def route(self, message):
+        """Returns an exchange that routes the message only to this queue."""
+        exchange, key = message.exchange, message.routing_key
+        if not exchange:
+            if key == self.queue.encode() and b"CC" not in message.raw_headers:
+                return exchange
+        elif self.keep_exchanges:
+            if exchange == b"amq.direct":
+                return self.bind(exchange, key)
+            if exchange in BUILT_IN_EXCHANGES or not exchange.startswith(b"amq."):
+                return self.bind(exchange, b"#")
+        message.record_exchange()
+        return self.bind(RESTORE_EXCHANGE, b"#")
+
+    def publish(self, message):
+        exchange = self.route(message)
+        self.count += 1
+        self.unconfirmed[self.count] = len(message.body)
+        self.unconfirmed_bytes += len(message.body)
+        self.channel.basic_publish(message, exchange, message.routing_key)
+        self.wait(MAX_UNCONFIRMED)
+
+    def close(self):
+        self.wait(0)
+        for exchange, key in self.bindings:
+            if exchange in BUILT_IN_EXCHANGES:
+                self.channel.queue_unbind(self.queue, exchange, key)
+            else:
+                self.channel.exchange_delete(exchange)

@@ -43,7 +43,7 @@ def change_replica(action, queue, node):
 def wait_for_voters(queue, nodes):
     """Waits until the replicas on `nodes` have caught up. Until then, they do not vote."""
     while True:
-        rows = broker.get("queues", "quorum", queue["vhost"], queue["name"], "status") or []
+        rows = broker.quorum_status(queue)
         if all(row["Membership"] == "voter" for row in rows if row["Node Name"] in nodes):
             return
         check_time(queue)

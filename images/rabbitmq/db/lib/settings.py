@@ -17,11 +17,11 @@ LIMITS_FILE = f"{CONFIG}/limits.conf"
 APPLIED_LIMITS = "/run/db/applied-limits.json"
 # Exists while the broker's limits may differ from LIMITS_FILE.
 CHANGING_LIMITS = "/run/db/changing-limits"
-MEMBER_KEY = "/run/db/member.pem"
 DISK_LIMIT = "disk_free_limit.absolute"
 MEMORY_LIMIT = "vm_memory_high_watermark.relative"
 ABSOLUTE_MEMORY_LIMIT = "vm_memory_high_watermark.absolute"
 WAL_SIZE = "raft.wal_max_size_bytes"
+NO_BUSY_WAIT = "+sbwt none +sbwtdcpu none +sbwtdio none"
 MIB, GIB = 1 << 20, 1 << 30
 # The plaintext and TLS port of each protocol, by the prefix of its settings.
 LISTENERS = {"": (5672, 5671), "mqtt.": (1883, 8883), "stomp.": (61613, 61614)}
@@ -171,7 +171,8 @@ def server_settings(stage):
 
 def distribution_options():
     """Members always use mutual TLS, because Erlang cannot mix TLS and plaintext in a cluster."""
-    files = ", ".join(f'{{{key}, "{MEMBER_KEY}"}}' for key in ("certfile", "keyfile", "cacertfile"))
+    keys = "certfile", "keyfile", "cacertfile"
+    files = ", ".join(f'{{{key}, "{broker.MEMBER_KEY}"}}' for key in keys)
     common = files + ", {verify, verify_peer}"
     return (
         f"[{{server, [{common}, {{fail_if_no_peer_cert, true}}]}},\n"
@@ -196,7 +197,7 @@ def environment_file():
         "RABBITMQ_PID_FILE": "/run/db/rabbitmq.pid",
         "RABBITMQ_SCHEDULER_BIND_TYPE": "u",  # Pods share the cores of a node.
         "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS": distribution + (f" +S {cores}" if cores else ""),
-        "RABBITMQ_CTL_ERL_ARGS": distribution + " +S 1 +sbwt none +sbwtdcpu none +sbwtdio none",
+        "RABBITMQ_CTL_ERL_ARGS": f"{distribution} +S 1 {NO_BUSY_WAIT}",
     }
     return "".join(f"export {key}='{value}'\n" for key, value in values.items())
 

@@ -1,0 +1,229 @@
+"""Reads the messages in one member's queue files, with a temporary broker (ADR 56).
+
+The broker has the member's node name, which is stored in the files. It has no policies, shovels or
+exchanges, and cannot reach any other node.
+"""
+
+import contextlib
+import glob
+import json
+import os
+import shutil
+import subprocess
+import time
+
+import amqp
+import broker
+import frames
+import queue_files
+import sdk
+import settings
+from broker import Refused, Unavailable, describe
+from messages import RawMessage, connect, consume
+
+HOME = "/run/db/temporary-broker"
+DATA = "/data/restore/broker"
+# Upstream's procedure for quorum queues that have permanently lost their majority.
+SHRINK = "rabbit_quorum_queue:force_all_queues_shrink_member_to_current_member()."
+# The broker's clock starts this long before the backup, so that nothing expires before it is read.
+CLOCK_MARGIN_SECONDS = 2 * 86400
+AMQP_PORT, API_PORT, DISTRIBUTION_PORT, EPMD_PORT = 5680, 15680, 25680, 4380
+STALL_SECONDS = 600
+PREFETCH_BYTES = 32 << 20
+
+
+def definitions_of(member):
+    user, vhosts = broker.INTERNAL_USER, {queue["vhost"] for queue in member["queues"]}
+    queues = [
+        {"vhost": it["vhost"], "name": it["name"], "durable": True, "auto_delete": False}
+        | {"arguments": {"x-queue-type": it["type"], **it["arguments"]}}
+        for it in member["queues"]
+    ]
+    users = [{"name": user, **broker.built_in_definition(user)}]
+    return {"users": users, "vhosts": [{"name": name} for name in vhosts], "queues": queues}
+
+
+def configure(member):
+    """Writes the configuration, and directs the CLI tools and API calls to the temporary broker."""
+    kernel = "-kernel inet_dist_use_interface {127,0,0,1} net_setuptime 60"
+    variables = {
+        "HOME": HOME,
+        "ERL_CRASH_DUMP_SECONDS": "0",
+        "ERL_EPMD_ADDRESS": "127.0.0.1",
+        "ERL_EPMD_PORT": str(EPMD_PORT),
+        "RABBITMQ_DIST_PORT": str(DISTRIBUTION_PORT),
+        "ERL_INETRC": f"{HOME}/inetrc",
+        "RABBITMQ_CONF_ENV_FILE": f"{HOME}/none",
+        "RABBITMQ_NODENAME": member["node"],
+        "RABBITMQ_USE_LONGNAME": "true",
+        "RABBITMQ_CONFIG_FILE": f"{HOME}/rabbitmq.conf",
+        "RABBITMQ_CONFIG_FILES": f"{HOME}/none",
+        "RABBITMQ_ENABLED_PLUGINS_FILE": f"{HOME}/enabled_plugins",
+        "RABBITMQ_MNESIA_BASE": DATA,
+        "RABBITMQ_MNESIA_DIR": f"{DATA}/node",
+        "RABBITMQ_LOG_BASE": HOME,
+        "RABBITMQ_SCHEDULER_BIND_TYPE": "u",
+        "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS": f"{kernel} +S 2 {settings.NO_BUSY_WAIT}",
+        "RABBITMQ_CTL_ERL_ARGS": f"{kernel} +S 1 {settings.NO_BUSY_WAIT}",
+        "RUNNING_UNDER_SYSTEMD": "true",  # The start script then replaces itself with the VM.
+    }
+    values = {
+        "listeners.tcp.default": f"127.0.0.1:{AMQP_PORT}",
+        "management.tcp.ip": "127.0.0.1",
+        "management.tcp.port": API_PORT,
+        "management_agent.disable_metrics_collector": "true",
+        "definitions.import_backend": "local_filesystem",
+        "definitions.local.path": f"{HOME}/definitions.json",
+        "anonymous_login_user": "none",
+        "log.console": "true",
+        "log.console.level": "error",
+        "log.console.use_colors": "off",
+        "log.file": "false",
+        settings.WAL_SIZE: settings.default_wal_bytes(),
+    }
+    host = json.dumps(broker.host_name(member["node"]))
+    resolver = '{hosts_file, ""}.\n{resolv_conf, ""}.\n{lookup, [file]}.\n'
+    files = {
+        ".erlang.cookie": os.urandom(32).hex(),
+        # The other members of the source must not resolve, because they may still be running.
+        "inetrc": resolver + f'{{host, {{127,0,0,1}}, [{host}, "localhost"]}}.\n',
+        "enabled_plugins": "[rabbitmq_management].\n",
+        "rabbitmq.conf": settings.format_conf(values),
+        "definitions.json": json.dumps(definitions_of(member)),
+    }
+    os.makedirs(HOME, exist_ok=True)
+    for name, text in files.items():
+        broker.write_file(f"{HOME}/{name}", text)
+    os.environ.update(variables)
+    broker.local_api_port = API_PORT
+
+
+def past_clock(member):
+    offset = member["time"] - CLOCK_MARGIN_SECONDS - int(time.time())
+    return {
+        "LD_PRELOAD": glob.glob("/usr/lib/*/faketime/libfaketimeMT.so.1")[0],
+        "FAKETIME": f"{offset:+d}",
+        "FAKETIME_DONT_FAKE_MONOTONIC": "1",
+        "FAKETIME_DISABLE_SHM": "1",
+        "FAKETIME_FORCE_MONOTONIC_FIX": "0",
+        "NO_FAKE_STAT": "1",
+    }
+
+
+@contextlib.contextmanager
+def running(*command, variables=None):
+    process = subprocess.Popen(command, env={**os.environ, **(variables or {})})
+    try:
+        yield process
+    finally:
+        process.kill()
+        process.wait()
+
+
+def wait_until(condition, problem, seconds=STALL_SECONDS):
+    end = time.monotonic() + seconds
+    while not condition():
+        if time.monotonic() > end:
+            raise Unavailable(problem)
+        time.sleep(0.2)
+
+
+@contextlib.contextmanager
+def running_broker(variables=None):
+    def is_started():
+        if process.poll() is not None:
+            raise Unavailable(f"the temporary broker exited with code {process.returncode}")
+        return broker.is_listening(AMQP_PORT) and broker.is_listening(API_PORT)
+
+    with running("rabbitmq-server", variables=variables) as process:
+        wait_until(is_started, "the temporary broker did not start", 4 * 3600)
+        yield process
+
+
+def create_queues(member):
+    """Lets the broker create its metadata, and then replaces the files of its empty queues."""
+    with running_broker() as process:
+        has_queues = lambda: len(broker.list_queues()) == len(member["queues"])
+        wait_until(has_queues, "the temporary broker did not create the queues")
+        process.terminate()
+        process.wait()
+    for name in queue_files.DIRECTORIES.values():
+        if os.path.exists(f"{member['path']}/{name}"):
+            shutil.rmtree(f"{DATA}/node/{name}", ignore_errors=True)
+            os.rename(f"{member['path']}/{name}", f"{DATA}/node/{name}")
+
+
+def wait_for_replica(queue, is_ready):
+    def condition():
+        rows = broker.quorum_status(queue)
+        return rows and isinstance(rows[0]["Last Log Index"], int) and is_ready(rows[0])
+
+    broker.allow_internal_user(queue["vhost"])
+    wait_until(condition, f"{describe(queue)} did not recover")
+    return broker.quorum_status(queue)[0]
+
+
+def recover_quorum_queues(queues):
+    for queue in queues:
+        has_replayed = lambda row: row["Raft State"] not in ("recover", "recovered")
+        # RabbitMQ replaces a replica that it cannot find with an empty one.
+        if wait_for_replica(queue, has_replayed)["Last Log Index"] < queue["index"]:
+            raise Refused(f"the log of {describe(queue)} is incomplete")
+    if queues:
+        broker.cli("rabbitmqctl", "eval", SHRINK)
+    for queue in queues:
+        leads = lambda row: row["Raft State"] == "leader"
+        wait_for_replica(queue, lambda it: leads(it) and it["Last Applied"] == it["Last Log Index"])
+
+
+def read_queue(channel, name, size):
+    """Yields all messages, including those that the source's consumers had not acknowledged."""
+    count = channel.queue_declare(name, passive=True).message_count
+    # `size` covers all queues, so it gives an upper limit for the average size of a message.
+    prefetch = min(max(PREFETCH_BYTES * count // (size + 1), 2), 500)
+    progress, empty_checks = time.monotonic(), 0
+    for message in consume(channel, name, prefetch, 0.01):
+        if message is not None:
+            progress, empty_checks = time.monotonic(), 0
+            yield message
+            continue
+        if time.monotonic() > progress + STALL_SECONDS:
+            raise Unavailable("the temporary broker stopped delivering messages")
+        if empty_checks == 2:
+            return
+        # A busy quorum queue reports zero for both counts, so the own consumer must be included.
+        _, ready, consumers = channel.queue_declare(name, passive=True)
+        # The last deliveries can follow the first response, but precede the second.
+        empty_checks = empty_checks + 1 if (ready, consumers) == (0, 1) else 0
+
+
+def extract_queue(queue, path, size):
+    has_expiration = False
+    with connect(queue["vhost"], "127.0.0.1", AMQP_PORT) as connection, open(path, "wb") as file:
+        for message in read_queue(connection.channel(), queue["name"], size):
+            frames.write(file, frames.PROPERTIES, message.raw)
+            frames.write(file, frames.BODY, bytes(message.body or b""))
+            has_expiration |= RawMessage(message.raw).has_expiration()
+    return {**queue, "path": path, "has_expiration": has_expiration}
+
+
+def extract_messages(member):
+    """Writes one file of messages per queue. Returns the queues that have messages."""
+    queues, subject = [], f"the queues of {member['node']}"
+    size = sum(map(os.path.getsize, queue_files.list_files(member["path"])))
+    try:
+        configure(member)
+        with running("epmd"):
+            create_queues(member)
+            with running_broker(past_clock(member)):
+                recover_quorum_queues([it for it in member["queues"] if it["type"] == "quorum"])
+                for number, queue in enumerate(member["queues"]):
+                    subject = describe(queue)
+                    queues.append(extract_queue(queue, f"{member['path']}-queue-{number}", size))
+    except (OSError, amqp.AMQPError, Refused, Unavailable) as error:
+        hint = "Check the volume's free space, the memory limit and the member's log."
+        sdk.fail(30, "RestoreFailed", f"Cannot read {subject} in the backup: {error}. {hint}")
+    finally:
+        for path in HOME, DATA, member["path"]:
+            shutil.rmtree(path, ignore_errors=True)
+    return [queue for queue in queues if os.path.getsize(queue["path"])]

@@ -1,0 +1,32 @@
+"""The format of backups: a header line, and frames that each have a kind and a length."""
+
+import struct
+
+HEADER = b"backlot rabbitmq 3\n"
+PREFIX = struct.Struct(">cI")
+MAX_BYTES = 513 << 20  # RabbitMQ's largest message
+
+DEFINITIONS = b"D"  # JSON. Always the first frame.
+STREAM = b"S"  # The name as JSON. The messages of the stream follow.
+PROPERTIES, BODY = b"P", b"B"  # One message. The route and properties are as RabbitMQ sent them.
+FILE, CONTENT = b"F", b"C"  # A path, and a part of that file. A repeated path replaces the file.
+DIRECTORY = b"I"  # A path.
+MEMBER = b"M"  # JSON with the node that the preceding files are from, and the queues in them.
+END = b"E"  # The SHA-256 of everything before this frame.
+ERROR = b"X"  # Why a member cannot copy its files. Never part of a backup.
+
+
+def write(output, kind, data=b""):
+    output.write(PREFIX.pack(kind, len(data)))
+    output.write(data)
+
+
+def read(source):
+    """Yields the kind and data of each frame. Raises EOFError if the last one is incomplete."""
+    while prefix := source.read(PREFIX.size):
+        if len(prefix) < PREFIX.size:
+            raise EOFError
+        kind, length = PREFIX.unpack(prefix)
+        if length > MAX_BYTES or len(data := source.read(length)) < length:
+            raise EOFError
+        yield kind, data

@@ -1,0 +1,46 @@
+"""Admits a backup's connection to a virtual host that is at its limit `max-connections`.
+
+RabbitMQ exempts no user from the limit. A record has the original and the raised value, so that
+`backup` or `account` can revert the change after an interruption.
+"""
+
+import contextlib
+
+import broker
+
+RECORD, LIMIT = "connection-limit:", "max-connections"
+
+
+def read_limit(vhost):
+    rows = broker.get("vhost-limits", vhost) or []
+    return next((row["value"][LIMIT] for row in rows if LIMIT in row["value"]), None)
+
+
+def records(users):
+    return [it["name"] for it in users if it["name"].startswith(broker.RECORD_PREFIX + RECORD)]
+
+
+def revert_limit(vhost):
+    original, raised = broker.read_record(RECORD + vhost)
+    if raised == str(read_limit(vhost)):  # Otherwise a user has changed the limit since.
+        broker.put("vhost-limits", vhost, LIMIT, value=int(original))
+    broker.api("DELETE", "users", broker.RECORD_PREFIX + RECORD + vhost)
+
+
+def revert(users):
+    for name in records(users):
+        revert_limit(name.removeprefix(broker.RECORD_PREFIX + RECORD))
+
+
+@contextlib.contextmanager
+def one_more_connection(vhost):
+    revert_limit(vhost)
+    try:
+        if (limit := read_limit(vhost)) is not None and limit >= 0:
+            # There are more connections than the limit allows if it was lowered.
+            raised = max(limit, len(broker.get("vhosts", vhost, "connections") or [])) + 1
+            broker.write_record(RECORD + vhost, limit, raised)
+            broker.put("vhost-limits", vhost, LIMIT, value=raised)
+        yield
+    finally:
+        revert_limit(vhost)

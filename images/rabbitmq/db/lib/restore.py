@@ -1,0 +1,257 @@
+"""The verb `restore`, and the part of `found` that loads a restored backup (ADR 56).
+
+`restore` unpacks the backup, and converts it to one file of messages per queue or stream. `found`
+publishes these messages.
+"""
+
+import hashlib
+import json
+import os
+import re
+import shutil
+import sys
+from urllib.parse import urlsplit
+
+import amqp
+import broker
+import extract
+import frames
+from broker import api, describe
+from messages import Publisher, RawMessage, connect
+from sdk import done, env, fail, warn
+
+DIRECTORY = "/data/restore"
+DEFINITIONS = f"{DIRECTORY}/definitions.json"
+# Lists the members and streams. Exists once the backup has been received and verified.
+RECEIVED = f"{DIRECTORY}/received.json"
+# Lists the files of messages. Exists once the restore has succeeded.
+QUEUES = f"{DIRECTORY}/queues.json"
+REMOTE_PARAMETERS = "/data/remote-parameters.json"
+BATCH = 200
+LIMITS = {"max-length", "max-length-bytes"}
+
+
+class Input:
+    """The frames on standard input. Iterating fails unless the backup is complete and intact."""
+
+    def __init__(self):
+        self.digest = hashlib.sha256()
+
+    def read_header(self):
+        header = sys.stdin.buffer.read(len(frames.HEADER))
+        if header != frames.HEADER:
+            if header[:-2] == frames.HEADER[:-2] and header.endswith(b"\n"):
+                message = "This backup has the format of another version of the RabbitMQ image."
+                fail(21, "UnknownFormat", message + " Restore it with the image that created it.")
+            raise ValueError
+        self.digest.update(header)
+
+    def __iter__(self):
+        self.read_header()
+        for kind, data in frames.read(sys.stdin.buffer):
+            if kind == frames.END:
+                if data != self.digest.digest():
+                    raise ValueError
+                return
+            self.digest.update(frames.PREFIX.pack(kind, len(data)))
+            self.digest.update(data)
+            yield kind, data
+        raise EOFError
+
+
+def read_json(path):
+    with open(path) as file:
+        return json.load(file)
+
+
+def remove_files():
+    broker.remove_file(QUEUES)
+    broker.remove_file(RECEIVED)
+    shutil.rmtree(DIRECTORY, ignore_errors=True)
+
+
+def create_directory(path):
+    if ".." in path.split("/"):
+        raise ValueError
+    os.makedirs(path, exist_ok=True)
+
+
+def unpack():
+    members, streams, file = [], [], None
+
+    def create(path):
+        if file:
+            file.close()
+        create_directory(os.path.dirname(path))
+        return open(path, "wb")
+
+    for kind, data in Input():
+        member_directory = f"{DIRECTORY}/member-{len(members)}"
+        if kind == frames.DEFINITIONS:
+            file = create(DEFINITIONS)
+            file.write(data)
+        elif kind == frames.STREAM:
+            path = f"{DIRECTORY}/stream-{len(streams)}"
+            streams.append({**json.loads(data), "type": "stream", "path": path})
+            file = create(path)
+        elif kind == frames.FILE:
+            file = create(f"{member_directory}/{data.decode()}")
+        elif kind == frames.DIRECTORY:
+            create_directory(f"{member_directory}/{data.decode()}")
+        elif kind == frames.MEMBER:
+            members.append({**json.loads(data), "path": member_directory})
+        elif file and kind == frames.CONTENT:
+            file.write(data)
+        elif file and kind in (frames.PROPERTIES, frames.BODY):
+            frames.write(file, kind, data)
+        else:
+            raise ValueError
+    file.close()
+    broker.write_file(RECEIVED, json.dumps({"members": members, "streams": streams}))
+
+
+def receive():
+    remove_files()
+    try:
+        unpack()
+    except (EOFError, ValueError, TypeError):
+        fail(30, "RestoreFailed", "The backup is truncated or corrupt.")
+    except OSError as error:
+        fail(30, "RestoreFailed", f"Cannot write the backup to the volume: {error}")
+
+
+def convert():
+    if not os.path.exists(RECEIVED):
+        fail(30, "RestoreFailed", "No complete backup was received.")
+    received = read_json(RECEIVED)
+    os.remove(RECEIVED)  # Reading the queues consumes their messages, so it cannot be repeated.
+    queues = received["streams"]
+    for member in received["members"]:
+        queues += extract.extract_messages(member)
+    for path in DEFINITIONS, *[queue["path"] for queue in queues]:
+        with open(path, "rb") as file:
+            os.fsync(file.fileno())
+    broker.write_file(QUEUES, json.dumps(queues))
+
+
+def release_line(version):
+    return [int(number) for number in re.findall("[0-9]+", version)[:2]]
+
+
+def restore():
+    part, version = env["DB_PARAM_PART"], env.get("DB_PARAM_VERSION", "")
+    with open("/db/manifest.yaml") as file:
+        own_version = re.search("^version: (.*)", file.read(), re.MULTILINE)[1]
+    if release_line(version) > release_line(own_version):
+        message = f"RabbitMQ {own_version} cannot read a backup of {version}. Raise spec.version."
+        fail(21, "UnsupportedVersion", message)
+    if part == "backup":
+        receive()
+    elif part != "end":
+        fail(20, "InvalidRequest", "RabbitMQ does not support point-in-time recovery.")
+    elif os.path.exists(QUEUES):
+        done()
+    else:
+        convert()
+    done(True)
+
+
+def connects_elsewhere(parameter):
+    """Whether a shovel or a federation upstream has a URI with a host name."""
+    value = parameter["value"] if isinstance(parameter["value"], dict) else {}
+    uris = [value.get(key, []) for key in ("uri", "src-uri", "dest-uri")]
+    uris = [uri for it in uris for uri in ([it] if isinstance(it, str) else it)]
+    return any(urlsplit(uri).hostname for uri in uris)
+
+
+def local_parameters(parameters):
+    """A restored copy must not consume from brokers that the source still consumes from."""
+    if remote := [it for it in parameters if connects_elsewhere(it)]:
+        broker.write_file(REMOTE_PARAMETERS, json.dumps({"parameters": remote}))
+        names = broker.summarize([f"{it['component']} {it['name']}" for it in remote])
+        warn(
+            f"The restore did not start {names}, which would exchange messages with other "
+            f"brokers. To start them, run rabbitmqctl import_definitions {REMOTE_PARAMETERS} in "
+            f"the pod {env['DB_SELF_ID']}."
+        )
+    return [it for it in parameters if not connects_elsewhere(it)]
+
+
+def import_section(section, items):
+    for start in range(0, len(items), BATCH):
+        try:
+            api("POST", "definitions", body={section: items[start : start + BATCH]}, timeout=600)
+        except broker.Refused as error:
+            hint = "Check that the setting plugins lists the plugins of the source."
+            fail(30, "RestoreFailed", f"Cannot restore the {section}. {hint} {error}")
+
+
+def active_rules(queue):
+    """Returns the names of the queue's arguments and policy keys."""
+    state = broker.get("queues", queue["vhost"], queue["name"]) or {"arguments": {}}
+    arguments = {name.removeprefix("x-") for name in state["arguments"]}
+    return arguments | set(state.get("effective_policy_definition") or {})
+
+
+def can_dead_letter(queue):
+    """Whether the queue can move messages to an exchange while it has no consumer."""
+    rules = active_rules(queue)
+    can_discard = queue.get("has_expiration") or rules & {"message-ttl", *LIMITS}
+    return "dead-letter-exchange" in rules and can_discard
+
+
+def load_messages(queue, definitions, keep_exchanges):
+    # The queue has been deleted if it has x-expires and the restore takes longer than that.
+    is_same = lambda it: (it["vhost"], it["name"]) == (queue["vhost"], queue["name"])
+    import_section("queues", list(filter(is_same, definitions["queues"])))
+    try:
+        connection = connect(queue["vhost"], env["DB_SELF_NAME"])
+        with connection, open(queue["path"], "rb") as file:
+            publisher, parts = (
+                Publisher(connection, queue["name"], keep_exchanges),
+                frames.read(file),
+            )
+            for (_, properties), (_, body) in zip(parts, parts):
+                message = RawMessage(properties, body)
+                message.remove_delivery_headers(queue["type"])
+                publisher.publish(message)
+            publisher.close()
+    except (OSError, amqp.AMQPError) as error:
+        hint = "Check the volume's free space and the setting max_message_size."
+        fail(31, "RestoreFailed", f"Cannot load {describe(queue)}. {hint} {error!r}")
+    if publisher.rejected:
+        problem = f"RabbitMQ rejected {publisher.rejected} restored messages of {describe(queue)}"
+        if not active_rules(queue) & LIMITS:
+            fail(31, "RestoreFailed", problem + ".")
+        warn(problem + ", because they exceed its length limit.")
+
+
+def load():
+    """Loads the restored backup into a broker that has no clients yet."""
+    if not os.path.exists(QUEUES):
+        fail(30, "RestoreFailed", "The backup is missing from the volume. Restore it again.")
+    for vhost in broker.get("vhosts"):  # left by an interrupted attempt
+        api("DELETE", "vhosts", vhost["name"], "deletion", "protection")
+        api("DELETE", "vhosts", vhost["name"], timeout=600)
+    definitions, queues = read_json(DEFINITIONS), read_json(QUEUES)
+    parameters = local_parameters(definitions["parameters"])
+    # Shovels and federation would consume from queues that are still being loaded. Limits could
+    # reject the restored queues, or the connection that loads them.
+    definitions["parameters"] = [it for it in parameters if it["component"] == "operator_policy"]
+    deferred = [it for it in parameters if it["component"] != "operator_policy"]
+    sections = "vhosts users permissions topic_permissions global_parameters parameters policies"
+    for section in *sections.split(), "queues":
+        import_section(section, definitions[section])
+    # Messages can keep their exchange only while the real exchanges and bindings are missing, but
+    # dead letters need them.
+    late = []
+    for queue in queues:
+        if can_dead_letter(queue):
+            late.append(queue)
+        else:
+            load_messages(queue, definitions, keep_exchanges=True)
+    for section in "exchanges", "queues", "bindings":
+        import_section(section, definitions[section])
+    for queue in late:
+        load_messages(queue, definitions, keep_exchanges=False)
+    import_section("parameters", deferred)

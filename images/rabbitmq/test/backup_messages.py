@@ -1,0 +1,168 @@
+"""Tests of the messages in backups. `extra` appends this file to member_client.py."""
+
+import glob
+import os
+import random
+import subprocess
+import sys
+import threading
+import time
+
+VHOST, COUNT = "messages", 60
+BUSY = {"busy-classic": "classic", "busy-quorum": "quorum", "busy-stream": "stream"}
+BOUNDS = "/run/db/busy-bounds.json"
+# The members, starting with the local one.
+HOSTS = sys.argv[1:]
+PERSISTENT = pika.BasicProperties(delivery_mode=2)
+
+
+def connect(host="localhost"):
+    return login("app", secret("app"), VHOST, host)
+
+
+def body_of(number):
+    """Classic queues store messages above 4 kB in a shared store, which is compacted."""
+    size = (10, 3000, 9000, 60000)[number % 4]
+    return b"%d " % number + random.Random(number).randbytes(size)
+
+
+def read_all(channel, name, **options):
+    channel.basic_qos(prefetch_count=200)
+    # The count of a stream lags, and a quorum queue reports zero while it is busy.
+    expected, timeouts = channel.queue_declare(name, passive=True).method.message_count or 1, 0
+    for delivery, properties, body in channel.consume(name, inactivity_timeout=1, **options):
+        if delivery is None:
+            timeouts += 1
+            if expected > 0 and timeouts < 30:
+                continue
+            channel.cancel()
+            return
+        expected -= 1
+        number = int(body.split(b" ", 1)[0])
+        assert body == body_of(number), (name, number)
+        channel.basic_ack(delivery.delivery_tag)
+        yield number, delivery, properties
+
+
+def local_queues(position):
+    """Queues whose only replica is on one member."""
+    quorum = {"x-queue-type": "quorum", "x-quorum-initial-group-size": 1}
+    return {
+        f"classic-{position}": {},
+        f"priority-{position}": {"x-max-priority": 3},
+        f"quorum-{position}": quorum,
+    }
+
+
+def fill(channel, queues):
+    for name, arguments in queues.items():
+        channel.queue_declare(name, durable=True, arguments=arguments)
+        channel.exchange_declare(name, "topic", durable=True)
+        channel.queue_bind(name, name, "key.#")
+        for number in range(COUNT):
+            properties = pika.BasicProperties(delivery_mode=2, priority=number % 3)
+            channel.basic_publish(name, f"key.{number}", body_of(number), properties)
+
+
+def fill_delay_queues(channel):
+    """Their messages expire between the backup and the restore, and must not be lost."""
+    definition = {"dead-letter-exchange": "amq.direct", "message-ttl": 3600000}
+    api("PUT", f"policies/{VHOST}/delay", {"pattern": "^delay-", "definition": definition})
+    for kind in "classic", "quorum":
+        channel.queue_declare(f"delay-{kind}", durable=True, arguments={"x-queue-type": kind})
+        channel.queue_bind(f"delay-{kind}", "amq.topic", "delay")
+    channel.basic_publish("amq.topic", "delay", body_of(7), PERSISTENT)
+
+
+class Load(threading.Thread):
+    """Publishes to a queue, and consumes all but the latest messages."""
+
+    def __init__(self, name, host):
+        super().__init__(name=name, daemon=True)
+        self.channel, self.confirmed, self.consumed, self.is_over = connect(host), 0, 0, False
+        self.channel.queue_declare(name, durable=True, arguments={"x-queue-type": BUSY[name]})
+
+    def run(self):
+        while not self.is_over:
+            self.channel.basic_publish("", self.name, body_of(self.confirmed), PERSISTENT)
+            self.confirmed += 1
+            if self.confirmed > 100:  # Leave CPU time for the backup.
+                time.sleep(0.2)
+            if BUSY[self.name] != "stream" and self.confirmed % 4 == 0 and self.confirmed > 20:
+                self.consumed += 1
+                self.channel.basic_get(self.name, auto_ack=True)
+
+
+def run_verb(verb, part="", **streams):
+    variables = {"DB_VERB": verb, "DB_PARAM_PART": part, "DB_RESULT": "/run/db/result"}
+    variables |= {"DB_TLS": "Required", "DB_SECRETS": "/run/db/secrets", "DB_MEMORY_BYTES": "0"}
+    variables["DB_SELF_NAME"] = HOSTS[0]
+    code = subprocess.call(f"/db/verbs/{verb}", env=os.environ | variables, **streams)
+    assert code == 0, open("/run/db/result").read()
+
+
+def back_up_and_restore():
+    api("PUT", f"vhosts/{VHOST}", {})
+    api("PUT", f"permissions/{VHOST}/app", {"configure": ".*", "write": ".*", "read": ".*"})
+    for position, host in enumerate(HOSTS):
+        fill(connect(host), local_queues(position))
+    arguments = {"x-queue-type": "quorum", "x-single-active-consumer": True, "x-max-length": COUNT}
+    fill(connect(HOSTS[-1]), {"replicated": arguments})
+    # A consumer holds unacknowledged messages during the backup.
+    holder = connect(HOSTS[-1])
+    holder.basic_qos(prefetch_count=20)
+    for name in "replicated", "classic-0", "quorum-0":
+        holder.basic_consume(name, lambda *_: None)
+    loads = [Load(name, HOSTS[-1]) for name in BUSY]
+    for load in loads:
+        load.start()
+    while min(load.confirmed for load in loads) < 100:
+        assert all(load.is_alive() for load in loads)
+        holder.connection.sleep(0.2)
+    fill_delay_queues(connect())
+    # The virtual host is above its connection limit.
+    api("PUT", f"vhost-limits/{VHOST}/max-connections", {"value": 2})
+    confirmed = [load.confirmed for load in loads]
+    with open("/data/backup", "wb") as file:
+        run_verb("backup", stdout=file)
+    for load in loads:
+        assert load.is_alive()
+        load.is_over = True
+        load.join()
+    assert api("GET", f"vhost-limits/{VHOST}")[0]["value"] == {"max-connections": 2}
+    with open(BOUNDS, "w") as file:
+        json.dump({it.name: (it.consumed, end) for it, end in zip(loads, confirmed)}, file)
+    with open("/data/backup", "rb") as file:
+        run_verb("restore", "backup", stdin=file)
+    os.remove("/data/backup")
+    # The restore runs two hours later.
+    library = glob.glob("/usr/lib/*/faketime/libfaketimeMT.so.1")[0]
+    os.environ.update(LD_PRELOAD=library, FAKETIME="+2h", FAKETIME_DISABLE_SHM="1")
+    run_verb("restore", "end")
+
+
+def verify_restored():
+    assert api("GET", f"vhost-limits/{VHOST}")[0]["value"] == {"max-connections": 2}
+    channel = connect()
+    names = [name for position in range(len(HOSTS)) for name in local_queues(position)]
+    for name in *names, "replicated":
+        messages, expected = list(read_all(channel, name)), list(range(COUNT))
+        if name.startswith("priority"):
+            expected.sort(key=lambda number: -(number % 3))
+        assert [it[0] for it in messages] == expected, (name, [it[0] for it in messages])
+        for number, delivery, properties in messages:
+            assert (delivery.exchange, delivery.routing_key) == (name, f"key.{number}"), delivery
+            assert (properties.priority, properties.delivery_mode) == (number % 3, 2), properties
+            assert not properties.headers, properties
+    with open(BOUNDS) as file:
+        for name, (consumed, confirmed) in json.load(file).items():
+            arguments = {"x-stream-offset": "first"} if BUSY[name] == "stream" else None
+            numbers = [it[0] for it in read_all(channel, name, arguments=arguments)]
+            assert numbers == sorted(set(numbers)), (name, numbers)
+            missing = set(range(consumed, confirmed)) - set(numbers)
+            assert numbers and not missing, (name, sorted(missing))
+    for name in "delay-classic", "delay-quorum":
+        [(_, delivery, properties)] = read_all(channel, name)
+        assert delivery.routing_key == "delay", delivery
+        assert properties.headers["x-backlot-exchange"] == "amq.topic", properties
+    api("DELETE", f"vhosts/{VHOST}")
