@@ -135,9 +135,7 @@ passThrough:
     prometheus.authentication.*, log.console, log.dir, log.file*, log.*.file, log.journald*,
     management.http_log_dir, "*proxy_protocol", ssl_options.fail_if_no_peer_cert,
     management.ssl.fail_if_no_peer_cert, credential_validator.*]
-  fileSettings: [
-    ssl_options.cacertfile, ssl_options.dhfile, management.ssl.cacertfile, management.ssl.dhfile,
-    motd_file]
+  fileSettings: [ssl_options.cacertfile, ssl_options.dhfile, management.ssl.cacertfile, motd_file]
   restricted: [
     auth_*, http_dispatch.*, anonymous_login_*, default_users.*, "*ssl_cert_*", trust_store.*,
     mqtt.allow_anonymous, stomp.default_user, stomp.default_pass, stomp.implicit_connect,

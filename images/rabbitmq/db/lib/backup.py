@@ -135,12 +135,13 @@ def write_streams(output, streams):
 
 
 def replica_indexes(queue):
-    """Returns the commit index, and how much of the committed log each node has written."""
+    """Returns the leader's last log index, and how much committed log each node has written."""
     rows = broker.quorum_status(queue)
     rows = [row for row in rows if row["Raft State"] in ("leader", "follower")]
-    commits = [row["Commit Index"] for row in rows if row["Raft State"] == "leader"]
+    # The commit index of a new leader can still be behind the confirmed messages.
+    ends = [row["Last Log Index"] for row in rows if row["Raft State"] == "leader"]
     written = {it["Node Name"]: min(it["Last Written"], it["Last Applied"]) for it in rows}
-    return max(commits, default=None), written
+    return max(ends, default=None), written
 
 
 def choose_replica(queue, preferred):
@@ -148,8 +149,8 @@ def choose_replica(queue, preferred):
     broker.allow_internal_user(queue["vhost"])
     target = None
     for attempt in range(100):
-        commit, written = replica_indexes(queue)
-        target = commit if target is None else target
+        end, written = replica_indexes(queue)
+        target = end if target is None else target
         ready = [node for node, index in written.items() if target is not None and index >= target]
         # Each additional node adds a copy of all its replicas, so wait briefly for a preferred one.
         choices = [node for node in preferred if node in ready]
@@ -158,7 +159,7 @@ def choose_replica(queue, preferred):
         if not written and not broker.get("queues", queue["vhost"], queue["name"]):
             return None, None
         time.sleep(0.1)
-    later(f"{describe(queue)} has no leader")
+    later(f"{describe(queue)} has no leader, or no replica that is up to date")
 
 
 def assign_queues(queues):

@@ -200,10 +200,9 @@ def can_dead_letter(queue):
     return "dead-letter-exchange" in rules and can_discard
 
 
-def load_messages(queue, definitions, keep_exchanges):
+def load_messages(queue, declarations, keep_exchanges):
     # The queue has been deleted if it has x-expires and the restore takes longer than that.
-    is_same = lambda it: (it["vhost"], it["name"]) == (queue["vhost"], queue["name"])
-    import_section("queues", list(filter(is_same, definitions["queues"])))
+    import_section("queues", [declarations[queue["vhost"], queue["name"]]])
     try:
         connection = connect(queue["vhost"], env["DB_SELF_NAME"])
         with connection, open(queue["path"], "rb") as file:
@@ -242,6 +241,7 @@ def load():
     sections = "vhosts users permissions topic_permissions global_parameters parameters policies"
     for section in *sections.split(), "queues":
         import_section(section, definitions[section])
+    declarations = {(it["vhost"], it["name"]): it for it in definitions["queues"]}
     # Messages can keep their exchange only while the real exchanges and bindings are missing, but
     # dead letters need them.
     late = []
@@ -249,9 +249,9 @@ def load():
         if can_dead_letter(queue):
             late.append(queue)
         else:
-            load_messages(queue, definitions, keep_exchanges=True)
+            load_messages(queue, declarations, keep_exchanges=True)
     for section in "exchanges", "queues", "bindings":
         import_section(section, definitions[section])
     for queue in late:
-        load_messages(queue, definitions, keep_exchanges=False)
+        load_messages(queue, declarations, keep_exchanges=False)
     import_section("parameters", deferred)

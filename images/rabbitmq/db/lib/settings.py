@@ -164,6 +164,8 @@ def server_settings(stage):
         values["management.ssl.port"] = 15671
         values["ssl_options.bypass_pem_cache"] = "true"  # Renewed certificates apply immediately.
         for prefix in "ssl_options", "management.ssl":
+            # Erlang's default is true with verify_peer, but the verbs have no client certificate.
+            values[f"{prefix}.fail_if_no_peer_cert"] = "false"
             for key in "certfile", "keyfile":
                 values[f"{prefix}.{key}"] = broker.tls_file("server.pem")
     return values
