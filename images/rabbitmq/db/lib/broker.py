@@ -280,7 +280,11 @@ def stream_command(command, stream, *arguments):
 
 def stream_offsets(stream):
     """Returns the last offset of each replica by node name, and that of the writer."""
-    rows = json.loads(stream_command("stream_status", stream))
+    try:
+        status = stream_command("stream_status", stream)
+    except Refused:  # On a busy member, the tool can exceed Erlang's connection timeout.
+        status = stream_command("stream_status", stream)
+    rows = json.loads(status)
     offsets = {row["node"]: row["offset"] for row in rows if isinstance(row["offset"], int)}
     writers = [row["node"] for row in rows if row["role"] == "writer" and row["node"] in offsets]
     if not writers:
