@@ -10,6 +10,7 @@ import time
 
 VHOST, COUNT = "messages", 60
 BUSY = {"busy-classic": "classic", "busy-quorum": "quorum", "busy-stream": "stream"}
+FULL = {"x-max-length": COUNT - 5, "x-overflow": "reject-publish"}
 BOUNDS = "/run/db/busy-bounds.json"
 # The members, starting with the local one.
 HOSTS = sys.argv[1:]
@@ -113,6 +114,12 @@ def back_up_and_restore():
     holder.basic_qos(prefetch_count=20)
     for name in "replicated", "classic-0", "quorum-0":
         holder.basic_consume(name, lambda *_: None)
+    # With its unacknowledged messages, this queue exceeds its limit.
+    holder.queue_declare("full", durable=True, arguments=FULL)
+    for number in range(COUNT):
+        holder.basic_publish("", "full", body_of(number), PERSISTENT)
+        if number < 5:
+            holder.basic_get("full")
     loads = [Load(name, HOSTS[-1]) for name in BUSY]
     for load in loads:
         load.start()
@@ -154,6 +161,7 @@ def verify_restored():
             assert (delivery.exchange, delivery.routing_key) == (name, f"key.{number}"), delivery
             assert (properties.priority, properties.delivery_mode) == (number % 3, 2), properties
             assert not properties.headers, properties
+    assert [it[0] for it in read_all(channel, "full")] == list(range(COUNT))
     with open(BOUNDS) as file:
         for name, (consumed, confirmed) in json.load(file).items():
             arguments = {"x-stream-offset": "first"} if BUSY[name] == "stream" else None

@@ -110,13 +110,17 @@ def write_stream(output, connection, stream):
 
 
 def connect_despite_limit(vhost, host):
-    try:
-        return connect(vhost, host)
-    except amqp.NotAllowed as error:
-        if "connection limit" not in str(error):
-            raise
-    with limits.one_more_connection(vhost):
-        return connect(vhost, host)
+    """The list of connections lags, and another client can connect first, so this retries."""
+    for extra in 0, 1, 2, 4, 8:
+        try:
+            with limits.more_connections(vhost, extra) if extra else contextlib.nullcontext():
+                return connect(vhost, host)
+        except amqp.NotAllowed as error:
+            if "connection limit" not in str(error):
+                raise
+            refusal = error
+            time.sleep(min(extra, 2))
+    later(f"cannot connect to {host}. Raise max-connections or connection_max. {refusal}")
 
 
 def write_streams(output, streams):

@@ -133,7 +133,10 @@ def running_broker(variables=None):
     def is_started():
         if process.poll() is not None:
             raise Unavailable(f"the temporary broker exited with code {process.returncode}")
-        return broker.is_listening(AMQP_PORT) and broker.is_listening(API_PORT)
+        with contextlib.suppress(Refused, Unavailable):
+            if broker.is_listening(AMQP_PORT):
+                return broker.send_request("GET", ("health", "checks", "is-in-service"))
+        return False
 
     with running("rabbitmq-server", variables=variables) as process:
         wait_until(is_started, "the temporary broker did not start", 4 * 3600)

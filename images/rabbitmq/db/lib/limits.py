@@ -33,12 +33,12 @@ def revert(users):
 
 
 @contextlib.contextmanager
-def one_more_connection(vhost):
+def more_connections(vhost, count):
     revert_limit(vhost)
     try:
         if (limit := read_limit(vhost)) is not None and limit >= 0:
             # There are more connections than the limit allows if it was lowered.
-            raised = max(limit, len(broker.get("vhosts", vhost, "connections") or [])) + 1
+            raised = max(limit, len(broker.get("vhosts", vhost, "connections") or [])) + count
             broker.write_record(RECORD + vhost, limit, raised)
             broker.put("vhost-limits", vhost, LIMIT, value=raised)
         yield

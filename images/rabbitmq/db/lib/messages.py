@@ -3,6 +3,7 @@
 RabbitMQ accepts values that client libraries cannot decode, such as binary correlation IDs.
 """
 
+import logging
 import ssl
 import struct
 
@@ -11,7 +12,7 @@ import broker
 from amqp.method_framing import frame_handler
 
 METHOD_FRAME, HEADER_FRAME = 1, 2
-BASIC_DELIVER = struct.pack(">HH", 60, 60)
+BASIC_DELIVER, BASIC_GET_OK = struct.pack(">HH", 60, 60), struct.pack(">HH", 60, 71)
 CONTENT_TYPE, CONTENT_ENCODING, HEADERS, EXPIRATION = 0x8000, 0x4000, 0x2000, 0x100
 # The size of each type of table value. The other types start with their size.
 VALUE_SIZES = {"V": 0, "t": 1, "b": 1, "B": 1, "s": 2, "u": 2, "I": 4, "i": 4, "f": 4, "D": 5}
@@ -19,6 +20,9 @@ VALUE_SIZES |= {"l": 8, "L": 8, "d": 8, "T": 8}
 RESTORE_EXCHANGE = b"backlot.restore"
 BUILT_IN_EXCHANGES = b"amq.direct", b"amq.fanout", b"amq.headers", b"amq.match", b"amq.topic"
 MAX_UNCONFIRMED, MAX_UNCONFIRMED_BYTES = 500, 16 << 20
+
+# The library would log every prefetched message that arrives after a stream has been read.
+logging.getLogger("amqp").setLevel(logging.ERROR)
 
 
 def split_short_string(data):
@@ -43,7 +47,10 @@ def raw_frame_handler(connection, callback):
 
     def on_frame(frame):
         kind, channel, data = frame
-        if kind == METHOD_FRAME and data[:4] == BASIC_DELIVER:
+        if kind == METHOD_FRAME and data[:4] == BASIC_GET_OK:
+            route = 4 + 8 + 1  # after the delivery tag and flags
+            raw[channel], data = bytes(data[route:-4]), data[:route] + b"\0\0" + data[-4:]
+        elif kind == METHOD_FRAME and data[:4] == BASIC_DELIVER:
             route = 4 + 1 + data[4] + 8 + 1  # after the consumer tag, delivery tag and flags
             raw[channel], data = bytes(data[route:]), data[:route] + b"\0\0"
         elif kind == HEADER_FRAME:
@@ -188,6 +195,11 @@ class Publisher:
         self.unconfirmed_bytes += len(message.body)
         self.channel.basic_publish(message, exchange, message.routing_key)
         self.wait(MAX_UNCONFIRMED)
+
+    def hold_one(self):
+        """Exempts a message from the queue's length limit. Disconnecting requeues it."""
+        self.wait(0)
+        self.channel.basic_get(self.queue)
 
     def close(self):
         self.wait(0)

@@ -6,6 +6,7 @@ publishes these messages.
 
 import hashlib
 import json
+import math
 import os
 import re
 import shutil
@@ -28,7 +29,7 @@ RECEIVED = f"{DIRECTORY}/received.json"
 QUEUES = f"{DIRECTORY}/queues.json"
 REMOTE_PARAMETERS = "/data/remote-parameters.json"
 BATCH = 200
-LIMITS = {"max-length", "max-length-bytes"}
+LIMITS = "max-length", "max-length-bytes"
 
 
 class Input:
@@ -187,40 +188,63 @@ def import_section(section, items):
 
 
 def active_rules(queue):
-    """Returns the names of the queue's arguments and policy keys."""
-    state = broker.get("queues", queue["vhost"], queue["name"]) or {"arguments": {}}
-    arguments = {name.removeprefix("x-") for name in state["arguments"]}
-    return arguments | set(state.get("effective_policy_definition") or {})
+    """Returns the values of the queue's arguments and policy keys, by the policy key."""
+    state, rules = broker.get("queues", queue["vhost"], queue["name"]) or {}, {}
+    for source in "arguments", "effective_policy_definition":
+        for name, value in (state.get(source) or {}).items():
+            rules.setdefault(name.removeprefix("x-"), []).append(value)
+    return rules
 
 
 def can_dead_letter(queue):
     """Whether the queue can move messages to an exchange while it has no consumer."""
-    rules = active_rules(queue)
+    rules = active_rules(queue).keys()
     can_discard = queue.get("has_expiration") or rules & {"message-ttl", *LIMITS}
     return "dead-letter-exchange" in rules and can_discard
+
+
+def read_messages(queue):
+    with open(queue["path"], "rb") as file:
+        parts = frames.read(file)
+        for (_, properties), (_, body) in zip(parts, parts):
+            message = RawMessage(properties, body)
+            message.remove_delivery_headers(queue["type"])
+            yield message
+
+
+def excess_messages(queue, rules):
+    """Returns how many of the first messages must be unacknowledged to avoid rejecting any."""
+    if not any(value.startswith("reject-publish") for value in rules.get("overflow", [])):
+        return 0
+    if queue["type"] == "quorum" and any(rules.get("single-active-consumer", [])):
+        return 0  # Such a queue does not support basic.get.
+    max_count, max_bytes = (min(rules.get(name, [math.inf])) for name in LIMITS)
+    sizes = [len(message.body) for message in read_messages(queue)]
+    excess, remaining = 0, sum(sizes)
+    while len(sizes) - excess > max_count or remaining > max_bytes:
+        excess, remaining = excess + 1, remaining - sizes[excess]
+    return excess
 
 
 def load_messages(queue, declarations, keep_exchanges):
     # The queue has been deleted if it has x-expires and the restore takes longer than that.
     import_section("queues", [declarations[queue["vhost"], queue["name"]]])
+    rules = active_rules(queue)
+    excess = excess_messages(queue, rules)
     try:
-        connection = connect(queue["vhost"], env["DB_SELF_NAME"])
-        with connection, open(queue["path"], "rb") as file:
-            publisher, parts = (
-                Publisher(connection, queue["name"], keep_exchanges),
-                frames.read(file),
-            )
-            for (_, properties), (_, body) in zip(parts, parts):
-                message = RawMessage(properties, body)
-                message.remove_delivery_headers(queue["type"])
+        with connect(queue["vhost"], env["DB_SELF_NAME"]) as connection:
+            publisher = Publisher(connection, queue["name"], keep_exchanges)
+            for number, message in enumerate(read_messages(queue)):
                 publisher.publish(message)
+                if number < excess:
+                    publisher.hold_one()
             publisher.close()
     except (OSError, amqp.AMQPError) as error:
         hint = "Check the volume's free space and the setting max_message_size."
         fail(31, "RestoreFailed", f"Cannot load {describe(queue)}. {hint} {error!r}")
     if publisher.rejected:
         problem = f"RabbitMQ rejected {publisher.rejected} restored messages of {describe(queue)}"
-        if not active_rules(queue) & LIMITS:
+        if not rules.keys() & LIMITS:
             fail(31, "RestoreFailed", problem + ".")
         warn(problem + ", because they exceed its length limit.")
 
