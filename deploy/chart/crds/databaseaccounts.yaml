@@ -79,7 +79,7 @@ spec:
                 minItems: 1
                 type: array
               passwordSecretRef:
-                description: Secret that provides the password. By default, the operator generates one. The Secret must have the label `backlot.dev/account=NAME`, where NAME is the name of this DatabaseAccount. The password must have 16 to 128 letters, digits, `-`, `_` or `.`, and start with a letter or digit. Update the Secret to rotate the password.
+                description: Secret that provides the password. By default, the operator generates one. The Secret must have the label `backlot.dev/account=NAME`, where NAME is the name of this DatabaseAccount. The password must have 16 to 128 letters, digits, `-`, `_` or `.`, and start with a letter or digit. Engines that use tokens require a UUID. Update the Secret to rotate the password.
                 nullable: true
                 properties:
                   key:

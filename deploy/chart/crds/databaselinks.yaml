@@ -142,10 +142,9 @@ spec:
                 type: object
               topology:
                 default: Mirror
-                description: 'Replication topology: Mirror (one writer), Stretch (one database cluster across both sites) or Peer (two writable clusters). An image supports at most one. Defaults to Mirror. Immutable.'
+                description: 'Replication topology: Mirror (one writer) or Peer (two writable clusters). An image supports at most one. Defaults to Mirror. Immutable.'
                 enum:
                 - Mirror
-                - Stretch
                 - Peer
                 type: string
               writer:
@@ -164,7 +163,7 @@ spec:
               rule: self.source.site != self.target.site || self.source.__namespace__ != self.target.__namespace__ || self.source.name != self.target.name
             - message: spec.topology, source, target and include are immutable. To switch over, set spec.writer
               rule: self.topology == oldSelf.topology && self.source == oldSelf.source && self.target == oldSelf.target && self.include == oldSelf.include
-            - message: spec.writer, forceFailover and reseed require the Mirror topology. If a link with the Stretch topology has lost its source Database, promote the target Database (see docs/how-to/replication/recover-stretch.md)
+            - message: spec.writer, forceFailover and reseed require the Mirror topology
               rule: self.topology == 'Mirror' || self.writer == 'Source' && !has(self.forceFailover) && !has(self.reseed)
             - message: 'spec.forceFailover.acceptDataLoss must be true: unreplicated writes are lost'
               rule: '!has(self.forceFailover) || self.forceFailover.acceptDataLoss'

@@ -354,6 +354,64 @@ spec:
                     nullable: true
                     type: integer
                 type: object
+              files:
+                description: Files from ConfigMaps and Secrets that engine settings can refer to, at most 1 MB in total. A change of this list or of a file's content causes a rolling restart.
+                items:
+                  description: 'A file in `/run/db/files` of every member. The ConfigMap or Secret must be in the Database''s namespace and have the label `backlot.dev/readable: "true"`.'
+                  properties:
+                    configMapKeyRef:
+                      description: The ConfigMap key that holds the file's content.
+                      nullable: true
+                      properties:
+                        key:
+                          description: The key to select.
+                          maxLength: 253
+                          minLength: 1
+                          type: string
+                        name:
+                          description: Name of the ConfigMap or Secret.
+                          maxLength: 253
+                          minLength: 1
+                          type: string
+                      required:
+                      - key
+                      - name
+                      type: object
+                    name:
+                      description: 'File name: letters, digits, `.`, `_` and `-`, starting with a letter or digit.'
+                      maxLength: 128
+                      minLength: 1
+                      pattern: ^[A-Za-z0-9][-._A-Za-z0-9]*$
+                      type: string
+                    secretKeyRef:
+                      description: The Secret key that holds the file's content.
+                      nullable: true
+                      properties:
+                        key:
+                          description: The key to select.
+                          maxLength: 253
+                          minLength: 1
+                          type: string
+                        name:
+                          description: Name of the ConfigMap or Secret.
+                          maxLength: 253
+                          minLength: 1
+                          type: string
+                      required:
+                      - key
+                      - name
+                      type: object
+                  required:
+                  - name
+                  type: object
+                  x-kubernetes-validations:
+                  - message: 'spec.files: set exactly one of configMapKeyRef and secretKeyRef'
+                    rule: has(self.configMapKeyRef) != has(self.secretKeyRef)
+                maxItems: 32
+                type: array
+                x-kubernetes-list-map-keys:
+                - name
+                x-kubernetes-list-type: map
               inheritedMetadata:
                 description: Labels and annotations for the pods, volume claims, Services and other objects of this Database. Existing objects are updated without a restart. Annotation keys must be listed in the chart value `allow.metadataKeys`.
                 properties:
@@ -739,6 +797,21 @@ spec:
                         minLength: 1
                         nullable: true
                         type: string
+                    type: object
+                  secretRef:
+                    description: The Secret with a certificate that you issue and renew yourself. Cannot be combined with `issuerRef`.
+                    nullable: true
+                    properties:
+                      dedicatedCA:
+                        description: Confirms that the CA issues certificates only to this database. It is required for engines that accept any holder of such a certificate as a member. Defaults to false.
+                        type: boolean
+                      name:
+                        description: Name of the Secret.
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                    required:
+                    - name
                     type: object
                 type: object
               version:
@@ -1274,6 +1347,9 @@ spec:
                             format: int64
                             minimum: 0.0
                             type: integer
+                          files:
+                            description: Digest of the files from `spec.files`. Empty if there are none.
+                            type: string
                           image:
                             default: ''
                             description: Image, pinned by digest.
@@ -1508,7 +1584,6 @@ spec:
                     - Fenced
                     - Seeding
                     - Mirror
-                    - Guest
                     - Unlinked
                     type: string
                 required:
@@ -1680,11 +1755,6 @@ spec:
                 - mode
                 - stage
                 type: object
-              unappliedSettings:
-                description: Keys of `spec.config` that keep their previous value because the engine cannot lower them.
-                items:
-                  type: string
-                type: array
               version:
                 description: Engine version that the members run.
                 nullable: true

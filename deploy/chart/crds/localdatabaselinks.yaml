@@ -32,7 +32,7 @@ spec:
     name: v1beta1
     schema:
       openAPIV3Schema:
-        description: One site's part of a DatabaseLink, created by the hub and named after the Database. Deleting it removes the Database from the link. For a mirror, a fenced Database or a stretch target, the deletion waits until the Database has the annotation backlot.dev/promote-accept-data-loss set to spec.linkUid.
+        description: One site's part of a DatabaseLink, created by the hub and named after the Database. Deleting it removes the Database from the link. For a mirror or a fenced Database, the deletion waits until the Database has the annotation backlot.dev/promote-accept-data-loss set to spec.linkUid.
         properties:
           spec:
             description: Desired state, written by the hub. It contains no secrets.
@@ -150,7 +150,6 @@ spec:
                 description: Replication topology of the link.
                 enum:
                 - Mirror
-                - Stretch
                 - Peer
                 type: string
             required:
@@ -317,7 +316,6 @@ spec:
                 - Fenced
                 - Seeding
                 - Mirror
-                - Guest
                 - Unlinked
                 nullable: true
                 type: string
