@@ -55,9 +55,11 @@ func memberTLS() (*tls.Config, error) {
 	}
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM(pem)
+	// With TLS 1.2, the broker requires the client to list the curve of the members' key.
+	curves := []tls.CurveID{tls.X25519, tls.CurveP256}
 	return &tls.Config{
 		Certificates:       []tls.Certificate{identity},
-		CurvePreferences:   []tls.CurveID{tls.X25519},
+		CurvePreferences:   curves,
 		InsecureSkipVerify: true,
 		VerifyConnection: func(state tls.ConnectionState) error {
 			_, err := state.PeerCertificates[0].Verify(x509.VerifyOptions{Roots: roots})
