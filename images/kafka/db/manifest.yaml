@@ -175,7 +175,8 @@ config:
     description: Compression codec for stored records.}
   message.max.bytes: {type: native, apply: live, default: "1048588",
     description: "Maximum size of a record batch."}
-  max.connections: {type: native, apply: live, default: no limit,
-    description: "Maximum number of connections per broker."}
+  # The limit also applies to controllers, and cannot be reverted once it has broken their quorum.
+  max.connections: {type: integer, apply: live, minimum: 100, default: no limit,
+    description: "Maximum number of connections per broker, and separately per controller."}
   num.partitions: {type: native, default: "1", example: "2",
     description: "Default number of partitions for a new topic."}
