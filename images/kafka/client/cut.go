@@ -126,7 +126,8 @@ func (c committedRanges) contains(record *kgo.Record) bool {
 }
 
 var errTailChanged = errors.New("compaction or deletion removed its newest records before the " +
-	"backup could read them. If this persists, raise the topic's min.compaction.lag.ms or retention")
+	"backup could read them. If this persists, raise the topic's min.compaction.lag.ms or " +
+	"retention. For a Kafka Streams topic, raise the application's repartition.purge.interval.ms")
 
 // readTail reads all records, including markers, between the copied part of a partition and the
 // cut. A missing offset could be the last value of a key before the cut.

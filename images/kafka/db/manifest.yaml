@@ -95,7 +95,9 @@ security: {uid: 10001}
 poll: {seconds: 15}
 backup:
   # Transactions are complete across partitions. Other writes are cut per partition (ADR 52).
-  methods: [{name: records, consistency: perShard, containsSecrets: false}]
+  methods:
+    - {name: records, consistency: perShard, containsSecrets: false,
+       excludes: the original record offsets or share groups}
   restorePhase: running
   restoreNeedsClientRestart: true # Offsets and leader epochs start again at zero.
 refusals:
