@@ -32,7 +32,7 @@ from cassandra.cqltypes import BytesType
 from cassandra.protocol import ProtocolHandler, ResultMessage
 from cassandra.query import tuple_factory
 from cql import quote
-from sdk import done, env, fail
+from sdk import done, env, fail, warn
 
 FORMAT = "backlot cassandra cql 1"
 AUTH_TABLES = ("roles", "role_members", "role_permissions", "resource_role_permissons_index")
@@ -251,6 +251,16 @@ def write_share(share, shares):
                 fail(30, "BackupFailed", f"table {keyspace}.{table} cannot be read: {error}")
 
 
+def warn_about_triggers():
+    """DESCRIBE omits triggers, and their classes are not part of the data."""
+    rows = cql.run("SELECT keyspace_name, table_name FROM system_schema.triggers")
+    if tables := sorted({f"{keyspace}.{table}" for keyspace, table in rows}):
+        warn(
+            "Backups do not contain triggers. After a restore, run CREATE TRIGGER again for these "
+            f"tables: {', '.join(tables)}"
+        )
+
+
 def backup():
     """The ID of the backup set is the schema version."""
     part, share = env["DB_PARAM_PART"], int(env.get("DB_PARAM_SHARE", 0))
@@ -265,6 +275,7 @@ def backup():
 
     check_schema()
     if part == "commit":
+        warn_about_triggers()  # in the last part, because a later call would clear the warning
         done(output={"position": f"schema {version}"})
     write("header", FORMAT, version, shares, share if part == "share" else None)
     if part == "share":
