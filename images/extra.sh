@@ -35,6 +35,16 @@ within() {
     sleep 0.5
   done
 }
+# reports_minimum_memory MEMBER MIB CONFIG: checks that `health` reports MIB as the lowest memory
+# limit for the settings CONFIG, and that `render` accepts no less. Without the settings, `health`
+# must report a lower limit, because the operator keeps the last value if there is none.
+reports_minimum_memory() {
+  minimum_bytes=$(($2 * 1048576))
+  expect ".output.minimumMemoryBytes == $minimum_bytes" "$1" health "config=$3"
+  expect '.exit == "done"' "$1" render "config=$3" "resources.memoryBytes=$minimum_bytes"
+  expect '.exit == "invalid"' "$1" render "config=$3" "resources.memoryBytes=$((minimum_bytes - 1))"
+  expect ".output.minimumMemoryBytes | . > 0 and . < $minimum_bytes" "$1" health 'config={}'
+}
 # damaged MEMBER FILES: checks that the engine does not start without FILES, and recovers with them.
 damaged() {
   on "$1" sh -c "mkdir /data/aside && mv $2 /data/aside"

@@ -143,14 +143,14 @@ def wait_for_room(path, least=32 << 20):
         later("the volume is full; increase spec.storage.size", 10)
 
 
-def report(cluster, reason=None, message="", process="up", ready=None):
+def report(cluster, reason=None, message="", process="up", ready=None, **fields):
     """Exits `health` with a CamelCase reason and a human-readable message.
 
-    By default, the member is ready if its cluster is available."""
+    By default, the member is ready if its cluster is available. `fields` are added to the output."""
     if ready is None:
         ready = cluster in ("ok", "degraded", "partlyLost")
     output = {"process": process, "ready": ready, "cluster": cluster, "message": message}
-    done(output={**output, "reasons": [reason] if reason else []})
+    done(output={**output, "reasons": [reason] if reason else [], **fields})
 
 
 def pending(note, fraction=0.5, handle=None):

@@ -9,14 +9,13 @@ import jmx
 import tls
 import yaml
 from sdk import done, env, fail, later, members, memory, request
+from sizing import OVERHEAD_MIB, minimum_memory
 
 FILE = "/run/db/cassandra.yaml"
 JAVA = ["/opt/backlot/java", "@/db/lib/java.options"]
 SMALL_JVM = ["-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-XX:ReservedCodeCacheSize=64m"]
 SERVER = "org.apache.cassandra.service.CassandraDaemon"
 PEM = {"class_name": "org.apache.cassandra.security.PEMBasedSslContextFactory"}
-# Classes, code, threads, caches, verbs and the agent need this much besides the heap.
-OVERHEAD_MIB = 432
 CACHES = "memtable_heap_space memtable_offheap_space file_cache_size networking_cache_size".split()
 JOLOKIA = f"""host=127.0.0.1
 port={jmx.PORT}
@@ -94,12 +93,13 @@ def merge(config, settings):
 
 
 def heap_mib(wanted_bytes=None):
-    limit = memory((OVERHEAD_MIB + 128) << 20) >> 20
+    limit = memory(minimum_memory()) >> 20
     if not wanted_bytes:
         return min(16384, ((limit or 1024) - OVERHEAD_MIB) // 2)
-    if limit and wanted_bytes >> 20 > limit - OVERHEAD_MIB:
+    needed = minimum_memory(wanted_bytes) >> 20
+    if 0 < limit < needed:
         reject(
-            f"heap must be at most {limit - OVERHEAD_MIB}Mi with a memory limit of {limit}Mi. "
+            f"heap needs a memory limit of at least {needed}Mi, but the limit is {limit}Mi. "
             "Lower heap or raise the limit"
         )
     return wanted_bytes >> 20

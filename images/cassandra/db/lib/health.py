@@ -3,7 +3,9 @@
 import jmx
 import maintenance
 import relocation
-from sdk import done, report, warn
+import sdk
+from sdk import done, settings, warn
+from sizing import minimum_memory
 
 
 def role():
@@ -14,6 +16,13 @@ def role():
         mode, is_open = "STARTING", False
     name = {"NORMAL": "peer", "STARTING": "unknown"}.get(mode, "observer")
     done(output={"role": name, "writable": is_open})
+
+
+def report(*args, **fields):
+    """Exits `health`. The operator refuses to lower the memory limit below the reported minimum."""
+    sdk.report(
+        *args, **fields, minimumMemoryBytes=minimum_memory(settings(typed=False).get("heap"))
+    )
 
 
 def health():

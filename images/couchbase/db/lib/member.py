@@ -2,9 +2,9 @@
 
 import os
 
+import sdk
 from couchbase import Refused, call
-from sdk import done, env, fail, holds, later, members, memory, pending, refuse, report
-from sdk import secret, settings
+from sdk import done, env, fail, holds, later, members, memory, pending, refuse, secret, settings
 
 SELF, LOCAL = env["DB_SELF_NAME"], "127.0.0.1"
 SERVICES = "kv,n1ql,index"
@@ -13,6 +13,11 @@ BUCKET = "/pools/default/buckets/app"
 PAGES = ["/pools/default", BUCKET, "/settings/autoFailover", "/settings/rebalance"]
 PAGES += ["/settings/querySettings", "/settings/indexes"]
 NAMES = {"autoFailoverTimeout": "timeout", "bucketRamQuota": "ramQuota"}
+SMALLEST_MEMORY_MIB = 2560
+# The default quotas and the maximum of their sum, in percent of the memory limit. The rest is
+# reserved for other processes and the page cache.
+DEFAULT_PERCENT = {"memoryQuota": 40, "indexMemoryQuota": 10}
+MAXIMUM_PERCENT = 70
 
 
 class Cluster:
@@ -105,6 +110,11 @@ def role():
     done(output={"role": "peer" if serves else "unknown", "writable": serves})
 
 
+def report(*args, **fields):
+    """Exits `health`. The operator refuses to lower the memory limit below the reported minimum."""
+    sdk.report(*args, **fields, minimumMemoryBytes=minimum_memory_mib(settings("live")) << 20)
+
+
 def health():
     try:
         seen = Cluster(seconds=3)
@@ -161,25 +171,36 @@ def prepare():
     )
 
 
-def quotas():
-    """Returns the data, index and bucket quotas in MiB.
+def minimum_memory_mib(given):
+    """Returns the lowest memory limit that fits the explicit quotas beside the default ones."""
 
-    30% of memory is reserved for other processes and the page cache."""
-    size, given = memory(2560 << 20) >> 20 or 2560, settings("live")
-    room = size * 7 // 10
-    data = given["memoryQuota"] or size * 2 // 5
-    index = given["indexMemoryQuota"] or size // 10
+    def limit_for(quota, percent):
+        return -(-quota * 100 // percent)  # rounded up
+
+    explicit_mib = sum(given.get(key) or 0 for key in DEFAULT_PERCENT)
+    default_percent = sum(it for key, it in DEFAULT_PERCENT.items() if not given.get(key))
+    limits = [SMALLEST_MEMORY_MIB, limit_for(explicit_mib, MAXIMUM_PERCENT - default_percent)]
+    if given.get("bucketRamQuota") and not given.get("memoryQuota"):
+        limits.append(limit_for(given["bucketRamQuota"], DEFAULT_PERCENT["memoryQuota"]))
+    return max(limits)
+
+
+def quotas():
+    """Returns the data, index and bucket quotas in MiB."""
+    size, given = memory(SMALLEST_MEMORY_MIB << 20) >> 20 or SMALLEST_MEMORY_MIB, settings("live")
+    data, index = (given[key] or size * it // 100 for key, it in DEFAULT_PERCENT.items())
     bucket = given["bucketRamQuota"] or data // 2
-    if data + index > room:
-        text = (
-            f"memoryQuota ({data}) and indexMemoryQuota ({index}) together exceed {room} MiB, "
-            "which is 70% of the memory limit. Lower them, or raise spec.resources.limits.memory"
-        )
-        fail(20, "InvalidConfig", text)
     if bucket > data:
         text = (
             f"bucketRamQuota ({bucket}) exceeds memoryQuota ({data}). Lower bucketRamQuota, or "
             "raise memoryQuota"
+        )
+        fail(20, "InvalidConfig", text)
+    if size < (needed := minimum_memory_mib(given)):
+        text = (
+            f"memoryQuota ({data}) and indexMemoryQuota ({index}) together must not exceed "
+            f"{MAXIMUM_PERCENT}% of the memory limit. Lower them, or raise "
+            f"spec.resources.limits.memory to at least {needed}Mi"
         )
         fail(20, "InvalidConfig", text)
     return data, index, bucket

@@ -6,10 +6,8 @@ default in place of a malformed value. This module reports both.
 
 import re
 
+from member import OUTSIDE_HEAP, minimum_memory
 from sdk import fail, memory, settings, warn
-
-# Java needs 80 MiB outside the heap with TLS. Verbs and the agent need 32 MiB.
-OUTSIDE_HEAP = 112 << 20
 
 # Properties without the prefix `zookeeper.`, which zoo.cfg cannot set.
 JAVA_PROPERTY = r"logLevel|jute\.maxbuffer|znode\.container\..*|(leader|follower)\.nodelay"
@@ -121,10 +119,10 @@ def check_commands(given):
 
 
 def heap_options(requested):
-    limit = memory(160 << 20)
+    limit = memory(minimum_memory())
     default = min(limit * 3 // 4 - (64 << 20), limit - OUTSIDE_HEAP) if limit else 256 << 20
     heap = int(requested or default)
-    if limit and heap > limit - OUTSIDE_HEAP:
+    if 0 < limit < minimum_memory(heap):
         highest = (limit - OUTSIDE_HEAP) >> 20
         reject("heap", f"exceeds {highest}Mi. Lower it, or raise spec.resources.limits.memory")
     small = ["-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"] if heap < 256 << 20 else []

@@ -4,13 +4,17 @@ uses `_socket`, which loads in half the time of `socket`."""
 import os
 from _socket import SOCK_STREAM, getaddrinfo, socket
 
-from sdk import done, env, holds, members, report
+import sdk
+from sdk import done, env, holds, members, settings
 
 DATA = "/data/zookeeper"
 SERVER = f"server.{env['DB_SELF_NUMERIC_ID']}"  # this member's key in the dynamic configuration
 STAGE, FILES = env["DB_TLS"], f"{env['DB_SECRETS']}/tls"
 SPEAKS_TLS = STAGE in ("Preferred", "Required")
 MISMATCHES_AT_START = "/run/db/digest-mismatches"  # removed by `start`
+# Java needs 80 MiB outside the heap with TLS. Verbs and the agent need 32 MiB.
+OUTSIDE_HEAP = 112 << 20
+SMALLEST_HEAP = 48 << 20
 
 
 def content(path):
@@ -125,6 +129,18 @@ def has_digest_mismatch(metrics):
         with open(MISMATCHES_AT_START, "w", encoding="utf-8") as file:
             file.write(count)
     return bool(count and at_start) and int(count) > int(at_start)
+
+
+def minimum_memory(heap=None):
+    """Returns the lowest memory limit in bytes for the setting `heap`, which may be unset."""
+    return int(heap or SMALLEST_HEAP) + OUTSIDE_HEAP
+
+
+def report(*args, **fields):
+    """Exits `health`. The operator refuses to lower the memory limit below the reported minimum."""
+    sdk.report(
+        *args, **fields, minimumMemoryBytes=minimum_memory(settings(typed=False).get("heap"))
+    )
 
 
 def health():

@@ -5,7 +5,8 @@ from binascii import b2a_base64
 from socket import create_connection
 
 import engine
-from sdk import done, env, members, report, warn
+import sdk
+from sdk import done, env, members, settings, warn
 
 CONFIG, STAGE_FILE = "/run/db/config", "/run/db/tls-stage"
 TLS_PORT, PLAINTEXT_PORT = 9200, 9280
@@ -155,6 +156,23 @@ def check_binding():
         pass  # Other failures prove nothing about the password.
 
 
+def configured_heap():
+    """Returns the setting `heap` in bytes, or 0 if it is unset."""
+    return int(settings(typed=False).get("heap") or 0)
+
+
+def minimum_memory():
+    """Returns the lowest memory limit in bytes that fits the settings, rounded up to whole MiB. The
+    heap may use 80% of the memory that is not reserved."""
+    heap_and_buffers_mib = -(-configured_heap() * 5 // (4 << 20))
+    return max(engine.MINIMUM_MEMORY, engine.RESERVED_MEMORY + (heap_and_buffers_mib << 20))
+
+
+def report(*args, **fields):
+    """Exits `health`. The operator refuses to lower the memory limit below the reported minimum."""
+    sdk.report(*args, **fields, minimumMemoryBytes=minimum_memory())
+
+
 def health():
     try:
         state = observe()
@@ -190,8 +208,8 @@ def health():
     if "indices" in state["blocks"]:
         full = "a volume is nearly full; raise spec.storage.size"
         if is_red:
-            both = {"reasons": ["ShardsLost", "WritesBlocked"], "message": f"{lost}, and {full}"}
-            done(output={"process": "up", "ready": True, "cluster": "partlyLost", **both})
+            reasons = ["ShardsLost", "WritesBlocked"]
+            report("partlyLost", message=f"{lost}, and {full}", reasons=reasons)
         report("degraded", "WritesBlocked", full)
     if is_red:
         report("partlyLost", "ShardsLost", lost)

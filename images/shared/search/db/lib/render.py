@@ -9,9 +9,16 @@ sys.path.insert(0, "/db/lib")
 import account_store
 import engine
 import settings
-from member import CONFIG, PLAINTEXT_PORT, STAGE_FILE, TLS_PORT, seeds
+from member import (
+    CONFIG,
+    PLAINTEXT_PORT,
+    STAGE_FILE,
+    TLS_PORT,
+    configured_heap,
+    minimum_memory,
+    seeds,
+)
 from sdk import done, env, fail, memory, run
-from sdk import settings as declared_settings
 
 TEMPLATES = Path("/db/lib/config")
 # Users can override those that the manifest does not reserve.
@@ -32,12 +39,12 @@ DEFAULTS = {
 def heap_size(limit):
     """The default leaves half of the heap size for network buffers, plus the reserved memory."""
     room = limit - engine.RESERVED_MEMORY
-    heap = declared_settings("restart")["heap"]
+    heap = configured_heap()
     if not heap:
         return min(limit // 2, room * 2 // 3, 31 << 30) if limit else 512 << 20
-    if limit and heap > room * 4 // 5:
+    if 0 < limit < minimum_memory():
         why = f"a heap of {heap >> 20}Mi does not fit in the memory limit of {limit >> 20}Mi"
-        remedy = f"Set heap to at most {room * 4 // 5 >> 20}Mi, or raise the limit"
+        remedy = f"Lower heap, or raise the limit to at least {minimum_memory() >> 20}Mi"
         fail(20, "HeapTooLarge", f"{why}. {remedy}")
     return heap
 
