@@ -55,8 +55,8 @@ pub struct GroupStatus {
     /// volumes because the storage size was reduced.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub shrinks_volumes: bool,
-    /// Approximate lowest memory limit, in bytes, that can hold the data, as last reported by the
-    /// members. Absent for engines that keep their data on disk.
+    /// Approximate lowest memory limit, in bytes, for the current data and settings, as last
+    /// reported by the members. Absent if they report none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub minimum_memory_bytes: Option<u64>,
     /// Internal, not covered by API compatibility. Changes in progress. Each is recorded before it

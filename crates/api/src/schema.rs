@@ -17,16 +17,17 @@ pub fn quantity(_: &mut SchemaGenerator) -> Schema {
     })
 }
 
-/// Schema for engine settings with string or integer values. The size limits prevent a single
+/// Schema for engine settings with string or integer values. Booleans and decimals must be quoted,
+/// because YAML would turn `on` into `true` and `1.10` into `1.1`. The size limits prevent a single
 /// object from exhausting the memory of the operator.
 pub fn settings(_: &mut SchemaGenerator) -> Schema {
     json_schema!({
         "type": "object",
-        "maxProperties": 64,
+        "maxProperties": 128,
         "additionalProperties": {"x-kubernetes-int-or-string": true, "maxLength": 1024},
         "x-kubernetes-validations": [{
-            "rule": "self.all(key, key.size() <= 64)",
-            "message": "setting names must have at most 64 characters"
+            "rule": "self.all(key, key.size() <= 200)",
+            "message": "setting names must have at most 200 characters"
         }]
     })
 }

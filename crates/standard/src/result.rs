@@ -324,7 +324,7 @@ pub struct HealthOutput {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stuck_seconds: Option<u32>,
     /// The lowest memory limit, in bytes, at which the engine could keep its current data and still
-    /// accept writes. Only an engine that holds its data in memory reports it.
+    /// accept writes with its current settings.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub minimum_memory_bytes: Option<u64>,
     /// Settings that the engine could not apply when it started, and that a restart would apply

@@ -71,7 +71,8 @@ func health(req request) (result, error) {
 		report.add("WritesBlocked", "the volume is full; raise spec.storage.size or drop tables")
 	}
 	config := parseConfig(readOptional(inRunDir(settingsFile)))
-	report.MinimumMemoryBytes = parseNumber(config["# minimum_memory_bytes"]) // See validate.sh.
+	// See validate.sh. Without a value, the operator would keep the last one.
+	report.MinimumMemoryBytes = max(128<<20, parseNumber(config["# minimum_memory_bytes"]))
 	var warnings []string
 	report.PendingRestart, warnings = reportLimits(seen)
 	done := result{Output: report, Warnings: append(seen.warnings(), warnings...)}

@@ -142,8 +142,9 @@ pub(super) fn lower_memory_holds_the_data(draft: &Draft<'_>) -> Vec<Refusal> {
             .max()?;
         let (field, text) = (&part.memory.field, part.memory.value.text());
         let message = format!(
-            "{field}: {text} refused: the current data needs at least {} with the current \
-             settings. Use a higher limit, or first delete data or lower the memory settings",
+            "{field}: {text} refused: members need at least {} for their current data and \
+             settings. Use a higher limit, or first lower the memory settings in a separate edit. \
+             If the engine keeps its data in memory, deleting data also helps",
             format_bytes(needed)
         );
         (desired < needed).then(|| refuse(Reason::MemoryTooSmall, message))
