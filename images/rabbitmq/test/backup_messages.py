@@ -11,6 +11,7 @@ import time
 VHOST, COUNT = "messages", 60
 BUSY = {"busy-classic": "classic", "busy-quorum": "quorum", "busy-stream": "stream"}
 FULL = {"x-max-length": COUNT - 5, "x-overflow": "reject-publish"}
+LONG_NAME = "\u00e9" * 126  # 252 bytes
 BOUNDS = "/run/db/busy-bounds.json"
 # The members, starting with the local one.
 HOSTS = sys.argv[1:]
@@ -63,6 +64,14 @@ def fill(channel, queues):
         for number in range(COUNT):
             properties = pika.BasicProperties(delivery_mode=2, priority=number % 3)
             channel.basic_publish(name, f"key.{number}", body_of(number), properties)
+
+
+def fill_unsupported_queues(channel):
+    """A backup omits their messages. They must not prevent the restore of the other queues."""
+    for name, kind in ("", "classic"), ("..", "classic"), (LONG_NAME, "quorum"):
+        declared = channel.queue_declare(name, durable=True, arguments={"x-queue-type": kind})
+        channel.queue_bind(declared.method.queue, "amq.topic", "unsupported")
+    channel.basic_publish("amq.topic", "unsupported", body_of(0), PERSISTENT)
 
 
 def fill_delay_queues(channel):
@@ -127,6 +136,7 @@ def back_up_and_restore():
         assert all(load.is_alive() for load in loads)
         holder.connection.sleep(0.2)
     fill_delay_queues(connect())
+    fill_unsupported_queues(connect())
     # The virtual host is above its connection limit.
     api("PUT", f"vhost-limits/{VHOST}/max-connections", {"value": 2})
     confirmed = [load.confirmed for load in loads]

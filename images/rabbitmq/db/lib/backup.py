@@ -40,6 +40,23 @@ class Output:
         frames.write(self, kind, json.dumps(value, sort_keys=True).encode())
 
 
+def restorable_queues(queues):
+    """A single queue that a restore cannot create or inspect would fail the whole restore."""
+    kept, skipped = [], []
+    for queue in queues:
+        # An import skips server-named queues, and the HTTP API removes dot segments from its URLs.
+        if queue["name"].startswith("amq.") or queue["name"] in (".", ".."):
+            skipped.append(f"{queue['name']} in virtual host {queue['vhost']}")
+        else:
+            kept.append(queue)
+    if skipped:
+        warn(
+            "The backup lacks these queues and their messages, because their names cannot be "
+            f"restored: {broker.summarize(skipped)}. Declare them with other names."
+        )
+    return kept
+
+
 def export_definitions():
     exported = api("GET", "definitions", timeout=600)
     definitions = {section: exported.get(section, []) for section in SECTIONS}
@@ -54,7 +71,7 @@ def export_definitions():
     ):
         definitions[section] = [it for it in definitions[section] if it[field] not in excluded]
     # Temporary queues belong to clients of the source, and MQTT sessions are not AMQP queues.
-    definitions["queues"] = [it for it in definitions["queues"] if it["durable"]]
+    definitions["queues"] = restorable_queues(it for it in definitions["queues"] if it["durable"])
     present = {("queue", it["vhost"], it["name"]) for it in definitions["queues"]}
     present |= {("exchange", it["vhost"], it["name"]) for it in definitions["exchanges"]}
 
@@ -177,7 +194,7 @@ def assign_queues(queues):
             entry["arguments"] = {} if priority is None else {"x-max-priority": priority}
             if not running.get(node):
                 later(f"{describe(queue)} is unavailable, because its node {node} is down")
-        elif queue["type"] == "quorum" and len(queue["vhost"] + queue["name"]) <= 250:
+        elif queue["type"] == "quorum" and len((queue["vhost"] + queue["name"]).encode()) <= 250:
             entry["arguments"] = {}
             node, entry["index"] = choose_replica(queue, preferred)
             preferred += [node] if node not in preferred else []
@@ -191,7 +208,7 @@ def assign_queues(queues):
         warn(
             f"The backup lacks the messages of {broker.summarize(skipped)}. It supports classic "
             "queues, streams, and quorum queues whose name and virtual host have at most 250 "
-            "characters together."
+            "bytes together."
         )
     return assigned
 
