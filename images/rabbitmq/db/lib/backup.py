@@ -223,7 +223,7 @@ def remaining_queues(node, queues):
             has_stayed = now["node"] == node
         else:
             rows = [row for row in broker.quorum_status(queue) if row["Node Name"] == node]
-            index = rows[0]["Last Log Index"] if rows else None
+            index = rows[0].get("Last Log Index") if rows else None
             has_stayed = isinstance(index, int) and index >= queue["index"]
         if not has_stayed:
             later(f"{describe(queue)} was moved, stopped or re-created during the backup")

@@ -158,8 +158,8 @@ def create_queues(member):
 
 def wait_for_replica(queue, is_ready):
     def condition():
-        rows = broker.quorum_status(queue)
-        return rows and isinstance(rows[0]["Last Log Index"], int) and is_ready(rows[0])
+        rows = broker.quorum_status(queue)  # In 4.1, a stopped replica has no log index.
+        return rows and isinstance(rows[0].get("Last Log Index"), int) and is_ready(rows[0])
 
     broker.allow_internal_user(queue["vhost"])
     wait_until(condition, f"{describe(queue)} did not recover")
