@@ -20,27 +20,32 @@ def records(users):
     return [it["name"] for it in users if it["name"].startswith(broker.RECORD_PREFIX + RECORD)]
 
 
-def revert_limit(vhost):
-    original, raised = broker.read_record(RECORD + vhost)
-    if raised == str(read_limit(vhost)):  # Otherwise a user has changed the limit since.
+def revert_limit(vhost, original, raised):
+    if str(raised) == str(read_limit(vhost)):  # Otherwise a user has changed the limit since.
         broker.put("vhost-limits", vhost, LIMIT, value=int(original))
     broker.api("DELETE", "users", broker.RECORD_PREFIX + RECORD + vhost)
 
 
+def revert_recorded_limit(vhost):
+    revert_limit(vhost, *broker.read_record(RECORD + vhost))
+
+
 def revert(users):
     for name in records(users):
-        revert_limit(name.removeprefix(broker.RECORD_PREFIX + RECORD))
+        revert_recorded_limit(name.removeprefix(broker.RECORD_PREFIX + RECORD))
 
 
 @contextlib.contextmanager
 def more_connections(vhost, count):
-    revert_limit(vhost)
+    revert_recorded_limit(vhost)
+    if (limit := read_limit(vhost)) is None or limit < 0:
+        yield
+        return
+    # There are more connections than the limit allows if it was lowered.
+    raised = max(limit, len(broker.get("vhosts", vhost, "connections") or [])) + count
+    broker.write_record(RECORD + vhost, limit, raised)
     try:
-        if (limit := read_limit(vhost)) is not None and limit >= 0:
-            # There are more connections than the limit allows if it was lowered.
-            raised = max(limit, len(broker.get("vhosts", vhost, "connections") or [])) + count
-            broker.write_record(RECORD + vhost, limit, raised)
-            broker.put("vhost-limits", vhost, LIMIT, value=raised)
+        broker.put("vhost-limits", vhost, LIMIT, value=raised)
         yield
     finally:
-        revert_limit(vhost)
+        revert_limit(vhost, limit, raised)  # `account` may have deleted the record meanwhile.
