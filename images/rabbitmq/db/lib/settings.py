@@ -3,6 +3,7 @@
 import glob
 import hashlib
 import json
+import math
 import os
 import re
 import shutil
@@ -17,6 +18,8 @@ LIMITS_FILE = f"{CONFIG}/limits.conf"
 APPLIED_LIMITS = "/run/db/applied-limits.json"
 # Exists while the broker's limits may differ from LIMITS_FILE.
 CHANGING_LIMITS = "/run/db/changing-limits"
+# The lowest memory limit that the settings allow, in bytes. `health` reports it.
+MINIMUM_MEMORY = "/run/db/minimum-memory"
 DISK_LIMIT = "disk_free_limit.absolute"
 MEMORY_LIMIT = "vm_memory_high_watermark.relative"
 ABSOLUTE_MEMORY_LIMIT = "vm_memory_high_watermark.absolute"
@@ -91,6 +94,17 @@ def check_memory_settings(values, fraction):
         invalid(WAL_SIZE, "must be less than the memory limit, because the log is held in memory")
     if 0 < memory < 4 * wal:
         sdk.warn(f"{WAL_SIZE} is above a quarter of the memory limit, which can block publishers.")
+
+
+def minimum_memory(values, fraction):
+    """Returns the lowest memory limit that `check_memory_settings` accepts, in whole MiB."""
+    if ABSOLUTE_MEMORY_LIMIT in values:
+        for_watermark = parse_size(values[ABSOLUTE_MEMORY_LIMIT]) or 0
+    else:
+        for_watermark = 64 * MIB / fraction
+    for_wal = (parse_size(values.get(WAL_SIZE, "")) or 0) + 1
+    # Without a memory limit, the settings can be of any size, but the result must fit 64 bits.
+    return math.ceil(min(max(512 * MIB, for_watermark, for_wal), 1 << 60) / MIB) * MIB
 
 
 def resource_limits(values):
@@ -292,6 +306,7 @@ def reconfigure():
     broker.lock("reconfigure")
     values, output, is_changed = user_settings(), {}, False
     limits = resource_limits(values)
+    broker.write_file(MINIMUM_MEMORY, f"{minimum_memory(values, float(limits[MEMORY_LIMIT]))}\n")
     has_absolute_watermark = ABSOLUTE_MEMORY_LIMIT in values
     if has_absolute_watermark and MEMORY_LIMIT in values:
         sdk.warn(f"{MEMORY_LIMIT} has no effect, because {ABSOLUTE_MEMORY_LIMIT} is set.")
