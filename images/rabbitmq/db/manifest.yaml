@@ -81,6 +81,7 @@ backup:
   methods:
     - {name: definitions-and-messages, consistency: sample, containsSecrets: true,
        excludes: "non-durable and exclusive queues, non-persistent messages in classic queues,
+         server-named queues, compressed batches in streams, undelivered at-least-once dead letters,
          retained MQTT messages and stored stream offsets"}
   restoreSpaceFactor: 2
 upgrade:
