@@ -24,12 +24,14 @@ const (
 	shortPass = 5 * time.Second
 	maxPasses = 5
 	maxCuts   = 5
+	// The limit instead of maxCuts while Kafka removes records right after each cut.
+	maxPurgedCuts = 30
 )
 
 var retentionKeys = []string{"cleanup.policy", "retention.ms", "retention.bytes"}
 
 // A backup copies committed records in passes until it has caught up. It then chooses a cut, and
-// copies the few remaining records before compaction or deletion can remove them.
+// spools the few remaining records before compaction or deletion can remove them.
 type backup struct {
 	client *kgo.Client
 	admin  *kadm.Client
@@ -58,21 +60,18 @@ func backUp() error {
 	if err := readOptions(&b.factors); err != nil {
 		return err
 	}
-	var end *cut
-	var committed map[partitionKey]committedRanges
-	for range maxCuts {
-		if err = b.catchUp(); err != nil {
+	var rest *tail
+	for attempt := 1; rest == nil; attempt++ {
+		if err := b.catchUp(); err != nil {
 			return err
 		}
-		if end, committed, err = b.prepareCut(); err == nil {
-			break
+		if rest, err = b.prepareCut(); err != nil && attempt >= attemptLimit(err) {
+			return err
 		}
 	}
-	if err != nil {
-		return err
-	}
 	for _, key := range b.partitions() {
-		if err := b.copyTail(key, end, committed[key]); err != nil {
+		visit := func(record *kgo.Record) error { return b.copyRecord(key, record) }
+		if err := rest.copy(key, visit); err != nil {
 			return err
 		}
 	}
@@ -81,8 +80,18 @@ func backUp() error {
 			b.output.putJSON(commitFrame, commit)
 		}
 	}
-	result := map[string]any{"Topics": len(b.written), "IsSimultaneous": end.isSimultaneous}
+	result := map[string]any{"Topics": len(b.written), "IsSimultaneous": rest.end.isSimultaneous}
 	return errors.Join(b.output.finish(), writeResult(result))
+}
+
+func attemptLimit(err error) int {
+	switch {
+	case errors.Is(err, errTailChanged):
+		return maxPurgedCuts
+	case errors.Is(err, errNoCoordinator): // already retried for retryTimeout
+		return 1
+	}
+	return maxCuts
 }
 
 func compareCommits(a, b groupOffset) int {
@@ -117,24 +126,27 @@ func (b *backup) catchUp() error {
 	return nil
 }
 
-// prepareCut writes nothing, so it can be repeated.
-func (b *backup) prepareCut() (end *cut, committed map[partitionKey]committedRanges, err error) {
-	if err := retry(func() error { end, err = b.findCut(); return err }); err != nil {
-		return nil, nil, err
+// prepareCut writes nothing to the backup, so it can be repeated.
+func (b *backup) prepareCut() (*tail, error) {
+	var end *cut
+	if err := retry(func() (err error) { end, err = b.findCut(); return err }); err != nil {
+		return nil, err
 	}
 	if now, err := b.listTopics(); err != nil {
-		return nil, nil, err
+		return nil, err
 	} else if !maps.EqualFunc(now, b.topics, isSameTopic) {
-		return nil, nil, errors.New("topics were created or changed during every attempt to " +
+		return nil, errors.New("topics were created or changed during every attempt to " +
 			"finish the backup. Retry when topics change less often")
 	}
-	committed = map[partitionKey]committedRanges{}
-	for _, key := range b.partitions() {
-		if committed[key], err = b.scanTail(key, end); err != nil {
-			return nil, nil, err
-		}
+	fetch := func(key partitionKey, from, to int64, visit visitor) error {
+		return b.read(key, from, to, true, visit)
 	}
-	return end, committed, nil
+	rest := &tail{end: end, copied: b.copied, fetch: fetch, spool: newSpool("/data")}
+	if err := rest.scan(b.partitions()); err != nil {
+		rest.spool.file.Close()
+		return nil, err
+	}
+	return rest, nil
 }
 
 func isSameTopic(a, b kadm.TopicDetail) bool {

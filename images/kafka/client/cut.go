@@ -8,18 +8,34 @@ import (
 	"strings"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
 )
 
-// Time to search for an instant at which no producer is committing.
-const quietTimeout = 15 * time.Second
+const (
+	// Time to search for an instant at which no producer is committing.
+	quietTimeout = 15 * time.Second
+	// The search reads a new baseline after this many rounds.
+	baselineRounds    = 4
+	transactionsTopic = "__transaction_state"
+)
 
 type offsets map[partitionKey]int64
 
+// A baseline is read shortly before a cut. The backup omits records below its start offsets: they
+// were deleted before the cut, so the cut contains the results of the application that purged them.
+// Its end offsets limit the commits of consumers without transactions.
+type baseline struct {
+	round        int
+	starts, ends offsets
+}
+
 // A cut is where a backup ends. It contains every transaction completely or not at all (ADR 52).
 type cut struct {
-	// The end offsets before and after the search.
-	first, last offsets
+	// The newest baseline that precedes the end offsets of all producers.
+	baseline baseline
+	// The end offsets after the search.
+	last offsets
 	// By producer ID, end offsets that were read while that producer wrote no transaction marker.
 	byProducer map[int64]offsets
 	// Whether all producers are cut at the same instant.
@@ -55,28 +71,90 @@ func (b *backup) phases(ids []string) (map[int64]phase, error) {
 	return phases, err
 }
 
+var errNoCoordinator = errors.New("cannot list all transactions for a consistent backup")
+
+// coordinatorEpochs returns the leader epochs of transactionsTopic, which is created on first use.
+func coordinatorEpochs(topic kadm.TopicDetail) (map[int32]int32, error) {
+	if errors.Is(topic.Err, kerr.UnknownTopicOrPartition) {
+		return nil, nil
+	} else if topic.Err != nil {
+		return nil, fmt.Errorf("%w: topic %s: %w", errNoCoordinator, transactionsTopic, topic.Err)
+	}
+	epochs := map[int32]int32{}
+	for index, partition := range topic.Partitions {
+		if partition.Leader < 0 {
+			return nil, fmt.Errorf("%w: partition %d of topic %s has no leader. Recover the "+
+				"unavailable brokers", errNoCoordinator, index, transactionsTopic)
+		}
+		epochs[index] = partition.LeaderEpoch
+	}
+	return epochs, nil
+}
+
+// coordinators also checks that the leaders have taken over their partitions.
+func (b *backup) coordinators() (map[int32]int32, error) {
+	metadata, err := b.admin.Metadata(background, transactionsTopic)
+	if err != nil {
+		return nil, err
+	}
+	epochs, err := coordinatorEpochs(metadata.Topics[transactionsTopic])
+	if len(epochs) == 0 {
+		return nil, err
+	}
+	ends, err := b.admin.ListEndOffsets(background, transactionsTopic)
+	if err = errors.Join(err, ends.Error()); err != nil {
+		return nil, fmt.Errorf("%w: topic %s: %w", errNoCoordinator, transactionsTopic, err)
+	}
+	return epochs, nil
+}
+
+// transactionalIDs fails unless every coordinator is available. Kafka omits the IDs of a partition
+// without a leader and reports no error, so their producers would be mistaken for retired ones.
 func (b *backup) transactionalIDs() ([]string, error) {
+	before, err := b.coordinators()
+	if err != nil {
+		return nil, err
+	}
 	listed, err := b.admin.ListTransactions(background, nil, nil)
+	if err != nil {
+		return nil, err
+	}
+	after, err := b.coordinators()
+	if err == nil && !maps.Equal(before, after) {
+		err = fmt.Errorf("%w: the leaders of topic %s keep changing. Retry when the brokers are "+
+			"stable", errNoCoordinator, transactionsTopic)
+	}
 	return slices.Sorted(maps.Keys(listed)), err
+}
+
+func (b *backup) readBaseline(round int) (baseline, error) {
+	starts, err := b.listOffsets(b.admin.ListStartOffsets)
+	if err != nil {
+		return baseline{}, err
+	}
+	ends, err := b.listOffsets(b.admin.ListEndOffsets)
+	return baseline{round, starts, ends}, err
 }
 
 // findCut reads the end offsets between two reads of the transaction coordinators. A producer whose
 // phase is the same in both, and is not a Prepare state, wrote no marker in between.
 func (b *backup) findCut() (*cut, error) {
-	first, err := b.listOffsets(b.admin.ListEndOffsets)
-	if err != nil {
-		return nil, err
-	}
 	ids, err := b.transactionalIDs()
 	if err != nil {
 		return nil, err
 	}
-	before, err := b.phases(ids)
-	if err != nil {
-		return nil, err
-	}
-	result := &cut{first: first, byProducer: map[int64]offsets{}}
-	for began := time.Now(); time.Since(began) < retryTimeout; {
+	var before map[int64]phase
+	var newest baseline
+	result, baselines := &cut{byProducer: map[int64]offsets{}}, map[int64]baseline{}
+	for round, began := 0, time.Now(); time.Since(began) < retryTimeout; round++ {
+		if round%baselineRounds == 0 {
+			if newest, err = b.readBaseline(round); err != nil {
+				return nil, err
+			}
+			if before, err = b.phases(ids); err != nil {
+				return nil, err
+			}
+		}
 		if result.last, err = b.listOffsets(b.admin.ListEndOffsets); err != nil {
 			return nil, err
 		}
@@ -88,13 +166,17 @@ func (b *backup) findCut() (*cut, error) {
 			return after[producer] == phase{}
 		})
 		quiet, known := 0, 0
+		result.baseline = newest
 		for producer, now := range after {
 			if now == before[producer] && !strings.HasPrefix(now.state, "Prepare") {
-				result.byProducer[producer] = result.last
+				result.byProducer[producer], baselines[producer] = result.last, newest
 				quiet++
 			}
 			if result.byProducer[producer] != nil {
 				known++
+				if own := baselines[producer]; own.round < result.baseline.round {
+					result.baseline = own
+				}
 			}
 		}
 		result.isSimultaneous = quiet == len(after)
@@ -110,72 +192,4 @@ func (b *backup) findCut() (*cut, error) {
 	return nil, errors.New("a transactional producer was committing during every attempt to " +
 		"find a consistent point for the backup. Check kafka-transactions.sh for a transaction " +
 		"that stays in a Prepare state")
-}
-
-// committedRanges are the offset ranges of the transactions inside a cut, by producer ID.
-type committedRanges map[int64][][2]int64
-
-// contains must be called with the records of a partition in order.
-func (c committedRanges) contains(record *kgo.Record) bool {
-	ranges := c[record.ProducerID]
-	for len(ranges) > 0 && ranges[0][1] < record.Offset {
-		ranges = ranges[1:]
-	}
-	c[record.ProducerID] = ranges
-	return len(ranges) > 0 && ranges[0][0] <= record.Offset
-}
-
-var errTailChanged = errors.New("compaction or deletion removed its newest records before the " +
-	"backup could read them. If this persists, raise the topic's min.compaction.lag.ms or " +
-	"retention. For a Kafka Streams topic, raise the application's repartition.purge.interval.ms")
-
-// readTail reads all records, including markers, between the copied part of a partition and the
-// cut. A missing offset could be the last value of a key before the cut.
-func (b *backup) readTail(key partitionKey, end *cut, visit func(*kgo.Record) error) error {
-	next := b.copied[key]
-	err := b.read(key, next, end.last[key], true, func(record *kgo.Record) error {
-		if next++; record.Offset != next-1 {
-			return errTailChanged
-		}
-		return visit(record)
-	})
-	if err == errTailChanged || err == nil && next < end.last[key] {
-		return fmt.Errorf("topic %s: %w", key.Topic, errTailChanged)
-	}
-	return err
-}
-
-// scanTail finds the transactions whose commit marker is inside the cut.
-func (b *backup) scanTail(key partitionKey, end *cut) (committedRanges, error) {
-	committed, begins := committedRanges{}, map[int64]int64{}
-	return committed, b.readTail(key, end, func(record *kgo.Record) error {
-		producer := record.ProducerID
-		if !record.Attrs.IsControl() || record.Offset >= end.of(producer)[key] {
-			return nil
-		}
-		// The key of a marker is a version and a type. Type 1 is a commit.
-		if slices.Equal(record.Key[min(2, len(record.Key)):], []byte{0, 1}) {
-			span := [2]int64{begins[producer], record.Offset}
-			committed[producer] = append(committed[producer], span)
-		}
-		begins[producer] = record.Offset
-		return nil
-	})
-}
-
-func (b *backup) copyTail(key partitionKey, end *cut, committed committedRanges) error {
-	return b.readTail(key, end, func(record *kgo.Record) error {
-		switch {
-		case record.Attrs.IsControl():
-			return nil
-		case record.Attrs.IsTransactional():
-			if !committed.contains(record) {
-				return nil
-			}
-		case key.Topic == offsetsTopic && record.Offset >= end.first[key]:
-			// A consumer's offset must not be newer than the records that it has produced.
-			return nil
-		}
-		return b.copyRecord(key, record)
-	})
 }

@@ -23,9 +23,11 @@ import (
 
 const flushBytes = 900 << 10
 
-// While a topic is loaded, it accepts every record unchanged and deletes none.
+// While a topic is loaded, it accepts every record unchanged and deletes none. Each replica
+// flushes the records before they are acknowledged.
 var loadingConfigs = map[string]string{
 	"cleanup.policy": "delete", "retention.ms": "-1", "retention.bytes": "-1",
+	"flush.messages":                  "1",
 	"max.message.bytes":               strconv.Itoa(math.MaxInt32),
 	"message.timestamp.type":          "CreateTime",
 	"message.timestamp.before.max.ms": strconv.Itoa(math.MaxInt64),

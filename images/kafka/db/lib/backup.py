@@ -5,7 +5,7 @@ import subprocess
 import sys
 from time import sleep
 
-from kafka import PROGRAM, Client, is_internal, list_topics, session
+from kafka import DATA, PROGRAM, Client, is_internal, list_topics, session
 from replicas import intended_factors
 from sdk import done, env, fail, settings, warn
 from state import State
@@ -50,6 +50,8 @@ def load(client, state):
     options = {"Brokers": len(client.brokers(True)), "Retention": client.cluster_retention()}
     options["KeepExpired"] = settings(typed=False)["restore.keepExpired"] == "true"
     summary = transfer("restore", options)
+    # The records are flushed, but group offsets are not, and this broker may have the only copy.
+    subprocess.run(["sync", "-f", DATA], check=True)
     ids = application_topics(client)
     factors = {f"factor {ids[name]}": it for name, it in summary["Factors"].items()}
     state.write(factors | {"restore": {"phase": "loaded", "expired": summary["Expired"]}})
