@@ -7,9 +7,10 @@ import tempfile
 scratch = tempfile.TemporaryDirectory()
 os.environ.update(DB_RESULT=f"{scratch.name}/result")
 sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)) + "/../db/lib")
+import objects
 import replicas
 from replicas import reassign
-from state import State
+from state import CONFIGS, TOPIC, State
 
 settings = {}
 replicas.settings = lambda typed: settings
@@ -17,21 +18,23 @@ replicas.settings = lambda typed: settings
 
 class Records(State):
     def __init__(self, cluster):
-        self.values = cluster.state
+        self.cluster, self.values = cluster, cluster.state
 
     def read(self):
         return {key: it for key, it in self.values.items() if it is not None}
 
     def write(self, values):
+        if values and (own := self.cluster.partitions().get((TOPIC, 0))):
+            assert len(own["isr"]) >= min(2, len(own["replicas"])), "too few in-sync replicas"
         self.values.update(values)
 
 
-replicas.State = Records
+objects.State = replicas.State = Records
 
 
 class Cluster:
     def __init__(self, size, *factors, **state):
-        self.size, self.state = size, state
+        self.size, self.state, self.lost = size, state, set()
         self.replicas = {f"t{index}": list(range(it)) for index, it in enumerate(factors)}
         self.scale(size)
 
@@ -42,7 +45,10 @@ class Cluster:
         return {name: {"id": name} for name in self.replicas}
 
     def partitions(self):
-        return {(name, 0): {"replicas": it} for name, it in self.replicas.items()}
+        return {
+            (name, 0): {"replicas": it, "isr": [node for node in it if node not in self.lost]}
+            for name, it in self.replicas.items()
+        }
 
     def call(self, _, **request):
         for topic in request.get("Topics", []):
@@ -81,6 +87,24 @@ assert Records(restored).read().keys() == {"default"}
 
 assert Cluster(1, 1, **{"declared t0": 1}).scale(3) == [1]
 assert "its replication factor is 3" in Cluster(3, 3, **{"declared t0": 3}).scale(2, "leave")
+
+# A declaration outlives its DatabaseObject, but does not revert an administrator's change.
+for size in 2, 3:
+    retained = Cluster(size, 1, **{"declared t0": 1})
+    retained.replicas["t0"] = [0, 1]
+    assert retained.scale(size) == [2]
+
+declared = Cluster(3, 3, **{"declared t0": 3})
+assert [declared.scale(2), declared.scale(3)] == [[2], [3]], "a broker is lost and replaced"
+assert declared.scale(2) == [2]
+objects.record_factor(declared, {"id": "t0"}, 2)
+assert declared.scale(3) == [2]
+
+# The state topic rejects writes with one of two replicas, so it is repaired first.
+assert CONFIGS["min.insync.replicas"] == "2"
+degraded = Cluster(2, 2)
+degraded.replicas[TOPIC], degraded.lost = [0, 1], {1}
+assert degraded.scale(1) == [1, 1]
 
 settings["default.replication.factor"] = "2"
 configured = Cluster(2, 2)

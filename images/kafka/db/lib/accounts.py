@@ -57,7 +57,8 @@ def digest(user, password):
 def full_access(user, *cluster_operations):
     """Returns the ACLs for all topics, groups and transactions."""
     rights = [(kind, "*", "ALL") for kind in ("TOPIC", "GROUP", "TRANSACTIONAL_ID")]
-    operations = "CREATE", "DESCRIBE", "DESCRIBE_CONFIGS", "IDEMPOTENT_WRITE", *cluster_operations
+    # CREATE on the cluster would override the ACLs that reserve topic names.
+    operations = "DESCRIBE", "DESCRIBE_CONFIGS", "IDEMPOTENT_WRITE", *cluster_operations
     rights += [("CLUSTER", CLUSTER_NAME, it) for it in operations]
     return {
         Acl(kind, name, "LITERAL", f"User:{user}", "*", it, "ALLOW") for kind, name, it in rights

@@ -180,10 +180,12 @@ class Client:
         topics = [{"TopicID": uuid_bytes(topic_id)}]
         self.call("DeleteTopics", Topics=topics, TimeoutMillis=self.seconds * 800)
 
-    def configs(self, kind, names):
+    def configs(self, kind, names, keys=None):
         """Returns the settings of topics or brokers, by name and key. The broker named "" has the
         cluster-wide dynamic settings."""
-        resources = [{"ResourceType": kind, "ResourceName": it} for it in names]
+        resources = [
+            {"ResourceType": kind, "ResourceName": it, "ConfigNames": keys} for it in names
+        ]
         listed = self.call("DescribeConfigs", Resources=resources)["Resources"]
         return {it["ResourceName"]: {one["Name"]: one for one in it["Configs"]} for it in listed}
 

@@ -4,7 +4,7 @@ import os
 from time import monotonic, sleep
 
 from kafka import DATA, INVALID_CONFIG, INVALID_REQUEST, KEY, OWN_TOPIC_PREFIX, WORKER
-from kafka import Client, Refused, list_topics, session, uuid, uuid_bytes, volume
+from kafka import UNKNOWN_TOPIC, Client, Refused, list_topics, session, uuid, uuid_bytes, volume
 from sdk import done, env, fail, holds, later, member_key, members, memory, pending
 from sdk import refuse, request, risk, run, secret, settings, wait_for_room, warn
 
@@ -244,7 +244,7 @@ def found():
     from state import PROTECTION
 
     client, _ = connect()
-    create_acls(client, full_access("app") | {PROTECTION})
+    create_acls(client, full_access("app") | PROTECTION)
     if is_new := env["DB_VOLUME_FOUNDED"] != "true":
         set_passwords(client, {"app": secret("app")})
     done(is_new, {"engineId": volume()})
@@ -347,12 +347,25 @@ def membership():
     done(output={"members": listed})
 
 
+def required_replicas(client, topics):
+    """Returns each topic's effective min.insync.replicas, but at least two."""
+    key = "min.insync.replicas"
+    try:
+        configs = client.configs("TOPIC", topics, [key]) if topics else {}
+    except Refused as error:
+        if error.code != UNKNOWN_TOPIC:
+            raise
+        later("a topic was deleted while its in-sync replicas were checked", 1)
+    return {name: max(2, int(it[key]["Value"])) for name, it in configs.items()}
+
+
 def can_disrupt():
-    """Preserves a majority of voters and two in-sync replicas per partition. If there are too few
+    """Preserves a majority of voters and the required in-sync replicas. If there are too few
     voters or replicas for that, waiting cannot help, so a restart only requires all the others."""
     spare = int(env.get("DB_PARAM_KIND") != "remove")
     (client, quorum), numbers = connect(), {one["id"]: one["number"] for one in present}
     partitions = client.partitions().items()
+    required = required_replicas(client, {topic for (topic, _), _ in partitions})
     allowed, blockers, gone = [], [], set()
     for name in env.get("DB_PARAM_MEMBERS", env["DB_SELF_ID"]).split():
         away = {*gone, numbers.get(name)}
@@ -363,7 +376,7 @@ def can_disrupt():
             continue
         for (topic, _), it in partitions:
             stay = set(it["isr"]) - away
-            if len(stay) < min(2, len(it["replicas"]) - spare, len(it["isr"])):
+            if len(stay) < min(required[topic], len(it["replicas"]) - spare, len(it["isr"])):
                 reason = f"a partition would have too few in-sync replicas without {name}"
                 blockers.append(
                     (f"topic {topic}", reason, "Wait for the other replicas to catch up")
@@ -372,8 +385,14 @@ def can_disrupt():
         else:
             gone = away
             allowed.append(name)
-    if outage := restart_outage(it for it in partitions if gone & set(it[1]["replicas"])):
+    affected = [it for it in partitions if gone & set(it[1]["replicas"])]
+    if outage := restart_outage(affected):
         warn(outage)
+    if strict := {name for (name, _), it in affected if 3 <= len(it["replicas"]) <= required[name]}:
+        warn(
+            f"A broker restart interrupts acks=all writes to {list_topics(strict)}, because "
+            "min.insync.replicas is not below the replication factor."
+        )
     done(output={"allowed": allowed}, blockers=[] if allowed else blockers)
 
 

@@ -63,9 +63,10 @@ def apply(client, name, wanted, found):
 
 def record_factor(client, found, factor):
     """Keeps scaling from changing a declared factor that happens to equal the default."""
-    state, key = State(client), f"declared {found['id']}"
-    if state.read().get(key) != factor:
-        state.write({key: factor})
+    state, declared, interim = State(client), f"declared {found['id']}", f"factor {found['id']}"
+    stored = state.read()
+    keys = [declared, interim] if interim in stored else [declared]
+    state.write({key: factor for key in keys if stored.get(key) != factor})
 
 
 def reconcile(client):

@@ -10,7 +10,7 @@ from collections import Counter
 
 from kafka import by_topic, is_internal, list_topics
 from sdk import env, later, pending, refuse, settings, warn
-from state import State
+from state import MIN_IN_SYNC, TOPIC, State
 
 DEFAULT = 3
 FACTOR_SETTINGS = {
@@ -54,7 +54,11 @@ def intended_factors(client, assignment=None, broker_count=None):
         default = None
     for name, topic in client.topics().items():
         current = len(assignment.get((name, 0), []))
-        known = recorded.get(f"declared {topic['id']}") or recorded.get(f"factor {topic['id']}")
+        known = recorded.get(f"factor {topic['id']}")
+        # The image is not notified when a DatabaseObject is deleted and its topic is retained. A
+        # declaration therefore only keeps the current factor, and never restores an earlier one.
+        if not known and recorded.get(f"declared {topic['id']}") == current:
+            known = current
         if is_internal(name):
             factors[name] = name in FACTOR_SETTINGS and configured_factor(FACTOR_SETTINGS[name])
             factors[name] = factors[name] or DEFAULT
@@ -72,7 +76,7 @@ def check_leave(client, state, factors, assignment, staying):
             refuse((f"setting {key}", reason, "Keep more members, or lower the setting"))
     for name, topic in client.topics().items():
         current = len(assignment.get((name, 0), []))
-        is_chosen = factors.get(name, DEFAULT) != DEFAULT or topic["id"] in declared
+        is_chosen = factors.get(name, DEFAULT) != DEFAULT or declared.get(topic["id"]) == DEFAULT
         if is_chosen and min(current, factors.get(name, 0)) > staying:
             reason = f"its replication factor is {current}, but only {staying} brokers would remain"
             hint = "Keep more members, or lower the topic's replication factor"
@@ -113,6 +117,31 @@ def set_factor(client, name, factor):
     move(client, targets)
 
 
+def repair_state_topic(client, assignment, stay):
+    """Other topics are moved only after a write to the state topic, so it is repaired first."""
+    key = TOPIC, 0
+    partition = client.partitions().get(key)
+    if not partition or len(partition["isr"]) >= min(MIN_IN_SYNC, len(partition["replicas"])):
+        return
+    current = assignment.get(key, [])
+    ranked = sorted(stay, key=lambda node: (node not in partition["isr"], node not in current))
+    if ranked and set(ranked[:DEFAULT]) != set(current):
+        move(client, {key: ranked[:DEFAULT]})
+    pending(f"waiting for the replicas of topic {TOPIC} to catch up")
+
+
+def clear_factors(client, state, factors, broker_count):
+    """Removes the recorded factors that the assignment implies, so that they cannot revert a later
+    change by an administrator."""
+    declared, needed = state.section("declared"), set()
+    for name, topic in client.topics().items():
+        factor = factors.get(name, 0)
+        resembles_default = factor == broker_count < DEFAULT and declared.get(topic["id"]) != factor
+        if factor > broker_count or resembles_default:
+            needed.add(topic["id"])
+    state.write({f"factor {it}": None for it in state.section("factor").keys() - needed})
+
+
 def reassign(client, brokers):
     """Spreads replicas evenly over the brokers that stay and over their zones. A replica moves only
     if that improves the balance, so this terminates. `brokers` maps node ids to member states."""
@@ -125,6 +154,7 @@ def reassign(client, brokers):
             10,
         )
     (now, moving), state = assignments(client), State(client)
+    repair_state_topic(client, now, stay)
     factors = wanted_factors(client, state, brokers, now)
     load = Counter(node for nodes in now.values() for node in nodes)
     leaders = Counter(nodes[0] for nodes in now.values())
@@ -150,5 +180,4 @@ def reassign(client, brokers):
     move(client, dict(list(steps.items())[:free]))
     if left := len(steps.keys() | moving):
         pending(f"{left} partitions remain to be reassigned")
-    if len(stay) >= max([DEFAULT, *factors.values()]):
-        state.write({f"factor {it}": None for it in state.section("factor")})
+    clear_factors(client, state, factors, len(stay))

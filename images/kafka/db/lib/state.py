@@ -3,7 +3,7 @@
 user NAME      a SCRAM user of an account, and a keyed digest of its password
 view UID       the generation of the cluster view from which accounts were last applied
 factor ID      a topic's replication factor while it may have another number of replicas
-declared ID    a topic's replication factor from its DatabaseObject
+declared ID    a topic's replication factor from its DatabaseObject, valid while the topic has it
 default        the default replication factor at the last reassignment
 link ID        the newest epoch and role of a link
 copies         whether the mirror's worker may replicate
@@ -12,16 +12,23 @@ restore        the progress of a restore
 """
 
 import json
+from itertools import product
 from time import monotonic, sleep
 
 from acls import Acl, create_acls
 from kafka import TOPIC_EXISTS, Client, Refused
 
 TOPIC = "__backlot_state"
-# Replicas must be restorable while only one is in sync, and that needs a write to this topic.
-CONFIGS = {"min.insync.replicas": "1", "flush.messages": "1", "cleanup.policy": "compact"}
+MIN_IN_SYNC = 2  # Kafka requires only one if the topic has a single replica
+CONFIGS = {"min.insync.replicas": str(MIN_IN_SYNC), "flush.messages": "1"}
+CONFIGS |= {"cleanup.policy": "compact"}
 CONFIGS |= dict.fromkeys(["segment.bytes", "max.message.bytes"], str(1 << 20))
-PROTECTION = Acl("TOPIC", TOPIC, "LITERAL", "User:*", "*", "ALL", "DENY")
+PROTECTION = {Acl("TOPIC", TOPIC, "LITERAL", "User:*", "*", "ALL", "DENY")}
+# Kafka cannot create a topic if an existing name differs only in . versus _.
+PROTECTION |= {
+    Acl("TOPIC", "{}{}backlot{}".format(*it), "PREFIXED", "User:*", "*", "CREATE", "DENY")
+    for it in product("._", repeat=3)
+}
 LEADER_SECONDS = 3
 
 
@@ -68,9 +75,9 @@ class State:
         self.client.call("Append", Topic=TOPIC, Records=records)
 
     def create_topic(self):
-        create_acls(self.client, [PROTECTION])
+        create_acls(self.client, PROTECTION)
         try:
-            self.client.create_topic(TOPIC, 1, min(3, len(self.client.brokers())), CONFIGS)
+            self.client.create_topic(TOPIC, 1, min(3, len(self.client.brokers(True))), CONFIGS)
         except Refused as error:
             if error.code != TOPIC_EXISTS:
                 raise

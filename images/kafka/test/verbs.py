@@ -1,0 +1,60 @@
+"""Tests verbs against a simulated cluster. Run by `extra`."""
+
+import json
+import os
+import sys
+import tempfile
+from contextlib import suppress
+from unittest.mock import Mock, patch
+
+scratch = tempfile.TemporaryDirectory()
+os.environ.update(DB_RESULT=f"{scratch.name}/result", DB_MEMBERS=os.devnull)
+os.environ.update(DB_SELF_NUMERIC_ID="0", DB_SELF_ID="m0", DB_SELF_COMPONENT="data")
+sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)) + "/../db/lib")
+import backup
+import member
+
+
+def result(verb):
+    with suppress(SystemExit):
+        verb()
+    with open(os.environ["DB_RESULT"], encoding="utf-8") as file:
+        return json.load(file)
+
+
+def can_restart(minimum, in_sync, factor=5):
+    """Asks to restart all in-sync replicas. Returns how many may restart, and the warnings."""
+    client = Mock()
+    partition = {"replicas": list(range(factor)), "isr": list(range(in_sync))}
+    client.partitions.return_value = {("orders", 0): partition}
+    client.configs.return_value = {"orders": {"min.insync.replicas": {"Value": str(minimum)}}}
+    member.connect = lambda: (client, {"voters": [{"id": 9, "up": True}]})
+    member.present = [{"id": f"m{node}", "number": node} for node in range(5)]
+    os.environ["DB_PARAM_MEMBERS"] = " ".join(f"m{node}" for node in range(in_sync))
+    reply = result(member.can_disrupt)
+    return len(reply["output"]["allowed"]), reply.get("warnings")
+
+
+assert can_restart(2, 5) == can_restart(1, 5) == (3, None)
+assert can_restart(4, 5) == (1, None)
+assert can_restart(3, 3) == (0, None)
+count, (warning,) = can_restart(3, 3, factor=3)
+assert count == 1 and "interrupts acks=all writes to topic orders" in warning
+
+# `health` reports the lowest limit that `render` accepts, even while Kafka is starting.
+member.settings = lambda *_, typed: {"heap": str(1 << 30)}
+member.Client = Mock(side_effect=ConnectionRefusedError)
+minimum = result(member.health)["output"]["minimumMemoryBytes"]
+assert minimum == (1 << 30) + member.OFF_HEAP_BYTES
+os.environ.update(DB_MEMORY_BYTES=str(minimum - 1), DB_TLS="Disabled", DB_SECRETS=scratch.name)
+assert result(member.render)["error"]["code"] == "HeapTooLarge"
+
+# A restore flushes the volume before it records that it is loaded.
+calls = Mock()
+calls.client.topics.return_value = calls.client.brokers.return_value = {}
+backup.settings = lambda typed: {"restore.keepExpired": "false"}
+backup.transfer = lambda *_: {"Factors": {}, "Expired": []}
+with patch("subprocess.run", calls.run):
+    backup.load(calls.client, calls.state)
+assert [it[0] for it in calls.mock_calls[-3:]] == ["run", "client.topics", "state.write"]
+assert calls.run.call_args.args[0][0] == "sync"
