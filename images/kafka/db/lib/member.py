@@ -87,7 +87,7 @@ def report(cluster, reason=None, message="", process="up"):
     heap = settings(typed=False)["heap"]
     output = {"process": process, "cluster": cluster, "message": message}
     output["ready"] = cluster in ("ok", "degraded", "partlyLost")
-    output["minimumMemoryBytes"] = heap and int(heap) + OFF_HEAP_BYTES
+    output["minimumMemoryBytes"] = int(heap or 0) + OFF_HEAP_BYTES
     done(output=output | {"reasons": [reason] if reason else []})
 
 
