@@ -34,8 +34,7 @@ ROLES = {
 
 
 def hash_password(password):
-    """Analyzers can read files in the configuration directory, so it must contain no password.
-    Passwords are long and random, so few rounds and a fixed salt are sufficient."""
+    """Passwords are long and random, so few rounds and a fixed salt are sufficient."""
     salt = sha256(env["DB_CLUSTER_UID"].encode()).digest()
     key = pbkdf2_hmac("sha512", password.encode(), salt, 1000, 32)
     return f"{{PBKDF2}}1000${b64encode(salt).decode()}${b64encode(key).decode()}"
@@ -79,10 +78,12 @@ def files(users, roles):
     return contents, f"{SENTINEL}:{password}"
 
 
-def write(path, text):
+def write(name, text):
+    """The server denies analyzers access to `users`, but not to a temporary copy next to it."""
     os.umask(0o077)
-    Path(f"{path}.new").write_text(text)
-    os.rename(f"{path}.new", path)
+    draft = Path(f"/run/db/{name}.new")
+    draft.write_text(text)
+    draft.rename(f"{CONFIG}/{name}")
 
 
 def write_initial_users():
@@ -92,8 +93,9 @@ def write_initial_users():
 def rendered():
     """Passes the files to `render` by reference, because its result must not contain secrets."""
     contents, _ = files(*wanted(hash_secret)[:2])
+    os.umask(0o077)
     for name, text in contents.items():
-        write(f"{env['DB_SCRATCH']}/{name}", text)
+        Path(env["DB_SCRATCH"], name).write_text(text)
     return [{"path": f"{CONFIG}/{name}", "from": name} for name in contents]
 
 
@@ -104,7 +106,7 @@ def hashes():
 def set_passwords(names):
     users = hashes() | {name: hash_secret(name) for name in names}
     if users != hashes():
-        write(f"{CONFIG}/users", "".join(f"{name}:{it}\n" for name, it in users.items()))
+        write("users", "".join(f"{name}:{it}\n" for name, it in users.items()))
 
 
 def reconcile():
@@ -112,7 +114,7 @@ def reconcile():
     (contents, sentinel), deadline = files(users, roles), monotonic() + 30
     new = [name for name, text in contents.items() if Path(CONFIG, name).read_text() != text]
     for name in new:
-        write(f"{CONFIG}/{name}", contents[name])
+        write(name, contents[name])
     while monotonic() < deadline:
         with suppress(Refused):
             if call("/_security/user/_privileges", seconds=20, login=sentinel)["indices"]:

@@ -29,6 +29,9 @@ RESTRICTED_PATTERN = "/(?!backlot-|[.]){prefix}.*/"
 MAIN_ACTION = "cluster:monitor/main"
 # The server authorizes each part of a multi-index request separately.
 MULTI_INDEX = ["read/mget", "read/msearch", "read/mtv", "read/scroll*", "write/bulk"]
+# A YAML comment that keeps analyzers from reading password hashes. They reject a file that is not
+# valid UTF-8, whereas the security plugin replaces the invalid byte.
+NOT_UTF8 = b"# \xff\n"
 
 
 def hash_password(password):
@@ -46,8 +49,9 @@ def write_initial_users():
         parts["internal_users"][name] = {"hash": hashed, "opendistro_security_roles": [name]}
     os.makedirs(f"{CONFIG}/opensearch-security", exist_ok=True)
     for name, part in parts.items():
-        with open(f"{CONFIG}/opensearch-security/{name}.yml", "w", encoding="utf-8") as file:
-            json.dump({"_meta": {"type": name.replace("_", ""), "config_version": 2}, **part}, file)
+        content = {"_meta": {"type": name.replace("_", ""), "config_version": 2}, **part}
+        with open(f"{CONFIG}/opensearch-security/{name}.yml", "wb") as file:
+            file.write(NOT_UTF8 + json.dumps(content).encode())
 
 
 def rendered():

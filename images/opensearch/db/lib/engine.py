@@ -20,7 +20,7 @@ HTTP_TLS_SETTINGS = {
     "plugins.security.ssl.http.keystore_filepath": "http.p12",
     # Unused without client certificates, but certificate reloading fails without a trust store.
     "plugins.security.ssl.http.truststore_type": "PKCS12",
-    "plugins.security.ssl.http.truststore_filepath": "http-trust.p12",
+    "plugins.security.ssl.http.truststore_filepath": "trust.p12",
 }
 # Accounts, and the indices that the server and its plugins fill in every cluster. Backups skip them
 # without a warning.

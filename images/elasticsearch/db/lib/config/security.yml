@@ -8,6 +8,5 @@ xpack.security:
     enabled: true
     verification_mode: certificate
     client_authentication: required
-    key: peer.pem
-    certificate: peer.crt
+    keystore.path: peer.p12
     certificate_authorities: peer.crt

@@ -5,6 +5,7 @@ plugins.security:
   ssl.transport:
     enforce_hostname_verification: false
     resolve_hostname: false
-    pemkey_filepath: peer.pem
-    pemcert_filepath: peer.crt
-    pemtrustedcas_filepath: peer.crt
+    keystore_type: PKCS12
+    keystore_filepath: peer.p12
+    truststore_type: PKCS12
+    truststore_filepath: trust.p12

@@ -13,6 +13,7 @@ TLS_PORT, PLAINTEXT_PORT = 9200, 9280
 LEADER_NODE = f"{engine.LEADER}_node"
 CHOSEN = "cluster.metadata.replicas."  # by index UUID: replica counts that users chose
 COPIES = "backlot-copies"  # the template `copies` as a component, for declared templates
+QUORUM_REMEDY = "Raise number_of_replicas, or set write.wait_for_active_shards to 1 in the template"
 
 
 class Refused(Exception):

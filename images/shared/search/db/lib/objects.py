@@ -7,11 +7,12 @@ import sys
 
 sys.path.insert(0, "/db/lib")
 import engine
-from member import COPIES, Busy, Invalid, Refused, call
+from member import COPIES, QUORUM_REMEDY, Busy, Invalid, Refused, call
 from sdk import done, env, fail, refuse, run
 
 ACT, NAME, ID = env["DB_PARAM_ACT"], env["DB_PARAM_NAME"], "backlot_id"
 PATH = f"/_index_template/{NAME}"
+REPLICAS, WAIT = "index.number_of_replicas", "index.write.wait_for_active_shards"
 TIMEOUT = f"{engine.LEADER}_timeout=3s"
 wanted = dict(it.split("=", 1) for it in env.get("DB_PARAM_CONFIG", "").split())
 
@@ -74,6 +75,12 @@ def write(template, values):
                 "match backlot-*"
             )
             fail(20, "BadPattern", f"invalid index_patterns entry {pattern}: it must {rule}")
+    # With one member, the server would accept this, but then reject the settings for two members.
+    own = flatten(template.get("template", {}).get("settings", {}))
+    inherits = COPIES in template.get("composed_of", []) and WAIT not in own
+    if env["DB_DURABILITY"] == "Quorum" and inherits and own.get(REPLICAS) == "0":
+        why = f"index template {NAME} has no replicas, but Quorum needs one"
+        fail(20, "TemplateWithoutReplicas", f"{why}. {QUORUM_REMEDY}")
     if is_new and not get(f"/_component_template/{COPIES}"):  # an administrator deleted it
         copies = {"template": {"settings": call("/_template/copies")["copies"]["settings"]}}
         call(f"/_component_template/{COPIES}?create=true&{TIMEOUT}", "PUT", copies)

@@ -1,0 +1,1 @@
+../../shared/search/test/analyzer_files.py
