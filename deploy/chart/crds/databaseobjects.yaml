@@ -43,11 +43,11 @@ spec:
                   maxLength: 1024
                   x-kubernetes-int-or-string: true
                 description: Settings of the object. Some changes, such as a shorter retention, delete data. Settings that are not listed keep their current values.
-                maxProperties: 64
+                maxProperties: 128
                 type: object
                 x-kubernetes-validations:
-                - message: setting names must have at most 64 characters
-                  rule: self.all(key, key.size() <= 64)
+                - message: setting names must have at most 200 characters
+                  rule: self.all(key, key.size() <= 200)
               databaseName:
                 description: Name of the Database in the same namespace. Immutable.
                 maxLength: 32

@@ -107,11 +107,11 @@ spec:
                       maxLength: 1024
                       x-kubernetes-int-or-string: true
                     description: Settings to merge into `spec.config`. Other settings are unchanged.
-                    maxProperties: 64
+                    maxProperties: 128
                     type: object
                     x-kubernetes-validations:
-                    - message: setting names must have at most 64 characters
-                      rule: self.all(key, key.size() <= 64)
+                    - message: setting names must have at most 200 characters
+                      rule: self.all(key, key.size() <= 200)
                   image:
                     description: An image reference or a `sha256:` digest. Each Database is set to the version under which its site's DatabaseClass offers this image.
                     maxLength: 512

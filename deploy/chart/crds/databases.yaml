@@ -200,11 +200,11 @@ spec:
                         maxLength: 1024
                         x-kubernetes-int-or-string: true
                       description: Engine settings, merged over `spec.config`.
-                      maxProperties: 64
+                      maxProperties: 128
                       type: object
                       x-kubernetes-validations:
-                      - message: setting names must have at most 64 characters
-                        rule: self.all(key, key.size() <= 64)
+                      - message: setting names must have at most 200 characters
+                        rule: self.all(key, key.size() <= 200)
                     members:
                       description: Number of members (replicas) of the component. Only optional components accept 0.
                       format: int32
@@ -292,11 +292,11 @@ spec:
                   maxLength: 1024
                   x-kubernetes-int-or-string: true
                 description: Engine settings by name. Some changes cause a rolling restart. List the settings with `kubectl backlot explain CLASS`.
-                maxProperties: 64
+                maxProperties: 128
                 type: object
                 x-kubernetes-validations:
-                - message: setting names must have at most 64 characters
-                  rule: self.all(key, key.size() <= 64)
+                - message: setting names must have at most 200 characters
+                  rule: self.all(key, key.size() <= 200)
               deletionPolicy:
                 default: Retain
                 description: With Delete, deleting the Database also deletes its data volumes and credentials. With Retain, the default, they are kept. A change takes effect once the operator has observed it.
@@ -1311,7 +1311,7 @@ spec:
                         type: object
                       type: array
                     minimumMemoryBytes:
-                      description: Approximate lowest memory limit, in bytes, that can hold the data, as last reported by the members. Absent for engines that keep their data on disk.
+                      description: Approximate lowest memory limit, in bytes, for the current data and settings, as last reported by the members. Absent if they report none.
                       format: int64
                       minimum: 0.0
                       nullable: true
