@@ -16,8 +16,9 @@ fn no_line_of_an_image_is_too_wide() {
     let mut wide = vec![];
     for file in listed.lines().filter(|it| it.matches('/').count() > 1) {
         let path = root.join(file);
-        // Go generates its checksum files.
-        if path.is_symlink() || !path.exists() || file.ends_with("/go.sum") {
+        // Go generates its module files.
+        let is_generated = file.ends_with("/go.sum") || file.ends_with("/go.mod");
+        if path.is_symlink() || !path.exists() || is_generated {
             continue;
         }
         let text = fs::read_to_string(path).unwrap();

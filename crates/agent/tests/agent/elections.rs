@@ -129,8 +129,13 @@ impl Group {
                 .find(|index| takes_writes(&self.members[*index]))
         };
         let witness = former.map_or(0, |former| (former + 1) % 3);
-        self.members[witness].wait("a leader", || leader().is_some());
-        leader().unwrap()
+        // On a busy machine, the leader can lose its lease before a second look.
+        let found = std::cell::Cell::new(None);
+        self.members[witness].wait("a leader", || {
+            found.set(leader());
+            found.get().is_some()
+        });
+        found.get().unwrap()
     }
 }
 

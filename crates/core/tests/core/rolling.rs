@@ -213,7 +213,7 @@ fn with_agent_elections_a_setting_is_lowered_on_the_followers_first() {
     world.edit(json!({"config": {"max-workers": 4}}));
     world.settle();
     assert_eq!(restarts(&world), ["orders-1", "orders-2", "orders-0"]);
-    assert!(world.condition("UpToDate").starts_with("True"));
+    assert!(world.condition("Progressing").starts_with("False Settled"));
 }
 
 #[test]

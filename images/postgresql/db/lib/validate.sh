@@ -117,7 +117,8 @@ it, or raise spec.resources.limits.memory"
 }
 
 # A start raises these limits to the values in the control file until a primary has lowered them
-# (pgmember/limits.go). The member must keep working, so only a further increase in memory is rejected.
+# (pgmember/limits.go). The member must keep working, so only a further increase in memory is
+# rejected.
 validate_retained_limits() {
   retained=$(pg_controldata /data/db | awk -F "[ =']+" '
     NR == FNR { wanted[$1] = $2; next }
