@@ -56,7 +56,9 @@ fn applications_resume_after_every_routine_operation() -> Result<()> {
 /// Runs a DatabaseOperation, and waits until the applications work again.
 fn operate(database: &Database, operation: &str, parameters: &Value) -> Result<()> {
     database.order(operation, &json!({operation: parameters}))?;
-    database.wait_complete(operation)?;
+    // This scenario sets no limit on the duration. Some engines need a minute for each member.
+    let kubectl = &database.kubectl;
+    kubectl.wait_complete("databaseoperation", operation, LIMIT)?;
     database.wait_ready(database.profile.members)?;
     wait_for_progress(database, &format!("the {operation}"))
 }
