@@ -2,10 +2,10 @@
 apiVersion: backlot.dev/v1beta1
 kind: DatabaseRollout
 metadata:
-  name: kafka-4.1.2
+  name: kafka-4.4
 spec:
-  selector: {className: kafka, versionBelow: "4.1"}
-  change: {version: "4.1"} # A completed upgrade from 4.0 cannot be rolled back.
+  selector: {className: kafka, versionBelow: "4.4"}
+  change: {version: "4.4"} # A completed upgrade from 4.3 cannot be rolled back.
   canaries: {count: 2, pauseAfter: true} # Set pauseAfter to false to continue after the canaries.
   maxConcurrent: {total: 10, perNamespace: 1}
   soak: 15m # How long the updated Databases must stay healthy after each wave.

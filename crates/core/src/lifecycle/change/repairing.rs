@@ -38,9 +38,10 @@ pub(super) fn repair(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan)
                     || pods::persistent_startup_problem(pod, group.snapshot.now).is_some())
         };
         // Only the files of the desired revision can be copied again.
-        let lacks_files = group
-            .revision_of(member)
-            .is_some_and(|it| !pod.is_some_and(pods::has_started) && group.lacks_files(&it.files));
+        let lacks_files = group.revision_of(member).is_some_and(|it| {
+            let is_lost = it.files != group.desired.files.digest && group.lacks_files(&it.files);
+            is_lost && !pod.is_some_and(pods::has_started)
+        });
         pod.map_or_else(has_no_data, is_stuck)
             || lacks_files
             || phase == Some(EnginePhase::Crashed)
