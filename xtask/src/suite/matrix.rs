@@ -6,6 +6,7 @@ use std::fs;
 
 use anyhow::Result;
 use backlot_e2e::profile::checkout;
+use backlot_e2e::versions;
 
 use super::{catalog, record};
 
@@ -47,9 +48,10 @@ fn render() -> Result<String> {
     let engines = catalog::engines()?;
     let mut page = format!("{INTRODUCTION}\n## Engines\n\n| Job |");
     for engine in &engines {
-        let manifest = catalog::manifest(engine)?;
-        let version = manifest["version"].as_str().unwrap_or_default();
-        let stand_in = checkout().join(format!("images/{engine}/test/stand-in"));
+        let folder = checkout().join("images").join(engine);
+        let default = versions::read(&folder)?.pop();
+        let version = default.map(|it| it.version).unwrap_or_default();
+        let stand_in = folder.join("test/stand-in");
         let remark = if stand_in.is_dir() { ", stand-in" } else { "" };
         write!(page, " {engine} {version}{remark} |")?;
     }
