@@ -8,12 +8,13 @@ use ring::digest::{SHA256, digest};
 
 use crate::paths::Paths;
 
-/// Returns a digest of each file, by name. The kubelet's own directories are not readable as files,
-/// so they are omitted.
+/// Returns a digest of each file, by name. An unreadable file is listed too, so that the engine
+/// reports it. If it counted as absent, the settings that name it would be postponed indefinitely.
 pub(super) fn digests(paths: &Paths) -> BTreeMap<String, String> {
     let read = |entry: DirEntry| {
-        let content = fs::read(entry.path()).ok()?;
-        let name = entry.file_name().into_string().ok()?;
+        let name = entry.file_name().into_string().ok();
+        let name = name.filter(|name| !name.starts_with('.'))?;
+        let content = fs::read(entry.path()).unwrap_or_default();
         Some((name, format!("{:?}", digest(&SHA256, &content))))
     };
     let entries = fs::read_dir(paths.at(layout::FILES_DIR));
