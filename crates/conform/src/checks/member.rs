@@ -422,7 +422,8 @@ pub fn crash(kit: &mut Kit) -> Result<()> {
             .then_some(()))
     })?;
     kit.wait_ready(min_members(&kit.claims))?;
-    kit.verify()
+    // Ready may predate the crash, so wait until the engine serves clients before verifying.
+    kit.write_more()
 }
 
 /// Checks that a former leader is read-only after a restart. The evidence is a `promote` call in
