@@ -81,8 +81,8 @@ backup:
   methods:
     - {name: definitions-and-messages, consistency: sample, containsSecrets: true,
        excludes: "non-durable and exclusive queues, non-persistent messages in classic queues,
-         server-named queues, compressed batches in streams, undelivered at-least-once dead letters,
-         retained MQTT messages and stored stream offsets"}
+         server-named queues, retained MQTT messages, message properties that AMQP 0-9-1 lacks, and
+         the stored offsets, deduplication state and filter values of stream protocol clients"}
   restoreSpaceFactor: 2
 upgrade:
   ranges:

@@ -1,6 +1,7 @@
 """Tests of the messages in backups. `extra` appends this file to member_client.py."""
 
 import glob
+import gzip
 import os
 import random
 import subprocess
@@ -8,10 +9,19 @@ import sys
 import threading
 import time
 
+sys.path.insert(0, "/db/lib")
+os.environ.update(DB_TLS="Required", DB_SECRETS="/run/db/secrets")
+import batches
+import broker
+import queue_files
+
 VHOST, COUNT = "messages", 60
 BUSY = {"busy-classic": "classic", "busy-quorum": "quorum", "busy-stream": "stream"}
 FULL = {"x-max-length": COUNT - 5, "x-overflow": "reject-publish"}
 LONG_NAME = "\u00e9" * 126  # 252 bytes
+# The entries of each stream: a compressed batch (z), a message (m) or a stored offset (o).
+STREAMS = {"mixed-\u00e9": "zmzzomomzo", "compressed": "zz", "tracking": "o"}
+HELD, DEAD_COUNT = 'held "\u00e9\\', 40
 BOUNDS = "/run/db/busy-bounds.json"
 # The members, starting with the local one.
 HOSTS = sys.argv[1:]
@@ -84,6 +94,68 @@ def fill_delay_queues(channel):
     channel.basic_publish("amq.topic", "delay", body_of(7), PERSISTENT)
 
 
+def batch_of(number):
+    records = (b"\0\0\0\6\0\x53\x75\xa0\1" + bytes([number])) * 3  # AMQP 1.0 data sections
+    data = gzip.compress(records, mtime=0)
+    return batches.BATCH_HEADER.pack(0x90, 3, len(records), len(data)) + data
+
+
+def stream_client(name):
+    broker.allow_internal_user(VHOST)
+    return batches.StreamClient({"vhost": VHOST, "name": name}, HOSTS[0])
+
+
+def fill_streams(channel):
+    for name, entries in STREAMS.items():
+        channel.queue_declare(name, durable=True, arguments={"x-queue-type": "stream"})
+        with stream_client(name) as stream:
+            stream.connect()
+            for number, kind in enumerate(entries):
+                if kind == "z":
+                    stream.publish(batch_of(number))
+                elif kind == "m":
+                    channel.basic_publish("", name, body_of(number))
+                else:
+                    stream.run(stream.client.store_offset(stream.name, "reader", number))
+                    time.sleep(0.3)  # Otherwise the offset shares a chunk with the next message.
+
+
+def verify_streams():
+    for name, entries in STREAMS.items():
+        kinds = [(number, kind) for number, kind in enumerate(entries) if kind != "o"]
+        expected = [batch_of(number) if kind == "z" else None for number, kind in kinds]
+        with stream_client(name) as stream:
+            assert [it[2] for it in stream.read(0, 99)] == expected, name
+
+
+def fill_held_queues(channel):
+    """Creates dead letters without a route, and messages that a cancelled consumer holds."""
+    definition = {"dead-letter-exchange": "amq.direct", "dead-letter-strategy": "at-least-once"}
+    definition |= {"overflow": "reject-publish", "max-length": COUNT}
+    api("PUT", f"policies/{VHOST}/held", {"pattern": "^held", "definition": definition})
+    channel.confirm_delivery()
+    fill(channel, {name: {"x-queue-type": "quorum"} for name in (HELD, "cancelled")})
+    for _ in range(DEAD_COUNT):
+        channel.basic_reject(channel.basic_get(HELD)[0].delivery_tag, requeue=False)
+    channel.basic_qos(prefetch_count=1)
+    next(channel.consume("cancelled"))
+    channel.cancel()
+
+
+def verify_held_queues(channel):
+    assert sorted(it[0] for it in read_all(channel, "cancelled")) == list(range(COUNT))
+    assert [it[0] for it in read_all(channel, HELD)] == list(range(DEAD_COUNT, COUNT))
+    channel.queue_declare("dead", durable=True)
+    channel.queue_bind("dead", "amq.fanout")
+    policy = api("GET", f"policies/{VHOST}/held")
+    policy["definition"]["dead-letter-exchange"] = "amq.fanout"
+    api("PUT", f"policies/{VHOST}/held", policy)
+    keys = set()
+    while len(keys) < DEAD_COUNT and (messages := list(read_all(channel, "dead"))):
+        keys |= {(number, delivery.routing_key) for number, delivery, _ in messages}
+    assert keys == {(number, f"key.{number}") for number in range(DEAD_COUNT)}, keys
+
+
 class Load(threading.Thread):
     """Publishes to a queue, and consumes all but the latest messages."""
 
@@ -105,10 +177,11 @@ class Load(threading.Thread):
 
 def run_verb(verb, part="", **streams):
     variables = {"DB_VERB": verb, "DB_PARAM_PART": part, "DB_RESULT": "/run/db/result"}
-    variables |= {"DB_TLS": "Required", "DB_SECRETS": "/run/db/secrets", "DB_MEMORY_BYTES": "0"}
-    variables["DB_SELF_NAME"] = HOSTS[0]
+    variables |= {"DB_SELF_NAME": HOSTS[0], "DB_MEMORY_BYTES": "0"}
     code = subprocess.call(f"/db/verbs/{verb}", env=os.environ | variables, **streams)
-    assert code == 0, open("/run/db/result").read()
+    result = json.load(open("/run/db/result"))
+    assert code == 0, result
+    return " ".join(result.get("warnings", []))
 
 
 def back_up_and_restore():
@@ -129,6 +202,12 @@ def back_up_and_restore():
         holder.basic_publish("", "full", body_of(number), PERSISTENT)
         if number < 5:
             holder.basic_get("full")
+    holder.queue_declare("dropping", durable=True, arguments={"x-max-length": 1})
+    for number in range(2):
+        holder.basic_publish("", "dropping", body_of(number), PERSISTENT)
+        holder.basic_get("dropping")
+    fill_streams(connect())
+    fill_held_queues(holder.connection.channel())
     loads = [Load(name, HOSTS[-1]) for name in BUSY]
     for load in loads:
         load.start()
@@ -141,7 +220,10 @@ def back_up_and_restore():
     api("PUT", f"vhost-limits/{VHOST}/max-connections", {"value": 2})
     confirmed = [load.confirmed for load in loads]
     with open("/data/backup", "wb") as file:
-        run_verb("backup", stdout=file)
+        warnings = run_verb("backup", stdout=file)
+    assert "stored in stream mixed" in warnings and "compressed" not in warnings, warnings
+    absent = [{"vhost": VHOST, "name": "a", "type": "classic"}]
+    assert queue_files.without_files(absent, [b"VHOST: /\nQUEUE: a\nINDEX: v2\n"]) == absent
     for load in loads:
         assert load.is_alive()
         load.is_over = True
@@ -155,7 +237,7 @@ def back_up_and_restore():
     # The restore runs two hours later.
     library = glob.glob("/usr/lib/*/faketime/libfaketimeMT.so.1")[0]
     os.environ.update(LD_PRELOAD=library, FAKETIME="+2h", FAKETIME_DISABLE_SHM="1")
-    run_verb("restore", "end")
+    assert not run_verb("restore", "end")
 
 
 def verify_restored():
@@ -183,4 +265,6 @@ def verify_restored():
         [(_, delivery, properties)] = read_all(channel, name)
         assert delivery.routing_key == "delay", delivery
         assert properties.headers["x-backlot-exchange"] == "amq.topic", properties
+    verify_held_queues(channel)
+    verify_streams()
     api("DELETE", f"vhosts/{VHOST}")

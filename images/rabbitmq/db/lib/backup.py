@@ -13,6 +13,7 @@ import broker
 import frames
 import limits
 import queue_files
+from batches import StreamClient
 from broker import api, describe
 from messages import RawMessage, connect, consume
 from sdk import done, later, warn
@@ -26,6 +27,17 @@ SECTIONS = (
 ).split()
 # RabbitMQ writes the name of a new quorum queue to disk within three seconds.
 REGISTRATION_SECONDS = 4
+# Exchanges of plugins that store messages outside queues.
+STORING_EXCHANGES = "x-delayed-message", "x-recent-history", "x-lvc"
+# Warnings about the entries of streams that a backup lacks.
+TRACKING_OMITTED = (
+    "The backup lacks the consumer offsets or deduplication state stored in {}. After a restore, "
+    "consumers start at their initial position."
+)
+BATCHES_OMITTED = (
+    "The backup lacks compressed messages or stored offsets of {}. To include compressed messages, "
+    "add rabbitmq_stream to the setting plugins."
+)
 
 
 class Output:
@@ -70,6 +82,8 @@ def export_definitions():
         ("global_parameters", "name", CLUSTER_PARAMETERS),
     ):
         definitions[section] = [it for it in definitions[section] if it[field] not in excluded]
+    if names := [it["name"] for it in definitions["exchanges"] if it["type"] in STORING_EXCHANGES]:
+        warn(f"The backup lacks the messages stored in the exchanges {broker.summarize(names)}.")
     # Temporary queues belong to clients of the source, and MQTT sessions are not AMQP queues.
     definitions["queues"] = restorable_queues(it for it in definitions["queues"] if it["durable"])
     present = {("queue", it["vhost"], it["name"]) for it in definitions["queues"]}
@@ -103,27 +117,51 @@ def offset_of(message):
     return RawMessage(message.raw).offset()
 
 
-def write_stream(output, connection, stream):
-    """Writes every message that the stream had at the call. Reading does not change a stream."""
-    _, end = broker.stream_offsets(stream)
-    if end < 0:
+def write_batches(output, client, stream, start, end):
+    """Writes the messages in a range of offsets that AMQP skipped, and returns their number."""
+    total = 0
+    for offset, count, batch in client.read(start, end):
+        if not batch:
+            later(f"reading {describe(stream)} stalled at offset {offset}")
+        frames.write(output, frames.BATCH, batch)
+        total += count
+    return total
+
+
+def write_messages(output, connection, stream):
+    """Writes the messages that AMQP delivers, and yields each range of offsets that it skips."""
+    _, writer = broker.stream_status(stream)
+    position, end = max(writer["first_offset"], 0), writer["offset"] + 1
+    if position >= end:
         return
+    if writer["committed_offset"] < 0:
+        later(f"{describe(stream)} is waiting for a majority of its replicas")
     output.write_json(frames.STREAM, {"vhost": stream["vhost"], "name": stream["name"]})
-    position = -1
     with contextlib.closing(read_stream(connection, stream, "first")) as messages:
         for message in messages:
+            if (offset := offset_of(message)) > position:
+                yield position, offset
             frames.write(output, frames.PROPERTIES, message.raw)
             frames.write(output, frames.BODY, bytes(message.body or b""))
-            position = offset_of(message)
-            if position >= end:
+            if (position := offset + 1) >= end:
                 return
-    # The last offsets can belong to consumer tracking entries, which are not delivered. The backup
-    # is complete only if the last chunk of messages has been read as well.
-    tail = [offset_of(message) for message in read_stream(connection, stream, "last")]
-    with connection.channel() as channel:
-        count = channel.queue_declare(stream["name"], passive=True).message_count
-    if max(tail, default=position) > position or position < 0 and count:
-        later(f"reading {describe(stream)} stalled at offset {position} of {end}")
+    yield position, end
+
+
+def write_stream(output, connection, stream):
+    """Writes every message that the stream had at the call. Returns a warning, or None."""
+    warning, has_plugin = None, broker.is_listening(5551) or broker.is_listening(5552)
+    with StreamClient(stream, broker.host_name(stream["leader"])) as client:
+        for start, end in write_messages(output, connection, stream):
+            if not has_plugin:
+                warning = BATCHES_OMITTED
+            elif write_batches(output, client, stream, start, end) < end - start:
+                warning = TRACKING_OMITTED
+    if warning == BATCHES_OMITTED:  # A timeout must not be mistaken for skipped entries.
+        with contextlib.closing(read_stream(connection, stream, start)) as messages:
+            if next(map(offset_of, messages), end) < end:
+                later(f"reading {describe(stream)} stalled at offset {start}")
+    return warning
 
 
 def connect_despite_limit(vhost, host):
@@ -146,13 +184,17 @@ def write_streams(output, streams):
             later(f"{describe(stream)} has no leader")
         return stream["vhost"], broker.host_name(stream["leader"])
 
+    incomplete = {}
     for (vhost, host), group in itertools.groupby(sorted(streams, key=location), location):
         try:
             with connect_despite_limit(vhost, host) as connection:
                 for stream in group:
-                    write_stream(output, connection, stream)
+                    if warning := write_stream(output, connection, stream):
+                        incomplete.setdefault(warning, []).append(describe(stream))
         except (OSError, amqp.AMQPError) as error:
             later(f"cannot read the streams in virtual host {vhost} from {host}: {error}")
+    for warning, names in incomplete.items():
+        warn(warning.format(broker.summarize(names)))
 
 
 def replica_indexes(queue):
@@ -232,16 +274,23 @@ def remaining_queues(node, queues):
 
 def write_member(output, node, queues):
     host, started = broker.host_name(node), int(time.time())
+    name_files, is_name_file = [], False
     try:
         for kind, data in queue_files.fetch(host, sorted({queue["type"] for queue in queues})):
             frames.write(output, kind, data)
+            if is_name_file:
+                name_files.append(data)
+            is_name_file = kind == frames.FILE and data.decode().endswith(queue_files.NAME_FILE)
     except (OSError, EOFError) as error:
         later(f"cannot copy the queues of {host}: {str(error) or 'the connection was closed'}")
     member = {"node": node, "time": started, "queues": list(remaining_queues(node, queues))}
+    if missing := queue_files.without_files(member["queues"], name_files):
+        later(f"cannot find the files of {describe(missing[0])} on {host}")
     output.write_json(frames.MEMBER, member)
 
 
 def backup():
+    queue_files.require_supported_version()
     if not broker.is_member() or not broker.has_quorum(broker.cluster_nodes()):
         later("this member is not part of a RabbitMQ cluster with a quorum", need="otherMember")
     position = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())

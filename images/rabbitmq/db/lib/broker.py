@@ -278,15 +278,19 @@ def stream_command(command, stream, *arguments):
     return cli("rabbitmq-streams", command, *options, *arguments)
 
 
-def stream_offsets(stream):
-    """Returns the last offset of each replica by node name, and that of the writer."""
+def stream_status(stream):
+    """Returns the state of each running replica, and that of the writer."""
     try:
         status = stream_command("stream_status", stream)
     except Refused:  # On a busy member, the tool can exceed Erlang's connection timeout.
         status = stream_command("stream_status", stream)
-    rows = json.loads(status)
-    offsets = {row["node"]: row["offset"] for row in rows if isinstance(row["offset"], int)}
-    writers = [row["node"] for row in rows if row["role"] == "writer" and row["node"] in offsets]
-    if not writers:
+    rows = [row for row in json.loads(status) if isinstance(row["offset"], int)]
+    if not (writers := [row for row in rows if row["role"] == "writer"]):
         raise Unavailable(f"{describe(stream)} has no leader")
-    return offsets, offsets[writers[0]]
+    return rows, writers[0]
+
+
+def stream_offsets(stream):
+    """Returns the last offset of each replica by node name, and that of the writer."""
+    rows, writer = stream_status(stream)
+    return {row["node"]: row["offset"] for row in rows}, writer["offset"]

@@ -1,16 +1,20 @@
 """Reads the messages in one member's queue files, with a temporary broker (ADR 56).
 
-The broker has the member's node name, which is stored in the files. It has no policies, shovels or
-exchanges, and cannot reach any other node.
+The broker has the member's node name, which is stored in the files. It has none of the source's
+policies, shovels or exchanges, and cannot reach any other node.
 """
 
 import contextlib
 import glob
+import http.client
 import json
 import os
+import re
 import shutil
 import subprocess
 import time
+from email.utils import parsedate_to_datetime
+from pathlib import Path
 
 import amqp
 import broker
@@ -27,20 +31,43 @@ DATA = "/data/restore/broker"
 SHRINK = "rabbit_quorum_queue:force_all_queues_shrink_member_to_current_member()."
 # The broker's clock starts this long before the backup, so that nothing expires before it is read.
 CLOCK_MARGIN_SECONDS = 2 * 86400
-AMQP_PORT, API_PORT, DISTRIBUTION_PORT, EPMD_PORT = 5680, 15680, 25680, 4380
+AMQP_PORT, API_PORT, DISTRIBUTION_PORT, EPMD_PORT, METRICS_PORT = 5680, 15680, 25680, 4380, 15681
 STALL_SECONDS = 600
 PREFETCH_BYTES = 32 << 20
+# Quorum queues update their metrics every five seconds.
+METRICS_SECONDS = 6
+# The exchange and queue that receive the dead letters that quorum queues still hold.
+DEAD_LETTERS = "backlot.restore.dead-letters"
+# Without these arguments, a quorum queue deletes the dead letters that it holds.
+QUORUM_ARGUMENTS = {
+    "x-dead-letter-exchange": DEAD_LETTERS,
+    "x-dead-letter-strategy": "at-least-once",
+    "x-overflow": "reject-publish",
+}
+
+
+def dead_letter_queues(queues):
+    vhosts = sorted({queue["vhost"] for queue in queues if queue["type"] == "quorum"})
+    queue = {"name": DEAD_LETTERS, "type": "classic", "arguments": {}}
+    return [{"vhost": vhost, **queue} for vhost in vhosts]
 
 
 def definitions_of(member):
-    user, vhosts = broker.INTERNAL_USER, {queue["vhost"] for queue in member["queues"]}
-    queues = [
-        {"vhost": it["vhost"], "name": it["name"], "durable": True, "auto_delete": False}
-        | {"arguments": {"x-queue-type": it["type"], **it["arguments"]}}
-        for it in member["queues"]
-    ]
-    users = [{"name": user, **broker.built_in_definition(user)}]
-    return {"users": users, "vhosts": [{"name": name} for name in vhosts], "queues": queues}
+    def declaration(queue):
+        arguments = QUORUM_ARGUMENTS if queue["type"] == "quorum" else queue["arguments"]
+        arguments = {"x-queue-type": queue["type"], **arguments}
+        return {"vhost": queue["vhost"], "name": queue["name"], "arguments": arguments, **durable}
+
+    user, targets = broker.INTERNAL_USER, dead_letter_queues(member["queues"])
+    durable = {"durable": True, "auto_delete": False}
+    binding = {"source": DEAD_LETTERS, "destination": DEAD_LETTERS, "destination_type": "queue"}
+    return {
+        "users": [{"name": user, **broker.built_in_definition(user)}],
+        "vhosts": [{"name": name} for name in {queue["vhost"] for queue in member["queues"]}],
+        "queues": [declaration(queue) for queue in member["queues"] + targets],
+        "exchanges": [{**it, "type": "fanout", **durable} for it in targets],
+        "bindings": [{**it, "routing_key": "", **binding} for it in targets],
+    }
 
 
 def configure(member):
@@ -71,6 +98,8 @@ def configure(member):
         "listeners.tcp.default": f"127.0.0.1:{AMQP_PORT}",
         "management.tcp.ip": "127.0.0.1",
         "management.tcp.port": API_PORT,
+        "prometheus.tcp.ip": "127.0.0.1",
+        "prometheus.tcp.port": METRICS_PORT,
         "management_agent.disable_metrics_collector": "true",
         "definitions.import_backend": "local_filesystem",
         "definitions.local.path": f"{HOME}/definitions.json",
@@ -87,7 +116,7 @@ def configure(member):
         ".erlang.cookie": os.urandom(32).hex(),
         # The other members of the source must not resolve, because they may still be running.
         "inetrc": resolver + f'{{host, {{127,0,0,1}}, [{host}, "localhost"]}}.\n',
-        "enabled_plugins": "[rabbitmq_management].\n",
+        "enabled_plugins": "[rabbitmq_management,rabbitmq_prometheus].\n",
         "rabbitmq.conf": settings.format_conf(values),
         "definitions.json": json.dumps(definitions_of(member)),
     }
@@ -101,7 +130,7 @@ def configure(member):
 def past_clock(member):
     offset = member["time"] - CLOCK_MARGIN_SECONDS - int(time.time())
     return {
-        "LD_PRELOAD": glob.glob("/usr/lib/*/faketime/libfaketimeMT.so.1")[0],
+        "LD_PRELOAD": " ".join(glob.glob("/usr/lib/*/faketime/libfaketimeMT.so.1")),
         "FAKETIME": f"{offset:+d}",
         "FAKETIME_DONT_FAKE_MONOTONIC": "1",
         "FAKETIME_DISABLE_SHM": "1",
@@ -145,15 +174,43 @@ def running_broker(variables=None):
 
 def create_queues(member):
     """Lets the broker create its metadata, and then replaces the files of its empty queues."""
+    paths = queue_files.list_files(member["path"])
+    names = [Path(path).read_bytes() for path in paths if path.endswith(queue_files.NAME_FILE)]
+    if missing := queue_files.without_files(member["queues"], names):
+        raise Refused(f"the files of {describe(missing[0])} are missing")
+    count = len(definitions_of(member)["queues"])
     with running_broker() as process:
-        has_queues = lambda: len(broker.list_queues()) == len(member["queues"])
+        has_queues = lambda: len(broker.list_queues()) == count
         wait_until(has_queues, "the temporary broker did not create the queues")
         process.terminate()
         process.wait()
     for name in queue_files.DIRECTORIES.values():
         if os.path.exists(f"{member['path']}/{name}"):
-            shutil.rmtree(f"{DATA}/node/{name}", ignore_errors=True)
+            shutil.rmtree(f"{DATA}/node/{name}")
             os.rename(f"{member['path']}/{name}", f"{DATA}/node/{name}")
+
+
+def read_metrics(path):
+    """Returns the metrics and the broker's time."""
+    with contextlib.closing(http.client.HTTPConnection("127.0.0.1", METRICS_PORT, 120)) as client:
+        client.request("GET", path)
+        response = client.getresponse()
+        if response.status != 200:
+            raise Refused(f"GET {path} returned status {response.status}")
+        return response.read().decode(), parsedate_to_datetime(response.headers["date"]).timestamp()
+
+
+def verify_nothing_discarded(member):
+    metrics, now = read_metrics("/metrics")
+    if now >= member["time"]:
+        raise Refused("libfaketime did not keep the clock before the backup, so messages expired")
+    # Dead letters with the strategy at-least-once are restored.
+    counter = "rabbitmq_global_messages_dead_lettered_(?:maxlen|delivery_limit)_total"
+    if re.search(f'(?m)^{counter}.*"(disabled|at_most_once)".* [1-9]', metrics):
+        sdk.warn(
+            f"Quorum queues from {member['node']} discarded messages at their length or delivery "
+            "limit during the restore. These can include messages that were unacknowledged."
+        )
 
 
 def wait_for_replica(queue, is_ready):
@@ -172,8 +229,8 @@ def recover_quorum_queues(queues):
         # RabbitMQ replaces a replica that it cannot find with an empty one.
         if wait_for_replica(queue, has_replayed)["Last Log Index"] < queue["index"]:
             raise Refused(f"the log of {describe(queue)} is incomplete")
-    if queues:
-        broker.cli("rabbitmqctl", "eval", SHRINK)
+    if queues and (result := broker.cli("rabbitmqctl", "eval", SHRINK)).split()[-1:] != ["ok"]:
+        raise Refused(f"shrinking the quorum queues to one replica failed: {result}")
     for queue in queues:
         leads = lambda row: row["Raft State"] == "leader"
         wait_for_replica(queue, lambda it: leads(it) and it["Last Applied"] == it["Last Log Index"])
@@ -193,6 +250,7 @@ def read_queue(channel, name, size):
         if time.monotonic() > progress + STALL_SECONDS:
             raise Unavailable("the temporary broker stopped delivering messages")
         if empty_checks == 2:
+            channel.basic_ack(0, multiple=True)
             return
         # A busy quorum queue reports zero for both counts, so the own consumer must be included.
         _, ready, consumers = channel.queue_declare(name, passive=True)
@@ -200,33 +258,85 @@ def read_queue(channel, name, size):
         empty_checks = empty_checks + 1 if (ready, consumers) == (0, 1) else 0
 
 
-def extract_queue(queue, path, size):
-    has_expiration = False
-    with connect(queue["vhost"], "127.0.0.1", AMQP_PORT) as connection, open(path, "wb") as file:
-        for message in read_queue(connection.channel(), queue["name"], size):
-            frames.write(file, frames.PROPERTIES, message.raw)
-            frames.write(file, frames.BODY, bytes(message.body or b""))
-            has_expiration |= RawMessage(message.raw).has_expiration()
-    return {**queue, "path": path, "has_expiration": has_expiration}
+def read_messages(queue, size):
+    try:
+        with connect(queue["vhost"], "127.0.0.1", AMQP_PORT) as connection:
+            for message in read_queue(connection.channel(), queue["name"], size):
+                yield RawMessage(message.raw, bytes(message.body or b""))
+    except (OSError, amqp.AMQPError, Unavailable) as error:
+        raise Unavailable(f"{describe(queue)}: {error}") from error
+
+
+def write_message(file, message):
+    frames.write(file, frames.PROPERTIES, message.raw)
+    frames.write(file, frames.BODY, message.body)
+
+
+def extract_queues(queues, size):
+    """Appends the available messages to the file of each queue."""
+    for queue in queues:
+        with open(queue["path"], "ab") as file:
+            for message in read_messages(queue, size):
+                write_message(file, message)
+                queue["has_expiration"] |= message.has_expiration()
+
+
+def extract_dead_letters(queues, size):
+    by_name = {(queue["vhost"], queue["name"].encode()): queue for queue in queues}
+    for target in dead_letter_queues(queues):
+        for message in read_messages(target, size):
+            queue = by_name[target["vhost"], message.string_header(b"x-last-death-queue")]
+            with open(queue.setdefault("dead_letters", queue["path"] + "-dead"), "ab") as file:
+                write_message(file, message)
+
+
+def drain_quorum_queues(queues, size):
+    """Reads until the broker reports that the queues are empty.
+
+    Dead letters and the messages of cancelled consumers only become available after a delay."""
+    progress, previous = time.monotonic(), None
+    while queues:
+        time.sleep(METRICS_SECONDS)
+        metrics, _ = read_metrics("/metrics/detailed?family=queue_coarse_metrics")
+        counts = dict(re.findall(r"(?m)^rabbitmq_detailed_queue_messages{(.*)} (\d+)$", metrics))
+        remaining = {describe(it): counts.get(labels_of(it)) for it in queues}
+        extract_dead_letters(queues, size)
+        if not (unfinished := [it for it in queues if remaining[describe(it)] != "0"]):
+            return
+        if remaining != previous:
+            progress, previous = time.monotonic(), remaining
+        if time.monotonic() > progress + STALL_SECONDS:
+            raise Unavailable(f"{describe(unfinished[0])} does not deliver all its messages")
+        extract_queues(unfinished, size)
+
+
+def labels_of(queue):
+    escapes = str.maketrans({"\\": "\\\\", '"': '\\"', "\n": "\\n"})
+    return f'vhost="{queue["vhost"].translate(escapes)}",queue="{queue["name"].translate(escapes)}"'
 
 
 def extract_messages(member):
-    """Writes one file of messages per queue. Returns the queues that have messages."""
-    queues, subject = [], f"the queues of {member['node']}"
+    """Writes the messages of each queue to files. Returns the queues that have messages."""
+    queues = [
+        {**queue, "path": f"{member['path']}-queue-{number}", "has_expiration": False}
+        for number, queue in enumerate(member["queues"])
+    ]
+    quorum_queues = [queue for queue in queues if queue["type"] == "quorum"]
     size = sum(map(os.path.getsize, queue_files.list_files(member["path"])))
     try:
         configure(member)
         with running("epmd"):
             create_queues(member)
             with running_broker(past_clock(member)):
-                recover_quorum_queues([it for it in member["queues"] if it["type"] == "quorum"])
-                for number, queue in enumerate(member["queues"]):
-                    subject = describe(queue)
-                    queues.append(extract_queue(queue, f"{member['path']}-queue-{number}", size))
-    except (OSError, amqp.AMQPError, Refused, Unavailable) as error:
+                recover_quorum_queues(quorum_queues)
+                extract_queues(queues, size)
+                drain_quorum_queues(quorum_queues, size)
+                verify_nothing_discarded(member)
+    except (OSError, Refused, Unavailable) as error:
+        subject = f"the queues of {member['node']}"
         hint = "Check the volume's free space, the memory limit and the member's log."
         sdk.fail(30, "RestoreFailed", f"Cannot read {subject} in the backup: {error}. {hint}")
     finally:
         for path in HOME, DATA, member["path"]:
             shutil.rmtree(path, ignore_errors=True)
-    return [queue for queue in queues if os.path.getsize(queue["path"])]
+    return [queue for queue in queues if os.path.getsize(queue["path"]) or "dead_letters" in queue]

@@ -9,6 +9,7 @@ MAX_BYTES = 513 << 20  # RabbitMQ's largest message
 DEFINITIONS = b"D"  # JSON. Always the first frame.
 STREAM = b"S"  # The name as JSON. The messages of the stream follow.
 PROPERTIES, BODY = b"P", b"B"  # One message. The route and properties are as RabbitMQ sent them.
+BATCH = b"Z"  # A compressed batch of stream messages, as the stream protocol encodes it.
 FILE, CONTENT = b"F", b"C"  # A path, and a part of that file. A repeated path replaces the file.
 DIRECTORY = b"I"  # A path.
 MEMBER = b"M"  # JSON with the node that the preceding files are from, and the queues in them.

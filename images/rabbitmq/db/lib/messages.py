@@ -3,6 +3,7 @@
 RabbitMQ accepts values that client libraries cannot decode, such as binary correlation IDs.
 """
 
+import collections
 import logging
 import ssl
 import struct
@@ -20,6 +21,8 @@ VALUE_SIZES |= {"l": 8, "L": 8, "d": 8, "T": 8}
 RESTORE_EXCHANGE = b"backlot.restore"
 BUILT_IN_EXCHANGES = b"amq.direct", b"amq.fanout", b"amq.headers", b"amq.match", b"amq.topic"
 MAX_UNCONFIRMED, MAX_UNCONFIRMED_BYTES = 500, 16 << 20
+# With the unconfirmed messages, this must stay below the default prefetch of quorum queues, 2000.
+MAX_UNREJECTED = 1000
 
 # The library would log every prefetched message that arrives after a stream has been read.
 logging.getLogger("amqp").setLevel(logging.ERROR)
@@ -99,6 +102,7 @@ class RawMessage(amqp.Message):
 
     def __init__(self, raw, body=b""):
         super().__init__(body)
+        self.raw = raw
         self.exchange, rest = split_short_string(raw)
         self.routing_key, properties = split_short_string(rest)
         self.flags, start = struct.unpack_from(">H", properties)[0], 2
@@ -119,6 +123,9 @@ class RawMessage(amqp.Message):
 
     def offset(self):
         return int.from_bytes(self.raw_headers[b"x-stream-offset"][1:], "big")
+
+    def string_header(self, name):
+        return self.raw_headers[name][5:]
 
     def has_expiration(self):
         return bool(self.flags & EXPIRATION)
@@ -150,6 +157,7 @@ class Publisher:
         self.connection, self.channel, self.bindings = connection, connection.channel(), set()
         # The size of each unconfirmed message, by its sequence number.
         self.unconfirmed, self.unconfirmed_bytes, self.count, self.rejected = {}, 0, 0, 0
+        self.unrejected = collections.deque()
         self.channel.confirm_select()
         self.channel.events["basic_ack"].add(self.confirm)
         self.channel.events["basic_nack"].add(self.reject)
@@ -201,8 +209,34 @@ class Publisher:
         self.wait(0)
         self.channel.basic_get(self.queue)
 
-    def close(self):
+    def publish_dead_letters(self, messages):
+        """Publishes to the empty queue and rejects the deliveries, so that it dead-letters them.
+
+        The last ones are exempt from the length limit until `reject_dead_letters` is called."""
+        delivered, self.channel.auto_decode = 0, False
+
+        def on_delivery(message):
+            nonlocal delivered
+            delivered += 1
+            self.unrejected.append(message.delivery_tag)
+            if len(self.unrejected) > MAX_UNREJECTED:
+                self.channel.basic_reject(self.unrejected.popleft(), requeue=False)
+
+        consumer = self.channel.basic_consume(self.queue, callback=on_delivery)
+        for message in messages:
+            self.publish(message)
+        while delivered + self.rejected < self.count:
+            self.connection.drain_events(timeout=300)
+        self.channel.basic_cancel(consumer)
+
+    def reject_dead_letters(self):
         self.wait(0)
+        if self.unrejected:  # basic.nack with `multiple` and without `requeue`
+            self.channel.send_method(amqp.spec.Basic.Nack, "Lbb", (self.unrejected[-1], 1, 0))
+            self.unrejected.clear()
+
+    def close(self):
+        self.reject_dead_letters()
         for exchange, key in self.bindings:
             if exchange in BUILT_IN_EXCHANGES:
                 self.channel.queue_unbind(self.queue, exchange, key)

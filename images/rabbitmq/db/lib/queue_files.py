@@ -1,6 +1,6 @@
 """Copies the files of classic and quorum queues while RabbitMQ changes them (ADR 56).
 
-The files are never parsed. They are read in an order that gives a state which RabbitMQ recovers
+Messages are never parsed. Files are read in an order that gives a state which RabbitMQ recovers
 from as it does from a crash, with every message that was confirmed before the copy started and was
 not consumed before it ended.
 """
@@ -9,13 +9,19 @@ import contextlib
 import glob
 import hashlib
 import os
+import re
 import resource
 import socket
 import ssl
 
 import frames
 from broker import DATA, MEMBER_KEY
+from sdk import fail
 
+# Add a release line only after test/backup_messages.py has passed with it.
+SUPPORTED_LINES = [4, 1], [4, 2]
+# Identifies the classic queue that a directory belongs to.
+NAME_FILE = "/.queue_name"
 PORT = 25673
 NODE = f"{DATA}/node"
 # The directory of each queue type, relative to NODE.
@@ -31,6 +37,28 @@ CLASSIC_EXCLUDED = "msg_store_transient", "recovery.dets", "clean.dot", ".ets"
 class Unstable(OSError):
     def __init__(self, path):
         super().__init__(f"{path} changes too quickly to be copied")
+
+
+def release_line(version):
+    return [int(number) for number in re.findall("[0-9]+", version)[:2]]
+
+
+def require_supported_version():
+    """Returns the engine's version. RabbitMQ can change its files in any release line."""
+    with open("/db/manifest.yaml") as file:
+        version = re.search("^version: (.*)", file.read(), re.MULTILINE)[1]
+    if release_line(version) not in SUPPORTED_LINES:
+        message = f"Backups and restores do not support the queue files of RabbitMQ {version}."
+        fail(21, "UnsupportedVersion", message + " Use a version that Backlot supports.")
+    return version
+
+
+def without_files(queues, name_files):
+    """Returns the classic queues that are missing, given the content of each NAME_FILE."""
+    # A priority queue has one directory per priority, which follows the name after a zero byte.
+    names = {re.sub(rb"(?s)(\0.)?\nINDEX: v2\n\Z", b"", content) for content in name_files}
+    name_of = lambda queue: f"VHOST: {queue['vhost']}\nQUEUE: {queue['name']}".encode()
+    return [it for it in queues if it["type"] == "classic" and name_of(it) not in names]
 
 
 def list_directory(path):

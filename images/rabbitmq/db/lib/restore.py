@@ -4,11 +4,11 @@
 publishes these messages.
 """
 
+import functools
 import hashlib
 import json
 import math
 import os
-import re
 import shutil
 import sys
 from urllib.parse import urlsplit
@@ -17,6 +17,8 @@ import amqp
 import broker
 import extract
 import frames
+import queue_files
+from batches import StreamClient
 from broker import api, describe
 from messages import Publisher, RawMessage, connect
 from sdk import done, env, fail, warn
@@ -29,6 +31,7 @@ RECEIVED = f"{DIRECTORY}/received.json"
 QUEUES = f"{DIRECTORY}/queues.json"
 REMOTE_PARAMETERS = "/data/remote-parameters.json"
 BATCH = 200
+POLICY = "effective_policy_definition"
 LIMITS = "max-length", "max-length-bytes"
 
 
@@ -103,7 +106,7 @@ def unpack():
             members.append({**json.loads(data), "path": member_directory})
         elif file and kind == frames.CONTENT:
             file.write(data)
-        elif file and kind in (frames.PROPERTIES, frames.BODY):
+        elif file and kind in (frames.PROPERTIES, frames.BODY, frames.BATCH):
             frames.write(file, kind, data)
         else:
             raise ValueError
@@ -129,21 +132,16 @@ def convert():
     queues = received["streams"]
     for member in received["members"]:
         queues += extract.extract_messages(member)
-    for path in DEFINITIONS, *[queue["path"] for queue in queues]:
+    for path in queue_files.list_files(DIRECTORY):
         with open(path, "rb") as file:
             os.fsync(file.fileno())
     broker.write_file(QUEUES, json.dumps(queues))
 
 
-def release_line(version):
-    return [int(number) for number in re.findall("[0-9]+", version)[:2]]
-
-
 def restore():
     part, version = env["DB_PARAM_PART"], env.get("DB_PARAM_VERSION", "")
-    with open("/db/manifest.yaml") as file:
-        own_version = re.search("^version: (.*)", file.read(), re.MULTILINE)[1]
-    if release_line(version) > release_line(own_version):
+    own_version = queue_files.require_supported_version()
+    if queue_files.release_line(version) > queue_files.release_line(own_version):
         message = f"RabbitMQ {own_version} cannot read a backup of {version}. Raise spec.version."
         fail(21, "UnsupportedVersion", message)
     if part == "backup":
@@ -187,10 +185,22 @@ def import_section(section, items):
             fail(30, "RestoreFailed", f"Cannot restore the {section}. {hint} {error}")
 
 
+@functools.cache
+def effective_policies(vhost):
+    """Returns the policy keys of each queue. The HTTP API of 4.1 has them only in statistics."""
+    if not broker.get("policies", vhost) and not broker.get("operator-policies", vhost):
+        return {}
+    options = "--vhost", vhost, "--formatter", "json"
+    rows = json.loads(broker.cli("rabbitmqctl", "list_queues", *options, "name", POLICY))
+    return {row["name"]: dict(row[POLICY]) for row in rows}
+
+
 def active_rules(queue):
     """Returns the values of the queue's arguments and policy keys, by the policy key."""
     state, rules = broker.get("queues", queue["vhost"], queue["name"]) or {}, {}
-    for source in "arguments", "effective_policy_definition":
+    if POLICY not in state:
+        state[POLICY] = effective_policies(queue["vhost"]).get(queue["name"])
+    for source in "arguments", POLICY:
         for name, value in (state.get(source) or {}).items():
             rules.setdefault(name.removeprefix("x-"), []).append(value)
     return rules
@@ -200,24 +210,28 @@ def can_dead_letter(queue):
     """Whether the queue can move messages to an exchange while it has no consumer."""
     rules = active_rules(queue).keys()
     can_discard = queue.get("has_expiration") or rules & {"message-ttl", *LIMITS}
-    return "dead-letter-exchange" in rules and can_discard
+    return "dead-letter-exchange" in rules and (can_discard or "dead_letters" in queue)
 
 
-def read_messages(queue):
-    with open(queue["path"], "rb") as file:
+def read_messages(queue, key="path"):
+    """Yields messages, and compressed batches as bytes."""
+    with open(queue[key], "rb") as file:
         parts = frames.read(file)
-        for (_, properties), (_, body) in zip(parts, parts):
-            message = RawMessage(properties, body)
+        for kind, data in parts:
+            if kind == frames.BATCH:
+                yield data
+                continue
+            message = RawMessage(data, next(parts)[1])
+            if key == "dead_letters":
+                message.exchange = message.string_header(b"x-last-death-exchange")
             message.remove_delivery_headers(queue["type"])
             yield message
 
 
 def excess_messages(queue, rules):
-    """Returns how many of the first messages must be unacknowledged to avoid rejecting any."""
-    if not any(value.startswith("reject-publish") for value in rules.get("overflow", [])):
+    """Returns how many of the first messages exceed the queue's length limit."""
+    if queue["type"] == "stream" or not rules.keys() & LIMITS:
         return 0
-    if queue["type"] == "quorum" and any(rules.get("single-active-consumer", [])):
-        return 0  # Such a queue does not support basic.get.
     max_count, max_bytes = (min(rules.get(name, [math.inf])) for name in LIMITS)
     sizes = [len(message.body) for message in read_messages(queue)]
     excess, remaining = 0, sum(sizes)
@@ -226,27 +240,62 @@ def excess_messages(queue, rules):
     return excess
 
 
+def publish_messages(publisher, queue, held):
+    with StreamClient(queue, env["DB_SELF_NAME"]) as client:
+        for number, message in enumerate(read_messages(queue)):
+            if isinstance(message, bytes):
+                publisher.wait(0)
+                client.publish(message)
+            else:
+                publisher.publish(message)
+            if number < held:
+                publisher.hold_one()
+
+
 def load_messages(queue, declarations, keep_exchanges):
+    """Returns how many messages the queue discarded because of its length limit."""
     # The queue has been deleted if it has x-expires and the restore takes longer than that.
     import_section("queues", [declarations[queue["vhost"], queue["name"]]])
     rules = active_rules(queue)
-    excess = excess_messages(queue, rules)
+    held, dropped = excess_messages(queue, rules), 0
+    if not any(value.startswith("reject-publish") for value in rules.get("overflow", [])):
+        held, dropped = 0, held
+    elif queue["type"] == "quorum" and any(rules.get("single-active-consumer", [])):
+        held = 0  # Such a queue does not support basic.get.
     try:
         with connect(queue["vhost"], env["DB_SELF_NAME"]) as connection:
             publisher = Publisher(connection, queue["name"], keep_exchanges)
-            for number, message in enumerate(read_messages(queue)):
-                publisher.publish(message)
-                if number < excess:
-                    publisher.hold_one()
+            if "dead_letters" in queue and "at-least-once" in rules.get("dead-letter-strategy", []):
+                publisher.publish_dead_letters(read_messages(queue, "dead_letters"))
+            elif "dead_letters" in queue:  # Rejecting them could delete them.
+                for message in read_messages(queue, "dead_letters"):
+                    publisher.publish(message)
+            if not rules.keys() & LIMITS:
+                publisher.reject_dead_letters()
+            publish_messages(publisher, queue, held)
             publisher.close()
     except (OSError, amqp.AMQPError) as error:
-        hint = "Check the volume's free space and the setting max_message_size."
+        hint = "Check the volume's free space and the settings max_message_size and plugins."
         fail(31, "RestoreFailed", f"Cannot load {describe(queue)}. {hint} {error!r}")
-    if publisher.rejected:
-        problem = f"RabbitMQ rejected {publisher.rejected} restored messages of {describe(queue)}"
-        if not rules.keys() & LIMITS:
-            fail(31, "RestoreFailed", problem + ".")
-        warn(problem + ", because they exceed its length limit.")
+    if publisher.rejected and not rules.keys() & LIMITS:
+        problem = f"RabbitMQ rejected {publisher.rejected} restored messages of {describe(queue)}."
+        fail(31, "RestoreFailed", problem)
+    return dropped + publisher.rejected
+
+
+def load_queues(queues, declarations, keep_exchanges):
+    losses = []
+    for queue in queues:
+        if count := load_messages(queue, declarations, keep_exchanges):
+            losses.append(f"{count} of {describe(queue)}")
+    if losses:
+        warn(f"Length limits discarded restored messages: {broker.summarize(losses)}.")
+
+
+def warn_about_expired(queues):
+    present = {(it["vhost"], it["name"]) for it in broker.list_queues()}
+    if names := [describe(it) for it in queues if (it["vhost"], it["name"]) not in present]:
+        warn(f"Queues expired with their messages during the restore: {broker.summarize(names)}.")
 
 
 def load():
@@ -268,14 +317,14 @@ def load():
     declarations = {(it["vhost"], it["name"]): it for it in definitions["queues"]}
     # Messages can keep their exchange only while the real exchanges and bindings are missing, but
     # dead letters need them.
-    late = []
-    for queue in queues:
-        if can_dead_letter(queue):
-            late.append(queue)
-        else:
-            load_messages(queue, declarations, keep_exchanges=True)
+    early, late = [], []
+    # Dead letters come last, so that they do not displace the messages of a full target queue.
+    for queue in sorted(queues, key=lambda queue: "dead_letters" in queue):
+        (late if can_dead_letter(queue) else early).append(queue)
+    load_queues(early, declarations, keep_exchanges=True)
+    warn_about_expired(early)
     for section in "exchanges", "queues", "bindings":
         import_section(section, definitions[section])
-    for queue in late:
-        load_messages(queue, declarations, keep_exchanges=False)
+    load_queues(late, declarations, keep_exchanges=False)
+    warn_about_expired(queues)
     import_section("parameters", deferred)
