@@ -79,6 +79,9 @@ config:
   # mongod starts with a value such as ZSTD, but cannot create a collection with it.
   storage.wiredTiger.collectionConfig.blockCompressor: {type: string, default: snappy,
     enum: [none, snappy, zlib, zstd], description: Compression algorithm for new collections.}
+  backup.maxWritePauseSeconds: {type: integer, apply: live, minimum: 0, default: 60,
+    description: "A backup fails instead of blocking writes for longer than this. It blocks them
+      only if no secondary can be spared, as with a single member. 0 disables the limit."}
   # The settings below are declared so that they apply without a restart.
   replication.oplogSizeMB: {type: integer, apply: live, minimum: 990, maximum: 1073741824,
     default: 5 % of the volume,

@@ -3,6 +3,7 @@
 import io
 import os
 import sys
+from math import isclose
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from time import sleep
@@ -43,6 +44,9 @@ def check(volume, has_room):
     backup.send_files()
     sleep(0.1)  # file timestamps are coarse
     change_files(data)
+    reread = ["grown", "patched", *["same"] * has_room, "shrunk"]
+    seconds = sum(backup.read_seconds[f"{name}.wt"] for name in reread)
+    assert seconds > 0 and isclose(backup.estimate_lock_seconds(), seconds)
     before_lock = stream.tell()
     backup.collect_changes()
     assert (stream.tell() == before_lock) == has_room, "only a full volume uploads under the lock"
@@ -54,6 +58,7 @@ def check(volume, has_room):
     stream.seek(0)
     archive.unpack(volume / "restored")
     assert contents(volume / "restored") == expected
+    assert backup.restored_bytes == sum(map(len, expected.values()))
 
 
 def check_aborts(data):

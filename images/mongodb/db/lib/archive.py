@@ -84,6 +84,8 @@ class Backup:
         self.digests = TemporaryFile(dir=VOLUME)
         self.changes = TemporaryFile(dir=VOLUME)  # None once changes are sent directly
         self.sent = {}  # name: (size, position in `digests`, version if it is reliable)
+        self.read_seconds = {}  # by name, without the time spent uploading
+        self.restored_bytes = 0  # the most that `unpack` stores at any time
 
     def send(self, content):
         self.checksum.update(content)
@@ -102,17 +104,35 @@ class Backup:
         is_settled = status.st_ctime < time() - SETTLED_SECONDS
         self.sent[name] = status.st_size, self.digests.tell(), is_settled and version(status)
         self.send(header(name, status.st_size))
+        self.restored_bytes += status.st_size
+        self.read_seconds[name] = 0
         for offset, length in blocks(status.st_size):
+            started_at = monotonic()
             block = os.pread(file, length, offset).ljust(length, b"\0")  # the file may shrink
             self.digests.write(sha256(block).digest())
+            self.read_seconds[name] += monotonic() - started_at
             self.send(block)
         self.send(bytes(-status.st_size % BLOCKSIZE))
 
+    def estimate_lock_seconds(self):
+        """Returns how long it took to read the files that must be read again."""
+        seconds = 0
+        for name, (_, _, sent_version) in self.sent.items():
+            with suppress(FileNotFoundError):
+                if sent_version != version(os.stat(f"{DATA}/{name}")):
+                    seconds += self.read_seconds[name]
+        return seconds
+
+    def check_if_due(self):
+        if monotonic() - self.checked_at >= CHECK_SECONDS:
+            self.check()
+            self.checked_at = monotonic()
+
     def collect_changes(self):
         """Finds the blocks that differ from those sent. The server must be locked."""
-        self.checked_at = monotonic()
         current = {name: os.stat(f"{DATA}/{name}") for name in data_files(DATA)}
         sizes = {name: status.st_size for name, status in current.items()}
+        self.restored_bytes = max(self.restored_bytes, sum(sizes.values()))
         self.add_change(entry(SIZES, json.dumps(sizes).encode()))
         for name, status in current.items():
             sent_size, position, sent_version = self.sent.get(name, (0, 0, None))
@@ -123,9 +143,7 @@ class Backup:
     def compare(self, name, size, sent_size):
         with open(f"{DATA}/{name}", "rb") as file:
             for offset, length in blocks(size):
-                if monotonic() - self.checked_at >= CHECK_SECONDS:
-                    self.check()
-                    self.checked_at = monotonic()
+                self.check_if_due()
                 if len(block := file.read(length)) < length:
                     text = f"the backup failed because data file {name} shrank while it was read"
                     fail(30, "BackupFailed", text)
@@ -151,6 +169,7 @@ class Backup:
         self.send_or_abort(content)
 
     def send_or_abort(self, content):
+        self.check_if_due()
         signal.alarm(STALL_SECONDS)
         self.send(content)
         signal.alarm(0)

@@ -11,6 +11,7 @@ SET = env["DB_ENGINE_NAME"]
 MODES = {"Allowed": "allowTLS", "Preferred": "preferTLS", "Required": "requireTLS"}
 CACHE_SIZE = "storage.wiredTiger.engineConfig.cacheSizeGB"
 OPLOG_SIZE, OPLOG_HOURS = "replication.oplogSizeMB", "storage.oplogMinRetentionHours"
+MAX_PAUSE = "backup.maxWritePauseSeconds"  # read by `backup`, not by mongod
 
 
 def prepare():
@@ -71,6 +72,7 @@ def render():
             "can run out of memory. Lower the setting or raise the memory limit"
         )
     configuration = defaults(limit) | configured | live()
+    del configuration[MAX_PAUSE]
     configuration |= {
         "net.bindIpAll": True,
         "net.ipv6": True,
