@@ -26,6 +26,8 @@ const (
 	maxCuts   = 5
 	// The limit instead of maxCuts while Kafka removes records right after each cut.
 	maxPurgedCuts = 30
+	// Since KIP-915, Kafka extends offset commits with tagged fields instead of new versions.
+	maxCommitVersion = 4
 )
 
 var retentionKeys = []string{"cleanup.policy", "retention.ms", "retention.bytes"}
@@ -33,11 +35,14 @@ var retentionKeys = []string{"cleanup.policy", "retention.ms", "retention.bytes"
 // A backup copies committed records in passes until it has caught up. It then chooses a cut, and
 // spools the few remaining records before compaction or deletion can remove them.
 type backup struct {
-	client *kgo.Client
-	admin  *kadm.Client
-	output *streamWriter
-	// The replication factors that topics should have, by name.
-	factors map[string]int
+	client  *kgo.Client
+	admin   *kadm.Client
+	output  *streamWriter
+	options struct {
+		// The replication factors that topics should have, by name.
+		Factors    map[string]int
+		MaxPadding paddingBudget
+	}
 
 	topics  kadm.TopicDetails
 	written map[string]topicInfo
@@ -45,6 +50,9 @@ type backup struct {
 	copied  offsets
 	current partitionKey
 	commits map[groupPartition]groupOffset
+
+	// The inputs of estimateSpace.
+	streamBytes, logBytes, padding map[partitionKey]int64
 }
 
 func backUp() error {
@@ -55,11 +63,13 @@ func backUp() error {
 	b := &backup{
 		client: client, admin: kadm.NewClient(client), output: newStreamWriter(os.Stdout),
 		written: map[string]topicInfo{}, copied: offsets{},
-		commits: map[groupPartition]groupOffset{},
+		commits: map[groupPartition]groupOffset{}, padding: map[partitionKey]int64{},
+		streamBytes: map[partitionKey]int64{}, logBytes: map[partitionKey]int64{},
 	}
-	if err := readOptions(&b.factors); err != nil {
+	if err := readOptions(&b.options); err != nil {
 		return err
 	}
+	b.measureLogs()
 	var rest *tail
 	for attempt := 1; rest == nil; attempt++ {
 		if err := b.catchUp(); err != nil {
@@ -74,13 +84,18 @@ func backUp() error {
 		if err := rest.copy(key, visit); err != nil {
 			return err
 		}
+		if end := rest.end.last[key]; key.Topic != offsetsTopic {
+			b.selectPartition(partitionInfo{key, end, end})
+		}
 	}
+	b.measureLogs()
 	for _, commit := range slices.SortedFunc(maps.Values(b.commits), compareCommits) {
 		if int(commit.Partition) < b.written[commit.Topic].Partitions {
 			b.output.putJSON(commitFrame, commit)
 		}
 	}
 	result := map[string]any{"Topics": len(b.written), "IsSimultaneous": rest.end.isSimultaneous}
+	result["Space"] = b.estimateSpace()
 	return errors.Join(b.output.finish(), writeResult(result))
 }
 
@@ -200,7 +215,7 @@ func (b *backup) writeTopics() error {
 		}
 		info := topicInfo{
 			Name: topic.Topic, Partitions: len(topic.Partitions),
-			Factor:  cmp.Or(b.factors[topic.Topic], topic.Partitions.NumReplicas()),
+			Factor:  cmp.Or(b.options.Factors[topic.Topic], topic.Partitions.NumReplicas()),
 			Configs: map[string]string{}, Inherited: map[string]string{},
 		}
 		for key, config := range configs {
@@ -309,10 +324,24 @@ func (b *backup) copyRecord(key partitionKey, record *kgo.Record) error {
 		return b.applyCommit(record)
 	}
 	if key != b.current {
-		b.current = key
-		b.output.putJSON(partitionFrame, key)
+		info := partitionInfo{partitionKey: key}
+		if !record.Attrs.IsTransactional() { // otherwise the markers leave gaps
+			info.Start = record.Offset
+		}
+		b.selectPartition(info)
 	}
-	return b.output.put(recordFrame, encodeRecord(record))
+	content := encodeRecord(record)
+	b.streamBytes[key] += int64(len(content))
+	return b.output.put(recordFrame, content)
+}
+
+func (b *backup) selectPartition(info partitionInfo) {
+	b.current = info.partitionKey
+	if b.streamBytes[b.current] > 0 || !b.written[info.Topic].needsPadding() {
+		info.Start = 0
+	}
+	b.padding[b.current] += b.options.MaxPadding.take(info.Start)
+	b.output.putJSON(partitionFrame, info)
 }
 
 // applyCommit tracks group offsets in their log, which shows the transaction of each commit.
@@ -329,6 +358,9 @@ func (b *backup) applyCommit(record *kgo.Record) error {
 		delete(b.commits, id)
 	} else {
 		err = errors.Join(err, value.ReadFrom(record.Value))
+		if value.Version > maxCommitVersion {
+			err = fmt.Errorf("this image does not support record version %d", value.Version)
+		}
 		b.commits[id] = groupOffset{id, value.Offset, value.Metadata}
 	}
 	if err != nil {

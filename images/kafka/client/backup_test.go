@@ -8,6 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 var purgedKey, otherKey = partitionKey{"z-repartition", 0}, partitionKey{"a", 0}
@@ -99,5 +100,30 @@ func TestCoordinatorWithoutLeader(t *testing.T) {
 func TestRestoredRecordsAreFlushed(t *testing.T) {
 	if loadingConfigs["flush.messages"] != "1" {
 		t.Error("a power loss after a restore can lose records")
+	}
+}
+
+func TestRestoreSpace(t *testing.T) {
+	compressed, purged, empty := partitionKey{"a", 0}, partitionKey{"a", 1}, partitionKey{"b", 0}
+	b := backup{
+		written:     map[string]topicInfo{"a": {Factor: 3}, "b": {Factor: 1}},
+		streamBytes: map[partitionKey]int64{compressed: 9000, purged: 100},
+		logBytes:    map[partitionKey]int64{compressed: 1000, purged: 9000, empty: 9000},
+		padding:     map[partitionKey]int64{compressed: 0, purged: 0, empty: 5},
+	}
+	want := restoreSpace{1100 + 5*paddingRecordBytes, 3300 + 5*paddingRecordBytes}
+	if got := b.estimateSpace(); got != want {
+		t.Errorf("got %v, want %v", got, want)
+	}
+}
+
+func TestUnknownCommitVersion(t *testing.T) {
+	b := backup{commits: map[groupPartition]groupOffset{}}
+	for version := range int16(maxCommitVersion + 2) {
+		key, value := kmsg.OffsetCommitKey{Version: 1}, kmsg.OffsetCommitValue{Version: version}
+		err := b.applyCommit(&kgo.Record{Key: key.AppendTo(nil), Value: value.AppendTo(nil)})
+		if (err != nil) != (version > maxCommitVersion) {
+			t.Errorf("version %d: got %v", version, err)
+		}
 	}
 }

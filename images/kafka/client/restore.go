@@ -11,7 +11,6 @@ import (
 	"maps"
 	"math"
 	"os"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -43,21 +42,24 @@ var codecs = []kgo.CompressionCodec{
 type restoredPartition struct {
 	partitionKey
 	number int64
-	// The number of records, and the source's offset after the last one.
-	count, sourceEnd int64
-	commits          []*groupOffset
+	// The first and the next offset in this cluster, and the source's offset after the last record.
+	start, end, sourceEnd int64
+	commits               []*groupOffset
 }
 
 // A gap is a record whose offset at the source does not follow that of the previous record.
 type gap struct{ Partition, SourceOffset, Offset int64 }
 
-// A loader produces the records of a backup into a running cluster. Kafka assigns new offsets, so
-// the offsets of consumer groups are translated.
+// A loader produces the records of a backup into a running cluster. Kafka assigns consecutive
+// offsets, so records after a gap are renumbered and the offsets of groups are translated.
 type loader struct {
 	admin   *kadm.Client
 	options struct {
 		Brokers     int
 		KeepExpired bool
+		MaxPadding  paddingBudget
+		// The time within which brokers save the start offsets of their partitions.
+		CheckpointMillis time.Duration
 		// The retention settings that topics inherit from this cluster's spec.config.
 		Retention map[string]string
 	}
@@ -68,6 +70,9 @@ type loader struct {
 	current    *restoredPartition
 	// Every transaction leaves a gap, so there can be too many for memory.
 	gaps *bufio.Writer
+	// The topics in which an offset differs from the source's.
+	renumbered     map[string]bool
+	paddingDeleted time.Time
 
 	producers map[byte]*kgo.Client
 	codec     byte
@@ -89,7 +94,7 @@ func restore() error {
 		admin: kadm.NewClient(client), gaps: bufio.NewWriter(gapFile),
 		topics: map[string]topicInfo{}, oldest: map[string]int64{},
 		partitions: map[partitionKey]*restoredPartition{}, producers: map[byte]*kgo.Client{},
-		failure: &kgo.FirstErrPromise{},
+		failure: &kgo.FirstErrPromise{}, renumbered: map[string]bool{},
 	}
 	if err := readOptions(&l.options); err != nil {
 		return err
@@ -100,7 +105,9 @@ func restore() error {
 	if err := errors.Join(l.flush(), l.gaps.Flush()); err != nil {
 		return err
 	}
-	if err := retry(l.verifyEnds); err != nil {
+	// Until that checkpoint, a crash of all replicas would make the padding visible again.
+	time.Sleep(time.Until(l.paddingDeleted.Add(l.options.CheckpointMillis * time.Millisecond)))
+	if err := retry(l.verifyOffsets); err != nil {
 		return err
 	}
 	if err := l.commitOffsets(io.NewSectionReader(gapFile, 0, math.MaxInt64)); err != nil {
@@ -117,7 +124,9 @@ func restore() error {
 			expired = append(expired, name)
 		}
 	}
-	return writeResult(map[string]any{"Factors": factors, "Expired": expired})
+	return writeResult(map[string]any{
+		"Factors": factors, "Expired": expired, "Renumbered": l.renumbered,
+	})
 }
 
 func (l *loader) load(kind byte, content []byte) error {
@@ -139,12 +148,11 @@ func (l *loader) load(kind byte, content []byte) error {
 		}
 		return nil
 	case partitionFrame:
-		var key partitionKey
-		if json.Unmarshal(content, &key) != nil || l.partitions[key] == nil {
+		var info partitionInfo
+		if json.Unmarshal(content, &info) != nil || l.partitions[info.partitionKey] == nil {
 			return errCorrupt
 		}
-		l.current = l.partitions[key]
-		return l.useCodec(0)
+		return l.selectPartition(info)
 	case recordFrame:
 		return l.produce(content)
 	case commitFrame:
@@ -157,6 +165,23 @@ func (l *loader) load(kind byte, content []byte) error {
 		return nil
 	}
 	return errCorrupt
+}
+
+func (l *loader) selectPartition(info partitionInfo) error {
+	l.current = l.partitions[info.partitionKey]
+	if l.options.MaxPadding.take(info.Start) > 0 {
+		if err := l.flush(); err != nil {
+			return err
+		}
+		if err := l.pad(l.current, info.Start); err != nil {
+			return fmt.Errorf("cannot restore the first offset of partition %d of topic %s: %w",
+				info.Partition, info.Topic, err)
+		}
+	}
+	if info.End > l.current.end {
+		l.renumbered[info.Topic] = true
+	}
+	return l.useCodec(0)
 }
 
 // createTopic creates a topic, or adds the partitions that it gained during the backup.
@@ -198,6 +223,16 @@ func (l *loader) useCodec(codec byte) (err error) {
 	return err
 }
 
+func (l *loader) producer(codec byte) (_ *kgo.Client, err error) {
+	if l.producers[codec] == nil {
+		l.producers[codec], err = newLocalClient(
+			kgo.ProducerBatchCompression(codecs[codec]),
+			kgo.ProducerBatchMaxBytes(maxFrameBytes+1<<20),
+			kgo.RecordDeliveryTimeout(retryTimeout), kgo.UnknownTopicRetries(-1))
+	}
+	return l.producers[codec], err
+}
+
 func (l *loader) produce(content []byte) error {
 	record, codec, err := decodeRecord(content)
 	partition := l.current
@@ -210,19 +245,17 @@ func (l *loader) produce(content []byte) error {
 			return err
 		}
 	}
-	if l.producers[l.codec] == nil {
-		l.producers[l.codec], err = newLocalClient(
-			kgo.ProducerBatchCompression(codecs[l.codec]),
-			kgo.ProducerBatchMaxBytes(maxFrameBytes+1<<20),
-			kgo.RecordDeliveryTimeout(retryTimeout), kgo.UnknownTopicRetries(-1))
-		if err != nil {
-			return err
+	producer, err := l.producer(l.codec)
+	if err != nil {
+		return err
+	}
+	if record.Offset != partition.sourceEnd || partition.end == 0 {
+		binary.Write(l.gaps, binary.BigEndian, gap{partition.number, record.Offset, partition.end})
+		if record.Offset != partition.end {
+			l.renumbered[partition.Topic] = true
 		}
 	}
-	if record.Offset != partition.sourceEnd || partition.count == 0 {
-		binary.Write(l.gaps, binary.BigEndian, gap{partition.number, record.Offset, partition.count})
-	}
-	partition.count, partition.sourceEnd = partition.count+1, record.Offset+1
+	partition.end, partition.sourceEnd = partition.end+1, record.Offset+1
 	if millis := record.Timestamp.UnixMilli(); millis > 0 {
 		l.oldest[partition.Topic] = min(millis, cmp.Or(l.oldest[partition.Topic], millis))
 	}
@@ -233,7 +266,7 @@ func (l *loader) produce(content []byte) error {
 		l.buffered = len(content)
 	}
 	record.Topic, record.Partition = partition.Topic, partition.Partition
-	l.producers[l.codec].Produce(background, record, l.failure.Promise())
+	producer.Produce(background, record, l.failure.Promise())
 	return nil
 }
 
@@ -244,22 +277,6 @@ func (l *loader) flush() error {
 	l.buffered = 0
 	if err := l.failure.Err(); err != nil {
 		return fmt.Errorf("cannot write the restored records: %w", err)
-	}
-	return nil
-}
-
-func (l *loader) verifyEnds() error {
-	ends, err := l.admin.ListEndOffsets(background, slices.Collect(maps.Keys(l.topics))...)
-	for key, partition := range l.partitions {
-		end, ok := ends.Lookup(key.Topic, key.Partition)
-		if !ok || end.Err != nil {
-			return fmt.Errorf("cannot verify partition %d of topic %s: %w",
-				key.Partition, key.Topic, cmp.Or(end.Err, err, error(kerr.LeaderNotAvailable)))
-		}
-		if end.Offset != partition.count {
-			return fmt.Errorf("the restored partition %d of topic %s has %d records instead of %d",
-				key.Partition, key.Topic, end.Offset, partition.count)
-		}
 	}
 	return nil
 }
@@ -291,7 +308,7 @@ func (l *loader) commitOffsets(gapFile io.Reader) error {
 			offsets := groups[commit.Group]
 			offsets.Add(kadm.Offset{
 				Topic: commit.Topic, Partition: commit.Partition, Metadata: commit.Metadata,
-				At: min(translated[commit], partition.count), LeaderEpoch: -1,
+				At: min(max(translated[commit], partition.start), partition.end), LeaderEpoch: -1,
 			})
 			groups[commit.Group] = offsets
 		}

@@ -20,7 +20,7 @@ const (
 	streamHeader = "backlot kafka 2\n"
 
 	topicFrame     = 'T' // a topicInfo as JSON; repeated if the topic changes
-	partitionFrame = 'P' // a partitionKey as JSON; selects the partition of the next records
+	partitionFrame = 'P' // a partitionInfo as JSON; selects the partition of the next records
 	recordFrame    = 'R' // an eight-byte offset, a codec, and a record in Kafka's format
 	commitFrame    = 'G' // a groupOffset as JSON
 	endFrame       = 'Z' // the SHA-256 of all preceding bytes
@@ -43,6 +43,14 @@ type topicInfo struct {
 type partitionKey struct {
 	Topic     string
 	Partition int32
+}
+
+type partitionInfo struct {
+	partitionKey
+	// In the partition's first frame: the offset at which the restored partition should start.
+	Start int64 `json:",omitempty"`
+	// In the partition's last frame: the source's end offset.
+	End int64 `json:",omitempty"`
 }
 
 type groupPartition struct {

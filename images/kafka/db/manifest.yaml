@@ -97,9 +97,9 @@ backup:
   # Transactions are complete across partitions. Other writes are cut per partition (ADR 52).
   methods:
     - {name: records, consistency: perShard, containsSecrets: false,
-       excludes: the original record offsets or share groups}
+       excludes: share groups or the original offsets of compacted and transactional topics}
   restorePhase: running
-  restoreNeedsClientRestart: true # Offsets and leader epochs start again at zero.
+  restoreNeedsClientRestart: true # Leader epochs start again at zero.
 refusals:
   authentication: [Authentication failed, sasl.password must be set]
   authorization: [authorization failed]
@@ -141,6 +141,9 @@ config:
     description: "Server log level."}
   restore.keepExpired: {type: boolean, apply: live, default: false,
     description: "Whether restored topics get retention.ms=-1, so that expired records are kept."}
+  restore.maxPaddingRecords: {type: integer, apply: live, minimum: 0, default: 1000000000,
+    description: "Number of empty records that a restore can write and delete, in total, so that
+      partitions start at their original offsets."}
   # Backlot's defaults for these settings differ from Kafka's.
   sasl.enabled.mechanisms: {type: string, enum: [SCRAM-SHA-512, "SCRAM-SHA-512,PLAIN"],
     default: "SCRAM-SHA-512,PLAIN", description: "SASL mechanisms for clients. PLAIN sends the
@@ -149,10 +152,6 @@ config:
     description: "Replicas that must have a write with acks=all. Topics can set a lower value."}
   default.replication.factor: {type: native, default: "3, or the number of brokers if smaller",
     description: "Replication factor of a topic that is created without one."}
-  auto.create.topics.enable: {type: boolean, default: false,
-    description: Whether a topic is created when a client first asks for it.}
-  connections.max.reauth.ms: {type: integer, default: 3600000,
-    description: "Time after which a connection must reauthenticate or is closed."}
   sasl.server.max.receive.size: {type: integer, default: 4096,
     description: "Largest request that an unauthenticated connection can send, in bytes."}
   replica.selector.class: {type: native, default: reads from the leader,

@@ -4,8 +4,10 @@
 """
 
 import os
+import re
 import tempfile
 from contextlib import contextmanager
+from pathlib import Path
 from threading import Event, Thread
 from time import sleep, time
 from unittest.mock import Mock
@@ -14,16 +16,21 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 
 import backup
 from journal import Cluster, outlasts_default
-from kafka import KEY, Client
+from kafka import DATA, KEY, RENUMBERED, Client
 from state import State
 
 TEN_DAYS = {"retention.ms": "864000000"}
 MEMBER = {"bootstrap.servers": "localhost:9094", "security.protocol": "SSL", "log_level": 0}
 MEMBER |= {f"ssl.{it}.location": KEY for it in ("ca", "certificate", "key")}
 MEMBER["ssl.endpoint.identification.algorithm"] = "none"
+MEMBER["allow.auto.create.topics"] = False
 UNUSUAL = [(b"key", None, [("a", None)]), (None, b"", [("a", b""), ("a", b"1")]), (b"", b"x", None)]
 os.environ["DB_SCRATCH"] = tempfile.mkdtemp(dir="/run/db")
 client = Client(seconds=30)
+identity = Path(DATA, "meta.properties").read_text("utf-8")
+os.environ["DB_SELF_NUMERIC_ID"] = re.search(r"node\.id=(\d+)", identity)[1]
+assert backup.checkpoint_millis(client) > 60000
+backup.checkpoint_millis = lambda _: 0  # no broker crashes in this test
 
 
 def consumer(group):
@@ -71,9 +78,21 @@ def redirected(descriptor):
     os.dup2(saved, descriptor)
 
 
-def restore(retention, keep_expired="false"):
+def renumbered():
+    return {it for it in Path(RENUMBERED).read_text("utf-8").split() if it.startswith("t-")}
+
+
+def next_input():
+    """Returns the group's offset, and the value at that offset."""
+    (position,) = consumer("restores").committed([TopicPartition("t-input", 0)], 60)
+    values = {it.offset(): int(it.value()) for it in read("t-input")}
+    return position.offset, values[position.offset]
+
+
+def restore(retention, keep_expired="false", padding=100000):
     """Returns the settings of a topic that inherited its retention, and the expired topics."""
     backup.settings = lambda typed: {"restore.keepExpired": keep_expired}
+    backup.max_padding = lambda: padding
     client.cluster_retention = lambda: retention
     with redirected(0):
         backup.load(client, State(client))
@@ -82,20 +101,22 @@ def restore(retention, keep_expired="false"):
 
 
 factor = min(3, len(client.brokers()))
-for name in "t-input", "t-output", "t-old":
+for name in "t-input", "t-output", "t-old", "t-purged":
     client.create_topic(name, 1, factor, {})
 client.create_topic("t-state", 1, factor, {"cleanup.policy": "compact"})
 writer, long_ago = Producer(MEMBER | {"compression.type": "gzip"}), int(time() - 9 * 86400) * 1000
 for index in range(2010):
     writer.produce("t-input", str(index))
+for _ in range(20001):
+    writer.produce("t-purged", b"")
 for key, value, headers in UNUSUAL:
     writer.produce("t-old", value, key, timestamp=long_ago, headers=headers or [])
 assert not writer.flush(120)
 
-# Offsets start at zero after a restore, so the groups' offsets must be translated.
-purge = [{"Topic": "t-input", "Partitions": [{"Partition": 0, "Offset": 2}]}]
 cluster = Cluster({"id": "restores"}, client, Client)
-cluster.leader(("t-input", 0)).call("DeleteRecords", Topics=purge, TimeoutMillis=20000)
+for name, start in ("t-input", 2), ("t-purged", 20001):
+    purge = [{"Topic": name, "Partitions": [{"Partition": 0, "Offset": start}]}]
+    cluster.leader((name, 0)).call("DeleteRecords", Topics=purge, TimeoutMillis=20000)
 
 mirror_without_settings = Mock(client=Mock(cluster_retention=dict))
 assert cluster.configs_for(mirror_without_settings, ["t-old"]) == {"t-old": TEN_DAYS}
@@ -106,22 +127,33 @@ started, stop, stream = Event(), Event(), tempfile.TemporaryFile(dir="/data")
 (application := Thread(target=process, daemon=True)).start()
 assert started.wait(180)
 with redirected(1):
-    assert backup.transfer("backup", {})["IsSimultaneous"]
+    summary = backup.transfer("backup", {})
+assert summary["IsSimultaneous"]
+one_copy, all_copies = (summary["Space"][f"{it}Bytes"] for it in ("unreplicated", "replicated"))
+assert one_copy > 0 and all_copies == factor * one_copy, summary
 assert application.is_alive()
 stop.set()
 application.join()
 
 assert restore({}) == (TEN_DAYS, [])
 outputs = [int(it.value()) for it in read("t-output")]
-(position,) = consumer("restores").committed([TopicPartition("t-input", 0)], 60)
-consumed = int(read("t-input")[position.offset].value())
+offset, consumed = next_input()
+assert offset == consumed and renumbered() == {"t-output", "t-state"}
+assert [(it.offset(), int(it.value())) for it in read("t-input")] == [
+    (it, it) for it in range(2, 2010)
+]
+assert consumer("reader").get_watermark_offsets(TopicPartition("t-purged", 0), 60) == (20001, 20001)
 assert outputs == list(range(1, consumed + 1)) and consumed >= 5, (outputs, consumed)
 assert int(read("t-state")[-1].value()) == consumed
 assert [(it.key(), it.value(), it.headers()) for it in read("t-old")] == UNUSUAL
 assert {it.timestamp()[1] for it in read("t-old")} == {long_ago}
 assert cluster.configs(["t-state"])["t-state"] == TEN_DAYS | {"cleanup.policy": "compact"}
 
-assert restore({"retention.ms": "86400000"}) == ({}, ["t-old"])
+# Without enough padding, partitions start at zero and the group's offset is translated.
+assert restore({"retention.ms": "86400000"}, padding=1) == ({}, ["t-old"])
+assert next_input() == (consumed - 2, consumed)
+assert renumbered() == {"t-input", "t-output", "t-purged", "t-state"}
 assert restore({"retention.ms": "86400000"}, keep_expired="true") == ({"retention.ms": "-1"}, [])
+os.remove(RENUMBERED)
 cluster.refresh()
 cluster.delete([it for it in cluster.topics if it.startswith("t-")])

@@ -26,6 +26,9 @@ class Maker:
     def stop(self, *_):
         self.task = None
 
+    def save_offsets(self, _):
+        pass
+
     def is_ready(self):
         return True
 

@@ -12,6 +12,7 @@ os.environ.update(DB_RESULT=f"{scratch.name}/result", DB_MEMBERS=os.devnull)
 os.environ.update(DB_SELF_NUMERIC_ID="0", DB_SELF_ID="m0", DB_SELF_COMPONENT="data")
 sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)) + "/../db/lib")
 import backup
+import maker
 import member
 
 
@@ -52,9 +53,26 @@ assert result(member.render)["error"]["code"] == "HeapTooLarge"
 # A restore flushes the volume before it records that it is loaded.
 calls = Mock()
 calls.client.topics.return_value = calls.client.brokers.return_value = {}
-backup.settings = lambda typed: {"restore.keepExpired": "false"}
-backup.transfer = lambda *_: {"Factors": {}, "Expired": []}
+backup.settings = lambda typed: {"restore.keepExpired": "false", "restore.maxPaddingRecords": "0"}
+backup.transfer = lambda *_: {"Factors": {}, "Expired": [], "Renumbered": {"orders": True}}
+backup.checkpoint_millis = Mock()
+backup.RENUMBERED = member.RENUMBERED = f"{scratch.name}/renumbered"
 with patch("subprocess.run", calls.run):
     backup.load(calls.client, calls.state)
 assert [it[0] for it in calls.mock_calls[-3:]] == ["run", "client.topics", "state.write"]
 assert calls.run.call_args.args[0][0] == "sync"
+
+# The status names the topics whose offsets have changed.
+assert result(member.health)["warnings"][-1].endswith("changed the offsets of topic orders.")
+
+# The mirror keeps offsets until they are saved, and never saves them to a reseeded journal.
+worker, own = maker.Maker(0, []), Mock(journal="journal", topics={"journal": {"id": "old"}})
+worker.journal_id, worker.unsaved, own.noted.return_value = "old", {"ahead": 6, "rewound": 4}, 5
+own.write.side_effect = ConnectionError
+with suppress(ConnectionError):
+    worker.save_offsets(own)
+assert worker.unsaved
+own.topics["journal"]["id"] = "new"
+worker.save_offsets(own)
+own.write.assert_called_once_with({"ahead": 6})
+assert not worker.unsaved

@@ -5,7 +5,7 @@ import subprocess
 import sys
 from time import sleep
 
-from kafka import DATA, PROGRAM, Client, is_internal, list_topics, session
+from kafka import DATA, PROGRAM, RENUMBERED, Client, is_internal, list_topics, session
 from replicas import intended_factors
 from sdk import done, env, fail, settings, warn
 from state import State
@@ -26,15 +26,26 @@ def transfer(command, options):
         return json.load(file)
 
 
+def max_padding():
+    return int(settings(typed=False)["restore.maxPaddingRecords"])
+
+
+def checkpoint_millis(client):
+    """Returns the time within which brokers save the start offsets of their partitions."""
+    key, number = "log.flush.start.offset.checkpoint.interval.ms", env["DB_SELF_NUMERIC_ID"]
+    return int(client.configs("BROKER", [number], [key])[number][key]["Value"]) + 5000
+
+
 def back_up():
-    summary = transfer("backup", intended_factors(Client(seconds=20)))
+    factors = intended_factors(Client(seconds=20))
+    summary = transfer("backup", {"Factors": factors, "MaxPadding": max_padding()})
     if not summary["IsSimultaneous"]:
         warn(
             "The last backup found no instant at which no producer was committing. It contains "
             "only whole transactions, but each producer's last one is from a slightly different "
             "time. After a restore, records that one producer passed to another can be repeated."
         )
-    done(output={"position": f"{summary['Topics']} topics"})
+    done(output={"position": f"{summary['Topics']} topics", "restoreSpace": summary["Space"]})
 
 
 def application_topics(client):
@@ -49,7 +60,11 @@ def load(client, state):
         sleep(0.2)
     options = {"Brokers": len(client.brokers(True)), "Retention": client.cluster_retention()}
     options["KeepExpired"] = settings(typed=False)["restore.keepExpired"] == "true"
+    options |= {"MaxPadding": max_padding(), "CheckpointMillis": checkpoint_millis(client)}
     summary = transfer("restore", options)
+    # `health` reports these topics, because this verb's warnings do not survive a restart.
+    with open(RENUMBERED, "w", encoding="utf-8") as file:
+        file.writelines(f"{name}\n" for name in summary["Renumbered"])
     # The records are flushed, but group offsets are not, and this broker may have the only copy.
     subprocess.run(["sync", "-f", DATA], check=True)
     ids = application_topics(client)

@@ -1,6 +1,6 @@
 """Link state that the brokers and the worker share: end offsets and the journal.
 
-The journal is the compacted topic in which MirrorMaker stores its offsets. It has additional keys.
+The journal is the compacted topic in which the worker saves MirrorMaker's offsets, and other keys.
 `promoted` is the epoch and end offsets at which this cluster last became the writer. `follows` is
 the peer's promotion epoch, or SEEDED. `id` is the ID of each of the peer's topics. `whole` marks
 the initial copy as complete. `diverged` is the reason for a divergence."""
@@ -148,5 +148,5 @@ class Cluster:
 
 
 def key_of(name, **more):
-    """Returns a key that is byte-identical to Kafka Connect's connector offset keys."""
+    """Returns a key of the journal."""
     return json.dumps([name, more], separators=(",", ":"))

@@ -1,19 +1,27 @@
-"""The MirrorMaker 2 process (build/Mirror.java) and its settings."""
+"""Runs the MirrorMaker 2 connectors in a standalone Kafka Connect worker.
+
+Connect keeps its offsets in a temporary file. They are loaded from the journal and saved to it
+through Connect's REST API."""
 
 import json
 import re
 import subprocess
-from contextlib import suppress
+from contextlib import closing, suppress
+from http.client import HTTPConnection, HTTPException
 from pathlib import Path
-from time import monotonic
+from threading import Thread
+from time import monotonic, sleep
 
+from continuity import offset_key
 from journal import pattern
-from kafka import KEY
+from kafka import KEY, Refused
 from sdk import env
 
-READY, IDENTITY = Path("/run/db/mirror.ready"), Path("/run/db/mirror.pem")
+IDENTITY, OFFSETS = Path("/run/db/mirror.pem"), Path("/run/db/mirror.offsets")
+PROPERTIES = Path("/run/db/mirror.properties")
 CONNECT = "org.apache.kafka.connect"
-RESTART_SECONDS = 20
+REST_ADDRESS = "127.0.0.1:8083"
+RESTART_SECONDS, START_SECONDS = 20, 120
 
 
 def password():
@@ -53,12 +61,13 @@ def settings(own, name, heap, excluded):
     worker = {
         **target,
         **prefixed("producer", target | producer | {"compression.type": "lz4"}),
-        **dict.fromkeys(["group.id", "config.storage.topic", "status.storage.topic"], "unused"),
         **{
             f"{it}.converter": f"{CONNECT}.converters.ByteArrayConverter"
             for it in ("key", "value", "header")
         },
-        "offset.storage.topic": own.journal,
+        "listeners": f"http://{REST_ADDRESS}",
+        "admin.listeners": "",
+        "offset.storage.file.filename": OFFSETS,
         "offset.flush.interval.ms": 200,  # a switchover waits for this, and for one poll
         "plugin.discovery": "service_load",
         "topic.tracking.enable": False,
@@ -66,10 +75,11 @@ def settings(own, name, heap, excluded):
     both = {
         **prefixed("source.cluster", source | {"alias": "peer"}),
         **prefixed("target.cluster", target | {"alias": "own"}),
-        "replication.policy.class": "Mirror$Names",
+        "replication.policy.class": "TopicNames",
         "topics": pattern(own.link.get("include")),
         "topics.exclude": ",".join(map(re.escape, excluded)),
         "offset-syncs.topic.location": "target",
+        **{f"{it}.consumer.allow.auto.create.topics": False for it in ("source", "target")},
     }
     records = {
         "name": name,
@@ -93,42 +103,130 @@ def settings(own, name, heap, excluded):
         "sync.group.offsets.enabled": True,
         "sync.group.offsets.interval.seconds": 2,
     }
-    return {"worker": worker, "records": both | records, "groups": both | groups}
+    return worker, both | records, both | groups
+
+
+def call(method, path, body=None, seconds=1):
+    """Calls the REST API of Kafka Connect."""
+    with closing(HTTPConnection(REST_ADDRESS, timeout=seconds)) as connection:
+        try:
+            headers = {"Content-Type": "application/json"}
+            connection.request(method, path, body and json.dumps(body), headers)
+            response = connection.getresponse()
+            content = response.read().decode()
+        except HTTPException as error:
+            raise ConnectionError(f"invalid response from Kafka Connect: {error}") from None
+    if response.status >= 300:
+        raise Refused(f"Kafka Connect rejected {method} {path}: {content}")
+    return json.loads(content or "{}")
+
+
+def saved_offsets(own, name):
+    """Returns a connector's offsets from the journal, in the format of the REST API."""
+    notes = ((*json.loads(key), own.noted(key, -1)) for key in own.notes)
+    return [
+        {"partition": partition, "offset": {"offset": offset}}
+        for connector, partition, offset in notes
+        if connector == name and offset >= 0
+    ]
+
+
+def create_connectors(process, records, groups, offsets):
+    """Starts replication at the given offsets. Kills the process if that fails."""
+    deadline, path = monotonic() + START_SECONDS, f"/connectors/{records['name']}"
+    while process.poll() is None and monotonic() < deadline:
+        with suppress(OSError, Refused):
+            call("GET", "/health", seconds=START_SECONDS)
+            break
+        sleep(0.2)
+    try:
+        for config in records, groups:
+            connector = {"name": config["name"], "config": config, "initial_state": "STOPPED"}
+            call("POST", "/connectors", connector, START_SECONDS)
+        if offsets:
+            call("PATCH", f"{path}/offsets", {"offsets": offsets}, START_SECONDS)
+        for config in records, groups:
+            call("PUT", f"/connectors/{config['name']}/resume", seconds=START_SECONDS)
+    except (OSError, Refused) as error:
+        print(f"MirrorMaker did not start: {error}", flush=True)
+        process.kill()
+        process.wait()
+
+
+def has_failed():
+    """Connect does not restart a failed connector or task."""
+    with suppress(OSError, Refused):
+        statuses = [it["status"] for it in call("GET", "/connectors?expand=status").values()]
+        parts = [part for it in statuses for part in (it["connector"], *it["tasks"])]
+        return any(it["state"] == "FAILED" for it in parts)
+    return False
 
 
 class Maker:
     def __init__(self, heap, java):
         self.heap, self.java = heap, java
-        self.process, self.task, self.started = None, None, 0
+        self.process, self.starter, self.task, self.started = None, None, None, 0
+        self.own = self.name = self.journal_id = None
+        self.unsaved = {}
 
     def is_ready(self):
-        return self.process and self.process.poll() is None and READY.exists()
+        return self.process and not self.starter.is_alive() and self.process.poll() is None
 
     def run(self, own, name, excluded):
         task = own.journal_id, name, own.link.get("include"), excluded
+        if self.is_ready() and has_failed():
+            self.stop_process(5)
         if task == self.task and (
             self.process.poll() is None or monotonic() < self.started + RESTART_SECONDS
         ):
             return
         self.stop()
-        given = json.dumps(settings(own, name, self.heap, excluded)).encode()
+        self.save_offsets(own)
+        worker, records, groups = settings(own, name, self.heap, excluded)
+        PROPERTIES.write_text("".join(f"{key}={it}\n" for key, it in worker.items()), "utf-8")
+        OFFSETS.unlink(missing_ok=True)
         command = ["java", *self.java, f"-Dbacklot.journal={own.journal}"]
         command += ["-Dlog4j2.configurationFile=/db/lib/mirror-log.properties", "-Xss512k"]
         command += ["-XX:-UsePerfData", "-XX:+ExitOnOutOfMemoryError", "-Djava.io.tmpdir=/run/db"]
         command += ["-Dsun.net.inetaddr.ttl=10", "-Dsun.net.inetaddr.negative.ttl=0"]
-        command += ["-cp", "/opt/backlot/mirror/*", "Mirror", READY]
-        self.process = subprocess.Popen(command, stdin=subprocess.PIPE)
+        command += ["-cp", "/opt/backlot/mirror/*", f"{CONNECT}.cli.ConnectStandalone", PROPERTIES]
+        self.process = subprocess.Popen(command)
         self.task, self.started = task, monotonic()
-        with self.process.stdin as pipe:
-            pipe.write(given)
+        self.name, self.journal_id = name, own.journal_id
+        arguments = self.process, records, groups, saved_offsets(own, name)
+        self.starter = Thread(target=create_connectors, args=arguments, daemon=True)
+        self.starter.start()
+
+    def read_offsets(self, seconds=1):
+        with suppress(OSError, Refused):
+            for it in call("GET", f"/connectors/{self.name}/offsets", seconds=seconds)["offsets"]:
+                key = offset_key(self.name, it["partition"]["topic"], it["partition"]["partition"])
+                self.unsaved[key] = it["offset"]["offset"]
+
+    def save_offsets(self, own):
+        """Writes Connect's offsets to the journal, unless a reseed has replaced the journal."""
+        self.own = own
+        if self.is_ready():
+            self.read_offsets()
+        if own.topics.get(own.journal, {}).get("id") == self.journal_id:
+            own.write({key: it for key, it in self.unsaved.items() if it > own.noted(key, -1)})
+        self.unsaved = {}
+
+    def stop_process(self, seconds):
+        if seconds and self.is_ready():
+            with suppress(OSError, Refused):
+                call("PUT", f"/connectors/{self.name}/stop", seconds=seconds)
+            self.read_offsets(seconds)
+        self.process.kill()
+        self.process.wait()
+        self.starter.join()
+        if seconds and self.unsaved:
+            with suppress(OSError, Refused):  # the next save_offsets retries
+                self.own.refresh()
+                self.save_offsets(self.own)
 
     def stop(self, seconds=5):
-        """Stops MirrorMaker. A graceful stop commits its offsets, which avoids duplicates."""
+        """Stops MirrorMaker. A graceful stop saves its offsets, which avoids duplicates."""
         if self.process:
-            self.process.terminate()
-            with suppress(subprocess.TimeoutExpired):
-                self.process.wait(seconds)
-            self.process.kill()
-            self.process.wait()
+            self.stop_process(seconds)
         self.process = self.task = None
-        READY.unlink(missing_ok=True)

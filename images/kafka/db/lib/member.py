@@ -1,15 +1,17 @@
 """The verbs. Each call reads the current cluster state from the active controller."""
 
 import os
-from time import monotonic, sleep
+from contextlib import suppress
+from time import monotonic, sleep, time
 
-from kafka import DATA, INVALID_CONFIG, INVALID_REQUEST, KEY, OWN_TOPIC_PREFIX, WORKER
+from kafka import DATA, INVALID_CONFIG, INVALID_REQUEST, KEY, OWN_TOPIC_PREFIX, RENUMBERED, WORKER
 from kafka import UNKNOWN_TOPIC, Client, Refused, list_topics, session, uuid, uuid_bytes, volume
 from sdk import done, env, fail, holds, later, member_key, members, memory, pending
 from sdk import refuse, request, risk, run, secret, settings, wait_for_room, warn
 
 SELF = int(env["DB_SELF_NUMERIC_ID"])
 OFF_HEAP_BYTES = 192 << 20  # for the JVM, the verbs and the agent
+RENUMBERED_WARNING_SECONDS = 7 * 24 * 3600
 present = members()
 joined = [one for one in present if one["state"] in ("joined", "leaving") or one["number"] == SELF]
 brokers = {one["number"]: one["state"] for one in present if one["component"] == "data"}
@@ -82,6 +84,17 @@ def warn_of_stale_default():
             warn(f"Restart the database to make {default_factor()} the default replication factor.")
 
 
+def warn_of_renumbered_topics():
+    with suppress(FileNotFoundError), open(RENUMBERED, encoding="utf-8") as file:
+        is_recent = time() < os.path.getmtime(RENUMBERED) + RENUMBERED_WARNING_SECONDS
+        if is_recent and (topics := file.read().split()):
+            warn(
+                "Applications that store offsets outside Kafka can skip or repeat records. Reset "
+                f"them for the topics in {RENUMBERED} on this member, then delete that file. The "
+                f"restore changed the offsets of {list_topics(topics)}."
+            )
+
+
 def report(cluster, reason=None, message="", process="up"):
     """Exits `health`. With a fixed heap, the operator must not lower the memory limit too far."""
     heap = settings(typed=False)["heap"]
@@ -94,6 +107,7 @@ def report(cluster, reason=None, message="", process="up"):
 def health():
     if IS_MIRROR:
         report("ok") if os.path.exists(WORKER) else report("unknown", "Loading", "", "starting")
+    warn_of_renumbered_topics()
     try:
         client = Client(component=env["DB_SELF_COMPONENT"])
     except ConnectionRefusedError:
@@ -399,8 +413,8 @@ def can_disrupt():
 def apply_settings(client):
     """Applies live settings as dynamic cluster configs, which override server.properties."""
     wanted, changed = settings("live", typed=False), False
-    # Not a setting of Kafka: a restore reads it from its own request.
-    image_settings = {"restore.keepExpired": wanted.pop("restore.keepExpired")}
+    # Not settings of Kafka: a restore reads them from its own request.
+    image_settings = {key: wanted.pop(key) for key in list(wanted) if key.startswith("restore.")}
     deadline = monotonic() + 15
     while True:
         values = {key: it["Value"] for key, it in client.configs("BROKER", [""])[""].items()}

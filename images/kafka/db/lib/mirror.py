@@ -14,7 +14,7 @@ from time import monotonic, time
 
 from continuity import Continuity, RolledBack, offset_key
 from journal import SEEDED, Cluster, RecordsDeleted, key_of
-from kafka import EARLIEST, KEY, LATEST, WORKER, Client, Refused
+from kafka import EARLIEST, KEY, LATEST, WORKER, Client, Refused, session
 from maker import Maker, make_identity, password
 from sdk import member_key
 
@@ -142,6 +142,7 @@ class Worker:
                 self.maker.stop(0)
                 raise Refused("the brokers are not configured as a DatabaseLink replica yet")
             self.own.read()
+            self.maker.save_offsets(self.own)
             if why := self.own.noted(DIVERGED):
                 raise Diverged(why)
             waiting_for = "the source Database"
@@ -255,7 +256,8 @@ def main(heap, *java):
                 verb.sendall(b" ")  # fails if the verb has timed out
                 verb.sendall(json.dumps(worker.answer(*question)).encode())
     finally:
-        worker.maker.stop(20)
+        session.stop()  # the signal may have interrupted a call
+        worker.maker.stop(15)
 
 
 if __name__ == "__main__":
