@@ -1,6 +1,6 @@
 //! `DatabaseBackup`: a single on-demand or scheduled backup of a Database.
 
-use backlot_standard::backup::Consistency;
+use backlot_standard::backup::{Consistency, RestoreSpace};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
@@ -165,4 +165,26 @@ pub struct BackupResult {
     /// First log segment to replay after this backup. Unset if log archiving was disabled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub log_from: Option<String>,
+    /// Disk space that a restore needs, if the image reports it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restore_space: Option<RestoreSpace>,
+}
+
+impl BackupResult {
+    /// Returns the bytes that a member must hold when this backup is restored.
+    ///
+    /// `spread_over` is the number of members that share the data, or `None` if one member receives
+    /// the whole backup. The stream's size does not predict the size of shared data, so the result
+    /// is 0 unless the image reported that size.
+    pub fn bytes_per_member(&self, spread_over: Option<u32>) -> u64 {
+        match (self.restore_space, spread_over) {
+            (Some(space), members) => {
+                // A member never holds two replicas of the same data.
+                let share = space.replicated_bytes / u64::from(members.unwrap_or(1).max(1));
+                share.min(space.unreplicated_bytes)
+            }
+            (None, None) => self.bytes,
+            (None, Some(_)) => 0,
+        }
+    }
 }

@@ -168,9 +168,12 @@ pub struct Choice {
     /// Log position at which recovery stops. It must be later than the backup named in `backup`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub position: Option<String>,
-    /// Size of the largest backup that the target Database's volumes can hold, in bytes.
+    /// Amount of restored data that one member of the target Database can hold, in bytes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_bytes: Option<u64>,
+    /// Number of members that share the restored data. Unset if one member receives all of it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub spread_over: Option<u32>,
     /// Statements that mask personal data in the restored database before clients can connect.
     pub mask: Option<String>,
     /// Snapshot from which the bootstrap member's volume is created, instead of a stored backup.

@@ -182,6 +182,7 @@ fn write(
                     .collect()
             }),
             log_from: output.log_from,
+            restore_space: output.restore_space,
         },
     };
     repository.commit(draft, &record)

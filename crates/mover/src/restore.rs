@@ -54,10 +54,12 @@ pub fn find(access: &ClusterAccess, choice: &Choice, depth: Depth) -> Result<Fou
     // The backup already contains an idle log's last segment, which may since have been lost.
     let end = end.filter(|end| taken.log_from.as_ref() <= Some(&end.segment));
     let replayed = segments(&log, taken.log_from.as_ref(), end.as_ref())?;
-    let bytes = restored_bytes(replayed.iter().map(|it| &it.1)).saturating_add(taken.bytes);
+    let bytes = restored_bytes(replayed.iter().map(|it| &it.1))
+        .saturating_add(taken.bytes_per_member(choice.spread_over));
     if let Some(capacity) = choice.max_bytes.filter(|capacity| bytes > *capacity) {
         bail!(search::Refused(format!(
-            "backup {} has {} MiB{}, but the volume holds only {} MiB; raise spec.storage.size",
+            "backup {} needs {} MiB per member{}, but a volume holds only {} MiB; raise \
+             spec.storage.size",
             record.name,
             bytes.div_ceil(1 << 20),
             if replayed.is_empty() {

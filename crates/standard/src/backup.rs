@@ -157,6 +157,19 @@ pub struct BackupOutput {
     /// passed to `rotate-log` to detect a diverged history. Since 0.12.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lineage: Option<String>,
+    /// Disk space that the restored data needs, if it differs from the stream's size. Since 0.13.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restore_space: Option<RestoreSpace>,
+}
+
+/// Disk space that a backup needs when it is restored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct RestoreSpace {
+    /// Size of one copy of the data, in bytes.
+    pub unreplicated_bytes: u64,
+    /// Size of all replicas together, in bytes.
+    pub replicated_bytes: u64,
 }
 
 /// Output of the `backup` call that starts a multi-member backup (the part `begin`).

@@ -29,15 +29,18 @@ pub(super) fn volume_bytes(subject: Subject<'_>) -> u64 {
         .unwrap_or(0)
 }
 
-/// Returns the size in bytes of the largest backup that can be restored onto one member's volumes.
-/// `None` if backups are loaded into a running cluster, where compression and replication make the
-/// required space unpredictable.
+/// Returns the number of members that share the restored data, or `None` if one member receives the
+/// whole backup.
+pub(super) fn spread_over(desired: &Desired) -> Option<u32> {
+    let members = data_component(desired)?.members;
+    desired.manifest.restores_running().then_some(members)
+}
+
+/// Returns the amount of data, in bytes, that can be restored onto one member's volumes. `None` if
+/// the image has no backups.
 pub(super) fn max_backup_bytes(subject: Subject<'_>) -> Option<u64> {
     let manifest = &subject.desired.manifest;
-    let backup = manifest
-        .backup
-        .as_ref()
-        .filter(|_| !manifest.restores_running())?;
+    let backup = manifest.backup.as_ref()?;
     let bytes = volume_bytes(subject).saturating_mul(manifest.volumes.len() as u64);
     // A file system needs about a tenth for itself.
     (bytes - bytes / 10).checked_div(backup.restore_space_factor.unwrap_or(1).into())
@@ -54,20 +57,20 @@ pub(super) enum TopologyError {
     SeparateVoters { component: String },
 }
 
-/// Fails if a component other than the one that clients connect to bootstraps the cluster. Backups
-/// cannot be restored into such a Database.
+/// Fails if a component other than the one that clients connect to bootstraps the cluster, unless
+/// the image restores into a running cluster. The bootstrap member would have to hold the data.
 pub(super) fn check_topology(desired: &Desired) -> Result<(), TopologyError> {
     let data = desired.manifest.bound_component();
     match desired.root(data) {
-        root if root == data => Ok(()),
+        root if root == data || desired.manifest.restores_running() => Ok(()),
         root => Err(TopologyError::SeparateVoters {
             component: root.to_owned(),
         }),
     }
 }
 
-/// Returns the sizes, in bytes, of the newest backup and of the transaction log archived since that
-/// backup.
+/// Returns the sizes, in bytes, of one member's part of the newest backup and of the transaction
+/// log archived since that backup.
 fn restore_bytes(facts: &Facts<'_>, subject: Subject<'_>) -> Option<(u64, u64)> {
     let newest = subject
         .own_backups(facts)
@@ -76,7 +79,8 @@ fn restore_bytes(facts: &Facts<'_>, subject: Subject<'_>) -> Option<(u64, u64)> 
         .find_map(|it| backup_result(it))?;
     let report = log_status::archive_report(subject)
         .filter(|it| it.newest_backup == Some(newest.completion_time.0.as_second()));
-    Some((newest.bytes, report.map_or(0, |it| it.log_bytes)))
+    let bytes = newest.bytes_per_member(spread_over(subject.desired));
+    Some((bytes, report.map_or(0, |it| it.log_bytes)))
 }
 
 /// Whether the log since the last backup would use half of the disk space available for it during a
@@ -98,9 +102,8 @@ pub(super) fn is_restorable(facts: &Facts<'_>, subject: Subject<'_>) -> Result<(
         Some(((backup, log), max)) if backup.saturating_add(log) > max => Err(refuse(
             Reason::NotRestorable,
             format!(
-                "the newest backup is {} MiB{}, which is too large to restore: a restore loads all \
-                 data into one member, and a volume of {} can restore at most {} MiB. Raise \
-                 spec.storage.size",
+                "the newest backup is {} MiB{} for a member that restores it, but a volume of {} \
+                 can restore at most {} MiB. Raise spec.storage.size",
                 backup.saturating_add(log).div_ceil(1 << 20),
                 if log > 0 { " with its log" } else { "" },
                 format_bytes(volume_bytes(subject)),

@@ -229,6 +229,7 @@ fn choice(subject: Subject<'_>, from: &RestoreFrom, volume: Option<Volume>) -> C
         mask: from.mask_statements.clone(),
         position: from.target_position.clone(),
         max_bytes: preflight::max_backup_bytes(subject),
+        spread_over: preflight::spread_over(subject.desired),
         volume,
         ..Choice::default()
     }

@@ -335,6 +335,7 @@ fn track_snapshot(
             consistency: Consistency::Exact,
             position: None,
             log_from: None,
+            restore_space: None,
         });
         return Ok(State::Complete(format!(
             "took a volume snapshot of {} at {}",

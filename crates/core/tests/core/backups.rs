@@ -316,6 +316,19 @@ fn backup_records_the_running_version_and_verification_uses_the_current_size() {
 }
 
 #[test]
+fn verification_omits_a_setting_that_the_class_has_since_denied() {
+    let mut fixture = Fixture::new(json!({
+        "members": 3, "config": {"live-limit": 5, "max-connections": 50},
+        "backup": {"storeName": "vault", "verify": "Weekly"},
+    }));
+    fixture.settle();
+    fixture.world.deny_settings(&["live-*"]);
+    fixture.complete("a", &["a"]);
+    let config = &json!(fixture.temporary_database)["spec"]["config"];
+    assert_eq!(config, &json!({"max-connections": 50}));
+}
+
+#[test]
 fn exceeded_quota_does_not_fail_verification() {
     let mut fixture =
         Fixture::new(json!({"members": 1, "backup": {"storeName": "vault", "verify": "Weekly"}}));

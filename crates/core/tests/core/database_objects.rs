@@ -120,6 +120,15 @@ impl Fixture {
 }
 
 #[test]
+fn a_setting_that_the_class_denies_never_reaches_the_engine() {
+    let mut fixture = Fixture::new();
+    fixture.world.deny_settings(&["ke*"]);
+    let ready = fixture.apply("a", &json!({"config": {"keep": "1min"}}));
+    assert!(ready.contains("spec.settings.deny"), "{ready}");
+    assert!(fixture.topic.is_none());
+}
+
+#[test]
 fn drift_is_reported_and_reverted_only_on_request() {
     let mut fixture = Fixture::new();
     assert_eq!(

@@ -270,6 +270,39 @@ fn separate_voters_are_neither_protected_nor_restored_in_place() {
 }
 
 #[test]
+fn a_running_restore_accepts_separate_voters() {
+    let spec = json!({"components": [{"name": "keeper", "members": 3}], "restoreFrom": from()});
+    let mut fixture = Fixture::of(Shape::Parts, json!({"restorePhase": "running"}), spec);
+    fixture.world.settle();
+    fixture.settle();
+    let Some(Task::Restore(cluster, choice)) = fixture.task() else {
+        panic!("{}", fixture.world.condition("Ready"));
+    };
+    assert_eq!(choice.spread_over, cluster.members.len().try_into().ok());
+    assert!(!format!("{:?}", cluster.members).contains("keeper"));
+}
+
+#[test]
+fn a_running_restore_needs_room_for_each_members_share_of_the_replicas() {
+    let spec = json!({"members": 3, "backup": {"storeName": "vault"}});
+    let mut fixture = Fixture::of(Shape::Leaderless, json!({"restorePhase": "running"}), spec);
+    fixture.settle();
+    fixture.complete("a", &["a"]);
+    for (one_copy, all_copies, protected) in [
+        (2000_u64, 2000_u64, "True"),
+        (1000, 3000, "False NotRestorable: the newest backup is 1000"),
+        (800, 4000, "True"),
+    ] {
+        let space =
+            json!({"unreplicatedBytes": one_copy << 20, "replicatedBytes": all_copies << 20});
+        let status = fixture.backups[0].status.as_mut().unwrap();
+        status.result.as_mut().unwrap().restore_space = serde_json::from_value(space).unwrap();
+        fixture.settle();
+        fixture.assert("Protected", protected);
+    }
+}
+
+#[test]
 fn one_member_cannot_declare_a_running_restore_loaded() {
     let spec = json!({"members": 3, "restoreFrom": from()});
     let mut fixture = Fixture::of(Shape::Leaderless, json!({"restorePhase": "running"}), spec);

@@ -211,7 +211,10 @@ fn the_log_counts_towards_the_size_of_a_restore_without_its_padding() {
     write(&fixture, "11-0");
     round(&fixture, None).unwrap();
     let why = fixture.refusal(json!({"maxBytes": 1000}));
-    assert!(why.contains("has 17 MiB with its log"), "{why}");
+    assert!(
+        why.contains("needs 17 MiB per member with its log"),
+        "{why}"
+    );
     fixture
         .restore(json!({"maxBytes": 1000, "time": before}))
         .unwrap();

@@ -42,7 +42,9 @@ pub(super) fn is_possible(draft: &Draft<'_>) -> Vec<Refusal> {
             "spec.restoreFrom.volumeSnapshotName: the image of class {class} cannot restore \
              volume snapshots"
         )
-    } else if !bootstrap_member::bootstraps(draft, draft.image.manifest.bound_component()) {
+    } else if !draft.image.manifest.restores_running()
+        && !bootstrap_member::bootstraps(draft, draft.image.manifest.bound_component())
+    {
         "spec.restoreFrom: a backup cannot be restored into a Database with these components; \
          remove the separate voters (members that store no data) from spec.components"
             .to_owned()

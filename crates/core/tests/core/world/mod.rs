@@ -354,6 +354,12 @@ impl World {
         pushed
     }
 
+    /// Replaces the class with one that denies the settings that match `patterns`.
+    pub fn deny_settings(&mut self, patterns: &[&str]) {
+        let spec = json!({"versions": [], "settings": {"deny": patterns}});
+        self.class = Some(backlot_api::DatabaseClass::new("acme", from(spec)).into());
+    }
+
     /// Replaces the class's image for the Database's version.
     pub fn publish(&mut self, image: UsableImage) {
         self.images.insert(image.pinned.clone(), image.clone());
