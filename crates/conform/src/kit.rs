@@ -350,7 +350,10 @@ impl Kit {
                 let count = u32::try_from(self.pods().len()).unwrap_or(u32::MAX);
                 let is_settled =
                     is("Ready", "True") && is("Progressing", "False") && is("Degraded", "False");
-                Ok((is_settled && count == members).then_some(()))
+                // The status may predate a fault that a check has just injected.
+                let is_ready = |member: &String| self.world.machine(|it| it.is_ready_now(member));
+                let is_current = || self.members().iter().all(is_ready);
+                Ok((is_settled && count == members && is_current()).then_some(()))
             },
         )
     }

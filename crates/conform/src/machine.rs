@@ -127,6 +127,12 @@ impl Machine {
             .map(|(_, running)| running.address.clone())
     }
 
+    /// Whether a pod passes its readiness probe at this moment.
+    pub fn is_ready_now(&self, pod: &str) -> bool {
+        self.address_of(pod)
+            .is_some_and(|address| self.probe.is_ready(&address))
+    }
+
     /// Returns the host directory of a volume.
     pub fn volume(&self, volume: &str) -> PathBuf {
         self.directories.disk.join(volume)

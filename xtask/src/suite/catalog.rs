@@ -12,8 +12,11 @@ use crate::e2e::{self, Scope};
 
 /// Inputs of every job, as Git pathspecs.
 const BUILD: &str = "*Cargo.toml Cargo.lock rust-toolchain.toml .cargo";
-const PRODUCT: &str = "crates/*/src/* test/testkit/src xtask/src/image standard/sdk images/shared";
-const CONFORMANCE: &str = ":!crates/hub/src images/extra.sh dev/images";
+/// `images/shared` is absent, because an image's links to shared files are hashed by content.
+const PRODUCT: &str = "crates/*/src/* test/testkit/src xtask/src/image standard/sdk";
+const CONFORMANCE: &str = ":!crates/hub/src :!crates/cli/src :!crates/preview/src :!crates/reaper/src \
+                           :!images/*/test/applications* :!images/*/test/configurations.json \
+                           images/extra.sh dev/images";
 const END_TO_END: &str = "deploy dev examples e2e/src e2e/browser e2e/fixtures xtask/src/e2e.rs xtask/src/install* \
                           :!crates/conform/src";
 

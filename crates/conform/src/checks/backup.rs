@@ -77,6 +77,7 @@ pub fn killed(kit: &mut Kit) -> Result<()> {
 }
 
 /// Checks that writes acknowledged before a backup are restored into a Database of another size.
+/// That Database has dedicated voters if the image can restore with them.
 ///
 /// # Errors
 ///
@@ -105,8 +106,10 @@ pub fn under_load(kit: &mut Kit) -> Result<()> {
         outcome.and(written.context("writing test records failed during a backup"))
     })?;
     let size = min_members(&kit.claims);
-    recreate_from_backup(kit, &backup, size)?;
-    verify_restored(kit, size, &password)
+    let voters = super::parts::dedicated_voters(&kit.claims)
+        .filter(|_| kit.claims.manifest.restores_running());
+    recreate_from_backup(kit, &backup, size, voters.as_deref())?;
+    verify_restored(kit, size + u32::from(voters.is_some()), &password)
 }
 
 /// Checks that a truncated or interrupted backup stream never initializes a Database, and that a
@@ -123,7 +126,7 @@ pub fn broken_streams(kit: &mut Kit) -> Result<()> {
         three(&kit.claims).min(super::max_members(&kit.claims)),
         kit.password()?,
     );
-    recreate_from_backup(kit, &backup, size)?;
+    recreate_from_backup(kit, &backup, size, None)?;
     let mover = kit.mover()?;
     let bootstrap_member = mover.member()?;
     send_broken_streams(kit, &*bootstrap_member, &streams)?;
@@ -294,11 +297,14 @@ fn read_all_streams(kit: &Kit, member: &dyn Member) -> Result<Vec<Vec<u8>>> {
     })
 }
 
-/// Deletes the Database and recreates it from the DatabaseBackup named `backup`.
-fn recreate_from_backup(kit: &Kit, backup: &str, members: u32) -> Result<()> {
+/// Deletes the Database and recreates it from the DatabaseBackup named `backup`. The component
+/// `voters` gets one member.
+fn recreate_from_backup(kit: &Kit, backup: &str, members: u32, voters: Option<&str>) -> Result<()> {
     kit.delete()?;
+    let voters = voters.map(|name| json!({"name": name, "members": 1}));
     kit.create_with(&json!({
         "className": NAME, "members": members, "deletionPolicy": "Delete",
+        "components": voters.as_slice(),
         "restoreFrom": {"storeName": STORE, "databaseName": NAME, "backupName": backup},
     }))
 }

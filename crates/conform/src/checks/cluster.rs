@@ -124,7 +124,6 @@ pub fn lost_container(kit: &mut Kit) -> Result<()> {
     let member = kit.last()?;
     kit.hold_down(std::slice::from_ref(&member))?;
     kit.release();
-    std::thread::sleep(Duration::from_secs(2));
     kit.wait_ready(three(&kit.claims))?;
     kit.verify()
 }

@@ -32,6 +32,12 @@ fn is_joined(claims: &Claims, name: &str) -> bool {
         .any(|other| other.joins.as_deref() == Some(name))
 }
 
+/// Returns the name of the optional component whose cluster the data members join, if any.
+pub fn dedicated_voters(claims: &Claims) -> Option<String> {
+    let mut names = optional(claims).into_iter().map(|it| it.name);
+    names.find(|name| is_joined(claims, name))
+}
+
 /// Returns the reason to skip the component check, if any.
 pub fn skip_reason(claims: &Claims) -> Option<&'static str> {
     super::no_workload(claims).or_else(|| {
@@ -74,7 +80,6 @@ pub fn join_serve_and_leave(kit: &mut Kit) -> Result<()> {
             .last()
             .with_context(|| format!("component {component} has no members"))?;
         kit.kill(member)?;
-        std::thread::sleep(std::time::Duration::from_secs(2));
         kit.wait_ready(all).with_context(|| {
             format!("the Database did not become ready after member {member} was killed")
         })?;

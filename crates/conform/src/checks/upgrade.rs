@@ -39,6 +39,12 @@ pub fn keeps_the_data(kit: &mut Kit) -> Result<()> {
         Ok(advance(kit)?.then_some(()))
     })?;
     kit.wait_ready(members)?;
+    let specs = kit.pods().into_iter().filter_map(|pod| pod.spec);
+    let mut images = specs.flat_map(|it| it.containers).filter_map(|it| it.image);
+    ensure!(
+        !images.any(|image| image.starts_with(PREVIOUS_IMAGE)),
+        "the status reports a complete upgrade, but a member still runs the previous image"
+    );
     kit.write_more()?;
 
     kit.delete_pods(&kit.members(), None)?;
