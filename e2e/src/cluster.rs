@@ -83,6 +83,23 @@ impl Fixture {
             Some([old, new]) => (build(old)?, build(new)?),
             None => (self.image(class)?, build("rebuild")?),
         };
+        let old = json!({"version": "old", "image": old, "deprecated": true});
+        self.create_class(class, &[old, json!({"version": "new", "image": new})])
+    }
+
+    /// Creates a DatabaseClass with one row of an image's version table, and returns its name. The
+    /// class is deleted with the namespace.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the image cannot be built or loaded, or the class cannot be created.
+    pub fn class_with_version(&self, profile: &Profile, version: &str) -> Result<String> {
+        let image = self.image(&format!("{}@{version}", profile.class))?;
+        let row = json!({"version": version, "image": image});
+        self.create_class(&profile.class, &[row])
+    }
+
+    fn create_class(&self, class: &str, versions: &[serde_json::Value]) -> Result<String> {
         let namespace = self
             .kubectl
             .get("namespace", &self.kubectl.namespace)?
@@ -96,7 +113,7 @@ impl Fixture {
         let object = json!({
             "apiVersion": "backlot.dev/v1beta1", "kind": "DatabaseClass",
             "metadata": {"name": name, "ownerReferences": [owner]},
-            "spec": {"versions": [{"version": "old", "image": old, "deprecated": true}, {"version": "new", "image": new}]},
+            "spec": {"versions": versions},
         });
         self.kubectl.apply(&object.to_string())?;
         Ok(name)

@@ -1,5 +1,5 @@
 //! A Database serves the user's own RSA certificate with an intermediate CA, loads a renewed one,
-//! and keeps serving when the Secret receives an unusable one.
+//! keeps serving when the Secret receives an unusable one, and changes to another CA.
 
 use std::fs;
 use std::process::Command;
@@ -34,11 +34,7 @@ fn own_certificate_is_served_renewed_and_validated() -> Result<()> {
         database.wait_ready(profile.members)?;
         database.start_client(&fixture.image("client")?)?;
         database.write(1, 10)?;
-        let entry = r#"go-template={{index .data "ca.crt" | base64decode}}"#;
-        let trusted = fixture
-            .kubectl
-            .run(&["get", "secret", database.binding(), "-o", entry])?;
-        ensure!(trusted == authority.read("root.crt")?, "unexpected CA");
+        ensure!(authority.is_only_ca_of(&database)?, "unexpected CA");
 
         let expiry = || anyhow::Ok(database.get()?["status"]["tls"]["notAfter"].clone());
         let first = expiry()?;
@@ -54,7 +50,17 @@ fn own_certificate_is_served_renewed_and_validated() -> Result<()> {
             Ok(conditions.contains("lacks these DNS names").then_some(()))
         })?;
         database.write(11, 20)?;
-        database.verify(1, 20)?;
+
+        database.edit(&json!({"tls": {"rotation": {"overlap": "20s"}}}))?;
+        let successor = Authority::new()?;
+        successor.issue(&database, &names, 5)?;
+        wait_for("the end of the CA rotation", LIMIT, || {
+            Ok(successor.is_only_ca_of(&database)?.then_some(()))
+        })?;
+        database.wait_ready(profile.members)?;
+        database.refresh_binding()?;
+        database.write(21, 30)?;
+        database.verify(1, 30)?;
         fixture.clean_up()?;
     }
     Ok(())
@@ -95,6 +101,13 @@ impl Authority {
             },
         });
         database.kubectl.apply(&secret.to_string()).map(drop)
+    }
+
+    /// Whether the Database's binding contains this root CA and no other.
+    fn is_only_ca_of(&self, database: &Database) -> Result<bool> {
+        let entry = r#"go-template={{index .data "ca.crt" | base64decode}}"#;
+        let get = ["get", "secret", database.binding(), "-o", entry];
+        Ok(database.kubectl.run(&get)? == self.read("root.crt")?)
     }
 
     fn openssl(&self, arguments: &str) -> Result<()> {

@@ -25,3 +25,18 @@ pub(super) fn digests(paths: &Paths) -> BTreeMap<String, String> {
         .filter_map(read)
         .collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unreadable_file_is_listed_and_the_kubelets_directories_are_not() {
+        let root = tempfile::tempdir().unwrap();
+        let paths = Paths::below(root.path().to_owned());
+        let folder = paths.at(layout::FILES_DIR);
+        fs::create_dir_all(folder.join("..data")).unwrap();
+        std::os::unix::fs::symlink("..data/ca.crt", folder.join("ca.crt")).unwrap();
+        assert!(digests(&paths).keys().eq(["ca.crt"]));
+    }
+}
