@@ -6,6 +6,7 @@ import re
 from base64 import b64encode
 from collections import defaultdict
 from contextlib import suppress
+from functools import cache
 from hashlib import sha256
 from time import monotonic
 
@@ -13,6 +14,7 @@ import bcrypt
 import cql
 import jmx
 import keyspaces
+from cassandra.encoder import cql_quote
 from cql import quote
 from sdk import done, env, later, request, secret
 
@@ -32,10 +34,20 @@ def salt(role, password):
     return f"$2a$10${text}.."
 
 
+@cache
+def password_hash(role, password):
+    return bcrypt.hashpw(password.encode()[:72], salt(role, password).encode()).decode()
+
+
 def password_clause(role, password):
     """Statements contain only the hash, because Cassandra can log them."""
-    hashed = bcrypt.hashpw(password.encode()[:72], salt(role, password).encode())
-    return f"HASHED PASSWORD = '{hashed.decode()}'"
+    return f"HASHED PASSWORD = '{password_hash(role, password)}'"
+
+
+def record_statement(role, password):
+    """Returns the statement that records a hash for passwords.py. Run it before ALTER ROLE."""
+    values = ", ".join(map(cql_quote, ("password", role, password_hash(role, password))))
+    return f"INSERT INTO {cql.KEYSPACE}.state (kind, key, value) VALUES ({values})"
 
 
 def has_password(row, password):
@@ -57,6 +69,8 @@ def rotate_secret():
         done()
     roles, changed = stored_roles(), False
     for name in env["DB_PARAM_NAMES"].split():
+        if name == "app":
+            cql.run(record_statement(name, secret(name)))
         # An administrator may have dropped the role.
         if name in roles and not has_password(roles[name], secret(name)):
             cql.run(f"ALTER ROLE {name} WITH {password_clause(name, secret(name))}")
@@ -134,6 +148,8 @@ def statements(account, grants, roles, permissions):
         row = kept.get(name)
         is_current = row and row.can_login == bool(password)
         if not is_current or password and not has_password(row, password):
+            if password:
+                yield record_statement(name, password)
             login = f"true AND {password_clause(name, password)}" if password else "false"
             verb = "ALTER ROLE" if row else "CREATE ROLE IF NOT EXISTS"
             yield f"{verb} {quote(name)} WITH LOGIN = {login}"
@@ -196,6 +212,8 @@ def reconcile(check_view):
             except cql.Rejected as error:
                 refused.setdefault(name, f"a role or grant cannot be applied yet: {error}")
         if grants is None and name not in refused:
+            for login in role_names(name)[1:]:
+                cql.delete_state("password", login)
             cql.delete_state("account", name)
     return changed, refused
 

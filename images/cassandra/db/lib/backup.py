@@ -209,6 +209,7 @@ def read_rows(session, statement, first, last):
 
 
 def write_table(session, keyspace, table, first, last):
+    """Returns whether the token range has rows with only a primary key."""
     query = "SELECT * FROM system_schema.columns WHERE keyspace_name = %s AND table_name = %s"
     columns = sorted(cql.run(query, keyspace, table), key=lambda it: it.position)
     partition = [it.column_name for it in columns if it.kind == "partition_key"]
@@ -226,7 +227,7 @@ def write_table(session, keyspace, table, first, last):
     statement = prepare(session, f"SELECT {', '.join(selectors)} FROM {source}")
     statement.consistency_level = majority(keyspace)
     write("table", keyspace, table, keys)
-    previous = None
+    previous, has_key_only_rows = None, False
     for row in read_rows(session, statement, first, last):
         key, values, static, regular = row[: len(keys)], iter(row[len(keys) :]), [], []
         now = int(time())
@@ -236,19 +237,32 @@ def write_table(session, keyspace, table, first, last):
             write("row", key[: len(partition)], static)
         if None not in key:  # otherwise the partition has only static columns
             write("row", key, regular)
+            has_key_only_rows |= not regular
         previous = key[: len(partition)]
+    return has_key_only_rows
 
 
 def write_share(share, shares):
-    session = raw_session()
+    session, key_only_tables = raw_session(), []
     first, last = (MIN_TOKEN + (MAX_TOKEN - MIN_TOKEN) * it // shares for it in (share, share + 1))
     query = "SELECT table_name FROM system_schema.tables WHERE keyspace_name = %s"
     for keyspace in user_keyspaces():
         for (table,) in cql.run(query, keyspace):
             try:
-                write_table(session, keyspace, table, first, last)
+                if write_table(session, keyspace, table, first, last):
+                    key_only_tables.append(f"{keyspace}.{table}")
             except cql.ERRORS as error:
                 fail(30, "BackupFailed", f"table {keyspace}.{table} cannot be read: {error}")
+    cql.set_state("backupKeysOnly", str(share), " ".join(key_only_tables))
+
+
+def warn_about_key_only_rows():
+    """Other members may have read the shares, so their findings are in the table `state`."""
+    if tables := set(" ".join(cql.state("backupKeysOnly").values()).split()):
+        warn(
+            "Expired rows can reappear after a restore, because backups lack the TTL of rows that "
+            f"have only a primary key. These tables have such rows: {', '.join(sorted(tables))}"
+        )
 
 
 def warn_about_triggers():
@@ -266,7 +280,7 @@ def backup():
     part, share = env["DB_PARAM_PART"], int(env.get("DB_PARAM_SHARE", 0))
     shares = min(64, int(env.get("DB_PARAM_SHARES") or env.get("DB_PARAM_MEMBERS") or 1))
     cql.session()
-    cql.wait_for_schema_agreement(150)  # a member that was down pulls the schema once a minute
+    cql.wait_for_schema_agreement(150)  # a member that was down can take a minute to catch up
     version = env.get("DB_PARAM_SET") or jmx.read("SchemaVersion")
 
     def check_schema():
@@ -276,11 +290,13 @@ def backup():
     check_schema()
     if part == "commit":
         warn_about_triggers()  # in the last part, because a later call would clear the warning
+        warn_about_key_only_rows()
         done(output={"position": f"schema {version}"})
     write("header", FORMAT, version, shares, share if part == "share" else None)
     if part == "share":
         write_share(share, shares)
     else:
+        cql.run(f"DELETE FROM {cql.KEYSPACE}.state WHERE kind = 'backupKeysOnly'")
         write_schema()
     check_schema()
     write("end", digest.hexdigest())

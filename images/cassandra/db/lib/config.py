@@ -215,6 +215,7 @@ def render():
     ]
     if heap < 1024:  # typical of tests, which also need a short ring delay
         java += [*SMALL_JVM, "-Dcassandra.ring_delay_ms=15000"]
+        java += ["-Dcassandra.gossip_settle_min_wait_ms=1000"]  # a join waits three times
     if not any(it["state"] in ("joined", "leaving") for it in peers):
         java += ["-Dcassandra.skip_wait_for_gossip_to_settle=0"]
     files = [
@@ -223,7 +224,10 @@ def render():
         {"path": "/run/db/jolokia.properties", "content": JOLOKIA},
     ]
     argv = ["/db/lib/start", *JAVA, *java, SERVER]
-    done(output={"argv": argv, "env": {"DB_SECRETS": env["DB_SECRETS"]}, "files": files})
+    # For the maintenance process, which needs to know only whether the client port accepts TLS.
+    variables = {"DB_SECRETS": env["DB_SECRETS"], "DB_SELF_ADDRESS": address}
+    variables["DB_TLS"] = "Allowed" if tls.ENABLED else "Disabled"
+    done(output={"argv": argv, "env": variables, "files": files})
 
 
 def reconfigure():

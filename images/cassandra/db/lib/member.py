@@ -85,7 +85,7 @@ def prepare():
     wait_for_room(DATA)
     if not is_used and env["DB_FOUNDED"] != "true":
         holds("fresh", "the bootstrap did not finish")
-    if os.path.exists(HOST):
+    if os.path.exists(HOST) and not relocation.is_displaced():
         with open(HOST, encoding="utf-8") as file:
             host = file.read().strip()
         others = remote_host_ids()
@@ -126,6 +126,7 @@ def initialize(server):
         password = accounts.password_clause(role, secret(role))
         options = f"LOGIN = true AND SUPERUSER = {role != 'app'} AND {password}"
         session.execute(f"CREATE ROLE {role} WITH {options}")
+    session.execute(accounts.record_statement("app", secret("app")))
     session.execute("GRANT ALL ON KEYSPACE app TO app")
     # The creator of a keyspace gets all permissions on it.
     session.execute("GRANT CREATE ON ALL KEYSPACES TO app")

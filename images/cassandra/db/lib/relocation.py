@@ -7,9 +7,10 @@ Kubernetes cluster has the same key and host ID, so it would take over the origi
 import os
 from contextlib import suppress
 
-from sdk import later, members, refuse
+from sdk import env, later, members, refuse
 
 ADDRESSES, PEER_PORT = "/data/member-addresses", 7000
+OWN_ADDRESS = "/data/own-address"
 TLS_ALERT = b"\x15"
 PROBED_MEMBERS = 8  # at 2 seconds each, within the deadline of `prepare`
 
@@ -18,19 +19,28 @@ def current_addresses():
     return {it["address"] for it in members() if it["address"]}
 
 
-def stored_addresses():
-    with suppress(FileNotFoundError), open(ADDRESSES, encoding="ascii") as file:
+def stored_addresses(path=ADDRESSES):
+    with suppress(FileNotFoundError), open(path, encoding="ascii") as file:
         return set(file.read().split())
     return set()
 
 
 def record_addresses():
     """Does nothing on a full volume."""
+    own = set(env["DB_SELF_ADDRESS"].split())
     with suppress(OSError):
-        if stored_addresses() != current_addresses():
-            with open(f"{ADDRESSES}.new", "w", encoding="ascii") as file:
-                file.write(" ".join(current_addresses()))
-            os.rename(file.name, ADDRESSES)
+        for path, addresses in (ADDRESSES, current_addresses()), (OWN_ADDRESS, own):
+            if stored_addresses(path) != addresses:
+                with open(f"{path}.new", "w", encoding="ascii") as file:
+                    file.write(" ".join(addresses))
+                os.rename(file.name, path)
+
+
+def is_displaced():
+    """Whether another member has the address at which this one last served. Cassandra lists peers
+    by address, so the ring then lacks this member until it starts, although it was not removed."""
+    others = {it["address"] for it in members() if it["id"] != env["DB_SELF_ID"]}
+    return bool(others & stored_addresses(OWN_ADDRESS))
 
 
 def is_other_protocol(address):
