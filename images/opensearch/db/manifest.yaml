@@ -67,7 +67,7 @@ poll: {seconds: 20} # Each poll starts Python and opens TLS connections.
 backup:
   methods:
     - {name: documents, consistency: perShard, containsSecrets: false,
-       excludes: system indices and lifecycle policies}
+       excludes: "system indices, unreadable indices and lifecycle policies"}
 verbs: {found: {engine: running, timeoutSeconds: 300, long: true}}  # it loads a backup
 links:
   instead:

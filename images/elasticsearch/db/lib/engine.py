@@ -25,8 +25,7 @@ INTERNAL_INDICES = (
     r"|\.ds-((ilm|\.slm|\.watcher)-history-\d+|\.kibana-event-log-ds"
     r"|\.logs-(deprecation\.elasticsearch|elasticsearch\.deprecation)-default)-[0-9.]{10}-\d+"
 )
-# Kibana creates such data streams, for example for value lists. They cannot be restored, but must
-# not make every backup fail.
+# Kibana creates such data streams, for example for value lists.
 UNFLAGGED_SYSTEM_INDICES = r"\.ds-\..*"
 REFRESH_SEEDS = True  # all masters that a node knew at startup may have been replaced
 CAN_RESTORE_DATA_STREAMS = False

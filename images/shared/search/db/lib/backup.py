@@ -15,7 +15,8 @@ import sys
 import threading
 import time
 from base64 import b64encode
-from contextlib import closing, contextmanager, suppress
+from collections import defaultdict
+from contextlib import ExitStack, closing, contextmanager, suppress
 from hashlib import sha256
 from http.client import HTTPConnection, HTTPException
 from urllib.parse import quote
@@ -23,7 +24,7 @@ from urllib.parse import quote
 sys.path.insert(0, "/db/lib")
 import engine
 from member import CHOSEN, COPIES, Busy, Denied, Refused, as_admin, dial
-from sdk import done, env, fail, later, pending, run
+from sdk import done, env, fail, later, pending, run, warn
 
 HEAD = b'["documents", "%s", 1]\n' % engine.NAME.encode()
 RECEIVING, RECEIVED, PIECES = "/data/restore.new", "/data/restore.whole", "/data/restore"
@@ -86,11 +87,16 @@ def line(*record):
     return json.dumps(record).encode() + b"\n"
 
 
+def data_streams(metadata):
+    return metadata.get("data_stream", {}).get("data_stream", {}).values()
+
+
 def list_indices():
-    """Returns the cluster metadata, the indices to back up, those that opt out, and the system
-    indices that are excluded although they can contain user data."""
+    """Returns the cluster metadata, the indices to back up, and the indices and data streams that
+    are omitted although they can contain user data, grouped by a description of the reason."""
     fields = "state system routing_num_shards settings.index.uuid settings.index.mode"
     fields += " settings.index.blocks mappings.*._source mappings.*._meta.backup"
+    fields += " settings.index.mapping.source"
     fields = [f"metadata.indices.*.{field}" for field in fields.split()]
     fields = ",".join([*fields, "blocks.global,metadata.stored_scripts,metadata.data_stream"])
     state = call_json(
@@ -99,18 +105,20 @@ def list_indices():
     if "1" in state.get("blocks", {}).get("global", {}):  # indices would be missing
         raise Busy("the cluster state has not been recovered from disk yet")
     metadata = {"indices": {}, **state.get("metadata", {})}
-    names, skipped, excluded = [], [], []
+    names, omitted = [], defaultdict(set)
+    streams = data_streams(metadata)
+    stream_of = {it["index_name"]: stream["name"] for stream in streams for it in stream["indices"]}
     for name, index in sorted(metadata["indices"].items()):
         index["mapping"] = next(iter(index.get("mappings", {}).values()), {})
         if re.fullmatch(engine.INTERNAL_INDICES, name):
             continue
-        if index.get("system") or re.fullmatch(engine.UNFLAGGED_SYSTEM_INDICES, name):
-            excluded.append(name)
-        elif index["mapping"].get("_meta", {}).get("backup") is False:
-            skipped.append(name)
+        if name in stream_of and not engine.CAN_RESTORE_DATA_STREAMS:
+            omitted["data streams"].add(stream_of[name])
+        elif reason := omission_reason(name, index):
+            omitted[reason].add(name)
         else:
             names.append(name)
-    return metadata, names, skipped, excluded
+    return metadata, names, omitted
 
 
 def reject_index(name, why):
@@ -118,18 +126,28 @@ def reject_index(name, why):
     fail(22, "IndexUnfit", f"index {name} cannot be backed up because it {why}; {hint}")
 
 
-def check(name, index):
+def has_block(index, kind):
+    return index["settings"]["index"].get("blocks", {}).get(kind) == "true"
+
+
+def omission_reason(name, index):
+    """Each reason becomes one warning, and the agent keeps at most eight."""
     source, settings = index["mapping"].get("_source", {}), index["settings"]["index"]
+    mode = settings.get("mapping", {}).get("source", {}).get("mode", source.get("mode", ""))
+    has_source = source.get("enabled") is not False and mode.lower() != "disabled"
+    if index.get("system") or re.fullmatch(engine.UNFLAGGED_SYSTEM_INDICES, name):
+        return "system indices"
+    if index["mapping"].get("_meta", {}).get("backup") is False:
+        return "indices that set _meta.backup to false"
     if index["state"] != "open":
-        reject_index(name, "is closed")
-    if "true" in (settings.get("blocks", {}).get(kind) for kind in ("read", "metadata")):
-        reject_index(name, "has a read or metadata block")
-    if source.get("enabled") is False or source.get("includes") or source.get("excludes"):
-        reject_index(name, "does not store the complete _source")
+        return "closed indices"
+    if has_block(index, "read") or has_block(index, "metadata"):
+        return "indices with a read or metadata block"
+    if not has_source or source.get("includes") or source.get("excludes"):
+        return "indices without a complete _source"
     if settings.get("mode") == "time_series":
-        reject_index(name, "uses index.mode time_series")
-    if "stream" in index and not engine.CAN_RESTORE_DATA_STREAMS:
-        reject_index(name, "is part of a data stream, which this engine cannot restore")
+        return "time series indices"
+    return None
 
 
 @contextmanager
@@ -206,18 +224,30 @@ def documents(name, search, settings):
         raise Refused(f"index {name} returned {left} fewer documents than its document count")
 
 
-def lines(metadata, names):
+def read_aliases(metadata, names):
+    """Returns a consistent view, or an alias that moves could end up with two write indices."""
+    if not any(has_block(it, "metadata") for it in metadata["indices"].values()):
+        return json.loads(exchange("GET", "/_alias?expand_wildcards=all"))
+    # One metadata block fails every request with a wildcard.
+    first, second = {}, {}
+    for aliases in first, second:
+        for name in names:
+            aliases |= json.loads(exchange("GET", f"{url(name)}/_alias", ignored="index_not_found"))
+    if first != second:
+        later("an alias was changed during the backup; the backup will be retried")
+    return first
+
+
+def lines(metadata, names, omitted):
+    """Yields the backup. Adds the indices that disappear before their turn to `omitted`."""
     streams = set()
-    for stream in metadata.get("data_stream", {}).get("data_stream", {}).values():
+    for stream in data_streams(metadata):
         parts = [it["index_name"] for it in stream["indices"] if it["index_name"] in names]
         for before, name in zip(["", *parts], parts):
             place = [stream["name"], stream["timestamp_field"], before]
             metadata["indices"][name]["stream"] = place
             streams.add(stream["name"])
-    for name in names:
-        check(name, metadata["indices"][name])
-    # Read all aliases at once, or an alias that moves could end up with two write indices.
-    aliases = json.loads(exchange("GET", "/_alias?expand_wildcards=all"))
+    aliases = read_aliases(metadata, names)
     scripts = {name: {"script": it} for name, it in metadata.get("stored_scripts", {}).items()}
     defined = {"scripts": scripts}
     for kind in DEFINITIONS[1:]:
@@ -235,7 +265,14 @@ def lines(metadata, names):
     settings = {}
     for name in names:
         known = metadata["indices"][name]
-        with point_in_time(name) as search:
+        with ExitStack() as stack:
+            try:
+                search = stack.enter_context(point_in_time(name))
+            except Refused as error:
+                if not re.search("index_(not_found|closed)_exception", str(error)):
+                    raise
+                omitted["indices that were deleted or closed while it ran"].add(name)
+                continue
             # Read the mapping after opening the point in time, so that it covers all fields.
             index = json.loads(exchange("GET", f"{url(name)}?flat_settings=true")).get(name)
             if not index or index["settings"]["index.uuid"] != known["settings"]["index"]["uuid"]:
@@ -260,21 +297,17 @@ def is_delayed(key):
 
 
 def backup():
-    metadata, names, skipped, excluded = list_indices()
-    total = sha256()
-    with open(1, "wb", 1 << 16, closefd=False) as out, closing(lines(metadata, names)) as made:
-        for one in made:
+    metadata, names, omitted = list_indices()
+    total, records = sha256(), lines(metadata, names, omitted)
+    with open(1, "wb", 1 << 16, closefd=False) as out, closing(records):
+        for one in records:
             total.update(one)
             out.write(one)
         out.write(line("end", total.hexdigest(), None))
-    warnings = [
-        f"index {name} was skipped because its mapping sets _meta.backup to false"
-        for name in skipped
-    ]
-    if excluded:
-        warnings.insert(0, f"the backup does not contain the system indices {', '.join(excluded)}")
-    position = f"{len(names)} indices, {len(skipped) + len(excluded)} skipped"
-    done(output={"position": position}, warnings=warnings)
+    for reason, group in sorted(omitted.items()):
+        warn(f"the backup does not contain these {reason}: {', '.join(sorted(group))}")
+    skipped = set().union(*omitted.values())
+    done(output={"position": f"{len(set(names) - skipped)} indices, {len(skipped)} skipped"})
 
 
 def flush(folder):
@@ -470,14 +503,14 @@ def load():
 
 
 def verify():
-    metadata, names, *_ = list_indices()
+    metadata, names, omitted = list_indices()
     if REJECTED in names:
         why = (
             "some documents could not be restored because they were rejected by their index "
             f"mapping; find them in index {REJECTED}"
         )
         fail(30, "DocumentsRejected", why)
-    for _ in lines(metadata, names):
+    for _ in lines(metadata, names, omitted):
         pass
     done()
 
