@@ -171,6 +171,24 @@ spec:
                     description: Position of the backup in the engine's log. The format depends on the engine.
                     nullable: true
                     type: string
+                  restoreSpace:
+                    description: Disk space that a restore needs, if the image reports it.
+                    nullable: true
+                    properties:
+                      replicatedBytes:
+                        description: Size of all replicas together, in bytes.
+                        format: int64
+                        minimum: 0.0
+                        type: integer
+                      unreplicatedBytes:
+                        description: Size of one copy of the data, in bytes.
+                        format: int64
+                        minimum: 0.0
+                        type: integer
+                    required:
+                    - replicatedBytes
+                    - unreplicatedBytes
+                    type: object
                   snapshot:
                     default: ''
                     description: Short ID of the restic snapshot, or the name of the VolumeSnapshot.
