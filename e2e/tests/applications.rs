@@ -75,7 +75,7 @@ fn restore(database: &Database, image: &str) -> Result<()> {
     let backup = database.profile.backup.as_ref();
     if backup.is_some_and(|it| it.restore_needs_client_restart) {
         database.order("restore", &json!({"restore": parameters}))?;
-        database.wait_complete("restore")?;
+        kubectl.wait_complete("databaseoperation", "restore", LIMIT)?;
         database.wait_ready(database.profile.members)?;
         stop(database)?;
         start(database, image)?;

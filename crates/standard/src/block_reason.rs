@@ -44,6 +44,9 @@ pub enum BlockReason {
     ElectionStateLost,
     /// The engine has removed this member, and its data must not be reused.
     RetiredMember,
+    /// The engine cannot start, because it attributes this pod's IP address to another member. The
+    /// operator replaces the pod.
+    AddressConflict,
     /// The engine exits or times out at every start.
     StartFailed,
     /// A verb of the image failed during the start. The agent retries.

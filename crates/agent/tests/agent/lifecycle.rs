@@ -255,6 +255,16 @@ fn a_new_member_clones_until_it_is_done_and_starts() {
 }
 
 #[test]
+fn prepare_can_request_a_new_address() {
+    let mut member = TestMember::usual();
+    let result = r#"{"retry": {"afterSeconds": 1, "need": "newAddress"}}"#;
+    member.behave("prepare", &format!("echo '{result}' >$DB_RESULT; exit 11"));
+    member.start();
+    member.send_view(&view(1, false));
+    member.wait_blocked("AddressConflict");
+}
+
+#[test]
 fn post_start_is_repeated_until_done_and_shown_meanwhile() {
     let mut member = TestMember::new(&["render", "prepare", "found", "health", "post-start"]);
     member.behave(

@@ -178,7 +178,7 @@ fn serve_without(kit: &mut Kit, victim: &str) -> Result<()> {
 }
 
 /// Checks recovery after all members fail at once: first with new IP addresses, then with each
-/// other's addresses.
+/// other's addresses. Finally, two members swap addresses while the others keep running.
 ///
 /// # Errors
 ///
@@ -191,6 +191,12 @@ pub fn swapped_addresses(kit: &mut Kit) -> Result<()> {
         "the database did not become ready after its members restarted with new IP addresses",
     )?;
     kit.verify()?;
+    swap_addresses(kit, &members)?;
+    swap_addresses(kit, &members[..2]).context("only two members were restarted")
+}
+
+/// Replaces the pods of `members`, and gives each the address of the next one.
+fn swap_addresses(kit: &Kit, members: &[String]) -> Result<()> {
     {
         let mut cluster = kit.world.cluster();
         // Block scheduling until the old pods have released their addresses.
@@ -204,7 +210,7 @@ pub fn swapped_addresses(kit: &mut Kit) -> Result<()> {
             machine.requested_addresses.insert(member.clone(), address);
         }
     }
-    let deleted = kit.delete_pods(&members, Some(0));
+    let deleted = kit.delete_pods(members, Some(0));
     kit.world.cluster().faults.scheduling = false;
     deleted?;
     kit.wait_ready(three(&kit.claims))

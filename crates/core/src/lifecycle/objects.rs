@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use backlot_api::Reason;
 use backlot_api::database::{ChangeKind, DeletionPolicy, GroupStatus, MemberRecord, Revision};
 use backlot_api::{Shared, labels};
+use backlot_standard::block_reason::BlockReason;
 use backlot_standard::request::MemberState;
 use k8s_openapi::api::core::v1::{Pod, Secret};
 use kube::ResourceExt;
@@ -30,6 +31,10 @@ use crate::records::ledger::Ledger;
 use crate::records::link_record::LinkRecord;
 use crate::records::{origin, staging};
 use crate::security::credentials::{self, Record};
+
+/// Minimum age of a pod that is replaced for its IP address. The conflict often ends by itself, and
+/// the network plugin may assign the same address again.
+const ADDRESS_CONFLICT_GRACE_SECONDS: i64 = 60;
 
 /// Reconciles the cluster Secret: creates it once, adds keys for new members, and restores it after
 /// a deletion. The Secret is never regenerated while data exists.
@@ -360,6 +365,11 @@ fn pod(group: &Group<'_>, next: &GroupStatus, member: &MemberRecord, plan: &mut 
             target: Target::of(Kind::Pod, pod),
             why: "the pod never started and the operator's configuration has changed",
         });
+    } else if needs_new_address(group, pod) && may_delete_pod {
+        plan.writes.push(Write::Delete {
+            target: Target::of(Kind::Pod, pod),
+            why: "the engine cannot start with this IP address; the member's volume is kept",
+        });
     } else if group.has_lost_node(name) == Some(true) {
         // `change::replacing` reports the lost node.
     } else if let Some(why) = pods::persistent_startup_problem(pod, group.snapshot.now) {
@@ -376,6 +386,17 @@ fn pod(group: &Group<'_>, next: &GroupStatus, member: &MemberRecord, plan: &mut 
             ),
         ));
     }
+}
+
+/// Whether a member's engine is stopped because of this pod's IP address (SPEC.md §5.1, `prepare`).
+fn needs_new_address(group: &Group<'_>, pod: &Pod) -> bool {
+    let status = group.status(&pod.name_any());
+    let status = status.filter(|it| pods::address(pod) == Some(&it.address));
+    let blocked = status.and_then(|it| it.blocked.as_ref());
+    blocked.is_some_and(|it| it.reason == BlockReason::AddressConflict)
+        && pod.creation_timestamp().is_some_and(|created| {
+            group.snapshot.now.as_second() - created.0.as_second() >= ADDRESS_CONFLICT_GRACE_SECONDS
+        })
 }
 
 /// Deletes a member's pod so that it is recreated with a new revision.

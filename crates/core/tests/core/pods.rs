@@ -3,7 +3,7 @@
 use backlot_api::Reason;
 use backlot_core::database::reconcile;
 use backlot_core::lifecycle::validate;
-use backlot_core::planning::plan::{stuck, working};
+use backlot_core::planning::plan::{Write, stuck, working};
 use kube::ResourceExt;
 use serde_json::{Value, json};
 
@@ -44,6 +44,29 @@ fn stuck_terminating_pod_is_reported_with_its_node_and_remedy() {
              delete its Node object, or taint it node.kubernetes.io/out-of-service"
         )
     );
+}
+
+#[test]
+fn pod_with_a_conflicting_address_is_replaced_at_most_once_a_minute() {
+    let mut world = World::ready(Shape::Leaderless, json!({"members": 3}));
+    change_pod(&mut world, "orders-1", |pod| {
+        pod["metadata"]["creationTimestamp"] = json!("2026-01-01T01:00:00Z");
+        pod["status"]["podIP"] = json!("10.9.0.1");
+    });
+    let is_replaced = |reason: &str, address: &str, now: &str| {
+        let mut snapshot = world.snapshot();
+        snapshot.now = format!("2026-01-01T{now}Z").parse().unwrap();
+        let status = crate::conditions::report(&mut snapshot, "orders-1");
+        status.blocked = crate::world::from(json!({"reason": reason, "message": ""}));
+        status.address = address.into();
+        let plan = reconcile::plan(&snapshot, &validate::validate(&snapshot));
+        let mut writes = plan.writes.iter();
+        writes.any(|it| matches!(it, Write::Delete { .. }))
+    };
+    assert!(is_replaced("AddressConflict", "10.9.0.1", "01:01:00"));
+    assert!(!is_replaced("AddressConflict", "10.9.0.1", "01:00:59"));
+    assert!(!is_replaced("AddressConflict", "10.9.0.2", "01:01:00"));
+    assert!(!is_replaced("VerbFailed", "10.9.0.1", "01:01:00"));
 }
 
 #[test]

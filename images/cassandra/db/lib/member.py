@@ -91,6 +91,7 @@ def prepare():
         others = remote_host_ids()
         if others and host not in others:
             holds("retired", f"this volume's host ID {host} was removed from the ring")
+    relocation.refuse_conflicting_address()
     holds("existing")
 
 

@@ -11,6 +11,7 @@ from sdk import env, later, members, refuse
 
 ADDRESSES, PEER_PORT = "/data/member-addresses", 7000
 OWN_ADDRESS = "/data/own-address"
+START_ATTEMPTED = "/run/db/start-attempted"
 TLS_ALERT = b"\x15"
 PROBED_MEMBERS = 8  # at 2 seconds each, within the deadline of `prepare`
 
@@ -41,6 +42,18 @@ def is_displaced():
     by address, so the ring then lacks this member until it starts, although it was not removed."""
     others = {it["address"] for it in members() if it["id"] != env["DB_SELF_ID"]}
     return bool(others & stored_addresses(OWN_ADDRESS))
+
+
+def refuse_conflicting_address():
+    """Requests a new pod if a start has failed at another member's former address.
+
+    Cassandra exits while the ring attributes its address to another host ID, so two members that
+    swap addresses never start. The others cannot be queried, because a login needs a quorum."""
+    address = env["DB_SELF_ADDRESS"]
+    is_inherited = address in stored_addresses() - stored_addresses(OWN_ADDRESS)
+    if is_inherited and os.path.exists(START_ATTEMPTED):
+        reason = f"Cassandra did not start at {address}, the former address of another member"
+        later(reason, need="newAddress")
 
 
 def is_other_protocol(address):

@@ -7,9 +7,11 @@ use backlot_member::config::{self, Values};
 use backlot_member::election::order_at_start;
 use backlot_member::last_good::LastGood;
 use backlot_member::volume::Volume;
+use backlot_standard::block_reason::BlockReason;
 use backlot_standard::log_event::LogEvent;
 use backlot_standard::request::CallReason;
-use backlot_standard::result::{DataState, Exit, PrepareOutput, RenderOutput};
+use backlot_standard::result::{DataState, Exit, PrepareOutput, RenderOutput, RetryNeed};
+use backlot_standard::status::Blocked;
 use backlot_standard::verb::{Lane, Verb};
 use tokio::time::timeout;
 
@@ -68,9 +70,14 @@ impl Runtime {
                     self.start_reason(),
                 ))
                 .await;
+            let need = outcome.result.retry.as_ref().map(|retry| retry.need);
             match outcome.output::<PrepareOutput>() {
                 Ok(output) => Ok(output.state),
-                Err(error) => Err(error),
+                Err(error) if need == Some(RetryNeed::NewAddress) => Err(Blocked {
+                    reason: BlockReason::AddressConflict.to_string(),
+                    message: error.to_string(),
+                }),
+                Err(error) => Err(verb_failed(Verb::Prepare, &error)),
             }
         } else if self.state.borrow().history.started {
             Ok(DataState::Existing)
@@ -85,7 +92,7 @@ impl Runtime {
             // Clone again, even if the data was cloned from the current leader.
             self.record_clone_term(None).await;
         }
-        self.finish_step(Verb::Prepare, state.map(Some));
+        self.finish_step(state.map(Some));
     }
 
     /// Whether to stop retrying engine starts because the data is corrupt. Always false for a
@@ -130,7 +137,7 @@ impl Runtime {
                 self.mark(STARTED).await;
                 // Earlier crashes are no evidence against the new copy.
                 self.update(|state| state.engine.corrupt_starts = 0);
-                self.finish_step(Verb::Clone, Ok(Some(DataState::Existing)));
+                self.finish_step(Ok(Some(DataState::Existing)));
             }
             Exit::Pending | Exit::Later | Exit::Busy => {
                 let seconds = outcome
@@ -154,7 +161,7 @@ impl Runtime {
             | Exit::Unsafe
             | Exit::Conflict
             | Exit::Failed
-            | Exit::Unknown => self.finish_step(Verb::Clone, Err(outcome.error())),
+            | Exit::Unknown => self.finish_step(Err(verb_failed(Verb::Clone, &outcome.error()))),
         }
     }
 
@@ -175,7 +182,7 @@ impl Runtime {
     }
 
     /// Records the result of a step that precedes the engine's start.
-    fn finish_step(&self, verb: Verb, result: Result<Option<DataState>, CallError>) {
+    fn finish_step(&self, result: Result<Option<DataState>, Blocked>) {
         self.update(|state| {
             state.engine.preparing = false;
             match result {
@@ -185,8 +192,8 @@ impl Runtime {
                     state.reset_backoff();
                     state.unblock();
                 }
-                Err(error) => {
-                    state.blocked = Some(verb_failed(verb, &error));
+                Err(blocked) => {
+                    state.blocked = Some(blocked);
                     state.back_off();
                 }
             }
