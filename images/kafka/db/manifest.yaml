@@ -152,8 +152,6 @@ config:
     description: "Replicas that must have a write with acks=all. Topics can set a lower value."}
   default.replication.factor: {type: native, default: "3, or the number of brokers if smaller",
     description: "Replication factor of a topic that is created without one."}
-  connections.max.reauth.ms: {type: integer, default: 3600000,
-    description: "Time after which a connection must reauthenticate or is closed."}
   sasl.server.max.receive.size: {type: integer, default: 4096,
     description: "Largest request that an unauthenticated connection can send, in bytes."}
   replica.selector.class: {type: native, default: reads from the leader,
