@@ -48,6 +48,8 @@ accounts:
     - {kind: database, access: [Read, Write, Own], workload: workload,
        description: "All collections in the database. Write can modify documents. Own can also
          manage indexes and drop collections or the database"}
+    - {kind: cluster, access: [Own],
+       description: "See and kill all operations, and set cluster parameters. The name is ignored"}
 refusals:
   authorization: [not authorized]
   certificate: [certificate verify failed]

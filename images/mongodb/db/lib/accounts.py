@@ -18,6 +18,10 @@ RIGHTS = {
     "Write": ("read", ("insert", "remove", "update")),
     "Own": ("readWrite", ("bypassDocumentValidation", "collMod", "dropDatabase", "validate")),
 }
+# Stands for the cluster where a database name is expected. It is not a valid name.
+CLUSTER = "$cluster"
+# Avoids `clusterAdmin`, which can change members and undo the settings that Backlot manages.
+ADMIN_ACTIONS = ("getClusterParameter", "killAnySession", "killop", "setClusterParameter")
 
 
 def desired_accounts(unmanaged_users):
@@ -33,7 +37,11 @@ def desired_accounts(unmanaged_users):
             )
             continue
         roles, actions = accounts[name] = set(), set()
-        for access, _, database in (it.split(":", 2) for it in grants):
+        for access, kind, database in (it.split(":", 2) for it in grants):
+            if kind == "cluster":
+                roles.add(("clusterMonitor", "admin"))
+                actions |= {(it, CLUSTER) for it in ADMIN_ACTIONS}
+                continue
             if database in ("admin", "config", "local"):
                 refused[name] = (
                     f"cannot grant access to the system database {database}. Remove the grant"
@@ -44,18 +52,23 @@ def desired_accounts(unmanaged_users):
     return accounts, refused
 
 
+def resource(name):
+    return {"cluster": True} if name == CLUSTER else {"db": name, "collection": ""}
+
+
 def role_grants(role):
     """Returns a role's grants in the format of `desired_accounts`. An action on anything other than
-    a whole database never matches a desired action."""
+    the cluster or a whole database never matches a desired action."""
     actions = set()
     for it in role["privileges"]:
-        on = it["resource"]["db"] if it["resource"].get("collection") == "" else None
+        name = it["resource"].get("db", CLUSTER)
+        on = name if it["resource"] == resource(name) else None
         actions |= {(action, on) for action in it["actions"]}
     return {(it["role"], it["db"]) for it in role["roles"]}, actions
 
 
 def definition(roles, actions):
-    privileges = [{"resource": {"db": on, "collection": ""}, "actions": [it]} for it, on in actions]
+    privileges = [{"resource": resource(on), "actions": [it]} for it, on in actions]
     return {"roles": [{"role": it, "db": on} for it, on in roles], "privileges": privileges}
 
 
