@@ -7,7 +7,7 @@ default in place of a malformed value. This module reports both.
 import re
 
 from member import OUTSIDE_HEAP, minimum_memory
-from sdk import fail, memory, settings, warn
+from sdk import env, fail, memory, settings, warn
 
 # Properties without the prefix `zookeeper.`, which zoo.cfg cannot set.
 JAVA_PROPERTY = r"logLevel|jute\.maxbuffer|znode\.container\..*|(leader|follower)\.nodelay"
@@ -129,11 +129,19 @@ def heap_options(requested):
     return [f"-Xmx{heap >> 10}k", *small]
 
 
+def default_log_limit_kb():
+    """Returns the amount of log after which a snapshot is taken. A purge keeps all logs since the
+    third-newest snapshot, so with ZooKeeper's 4 GiB they would fill a small volume."""
+    volume_kb = int(env["DB_VOLUME_BYTES_DATA"] or 0) >> 10
+    return min(volume_kb // 10, 4 << 20) or 4 << 20
+
+
 def render():
     """Returns the Java options and the lines of zoo.cfg."""
     given = settings(typed=False)
     java, lines = heap_options(given.pop("heap")), []
     given = {key: validate(key, value) for key, value in given.items() if value is not None}
+    given.setdefault("snapSizeLimitInKb", default_log_limit_kb())
     check_session_timeouts(given)
     check_commands(given)
     for key, value in given.items():
