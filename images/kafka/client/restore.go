@@ -26,6 +26,7 @@ const flushBytes = 900 << 10
 // flushes the records before they are acknowledged.
 var loadingConfigs = map[string]string{
 	"cleanup.policy": "delete", "retention.ms": "-1", "retention.bytes": "-1",
+	"compression.type":                "producer",
 	"flush.messages":                  "1",
 	"max.message.bytes":               strconv.Itoa(math.MaxInt32),
 	"message.timestamp.type":          "CreateTime",

@@ -6,9 +6,11 @@ through Connect's REST API."""
 import json
 import re
 import subprocess
+from base64 import b64encode
 from contextlib import closing, suppress
 from http.client import HTTPConnection, HTTPException
 from pathlib import Path
+from secrets import token_hex
 from threading import Thread
 from time import monotonic, sleep
 
@@ -21,6 +23,8 @@ IDENTITY, OFFSETS = Path("/run/db/mirror.pem"), Path("/run/db/mirror.offsets")
 PROPERTIES = Path("/run/db/mirror.properties")
 CONNECT = "org.apache.kafka.connect"
 REST_ADDRESS = "127.0.0.1:8083"
+# The API reveals the link's password, and `kubectl port-forward` can reach the loopback address.
+REST_USERS, REST_PASSWORD = Path("/run/db/mirror.users"), token_hex()
 RESTART_SECONDS, START_SECONDS = 20, 120
 
 
@@ -67,6 +71,9 @@ def settings(own, name, heap, excluded):
         },
         "listeners": f"http://{REST_ADDRESS}",
         "admin.listeners": "",
+        "rest.extension.classes": (
+            f"{CONNECT}.rest.basic.auth.extension.BasicAuthSecurityRestExtension"
+        ),
         "offset.storage.file.filename": OFFSETS,
         "offset.flush.interval.ms": 200,  # a switchover waits for this, and for one poll
         "plugin.discovery": "service_load",
@@ -110,7 +117,8 @@ def call(method, path, body=None, seconds=1):
     """Calls the REST API of Kafka Connect."""
     with closing(HTTPConnection(REST_ADDRESS, timeout=seconds)) as connection:
         try:
-            headers = {"Content-Type": "application/json"}
+            login = b64encode(f"backlot:{REST_PASSWORD}".encode()).decode()
+            headers = {"Content-Type": "application/json", "Authorization": f"Basic {login}"}
             connection.request(method, path, body and json.dumps(body), headers)
             response = connection.getresponse()
             content = response.read().decode()
@@ -184,11 +192,13 @@ class Maker:
         self.save_offsets(own)
         worker, records, groups = settings(own, name, self.heap, excluded)
         PROPERTIES.write_text("".join(f"{key}={it}\n" for key, it in worker.items()), "utf-8")
+        REST_USERS.write_text(f"backlot={REST_PASSWORD}\n", "utf-8")
         OFFSETS.unlink(missing_ok=True)
         command = ["java", *self.java, f"-Dbacklot.journal={own.journal}"]
         command += ["-Dlog4j2.configurationFile=/db/lib/mirror-log.properties", "-Xss512k"]
         command += ["-XX:-UsePerfData", "-XX:+ExitOnOutOfMemoryError", "-Djava.io.tmpdir=/run/db"]
         command += ["-Dsun.net.inetaddr.ttl=10", "-Dsun.net.inetaddr.negative.ttl=0"]
+        command += ["-Djava.security.auth.login.config=/db/lib/mirror-jaas.conf"]
         command += ["-cp", "/opt/backlot/mirror/*", f"{CONNECT}.cli.ConnectStandalone", PROPERTIES]
         self.process = subprocess.Popen(command)
         self.task, self.started = task, monotonic()
