@@ -20,8 +20,10 @@ RIGHTS = {
 }
 # Stands for the cluster where a database name is expected. It is not a valid name.
 CLUSTER = "$cluster"
-# Avoids `clusterAdmin`, which can change members and undo the settings that Backlot manages.
-ADMIN_ACTIONS = ("getClusterParameter", "killAnySession", "killop", "setClusterParameter")
+# Avoids `clusterAdmin`, which can change members, and `clusterMonitor`, which can read the oplog.
+ADMIN_ACTIONS = """
+    getClusterParameter inprog killAnySession killop listDatabases replSetGetStatus serverStatus
+    setClusterParameter top""".split()
 
 
 def desired_accounts(unmanaged_users):
@@ -39,7 +41,6 @@ def desired_accounts(unmanaged_users):
         roles, actions = accounts[name] = set(), set()
         for access, kind, database in (it.split(":", 2) for it in grants):
             if kind == "cluster":
-                roles.add(("clusterMonitor", "admin"))
                 actions |= {(it, CLUSTER) for it in ADMIN_ACTIONS}
                 continue
             if database in ("admin", "config", "local"):

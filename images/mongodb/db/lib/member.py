@@ -31,12 +31,13 @@ def prepare():
 def live():
     """Returns the settings that apply without a restart. The oplog defaults to 5% of the volume."""
     values, volume = settings("live"), int(env["DB_VOLUME_BYTES_DATA"] or 0) >> 20
-    if values[OPLOG_SIZE] and 0 < volume < 2 * values[OPLOG_SIZE]:
+    size = values[OPLOG_SIZE] or max(990, volume // 20)
+    if 0 < volume < 2 * size:
         warn(
-            f"{OPLOG_SIZE} is more than half of the volume, so the oplog can fill the volume and "
-            "stop the member. Lower the setting or increase spec.storage.size"
+            f"{OPLOG_SIZE} is {size}, more than half of the volume, so the oplog can fill the "
+            "volume and stop the member. Increase spec.storage.size"
         )
-    return {**values, OPLOG_SIZE: values[OPLOG_SIZE] or max(990, volume // 20)}
+    return {**values, OPLOG_SIZE: size}
 
 
 def defaults(limit):
