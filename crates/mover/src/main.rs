@@ -106,7 +106,8 @@ fn run_job() -> Result<Outcome> {
 fn main() -> ExitCode {
     tracing_subscriber::fmt()
         .json()
-        .with_env_filter("warn,backlot_mover=info")
+        // The image has no time zone data. jiff would warn about that with every timestamp.
+        .with_env_filter("warn,jiff=error,backlot_mover=info")
         .init();
     let outcome = run_job().unwrap_or_else(|error| Outcome::Failed(format_error(&error)));
     let outcome_json = serde_json::to_string(&outcome).unwrap_or_default();

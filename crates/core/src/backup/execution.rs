@@ -118,8 +118,8 @@ pub(super) fn advance(facts: &Facts<'_>, subject: Subject<'_>, step: &mut Step) 
         )),
         Some(JobState::Running) => State::Open(
             Reason::Running,
-            "the backup pod is running; if the BackupStore is unreachable, the pod retries \
-             for several minutes"
+            "the backup pod is running; if the BackupStore is unreachable or a member \
+             restarts, the pod retries and logs the cause"
                 .to_owned(),
         ),
         Some(JobState::Waiting(_)) | None => {
