@@ -113,7 +113,7 @@ config:
   net_ticktime: {type: integer, default: 20,
     description: Seconds after which an unresponsive member is considered down.}
   plugins: {type: string, default: "rabbitmq_mqtt,rabbitmq_stomp,rabbitmq_stream",
-    description: Comma-separated plugins to enable in addition to management and Prometheus.}
+    description: "Comma-separated plugins. Management, Prometheus and stream are always enabled."}
   raft.wal_max_size_bytes: {type: native, default: "a sixteenth of the memory, at most 512MiB",
     description: "Size of the quorum queue write-ahead log (WAL), which is also held in memory."}
   vm_memory_high_watermark.relative: {type: native, apply: live, default: "0.6", example: "0.5",

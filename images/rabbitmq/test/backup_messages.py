@@ -2,6 +2,7 @@
 
 import glob
 import gzip
+import hashlib
 import os
 import random
 import subprocess
@@ -12,15 +13,18 @@ import time
 sys.path.insert(0, "/db/lib")
 os.environ.update(DB_TLS="Required", DB_SECRETS="/run/db/secrets")
 import batches
-import broker
 import queue_files
 
 VHOST, COUNT = "messages", 60
 BUSY = {"busy-classic": "classic", "busy-quorum": "quorum", "busy-stream": "stream"}
 FULL = {"x-max-length": COUNT - 5, "x-overflow": "reject-publish"}
 LONG_NAME = "\u00e9" * 126  # 252 bytes
-# The entries of each stream: a compressed batch (z), a message (m) or a stored offset (o).
-STREAMS = {"mixed-\u00e9": "zmzzomomzo", "compressed": "zz", "tracking": "o"}
+# The entries of each stream: a compressed batch (z), an AMQP message (m), bytes that are not
+# AMQP (r) or a stored offset (o).
+STREAMS = {"mixed-\u00e9": "zmrzzomromzo", "compressed": "zz", "tracking": "o"}
+RAW_ENTRY, SMALL_ENTRY = b"\0\0\0\2{}", b"\0\0\0\6\0\x53\x75\xa0\1x"
+CAPPED = {"x-max-length-bytes": 500000, "x-stream-max-segment-size-bytes": 50000}
+DIGESTS = "/run/db/stream-digests.json"
 HELD, DEAD_COUNT = 'held "\u00e9\\', 40
 BOUNDS = "/run/db/busy-bounds.json"
 # The members, starting with the local one.
@@ -101,7 +105,6 @@ def batch_of(number):
 
 
 def stream_client(name):
-    broker.allow_internal_user(VHOST)
     return batches.StreamClient({"vhost": VHOST, "name": name}, HOSTS[0])
 
 
@@ -113,19 +116,45 @@ def fill_streams(channel):
             for number, kind in enumerate(entries):
                 if kind == "z":
                     stream.publish(batch_of(number))
+                elif kind == "r":
+                    stream.publish(RAW_ENTRY)
                 elif kind == "m":
                     channel.basic_publish("", name, body_of(number))
                 else:
                     stream.run(stream.client.store_offset(stream.name, "reader", number))
                     time.sleep(0.3)  # Otherwise the offset shares a chunk with the next message.
+    channel.queue_declare("capped", durable=True, arguments={"x-queue-type": "stream", **CAPPED})
+    with stream_client("capped") as stream:
+        stream.publish(SMALL_ENTRY * 20000)
+    channel.queue_declare("filtered", durable=True, arguments={"x-queue-type": "stream"})
+    channel.basic_publish("", "filtered", bytes(3 << 20))  # exceeds the default frame size
+    for number, value in enumerate("aba"):
+        properties = pika.BasicProperties(headers={"x-stream-filter-value": value})
+        channel.basic_publish("", "filtered", body_of(number), properties)
+    with open(DIGESTS, "w") as file:
+        json.dump(stream_digests(), file)
 
 
-def verify_streams():
-    for name, entries in STREAMS.items():
-        kinds = [(number, kind) for number, kind in enumerate(entries) if kind != "o"]
-        expected = [batch_of(number) if kind == "z" else None for number, kind in kinds]
+def stream_digests():
+    counts = {name: len(it) - it.count("o") + 2 * it.count("z") for name, it in STREAMS.items()}
+    digests = {}
+    for name, count in (counts | {"capped": 20000, "filtered": 4}).items():
         with stream_client(name) as stream:
-            assert [it[2] for it in stream.read(0, 99)] == expected, name
+            chunks = list(stream.read(end=1 << 60))
+        assert sum(it.num_records for it in chunks) == count, name
+        digests[name] = hashlib.sha256(b"".join(it.data for it in chunks)).hexdigest()
+    return digests
+
+
+def verify_streams(channel):
+    with open(DIGESTS) as file:
+        assert stream_digests() == json.load(file)
+    channel.basic_qos(prefetch_count=9)
+    arguments = {"x-stream-offset": "first", "x-stream-filter": "b"}
+    for _, _, body in channel.consume("filtered", arguments=arguments, inactivity_timeout=30):
+        assert body is not None, "the filter value is lost"
+        if body == body_of(1):
+            break
 
 
 def fill_held_queues(channel):
@@ -191,6 +220,7 @@ def back_up_and_restore():
         fill(connect(host), local_queues(position))
     arguments = {"x-queue-type": "quorum", "x-single-active-consumer": True, "x-max-length": COUNT}
     fill(connect(HOSTS[-1]), {"replicated": arguments})
+    fill_streams(connect())
     # A consumer holds unacknowledged messages during the backup.
     holder = connect(HOSTS[-1])
     holder.basic_qos(prefetch_count=20)
@@ -206,7 +236,6 @@ def back_up_and_restore():
     for number in range(2):
         holder.basic_publish("", "dropping", body_of(number), PERSISTENT)
         holder.basic_get("dropping")
-    fill_streams(connect())
     fill_held_queues(holder.connection.channel())
     loads = [Load(name, HOSTS[-1]) for name in BUSY]
     for load in loads:
@@ -266,5 +295,5 @@ def verify_restored():
         assert delivery.routing_key == "delay", delivery
         assert properties.headers["x-backlot-exchange"] == "amq.topic", properties
     verify_held_queues(channel)
-    verify_streams()
+    verify_streams(channel)
     api("DELETE", f"vhosts/{VHOST}")

@@ -7,7 +7,6 @@ import os
 import re
 
 import broker
-import limits
 import sdk
 from broker import api, get, put
 from sdk import done, env, later
@@ -124,7 +123,6 @@ def account():
     accounts = [it for it in sdk.request().get("accounts", []) if not it.get("drop")]
     users = {user["name"]: user for user in get("users")}
     is_repaired = repair_built_in_users(users)
-    limits.revert(users.values())
     managed = {name for name, user in users.items() if TAG in user["tags"]}
     if accounts or managed:
         claim_generation()

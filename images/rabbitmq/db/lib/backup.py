@@ -1,21 +1,16 @@
 """The verb `backup`: definitions, messages of streams, and files of queues (ADR 56)."""
 
-import contextlib
 import hashlib
-import itertools
 import json
 import sys
 import time
 
 import accounts
-import amqp
 import broker
 import frames
-import limits
 import queue_files
-from batches import StreamClient
+from batches import FRAME_BYTES, StreamClient, entries_of
 from broker import api, describe
-from messages import RawMessage, connect, consume
 from sdk import done, later, warn
 
 # Global parameters that describe the source cluster.
@@ -29,15 +24,6 @@ SECTIONS = (
 REGISTRATION_SECONDS = 4
 # Exchanges of plugins that store messages outside queues.
 STORING_EXCHANGES = "x-delayed-message", "x-recent-history", "x-lvc"
-# Warnings about the entries of streams that a backup lacks.
-TRACKING_OMITTED = (
-    "The backup lacks the consumer offsets or deduplication state stored in {}. After a restore, "
-    "consumers start at their initial position."
-)
-BATCHES_OMITTED = (
-    "The backup lacks compressed messages or stored offsets of {}. To include compressed messages, "
-    "add rabbitmq_stream to the setting plugins."
-)
 
 
 class Output:
@@ -74,7 +60,6 @@ def export_definitions():
     definitions = {section: exported.get(section, []) for section in SECTIONS}
     managed = {it["name"] for it in definitions["users"] if accounts.TAG in it["tags"]}
     generated = managed | {*broker.BUILT_IN_USERS, broker.RECORD_PREFIX + accounts.GENERATION}
-    generated |= set(limits.records(definitions["users"]))
     for section, field, excluded in (
         ("users", "name", generated),
         ("permissions", "user", managed | {broker.INTERNAL_USER}),
@@ -104,97 +89,49 @@ def export_definitions():
     }
 
 
-def read_stream(connection, stream, start):
-    """Yields messages from the offset `start`, until none arrives for five seconds."""
-    with connection.channel() as channel:
-        for message in consume(channel, stream["name"], 200, 5, {"x-stream-offset": start}):
-            if message is None:
-                return
-            yield message
-
-
-def offset_of(message):
-    return RawMessage(message.raw).offset()
-
-
-def write_batches(output, client, stream, start, end):
-    """Writes the messages in a range of offsets that AMQP skipped, and returns their number."""
-    total = 0
-    for offset, count, batch in client.read(start, end):
-        if not batch:
-            later(f"reading {describe(stream)} stalled at offset {offset}")
-        frames.write(output, frames.BATCH, batch)
-        total += count
-    return total
-
-
-def write_messages(output, connection, stream):
-    """Writes the messages that AMQP delivers, and yields each range of offsets that it skips."""
+def write_stream(output, stream):
+    """Writes every message that the stream had at the call. Returns whether offsets have gaps."""
     _, writer = broker.stream_status(stream)
     position, end = max(writer["first_offset"], 0), writer["offset"] + 1
     if position >= end:
-        return
+        return False
     if writer["committed_offset"] < 0:
         later(f"{describe(stream)} is waiting for a majority of its replicas")
-    output.write_json(frames.STREAM, {"vhost": stream["vhost"], "name": stream["name"]})
-    with contextlib.closing(read_stream(connection, stream, "first")) as messages:
-        for message in messages:
-            if (offset := offset_of(message)) > position:
-                yield position, offset
-            frames.write(output, frames.PROPERTIES, message.raw)
-            frames.write(output, frames.BODY, bytes(message.body or b""))
-            if (position := offset + 1) >= end:
-                return
-    yield position, end
-
-
-def write_stream(output, connection, stream):
-    """Writes every message that the stream had at the call. Returns a warning, or None."""
-    warning, has_plugin = None, broker.is_listening(5551) or broker.is_listening(5552)
-    with StreamClient(stream, broker.host_name(stream["leader"])) as client:
-        for start, end in write_messages(output, connection, stream):
-            if not has_plugin:
-                warning = BATCHES_OMITTED
-            elif write_batches(output, client, stream, start, end) < end - start:
-                warning = TRACKING_OMITTED
-    if warning == BATCHES_OMITTED:  # A timeout must not be mistaken for skipped entries.
-        with contextlib.closing(read_stream(connection, stream, start)) as messages:
-            if next(map(offset_of, messages), end) < end:
-                later(f"reading {describe(stream)} stalled at offset {start}")
-    return warning
-
-
-def connect_despite_limit(vhost, host):
-    """The list of connections lags, and another client can connect first, so this retries."""
-    for extra in 0, 1, 2, 4, 8:
-        try:
-            with limits.more_connections(vhost, extra) if extra else contextlib.nullcontext():
-                return connect(vhost, host)
-        except amqp.NotAllowed as error:
-            if "connection limit" not in str(error):
-                raise
-            refusal = error
-            time.sleep(min(extra, 2))
-    later(f"cannot connect to {host}. Raise max-connections or connection_max. {refusal}")
+    pending, has_gaps = bytearray(), False
+    with StreamClient(stream, broker.host_name(writer["node"])) as client:
+        for chunk in client.read(end):
+            offset = chunk.chunk_first_offset
+            if not pending:  # the first chunk
+                names = {"vhost": stream["vhost"], "name": stream["name"]}
+                output.write_json(frames.STREAM, {**names, "first_offset": offset})
+            has_gaps |= offset > position
+            position = offset + chunk.num_records
+            for _, entry in entries_of(chunk.data[: chunk.data_length]):
+                if len(pending) >= FRAME_BYTES:
+                    frames.write(output, frames.BATCH, pending)
+                    pending.clear()
+                pending += entry
+    if pending:
+        frames.write(output, frames.BATCH, pending)
+    return has_gaps or position < end
 
 
 def write_streams(output, streams):
-    def location(stream):
+    names = []
+    for stream in streams:
         if "leader" not in stream:
             later(f"{describe(stream)} has no leader")
-        return stream["vhost"], broker.host_name(stream["leader"])
-
-    incomplete = {}
-    for (vhost, host), group in itertools.groupby(sorted(streams, key=location), location):
         try:
-            with connect_despite_limit(vhost, host) as connection:
-                for stream in group:
-                    if warning := write_stream(output, connection, stream):
-                        incomplete.setdefault(warning, []).append(describe(stream))
-        except (OSError, amqp.AMQPError) as error:
-            later(f"cannot read the streams in virtual host {vhost} from {host}: {error}")
-    for warning, names in incomplete.items():
-        warn(warning.format(broker.summarize(names)))
+            if write_stream(output, stream):
+                names.append(describe(stream))
+        except OSError as error:
+            later(f"cannot read {describe(stream)}: {error}")
+    if names:
+        warn(
+            "The backup lacks the consumer offsets or deduplication state stored in "
+            f"{broker.summarize(names)}. After a restore, messages have other offsets, and "
+            "consumers start at their initial position."
+        )
 
 
 def replica_indexes(queue):
@@ -294,7 +231,6 @@ def backup():
     if not broker.is_member() or not broker.has_quorum(broker.cluster_nodes()):
         later("this member is not part of a RabbitMQ cluster with a quorum", need="otherMember")
     position = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
-    limits.revert(broker.get("users"))
     definitions, output = export_definitions(), Output()
     exported = {(queue["vhost"], queue["name"]) for queue in definitions["queues"]}
     queues = [it for it in broker.list_queues() if (it["vhost"], it["name"]) in exported]

@@ -1,10 +1,13 @@
-"""Copies the compressed batches (sub-entries) of streams, which AMQP consumers do not receive.
+"""Copies the entries of streams unchanged, through the stream protocol.
 
-Batches stay compressed, so every codec works.
+An entry is one message, which need not be valid AMQP, or a batch of messages with any compression.
 """
 
 import asyncio
 import contextlib
+import dataclasses
+import itertools
+import re
 import ssl
 import struct
 import sys
@@ -15,14 +18,33 @@ import broker
 sys.path.append("/opt/stream-client")
 # The library needs this compiled module only to route messages to super streams.
 sys.modules["mmh3"] = types.ModuleType("mmh3")
-from rstream import OffsetType, schema
+from rstream import OffsetType, connection, constants, schema
 from rstream.client import Client
 from rstream.exceptions import ServerError
 
 # The type and codec, the number of messages, the uncompressed size and the size.
 BATCH_HEADER = struct.Struct(">BHII")
-BATCH_FLAG, CODEC_MASK = 0x80, 0x70
+BATCH_FLAG = 0x80
+FRAME_BYTES = 64 << 10
+PREFETCH_CHUNKS = 8
+# How long to wait for replicas to commit the last entries.
+COMMIT_SECONDS = 5
 TIMEOUT_SECONDS = 120
+connection.CONNECT_TIMEOUT = constants.DEFAULT_REQUEST_TIMEOUT = TIMEOUT_SECONDS
+# AMQP 1.0 encodings: the start of two sections, and the key of an annotation.
+HEADER_SECTION, ANNOTATIONS_SECTION = b"\0\x53\x70", b"\0\x53\x72"
+FILTER_KEY = re.compile(b"\x15x-stream-filter-value(?=[\xa0\xa1\xb0\xb1])")
+
+
+@dataclasses.dataclass
+class PublishEntries(schema.Frame):
+    """The library's frames cannot contain entries that are already encoded."""
+
+    key = constants.Key.Publish
+    data: bytes = dataclasses.field(metadata={"type": constants.T.raw})
+
+
+PublishEntries.prepare()
 
 
 class Name(str):
@@ -32,17 +54,37 @@ class Name(str):
         return len(self.encode())
 
 
-def entries_of(chunk):
-    """Yields each entry's offset, number of messages, and data if it is a compressed batch."""
-    offset, start = chunk.chunk_first_offset, 0
-    for _ in range(chunk.num_entries):
-        if chunk.data[start] & BATCH_FLAG:
-            kind, count, _, size = BATCH_HEADER.unpack_from(chunk.data, start)
+def entries_of(data):
+    """Yields each entry's number of messages, and the entry."""
+    start = 0
+    while start < len(data):
+        if data[start] & BATCH_FLAG:
+            _, count, _, size = BATCH_HEADER.unpack_from(data, start)
             end = start + BATCH_HEADER.size + size
         else:
-            kind, count, end = 0, 1, start + 4 + struct.unpack_from(">I", chunk.data, start)[0]
-        yield offset, count, chunk.data[start:end] if kind & CODEC_MASK else None
-        offset, start = offset + count, end
+            count, end = 1, start + 4 + struct.unpack_from(">I", data, start)[0]
+        yield count, data[start:end]
+        start = end
+
+
+def read_value(data, start):
+    """Returns the content and the end of an AMQP 1.0 string, binary, list or map."""
+    category = int.from_bytes(data[start : start + 1]) >> 4
+    content = start + 1 + {0xA: 1, 0xB: 4, 0xC: 1, 0xD: 4}.get(category, 0)
+    end = content + int.from_bytes(data[start + 1 : content])
+    return data[content:end], end
+
+
+def filter_field(entry):
+    """Returns the encoded filter value of a message that was published through AMQP, or b""."""
+    start = read_value(entry, 7)[1] if entry.startswith(HEADER_SECTION, 4) else 4
+    if entry[0] & BATCH_FLAG or not entry.startswith(ANNOTATIONS_SECTION, start):
+        return b""
+    annotations, _ = read_value(entry, start + len(ANNOTATIONS_SECTION))
+    if not (key := FILTER_KEY.search(annotations)):
+        return b""
+    value, _ = read_value(annotations, key.end())
+    return struct.pack(">h", len(value)) + value if len(value) < 1 << 15 else b""
 
 
 class StreamClient:
@@ -70,6 +112,7 @@ class StreamClient:
     def connect(self):
         if self.client:
             return
+        broker.allow_internal_user(self.vhost)
         tls, user = None, broker.INTERNAL_USER
         if broker.uses_tls():
             tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
@@ -82,30 +125,42 @@ class StreamClient:
         for kind in schema.Deliver, schema.PublishConfirm, schema.PublishError:
             client.add_handler(kind, self.received.put_nowait, name="0")
 
-    def next_chunk(self):
-        """Returns None at the end of the stream, which a timeout could not prove."""
+    async def next_chunk(self):
+        """Returns None at the end of the stream, which a timeout alone could not prove."""
+        await self.client.credit(0, 1)
+        with contextlib.suppress(TimeoutError):
+            return await asyncio.wait_for(self.received.get(), COMMIT_SECONDS)
         # RabbitMQ sends an available chunk before it responds to the next request.
-        self.run(self.client.query_publisher_sequence(self.name, broker.INTERNAL_USER))
+        await self.client.query_publisher_sequence(self.name, broker.INTERNAL_USER)
         return None if self.received.empty() else self.received.get_nowait()
 
-    def read(self, start, end):
-        """Yields the entries of messages in a range of offsets, as `entries_of` does."""
+    def read(self, end):
+        """Yields the chunks of messages up to the offset `end`. A client can read only once."""
         self.connect()
-        first = schema.OffsetSpec.from_params(OffsetType.OFFSET, start)
-        self.run(self.client.subscribe(self.name, 0, first, initial_credit=1))
-        while chunk := self.next_chunk():
-            yield from (entry for entry in entries_of(chunk) if start <= entry[0] < end)
+        first = schema.OffsetSpec.from_params(OffsetType.FIRST, None)
+        self.run(self.client.subscribe(self.name, 0, first, initial_credit=PREFETCH_CHUNKS))
+        while chunk := self.run(self.next_chunk()):
+            yield chunk
             if chunk.chunk_first_offset + chunk.num_records >= end:
                 break
-            self.run(self.client.credit(0, 1))
         self.run(self.client.unsubscribe(0))  # Fails if the stream has stopped meanwhile.
 
-    def publish(self, batch):
+    async def send(self, entries, version):
+        numbered = (number.to_bytes(8) + it for number, it in enumerate(entries, self.published))
+        frame = PublishEntries(struct.pack(">BI", 0, len(entries)) + b"".join(numbered))
+        await self.client.send_frame(frame, version)
+        self.published += len(entries)
+
+    def publish(self, data):
+        """Publishes a sequence of entries, and waits until all are confirmed."""
         self.connect()
-        if not self.published:
+        if not (confirmed := self.published):
             self.run(self.client.declare_publisher(self.name, None, 0))
-        self.published += 1
-        fields = *BATCH_HEADER.unpack_from(batch), batch[BATCH_HEADER.size :]
-        self.run(self.client.send_frame(schema.PublishSubBatching(0, 1, self.published, *fields)))
-        if not isinstance(response := self.run(self.received.get()), schema.PublishConfirm):
-            raise OSError(f"RabbitMQ rejected a compressed batch: {response}")
+        entries = [(filter_field(entry), entry) for _, entry in entries_of(data)]
+        # Only version 2 of the frame has filter values, and only version 1 has batches.
+        for version, group in itertools.groupby(entries, lambda it: 2 if it[0] else 1):
+            self.run(self.send([field + entry for field, entry in group], version))
+        while confirmed < self.published:
+            if not isinstance(response := self.run(self.received.get()), schema.PublishConfirm):
+                raise OSError(f"RabbitMQ rejected messages: {str(response)[:200]}")
+            confirmed += len(response.publishing_ids)

@@ -317,8 +317,10 @@ def labels_of(queue):
 
 def extract_messages(member):
     """Writes the messages of each queue to files. Returns the queues that have messages."""
+    has_other_protocols = queue_files.has_other_protocols(member["path"])
+    flags = {"has_expiration": False, "has_other_protocols": has_other_protocols}
     queues = [
-        {**queue, "path": f"{member['path']}-queue-{number}", "has_expiration": False}
+        {**queue, "path": f"{member['path']}-queue-{number}", **flags}
         for number, queue in enumerate(member["queues"])
     ]
     quorum_queues = [queue for queue in queues if queue["type"] == "quorum"]

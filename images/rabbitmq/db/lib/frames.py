@@ -2,14 +2,16 @@
 
 import struct
 
-HEADER = b"backlot rabbitmq 3\n"
+HEADER = b"backlot rabbitmq 4\n"
+# Format 3 has the uncompressed messages of streams as PROPERTIES and BODY.
+READABLE_HEADERS = HEADER, b"backlot rabbitmq 3\n"
 PREFIX = struct.Struct(">cI")
 MAX_BYTES = 513 << 20  # RabbitMQ's largest message
 
 DEFINITIONS = b"D"  # JSON. Always the first frame.
-STREAM = b"S"  # The name as JSON. The messages of the stream follow.
+STREAM = b"S"  # The name and first offset as JSON. The messages of the stream follow.
 PROPERTIES, BODY = b"P", b"B"  # One message. The route and properties are as RabbitMQ sent them.
-BATCH = b"Z"  # A compressed batch of stream messages, as the stream protocol encodes it.
+BATCH = b"Z"  # Entries of a stream, as the stream protocol encodes them.
 FILE, CONTENT = b"F", b"C"  # A path, and a part of that file. A repeated path replaces the file.
 DIRECTORY = b"I"  # A path.
 MEMBER = b"M"  # JSON with the node that the preceding files are from, and the queues in them.

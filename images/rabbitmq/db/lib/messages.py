@@ -4,7 +4,6 @@ RabbitMQ accepts values that client libraries cannot decode, such as binary corr
 """
 
 import collections
-import logging
 import ssl
 import struct
 
@@ -23,9 +22,6 @@ BUILT_IN_EXCHANGES = b"amq.direct", b"amq.fanout", b"amq.headers", b"amq.match",
 MAX_UNCONFIRMED, MAX_UNCONFIRMED_BYTES = 500, 16 << 20
 # With the unconfirmed messages, this must stay below the default prefetch of quorum queues, 2000.
 MAX_UNREJECTED = 1000
-
-# The library would log every prefetched message that arrives after a stream has been read.
-logging.getLogger("amqp").setLevel(logging.ERROR)
 
 
 def split_short_string(data):
@@ -80,11 +76,11 @@ def connect(vhost, host, plaintext_port=None):
     return connection
 
 
-def consume(channel, name, prefetch, timeout, arguments=None):
+def consume(channel, name, prefetch, timeout):
     """Yields messages, and None whenever none has arrived for `timeout` seconds."""
     received, channel.auto_decode = [], False
     channel.basic_qos(0, prefetch, False)
-    channel.basic_consume(name, callback=received.append, arguments=arguments)
+    channel.basic_consume(name, callback=received.append)
     while True:
         while received:
             message = received.pop(0)
@@ -121,9 +117,6 @@ class RawMessage(amqp.Message):
                 size = 4 + struct.unpack_from(">I", table, 1)[0]
             self.raw_headers[name], table = table[: 1 + size], table[1 + size :]
 
-    def offset(self):
-        return int.from_bytes(self.raw_headers[b"x-stream-offset"][1:], "big")
-
     def string_header(self, name):
         return self.raw_headers[name][5:]
 
@@ -158,6 +151,7 @@ class Publisher:
         # The size of each unconfirmed message, by its sequence number.
         self.unconfirmed, self.unconfirmed_bytes, self.count, self.rejected = {}, 0, 0, 0
         self.unrejected = collections.deque()
+        self.has_replaced_exchange = False
         self.channel.confirm_select()
         self.channel.events["basic_ack"].add(self.confirm)
         self.channel.events["basic_nack"].add(self.reject)
@@ -194,6 +188,7 @@ class Publisher:
             if exchange in BUILT_IN_EXCHANGES or not exchange.startswith(b"amq."):
                 return self.bind(exchange, b"#")
         message.record_exchange()
+        self.has_replaced_exchange = True
         return self.bind(RESTORE_EXCHANGE, b"#")
 
     def publish(self, message):

@@ -30,6 +30,8 @@ DIRECTORIES = {"classic": "msg_stores", "quorum": "quorum"}
 # start of a Raft segment.
 CHUNK_BYTES = 2 << 20
 ATTEMPTS = 100
+# A stored message names its protocol with an Erlang atom. Only a warning depends on these.
+PROTOCOL_TAGS = b"\7mc_amqp", b"\7mc_mqtt"
 # A restart discards non-persistent messages. The other files would indicate a clean shutdown.
 CLASSIC_EXCLUDED = "msg_store_transient", "recovery.dets", "clean.dot", ".ets"
 
@@ -37,6 +39,18 @@ CLASSIC_EXCLUDED = "msg_store_transient", "recovery.dets", "clean.dot", ".ets"
 class Unstable(OSError):
     def __init__(self, path):
         super().__init__(f"{path} changes too quickly to be copied")
+
+
+def has_other_protocols(directory):
+    """Whether the files have AMQP 1.0 or MQTT messages, which may already have been consumed."""
+    for path in list_files(directory):
+        with open(path, "rb") as file:
+            data = b""
+            while chunk := file.read(CHUNK_BYTES):
+                data = data[-len(PROTOCOL_TAGS[0]) :] + chunk
+                if any(tag in data for tag in PROTOCOL_TAGS):
+                    return True
+    return False
 
 
 def release_line(version):

@@ -43,7 +43,7 @@ class Input:
 
     def read_header(self):
         header = sys.stdin.buffer.read(len(frames.HEADER))
-        if header != frames.HEADER:
+        if header not in frames.READABLE_HEADERS:
             if header[:-2] == frames.HEADER[:-2] and header.endswith(b"\n"):
                 message = "This backup has the format of another version of the RabbitMQ image."
                 fail(21, "UnknownFormat", message + " Restore it with the image that created it.")
@@ -214,7 +214,7 @@ def can_dead_letter(queue):
 
 
 def read_messages(queue, key="path"):
-    """Yields messages, and compressed batches as bytes."""
+    """Yields messages, and entries of streams as bytes."""
     with open(queue[key], "rb") as file:
         parts = frames.read(file)
         for kind, data in parts:
@@ -274,6 +274,7 @@ def load_messages(queue, declarations, keep_exchanges):
                 publisher.reject_dead_letters()
             publish_messages(publisher, queue, held)
             publisher.close()
+            queue["has_replaced_exchange"] = publisher.has_replaced_exchange
     except (OSError, amqp.AMQPError) as error:
         hint = "Check the volume's free space and the settings max_message_size and plugins."
         fail(31, "RestoreFailed", f"Cannot load {describe(queue)}. {hint} {error!r}")
@@ -296,6 +297,39 @@ def warn_about_expired(queues):
     present = {(it["vhost"], it["name"]) for it in broker.list_queues()}
     if names := [describe(it) for it in queues if (it["vhost"], it["name"]) not in present]:
         warn(f"Queues expired with their messages during the restore: {broker.summarize(names)}.")
+
+
+def discarded_by_retention(stream):
+    try:
+        with StreamClient(stream, env["DB_SELF_NAME"]) as client:
+            offsets = [chunk.chunk_first_offset for chunk in client.read(end=0)]
+    except OSError as error:
+        fail(31, "RestoreFailed", f"Cannot read the restored {describe(stream)}: {error}")
+    return offsets[0] if offsets else "all"
+
+
+def warn_about_changes(queues):
+    streams = [it for it in queues if it["type"] == "stream"]
+    counts = {describe(it): discarded_by_retention(it) for it in streams}
+    if losses := [f"{count} of {name}" for name, count in counts.items() if count]:
+        warn(f"Retention limits discarded restored messages: {broker.summarize(losses)}.")
+    offsets = {describe(it): it.get("first_offset") for it in streams}
+    if shifts := [f"{offset} of {name}" for name, offset in offsets.items() if offset]:
+        warn(
+            f"These offsets are now offset 0: {broker.summarize(shifts)}. Adjust the offsets that "
+            "consumers have saved."
+        )
+    if names := [describe(it) for it in queues if it["has_replaced_exchange"]]:
+        warn(
+            f"Messages of {broker.summarize(names)} now have the exchange backlot.restore. The "
+            "header x-backlot-exchange has the original one."
+        )
+    if any(it.get("has_other_protocols") for it in queues):
+        warn(
+            "Classic or quorum queues have received AMQP 1.0 or MQTT messages. The restore "
+            "converts these to AMQP 0-9-1, which drops properties such as subject and changes "
+            "numeric IDs to strings. Check that consumers do not depend on them."
+        )
 
 
 def load():
@@ -327,4 +361,5 @@ def load():
         import_section(section, definitions[section])
     load_queues(late, declarations, keep_exchanges=False)
     warn_about_expired(queues)
+    warn_about_changes(queues)
     import_section("parameters", deferred)

@@ -139,7 +139,7 @@ def enabled_plugins(values):
             invalid("plugins", f"lists {name}, but WebSocket listeners are not supported")
         if name == "rabbitmq_trust_store":
             invalid("plugins", f"lists {name}, which rejects TLS clients without a certificate")
-    return sorted({"rabbitmq_management", "rabbitmq_prometheus", *names})
+    return sorted({"rabbitmq_management", "rabbitmq_prometheus", "rabbitmq_stream", *names})
 
 
 def listener_settings(plaintext, tls):
