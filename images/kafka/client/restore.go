@@ -240,8 +240,8 @@ func (l *loader) produce(content []byte) error {
 	if err != nil || partition == nil || record.Offset < partition.sourceEnd {
 		return errCorrupt
 	}
-	// Consumers may lack other codecs, so a partition keeps the first one that it used.
-	if l.codec == 0 && int(codec) < len(codecs) {
+	// A consumer may support only the codecs of the records that it has yet to read.
+	if int(codec) < len(codecs) {
 		if err := l.useCodec(codec); err != nil {
 			return err
 		}

@@ -101,7 +101,7 @@ def restore(retention, keep_expired="false", padding=100000):
 
 
 factor = min(3, len(client.brokers()))
-for name in "t-input", "t-output", "t-old", "t-purged":
+for name in "t-input", "t-output", "t-old", "t-purged", "t-mixed":
     client.create_topic(name, 1, factor, {})
 client.create_topic("t-state", 1, factor, {"cleanup.policy": "compact"})
 writer, long_ago = Producer(MEMBER | {"compression.type": "gzip"}), int(time() - 9 * 86400) * 1000
@@ -112,6 +112,9 @@ for _ in range(20001):
 for key, value, headers in UNUSUAL:
     writer.produce("t-old", value, key, timestamp=long_ago, headers=headers or [])
 assert not writer.flush(120)
+for it, value in (writer, b"compressed" * 100), (Producer(MEMBER), b"plain" * 100):
+    it.produce("t-mixed", value)
+    assert not it.flush(120)
 
 cluster = Cluster({"id": "restores"}, client, Client)
 for name, start in ("t-input", 2), ("t-purged", 20001):
@@ -148,6 +151,9 @@ assert int(read("t-state")[-1].value()) == consumed
 assert [(it.key(), it.value(), it.headers()) for it in read("t-old")] == UNUSUAL
 assert {it.timestamp()[1] for it in read("t-old")} == {long_ago}
 assert cluster.configs(["t-state"])["t-state"] == TEN_DAYS | {"cleanup.policy": "compact"}
+# Each record keeps its codec.
+stored = b"".join(it.read_bytes() for it in Path(DATA, "t-mixed-0").glob("*.log"))
+assert b"plain" * 100 in stored and b"compressed" * 100 not in stored
 
 # Without enough padding, partitions start at zero and the group's offset is translated.
 assert restore({"retention.ms": "86400000"}, padding=1) == ({}, ["t-old"])
