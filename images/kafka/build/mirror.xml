@@ -4,8 +4,6 @@
   <dependencies>
     <dependency><groupId>org.apache.kafka</groupId>
       <artifactId>connect-mirror</artifactId><version>4.3.2</version></dependency>
-    <dependency><groupId>org.apache.kafka</groupId>
-      <artifactId>connect-basic-auth-extension</artifactId><version>4.3.2</version></dependency>
     <dependency><groupId>io.prometheus.jmx</groupId>
       <artifactId>jmx_prometheus_javaagent</artifactId><version>1.0.1</version></dependency>
     <dependency><groupId>org.apache.logging.log4j</groupId>

@@ -6,7 +6,6 @@ through Connect's REST API."""
 import json
 import re
 import subprocess
-from base64 import b64encode
 from contextlib import closing, suppress
 from http.client import HTTPConnection, HTTPException
 from pathlib import Path
@@ -24,7 +23,7 @@ PROPERTIES = Path("/run/db/mirror.properties")
 CONNECT = "org.apache.kafka.connect"
 REST_ADDRESS = "127.0.0.1:8083"
 # The API reveals the link's password, and `kubectl port-forward` can reach the loopback address.
-REST_USERS, REST_PASSWORD = Path("/run/db/mirror.users"), token_hex()
+REST_TOKEN = token_hex()
 RESTART_SECONDS, START_SECONDS = 20, 120
 
 
@@ -71,9 +70,8 @@ def settings(own, name, heap, excluded):
         },
         "listeners": f"http://{REST_ADDRESS}",
         "admin.listeners": "",
-        "rest.extension.classes": (
-            f"{CONNECT}.rest.basic.auth.extension.BasicAuthSecurityRestExtension"
-        ),
+        "rest.extension.classes": "RestToken",
+        "rest.token": REST_TOKEN,
         "offset.storage.file.filename": OFFSETS,
         "offset.flush.interval.ms": 200,  # a switchover waits for this, and for one poll
         "plugin.discovery": "service_load",
@@ -117,8 +115,7 @@ def call(method, path, body=None, seconds=1):
     """Calls the REST API of Kafka Connect."""
     with closing(HTTPConnection(REST_ADDRESS, timeout=seconds)) as connection:
         try:
-            login = b64encode(f"backlot:{REST_PASSWORD}".encode()).decode()
-            headers = {"Content-Type": "application/json", "Authorization": f"Basic {login}"}
+            headers = {"Content-Type": "application/json", "Authorization": f"Bearer {REST_TOKEN}"}
             connection.request(method, path, body and json.dumps(body), headers)
             response = connection.getresponse()
             content = response.read().decode()
@@ -139,6 +136,14 @@ def saved_offsets(own, name):
     ]
 
 
+def require_authentication():
+    """Fails if the REST API accepts anonymous requests. Call it before sending a password."""
+    with closing(HTTPConnection(REST_ADDRESS, timeout=START_SECONDS)) as connection:
+        connection.request("GET", "/connectors")
+        if connection.getresponse().status != 401:
+            raise Refused("Kafka Connect has not loaded the extension that protects its REST API")
+
+
 def create_connectors(process, records, groups, offsets):
     """Starts replication at the given offsets. Kills the process if that fails."""
     deadline, path = monotonic() + START_SECONDS, f"/connectors/{records['name']}"
@@ -148,6 +153,7 @@ def create_connectors(process, records, groups, offsets):
             break
         sleep(0.2)
     try:
+        require_authentication()
         for config in records, groups:
             connector = {"name": config["name"], "config": config, "initial_state": "STOPPED"}
             call("POST", "/connectors", connector, START_SECONDS)
@@ -192,13 +198,11 @@ class Maker:
         self.save_offsets(own)
         worker, records, groups = settings(own, name, self.heap, excluded)
         PROPERTIES.write_text("".join(f"{key}={it}\n" for key, it in worker.items()), "utf-8")
-        REST_USERS.write_text(f"backlot={REST_PASSWORD}\n", "utf-8")
         OFFSETS.unlink(missing_ok=True)
         command = ["java", *self.java, f"-Dbacklot.journal={own.journal}"]
         command += ["-Dlog4j2.configurationFile=/db/lib/mirror-log.properties", "-Xss512k"]
         command += ["-XX:-UsePerfData", "-XX:+ExitOnOutOfMemoryError", "-Djava.io.tmpdir=/run/db"]
         command += ["-Dsun.net.inetaddr.ttl=10", "-Dsun.net.inetaddr.negative.ttl=0"]
-        command += ["-Djava.security.auth.login.config=/db/lib/mirror-jaas.conf"]
         command += ["-cp", "/opt/backlot/mirror/*", f"{CONNECT}.cli.ConnectStandalone", PROPERTIES]
         self.process = subprocess.Popen(command)
         self.task, self.started = task, monotonic()
