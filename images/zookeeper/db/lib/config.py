@@ -129,11 +129,14 @@ def heap_options(requested):
     return [f"-Xmx{heap >> 10}k", *small]
 
 
-def default_log_limit_kb():
-    """Returns the amount of log after which a snapshot is taken. A purge keeps all logs since the
-    third-newest snapshot, so with ZooKeeper's 4 GiB they would fill a small volume."""
+def add_log_defaults(given):
+    """Limits the amount of log between two snapshots. A purge keeps all logs since the third-newest
+    snapshot, so with ZooKeeper's 4 GiB they would fill a small volume."""
     volume_kb = int(env["DB_VOLUME_BYTES_DATA"] or 0) >> 10
-    return min(volume_kb // 10, 4 << 20) or 4 << 20
+    limit_kb = min(volume_kb // 10, 4 << 20) or 4 << 20
+    # Preallocated space counts as log. Near the limit, each transaction would cause a snapshot.
+    preallocated_kb = int(given.setdefault("preAllocSize", min(limit_kb // 8, 64 << 10)))
+    given.setdefault("snapSizeLimitInKb", max(limit_kb, 4 * preallocated_kb))
 
 
 def render():
@@ -141,7 +144,7 @@ def render():
     given = settings(typed=False)
     java, lines = heap_options(given.pop("heap")), []
     given = {key: validate(key, value) for key, value in given.items() if value is not None}
-    given.setdefault("snapSizeLimitInKb", default_log_limit_kb())
+    add_log_defaults(given)
     check_session_timeouts(given)
     check_commands(given)
     for key, value in given.items():
