@@ -2,8 +2,9 @@
 
 from time import monotonic
 
-from member import MAX_PAUSE
 from sdk import env, fail, later
+
+MAX_PAUSE = "backup.maxWritePauseSeconds"  # read by `backup`, not by mongod
 
 
 def oplog_entry_time(client, order):

@@ -2,6 +2,7 @@
 
 import os
 
+from lock_limits import MAX_PAUSE
 from sdk import done, dump, env, holds, memory, settings, warn
 
 VOLUME = "/var/lib/mongodb"
@@ -11,7 +12,6 @@ SET = env["DB_ENGINE_NAME"]
 MODES = {"Allowed": "allowTLS", "Preferred": "preferTLS", "Required": "requireTLS"}
 CACHE_SIZE = "storage.wiredTiger.engineConfig.cacheSizeGB"
 OPLOG_SIZE, OPLOG_HOURS = "replication.oplogSizeMB", "storage.oplogMinRetentionHours"
-MAX_PAUSE = "backup.maxWritePauseSeconds"  # read by `backup`, not by mongod
 
 
 def prepare():
