@@ -11,7 +11,7 @@ from sdk import env, later, members, refuse
 
 ADDRESSES, PEER_PORT = "/data/member-addresses", 7000
 OWN_ADDRESS = "/data/own-address"
-START_ATTEMPTED = "/run/db/start-attempted"
+STARTUP_ERRORS = "/run/db/startup-errors"  # of the last start in this pod; see logback.xml
 TLS_ALERT = b"\x15"
 PROBED_MEMBERS = 8  # at 2 seconds each, within the deadline of `prepare`
 
@@ -40,20 +40,25 @@ def record_addresses():
 def is_displaced():
     """Whether another member has the address at which this one last served. Cassandra lists peers
     by address, so the ring then lacks this member until it starts, although it was not removed."""
-    others = {it["address"] for it in members() if it["id"] != env["DB_SELF_ID"]}
+    from socket import getaddrinfo
+
+    others = set()
+    for member in (it for it in members() if it["id"] != env["DB_SELF_ID"]):
+        others.add(member["address"])
+        with suppress(OSError):  # the address in the request can predate a restart
+            others |= {it[4][0] for it in getaddrinfo(member["name"], PEER_PORT)}
     return bool(others & stored_addresses(OWN_ADDRESS))
 
 
 def refuse_conflicting_address():
-    """Requests a new pod if a start has failed at another member's former address.
+    """Requests a new pod if the last start failed because of this pod's address.
 
     Cassandra exits while the ring attributes its address to another host ID, so two members that
     swap addresses never start. The others cannot be queried, because a login needs a quorum."""
-    address = env["DB_SELF_ADDRESS"]
-    is_inherited = address in stored_addresses() - stored_addresses(OWN_ADDRESS)
-    if is_inherited and os.path.exists(START_ATTEMPTED):
-        reason = f"Cassandra did not start at {address}, the former address of another member"
-        later(reason, need="newAddress")
+    with suppress(FileNotFoundError), open(STARTUP_ERRORS, "rb") as file:
+        if b"already exists, cancelling join" in file.read():
+            reason = f"the ring attributes the address {env['DB_SELF_ADDRESS']} to another member"
+            later(reason, need="newAddress")
 
 
 def is_other_protocol(address):
