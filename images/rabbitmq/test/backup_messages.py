@@ -26,6 +26,7 @@ RAW_ENTRY, SMALL_ENTRY = b"\0\0\0\2{}", b"\0\0\0\6\0\x53\x75\xa0\1x"
 CAPPED = {"x-max-length-bytes": 500000, "x-stream-max-segment-size-bytes": 50000}
 DIGESTS = "/run/db/stream-digests.json"
 HELD, DEAD_COUNT = 'held "\u00e9\\', 40
+EXPIRED_COUNT = 3000
 BOUNDS = "/run/db/busy-bounds.json"
 # The members, starting with the local one.
 HOSTS = sys.argv[1:]
@@ -171,6 +172,17 @@ def fill_held_queues(channel):
     channel.cancel()
 
 
+def fill_expired_queue(channel):
+    """Creates dead letters without a route that expire again while they are restored."""
+    arguments = {"x-queue-type": "quorum", "x-message-ttl": 0, "x-overflow": "reject-publish"}
+    arguments |= {"x-dead-letter-exchange": "absent", "x-dead-letter-strategy": "at-least-once"}
+    channel.queue_declare("expired", durable=True, arguments=arguments)
+    for _ in range(EXPIRED_COUNT - 1):
+        channel.basic_publish("", "expired", b"", PERSISTENT)
+    channel.confirm_delivery()
+    channel.basic_publish("", "expired", b"", PERSISTENT)
+
+
 def verify_held_queues(channel):
     assert sorted(it[0] for it in read_all(channel, "cancelled")) == list(range(COUNT))
     assert [it[0] for it in read_all(channel, HELD)] == list(range(DEAD_COUNT, COUNT))
@@ -237,6 +249,7 @@ def back_up_and_restore():
         holder.basic_publish("", "dropping", body_of(number), PERSISTENT)
         holder.basic_get("dropping")
     fill_held_queues(holder.connection.channel())
+    fill_expired_queue(connect().connection.channel())
     loads = [Load(name, HOSTS[-1]) for name in BUSY]
     for load in loads:
         load.start()
@@ -296,4 +309,5 @@ def verify_restored():
         assert properties.headers["x-backlot-exchange"] == "amq.topic", properties
     verify_held_queues(channel)
     verify_streams(channel)
+    assert api("GET", f"queues/{VHOST}/expired")["messages"] == EXPIRED_COUNT
     api("DELETE", f"vhosts/{VHOST}")

@@ -6,6 +6,7 @@ RabbitMQ accepts values that client libraries cannot decode, such as binary corr
 import collections
 import ssl
 import struct
+import time
 
 import amqp
 import broker
@@ -220,8 +221,18 @@ class Publisher:
         consumer = self.channel.basic_consume(self.queue, callback=on_delivery)
         for message in messages:
             self.publish(message)
+        self.wait(0)
+        # A message that expires first becomes a dead letter without being delivered.
+        deadline = time.monotonic() + 300
         while delivered + self.rejected < self.count:
-            self.connection.drain_events(timeout=300)
+            try:
+                self.connection.drain_events(timeout=2)
+                deadline = time.monotonic() + 300
+            except TimeoutError:
+                if not self.channel.queue_declare(self.queue, passive=True).message_count:
+                    break
+                if time.monotonic() > deadline:
+                    raise
         self.channel.basic_cancel(consumer)
 
     def reject_dead_letters(self):
