@@ -137,7 +137,8 @@ pub fn restore(cluster: &Cluster, choice: &Choice, environment: &impl Surroundin
                 Some(Exit::Invalid | Exit::Unsupported | Exit::Unsafe | Exit::Conflict)
             ) || depth == Depth::Content && error.is::<Refused>()
         };
-        match found.and_then(|found| restore::send_backup(access, &**member, choice, found)) {
+        let send = |found| restore::send_backup(access, &**member, choice, found, environment);
+        match found.and_then(send) {
             Err(error) if is_final(&error) => Ok(Outcome::Refused(format_error(&error))),
             restored => restored.map(Outcome::Restored),
         }

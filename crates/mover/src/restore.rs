@@ -4,21 +4,26 @@
 //! admitted before `end`.
 
 use std::io::Write;
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use backlot_api::job::Choice;
 use backlot_api::protection::{Restored, Volume};
 use backlot_standard::backup::{BackupOutput, is_segment_name};
+use backlot_standard::result::Exit;
 use backlot_standard::verb::Verb;
 use serde_json::{Value, json};
 
 use crate::log::{Log, Mark, restored_bytes};
-use crate::member::{Input, Member};
+use crate::member::{Input, Member, VerbFailed};
 use crate::repository::{Depth, Reader, Repository, Snapshot};
-use crate::{ClusterAccess, search};
+use crate::{ClusterAccess, Surroundings, search};
 
 /// Maximum number of streams of a multi-member backup that are restored concurrently.
 const MAX_CONCURRENT_SHARES: usize = 4;
+/// Number of retries of the part `end` in a running cluster, and the delay before each.
+const END_RETRIES: u32 = 30;
+const END_RETRY_DELAY: Duration = Duration::from_secs(10);
 
 /// The backup and the log range selected for a restore.
 pub struct Found {
@@ -106,6 +111,7 @@ pub fn send_backup(
     first: &dyn Member,
     choice: &Choice,
     found: Found,
+    environment: &impl Surroundings,
 ) -> Result<Restored> {
     let log_from = if let Some((repository, snapshot)) = &found.backup {
         let reader = repository.reader()?;
@@ -139,10 +145,22 @@ pub fn send_backup(
         params["position"] = json!(position);
     }
     let mask = choice.mask.as_deref().unwrap_or_default();
-    found.call(first, params, &mut |into| {
-        Ok(into.write_all(mask.as_bytes())?)
-    })?;
-    Ok(found.restored)
+    let mut write = |into: &mut dyn Write| Ok(into.write_all(mask.as_bytes())?);
+    // A running cluster records its progress, so a brief outage need not repeat the whole load.
+    let mut retries = 0..choice.spread_over.map_or(0, |_| END_RETRIES);
+    loop {
+        match found.call(first, params.clone(), &mut write) {
+            Err(error) if is_postponed(&error) && retries.next().is_some() => {
+                environment.pause(END_RETRY_DELAY);
+            }
+            ended => return ended.map(|_| found.restored),
+        }
+    }
+}
+
+fn is_postponed(error: &anyhow::Error) -> bool {
+    let exit = error.downcast_ref().map(|it: &VerbFailed| it.0.exit);
+    matches!(exit, Some(Exit::Later | Exit::Busy))
 }
 
 impl Found {

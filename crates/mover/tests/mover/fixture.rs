@@ -46,6 +46,8 @@ pub struct MemberState {
     pub sends_wrong_share: bool,
     /// Whether the member refuses to commit a multi-member backup.
     pub has_changed: bool,
+    /// Number of calls of a restore's part `end` that ask for a retry.
+    pub postponed_ends: u32,
     pub is_leader: bool,
     pub is_unreachable: bool,
     /// Number of requests sent to the member.
@@ -142,6 +144,11 @@ impl Member for FakeMember {
                 "timelineFrom": state.last.as_ref().map(|it| &it[..1]),
                 "diverged": lineages.any(|it| !state.history.contains(&it)),
             }));
+        }
+        if params["part"] == "end" && state.postponed_ends > 0 {
+            state.postponed_ends -= 1;
+            let report = serde_json::from_value(json!({"exit": "later"}))?;
+            bail!(backlot_mover::member::VerbFailed(report));
         }
         if params["part"] == "backup" {
             state.received.clear();

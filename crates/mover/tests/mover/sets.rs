@@ -140,3 +140,17 @@ fn probe_accepts_object_lock_and_rejects_a_full_store() {
     fixture.faulty.set(Fault::FullAt(0));
     assert!(fixture.store.probe(8).is_err());
 }
+
+#[test]
+fn a_postponed_end_does_not_repeat_the_load_of_a_running_cluster() {
+    let fixture = Fixture::new();
+    fixture.set_data(b"rows");
+    fixture.back_up("full", 1).unwrap();
+    for member in &fixture.members {
+        let mut state = member.state();
+        (state.postponed_ends, state.requests) = (2, 0);
+    }
+    fixture.restore(json!({"spreadOver": 3})).unwrap();
+    let requests = fixture.members.iter().map(|it| it.state().requests);
+    assert_eq!(requests.sum::<usize>(), 4, "one load and three ends");
+}
