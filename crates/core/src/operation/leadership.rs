@@ -89,7 +89,7 @@ pub(super) fn switch_over(
     }
 }
 
-/// Chooses the next leader: the requested member, or else the healthy follower with the most data.
+/// Chooses the next leader: the requested member, or else the healthy voter with the most data.
 fn successor(
     group: &Group<'_>,
     leader: &str,
@@ -109,6 +109,18 @@ fn successor(
             None => format!("{leader} is the only member; a switchover needs a follower"),
         };
         return Err(Refused(Reason::MemberNotFound, message));
+    }
+    let voters = voters(group);
+    candidates.retain(|member| voters.is_empty() || voters.contains(&member.name.as_str()));
+    // With an odd count, a follower without a vote is still catching up.
+    let count = group.record.members.len();
+    if candidates.is_empty() && count.is_multiple_of(2) && voters.len() + 1 == count {
+        let name = desired.unwrap_or("the follower");
+        let why = format!(
+            "{name} cannot become the leader, because one follower does not vote when the \
+             Database has {count} members. Scale to an odd number of members first"
+        );
+        return Err(Refused(Reason::Unsupported, why));
     }
     candidates.retain(|member| group.is_healthy(&member.name));
     let offset = |member: &MemberRecord| {

@@ -105,6 +105,25 @@ fn impossible_switchover_reports_the_reason() {
 }
 
 #[test]
+fn switchover_never_targets_the_follower_without_a_vote() {
+    let start = |world: &World, to| {
+        let mut resource = operation(&json!({ "switchover": to }));
+        step(world, &mut resource);
+        resource
+    };
+    let two = World::ready(Shape::Elected, json!({"members": 2}));
+    assert!(condition_text(&start(&two, json!({})), "Failed").contains("does not vote"));
+
+    let mut four = World::ready(Shape::Elected, json!({"members": 4}));
+    let to_non_voter = start(&four, json!({"to": "orders-3"}));
+    assert!(condition_text(&to_non_voter, "Failed").contains("does not vote"));
+    for voter in ["orders-1", "orders-2"] {
+        four.unresponsive.insert(voter.into(), 99);
+    }
+    assert_eq!(start(&four, json!({})).status.unwrap().target_leader, None);
+}
+
+#[test]
 fn an_engine_that_elects_its_leader_switches_over_only_with_the_verb() {
     for has_verb in [false, true] {
         let mut image = Shape::Quorum.image();
