@@ -276,10 +276,12 @@ fn finish(
         .as_ref()
         .map(|mask| format!("; masked by {mask}"));
     // Agents forget warnings when they restart, as they do at the end of an in-place restore.
+    // Some engines load the data in `found`.
+    let verbs = [Verb::Restore, Verb::Found].map(Verb::name);
     let warnings = status
         .warnings
         .iter()
-        .filter(|it| it.verb == Verb::Restore.name());
+        .filter(|it| verbs.contains(&it.verb.as_str()));
     let warnings = warnings.map(|it| format!("; warning: {}", it.message));
     let description = [description]
         .into_iter()

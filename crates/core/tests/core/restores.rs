@@ -337,13 +337,16 @@ fn warnings_of_a_restore_stay_in_its_condition() {
     let mut fixture = Fixture::new(json!({"members": 1, "restoreFrom": from()}));
     fixture.world.restored = true;
     fixture.world.settle();
-    let warning = json!([{"member": "orders-0", "verb": "restore", "message": "x is missing"}]);
+    let warning = json!([
+        {"member": "orders-0", "verb": "restore", "message": "x is missing"},
+        {"member": "orders-0", "verb": "found", "message": "y is shorter"},
+    ]);
     fixture.world.database.status.as_mut().unwrap().warnings = read(warning);
     fixture.settle();
     fixture.world.settle();
     fixture.assert(
         "Restored",
-        "True Restored: a backup of orders; warning: x is missing",
+        "True Restored: a backup of orders; warning: x is missing; warning: y is shorter",
     );
 }
 
