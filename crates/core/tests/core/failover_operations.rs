@@ -111,10 +111,13 @@ fn switchover_never_targets_the_follower_without_a_vote() {
         step(world, &mut resource);
         resource
     };
-    let two = World::ready(Shape::Elected, json!({"members": 2}));
+    // Unlike real agents, the simulation gives every member a vote.
+    let mut two = World::ready(Shape::Elected, json!({"members": 2}));
+    two.engine.voters.remove("orders-1");
     assert!(condition_text(&start(&two, json!({})), "Failed").contains("does not vote"));
 
     let mut four = World::ready(Shape::Elected, json!({"members": 4}));
+    four.engine.voters.remove("orders-3");
     let to_non_voter = start(&four, json!({"to": "orders-3"}));
     assert!(condition_text(&to_non_voter, "Failed").contains("does not vote"));
     for voter in ["orders-1", "orders-2"] {

@@ -285,7 +285,7 @@ fn a_running_restore_accepts_separate_voters() {
 #[test]
 fn a_running_restore_needs_room_for_each_members_share_of_the_replicas() {
     let spec = json!({"members": 3, "backup": {"storeName": "vault"}});
-    let mut fixture = Fixture::of(Shape::Leaderless, json!({"restorePhase": "running"}), spec);
+    let mut fixture = Fixture::of(Shape::Quorum, json!({"restorePhase": "running"}), spec);
     fixture.settle();
     fixture.complete("a", &["a"]);
     for (one_copy, all_copies, protected) in [
