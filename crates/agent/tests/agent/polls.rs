@@ -41,6 +41,24 @@ fn a_single_failed_poll_is_retried_and_keeps_the_status() {
 }
 
 #[test]
+fn an_unready_engine_is_polled_more_often() {
+    let mut member = TestMember::usual();
+    member.edit_manifest("poll: {seconds: 1}", "poll: {seconds: 10}");
+    member.bootstrap();
+    member.behave(
+        "health",
+        r#"echo >>$DB_ROOT/polls
+        if [ "$(wc -l <$DB_ROOT/polls)" -le 7 ]; then
+            result '{"output": {"process": "up", "ready": false}}'; exit 0
+        fi"#,
+    );
+    let is_ready = || member.status().health.is_some_and(|it| it.ready);
+    member.wait("unready", || !is_ready());
+    // Seven regular intervals exceed the timeout.
+    member.wait("ready", is_ready);
+}
+
+#[test]
 fn an_engine_reported_as_hung_three_times_is_restarted() {
     let mut member = TestMember::usual();
     member.bootstrap();

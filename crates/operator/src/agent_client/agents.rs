@@ -104,8 +104,9 @@ struct Cluster {
     certificate: Vec<u8>,
     identity: Identity,
     since: Instant,
-    /// Number of mutating requests sent to the members. A change invalidates cached query results.
-    mutation_count: Arc<AtomicU64>,
+    /// Number of mutating requests sent to the members, plus changes of their health. Each
+    /// invalidates cached query results.
+    change_count: Arc<AtomicU64>,
     members: HashMap<String, Member>,
 }
 
@@ -166,25 +167,25 @@ impl NetworkAgents {
     ) -> Result<T, CallError> {
         let known = self.lock().get(key).and_then(|cluster| {
             let known = cluster.members.get(member)?;
-            let mutation_count = Arc::clone(&cluster.mutation_count);
+            let change_count = Arc::clone(&cluster.change_count);
             let calls = if is_about_object {
                 &known.object_calls
             } else {
                 &known.calls
             };
-            Some((known.peer.clone(), calls.clone(), mutation_count))
+            Some((known.peer.clone(), calls.clone(), change_count))
         });
-        let (peer, calls, mutation_count) = known.ok_or_else(|| CallError::Connect {
+        let (peer, calls, change_count) = known.ok_or_else(|| CallError::Connect {
             address: member.to_owned(),
             why: "the member has no IP address".to_owned(),
         })?;
         let is_mutation = request_key.is_none();
         let request_key = request_key.map_or_else(
             || String::from_utf8_lossy(&body).into_owned(),
-            |request_key| format!("{} {request_key}", mutation_count.load(Ordering::Relaxed)),
+            |request_key| format!("{} {request_key}", change_count.load(Ordering::Relaxed)),
         );
         let call = async move {
-            mutation_count.fetch_add(u64::from(is_mutation), Ordering::Relaxed);
+            change_count.fetch_add(u64::from(is_mutation), Ordering::Relaxed);
             peer.call::<Value>(method, path, body, MAX_REPORT_BYTES)
                 .await
         };
@@ -220,7 +221,7 @@ impl Agents for NetworkAgents {
                 certificate,
                 identity,
                 since: Instant::now(),
-                mutation_count: Arc::default(),
+                change_count: Arc::default(),
                 members: HashMap::new(),
             };
             clusters.insert(key.clone(), cluster);
@@ -245,6 +246,7 @@ impl Agents for NetworkAgents {
                 peer.clone(),
                 key.clone(),
                 Arc::clone(&status),
+                Arc::clone(&cluster.change_count),
                 Arc::clone(&self.on_change),
             ));
             let followed = Member {
@@ -346,6 +348,20 @@ fn has_changed(present: Option<&Observed<MemberStatus>>, next: &Observed<MemberS
     }
 }
 
+/// Whether a member's readiness or its view of the cluster's health has changed. Earlier results of
+/// `membership` and `can-disrupt` could then allow an unsafe restart or delay a safe one.
+fn has_health_changed(
+    present: Option<&Observed<MemberStatus>>,
+    next: &Observed<MemberStatus>,
+) -> bool {
+    // Unready states are all equal, so that a crash loop cannot invalidate every slow query.
+    let health = |status: &Observed<MemberStatus>| {
+        let health = status.known()?.health.as_ref()?;
+        health.ready.then_some(health.cluster)
+    };
+    present.and_then(health) != health(next)
+}
+
 /// Removes the output of operations from a member's status, because it can be large. Keeps only
 /// [`RETAINED_OUTPUT_KEY`], which the operator needs.
 fn strip_output(mut report: MemberStatus) -> MemberStatus {
@@ -362,11 +378,15 @@ async fn watch(
     peer: Peer,
     key: Key,
     status: Arc<Mutex<Option<Observed<MemberStatus>>>>,
+    change_count: Arc<AtomicU64>,
     on_change: ChangeCallback,
 ) {
     let put = |value| {
         let mut present = status.lock().unwrap_or_else(PoisonError::into_inner);
         let has_changed = has_changed(present.as_ref(), &value);
+        if has_health_changed(present.as_ref(), &value) {
+            change_count.fetch_add(1, Ordering::Relaxed);
+        }
         *present = Some(value);
         drop(present);
         if has_changed {
@@ -416,6 +436,24 @@ mod tests {
         assert!(has_changed(Some(&first), &lost));
         let refused = Observed::Unknown("refused".to_owned());
         assert!(!has_changed(Some(&lost), &refused));
+    }
+
+    #[test]
+    fn a_change_of_health_invalidates_query_results() {
+        let status = |ready: bool, cluster: &str| {
+            let health = json!({"process": "up", "ready": ready, "cluster": cluster});
+            let mut status = report(1, 100);
+            status.health = serde_json::from_value(health).unwrap();
+            Observed::Known(status)
+        };
+        let (healthy, unready) = (status(true, "ok"), status(false, "unknown"));
+        let unreachable = Observed::Unknown("closed".to_owned());
+        for other in [&unready, &unreachable, &status(true, "degraded")] {
+            assert!(has_health_changed(Some(&healthy), other));
+            assert!(has_health_changed(Some(other), &healthy));
+        }
+        assert!(!has_health_changed(Some(&healthy), &healthy));
+        assert!(!has_health_changed(Some(&unready), &unreachable));
     }
 
     #[test]

@@ -132,6 +132,9 @@ fn pause(runtime: &Runtime, image: &Image, starting: &mut u64, took: Duration) -
         (settled / 3).clamp(engine_time, unhealthy_interval(image))
     } else if state.engine.hung_polls + state.engine.unready_polls > 0 {
         unhealthy_interval(image)
+    } else if state.health.as_ref().is_some_and(|it| !it.value.ready) {
+        // Clients and rolling restarts wait until the member is reported as ready.
+        (settled / 5).clamp(engine_time, unhealthy_interval(image))
     } else {
         settled
     }
