@@ -78,9 +78,10 @@ pub fn definitions() -> Vec<CustomResourceDefinition> {
         definition::<DatabaseOperation>(),
         definition::<DatabaseRollout>(),
     ];
-    definitions
-        .iter_mut()
-        .for_each(schema::default_observed_generation);
+    for definition in &mut definitions {
+        schema::default_observed_generation(definition);
+        schema::prune_null_enums(definition);
+    }
     definitions
 }
 

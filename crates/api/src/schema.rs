@@ -2,7 +2,7 @@
 
 use k8s_openapi::api::core::v1::Toleration;
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
-    CustomResourceDefinition, JSON,
+    CustomResourceDefinition, JSON, JSONSchemaProps, JSONSchemaPropsOrArray, JSONSchemaPropsOrBool,
 };
 use schemars::{Schema, SchemaGenerator, json_schema};
 use serde_json::json;
@@ -109,6 +109,30 @@ pub fn moment(_: &mut SchemaGenerator) -> Schema {
 pub fn patterns(_: &mut SchemaGenerator) -> Schema {
     let item = json!({"type": "string", "maxLength": 249, "pattern": "^[a-zA-Z0-9._-]+[*]?$"});
     json_schema!({"type": "array", "maxItems": 32, "items": item})
+}
+
+/// Makes Kubernetes treat `null` in an optional enum field as unset. Helm templates produce it for
+/// empty values. Kubernetes keeps `null` in a `nullable` field, and then rejects it as a value that
+/// the enum lacks.
+pub fn prune_null_enums(definition: &mut CustomResourceDefinition) {
+    fn visit(schema: &mut JSONSchemaProps) {
+        if schema.enum_.is_some() {
+            schema.nullable = None;
+        }
+        if let Some(fields) = &mut schema.properties {
+            fields.values_mut().for_each(visit);
+        }
+        if let Some(JSONSchemaPropsOrArray::Schema(item)) = &mut schema.items {
+            visit(item);
+        }
+        if let Some(JSONSchemaPropsOrBool::Schema(value)) = &mut schema.additional_properties {
+            visit(value);
+        }
+    }
+    let versions = definition.spec.versions.iter_mut();
+    versions
+        .filter_map(|version| version.schema.as_mut()?.open_api_v3_schema.as_mut())
+        .for_each(visit);
 }
 
 /// Defaults `status.observedGeneration` to -1. kstatus reports an object without it as healthy.

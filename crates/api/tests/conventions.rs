@@ -63,6 +63,11 @@ fn enum_values_are_pascal_case() {
 }
 
 #[test]
+fn enums_are_not_nullable_so_that_kubernetes_prunes_null() {
+    assert_all(|_, schema| schema["enum"].is_null() || schema["nullable"].is_null());
+}
+
+#[test]
 fn integers_are_signed_and_fit_their_type() {
     let fits = |bound: &Value| {
         let range = f64::from(i32::MIN)..=f64::from(i32::MAX);
