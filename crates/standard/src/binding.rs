@@ -105,6 +105,10 @@ pub struct Binding {
     /// Command line of the engine's interactive client, which uses the binding in `/bindings/db`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub shell: Vec<String>,
+    /// Whether the Service sends all connections of a client to the same member. Use it if members
+    /// keep client state that they do not replicate. It has no effect on a Service for the leader.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub session_affinity: bool,
 }
 
 /// How the engine announces its members to clients. This determines how clients outside Kubernetes

@@ -37,6 +37,7 @@ binding:
     token: "{password}"
     hosts: "{hosts}"
   shell: [/db/lib/shell]
+  sessionAffinity: true # Services and checks under /v1/agent belong to one member.
 # Consul configures its listeners only at startup. Raft and gossip are encrypted in every stage.
 tls: {port: https, uri: "https://{host}:{port}", restarts: [Allowed, Required],
   sharedAuthority: true}

@@ -192,6 +192,18 @@ fn dns_records_do_not_point_to_released_pod_addresses() {
 }
 
 #[test]
+fn the_service_has_session_affinity_only_if_the_image_requests_it() {
+    for (is_requested, expected) in [(true, json!("ClientIP")), (false, Value::Null)] {
+        let mut image = Shape::Leaderless.with_tls_and_accounts();
+        image.manifest.binding.session_affinity = is_requested;
+        let mut world = World::of(image, json!({"members": 3}));
+        world.settle();
+        let spec = &service(&world, "orders")["spec"];
+        assert_eq!(spec["sessionAffinity"], expected);
+    }
+}
+
+#[test]
 fn advertised_addresses_are_sent_to_members_and_must_be_confirmed() {
     let mut image = Shape::Quorum.with_tls_and_accounts();
     image.manifest.discovery =

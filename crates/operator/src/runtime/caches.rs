@@ -541,7 +541,7 @@ fn strip_service(service: &mut Service) {
         spec.ip_families = None;
         spec.ip_family_policy = None;
         spec.internal_traffic_policy = None;
-        spec.session_affinity = None;
+        spec.session_affinity.take_if(|it| it == "None");
     }
 }
 

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"log"
+	"net/http"
 	"os"
 	"time"
 
@@ -30,7 +31,8 @@ func main() {
 	}
 	for ; ; time.Sleep(time.Second) {
 		ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
-		err := errors.Join(watchKey(ctx, client), takeLock(ctx, client), findService(ctx, client))
+		err := errors.Join(watchKey(ctx, client), takeLock(ctx, client), findService(ctx, client),
+			sendHeartbeats(client, config.Transport))
 		cancel()
 		if err != nil {
 			log.Print(err)
@@ -83,4 +85,18 @@ func findService(ctx context.Context, client *api.Client) error {
 		return fmt.Errorf("expected one instance of the service, found %d", len(found))
 	}
 	return err
+}
+
+// sendHeartbeats uses the agent API, as Spring Cloud Consul does. Only one member knows the check,
+// so each new connection must reach that member.
+func sendHeartbeats(client *api.Client, transport *http.Transport) error {
+	agent := client.Agent()
+	err := agent.ServiceRegister(&api.AgentServiceRegistration{
+		Name: "cart", Check: &api.AgentServiceCheck{TTL: "30s"},
+	})
+	for beat := 0; err == nil && beat < 10; beat++ {
+		transport.CloseIdleConnections()
+		err = agent.UpdateTTL("service:cart", "", api.HealthPassing)
+	}
+	return errors.Join(err, agent.ServiceDeregister("cart"))
 }

@@ -60,7 +60,11 @@ pub fn services(desired: &Desired, is_open: bool, has_staging: bool) -> Vec<Obje
         }));
     } else {
         let selector = json!({CLUSTER_UID: selected_cluster_uid(desired, is_open), COMPONENT: desired.manifest.bound_component()});
-        services.push(service(names::service(&desired.name), selector));
+        let mut balanced = service(names::service(&desired.name), selector);
+        if desired.manifest.binding.session_affinity {
+            balanced.body["spec"]["sessionAffinity"] = json!("ClientIP");
+        }
+        services.push(balanced);
     }
     services
 }
