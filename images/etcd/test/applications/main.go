@@ -18,6 +18,9 @@ import (
 
 const key = "/shop/orders"
 
+// Applications use revisions as fencing tokens, so not even a restore may lower them.
+var lastRevision int64
+
 func binding(name string) string {
 	content, _ := os.ReadFile("/bindings/db/" + name)
 	return string(content)
@@ -40,6 +43,10 @@ func roundTrip(client *clientv3.Client) error {
 	if err != nil {
 		return err
 	}
+	if written.Header.Revision <= lastRevision {
+		log.Fatalf("the revision fell from %d to %d", lastRevision, written.Header.Revision)
+	}
+	lastRevision = written.Header.Revision
 	change := <-client.Watch(ctx, key, clientv3.WithRev(written.Header.Revision))
 	if len(change.Events) == 0 || string(change.Events[0].Kv.Value) != value {
 		return errors.Join(errors.New("the watch did not deliver the write"), change.Err())
