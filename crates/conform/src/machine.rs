@@ -204,6 +204,24 @@ impl Machine {
         dead.map(|(key, _)| key.clone()).collect()
     }
 
+    /// Runs the readiness probes that are due. Returns whether the status of a pod may need an
+    /// update.
+    pub fn probe_pods(&mut self) -> bool {
+        let mut has_changed = false;
+        for ((_, name), running) in &mut self.pods {
+            let before = running.probed;
+            if before.is_some_and(|(at, _)| at.elapsed() < POLL_INTERVAL) {
+                continue;
+            }
+            let is_running = running.is_up && running.stopping.is_none();
+            let is_ready = is_running && self.probe.is_ready(&running.address);
+            running.probed = Some((Instant::now(), is_ready));
+            has_changed |= before.is_none_or(|(_, was_ready)| was_ready != is_ready)
+                || !(is_running || self.held.contains(name));
+        }
+        has_changed
+    }
+
     /// Kills a member's container to simulate a node crash.
     ///
     /// # Errors
@@ -426,20 +444,9 @@ impl Workload for Machine {
 
     fn ready(&mut self, pod: &Pod) -> bool {
         let key = (pod.namespace().unwrap_or_default(), pod.name_any());
-        let Some(running) = self.pods.get_mut(&key) else {
-            return false;
-        };
-        if !running.is_up || running.stopping.is_some() {
-            return false;
-        }
-        match running.probed {
-            Some((at, ready)) if at.elapsed() < POLL_INTERVAL => ready,
-            _ => {
-                let ready = self.probe.is_ready(&running.address);
-                running.probed = Some((Instant::now(), ready));
-                ready
-            }
-        }
+        self.pods.get(&key).is_some_and(|running| {
+            running.is_up && running.stopping.is_none() && matches!(running.probed, Some((_, true)))
+        })
     }
 
     fn finished(&mut self, pod: &Pod) -> Option<i32> {

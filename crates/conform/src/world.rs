@@ -28,8 +28,8 @@ pub const SYSTEM: &str = "backlot-system";
 pub const NAMESPACE: &str = "default";
 /// Interval between simulation steps.
 const STEP_INTERVAL: Duration = Duration::from_millis(100);
-/// Interval between steps while no object changes. Leaves CPU time for the database under test.
-const IDLE_STEP_INTERVAL: Duration = Duration::from_millis(500);
+/// Interval between steps while nothing changes. Leaves CPU time for the database under test.
+const IDLE_STEP_INTERVAL: Duration = Duration::from_secs(3);
 
 /// The simulated Kubernetes cluster and the operator that runs against it.
 pub struct World {
@@ -139,22 +139,25 @@ impl World {
 }
 
 fn step_until(cluster: &Mutex<Cluster<Machine>>, server: &ApiServer, stop: &AtomicBool) {
-    let mut last = Instant::now();
+    let (mut last_tick, mut last_step) = (Instant::now(), Instant::now());
     let mut seen = None;
     while !stop.load(Ordering::Relaxed) {
+        let mut cluster = cluster.lock().unwrap_or_else(PoisonError::into_inner);
+        let now = Instant::now();
+        server.advance(SignedDuration::try_from(now - last_tick).unwrap_or_default());
+        last_tick = now;
+        for (namespace, pod) in cluster.workload().ended() {
+            let restarted = cluster.restart_containers(&namespace, &pod);
+            record_failure(&mut cluster, restarted);
+        }
+        let has_pod_changed = cluster.workload().probe_pods();
         let revision = Some(server.revision());
-        if revision != seen || last.elapsed() >= IDLE_STEP_INTERVAL {
-            seen = revision;
-            let mut cluster = cluster.lock().unwrap_or_else(PoisonError::into_inner);
-            server.advance(SignedDuration::try_from(last.elapsed()).unwrap_or_default());
-            last = Instant::now();
-            for (namespace, pod) in cluster.workload().ended() {
-                let restarted = cluster.restart_containers(&namespace, &pod);
-                record_failure(&mut cluster, restarted);
-            }
+        if has_pod_changed || revision != seen || now - last_step >= IDLE_STEP_INTERVAL {
+            (seen, last_step) = (revision, now);
             let stepped = cluster.step();
             record_failure(&mut cluster, stepped.map(drop));
         }
+        drop(cluster);
         std::thread::sleep(STEP_INTERVAL);
     }
 }
