@@ -1,11 +1,11 @@
 """The polled verbs, and the HTTP client that all verbs use."""
 
-import json
 from binascii import b2a_base64
-from socket import create_connection
+from io import BufferedReader
 
 import engine
 import sdk
+from polling import Loopback, loopback_context, parse_json
 from sdk import done, env, members, settings, warn
 
 CONFIG, STAGE_FILE = "/run/db/config", "/run/db/tls-stage"
@@ -35,7 +35,7 @@ class Invalid(Refused):
         super().__init__(text)
         self.reason = text
         if content.startswith(b'{"error":{'):
-            cause, reasons = json.loads(content)["error"], []
+            cause, reasons = parse_json(content)["error"], []
             while cause:
                 reasons.append(cause.get("reason"))
                 cause = cause.get("caused_by")
@@ -67,36 +67,42 @@ def tls_stage():
         return file.read()
 
 
-def loopback_context():
-    """Verifies nothing, because the certificate does not cover loopback and may have expired."""
-    import ssl
-
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
-    return context
-
-
 def dial(host=None, trusted=None):
     """Connects to the local server, or to a host. Uses TLS with a host if `trusted` has CAs."""
+    import ssl
+    from socket import create_connection
+
     has_tls = trusted if host else tls_stage() != "Disabled"
     connection = create_connection(
         (host or "127.0.0.1", TLS_PORT if has_tls else PLAINTEXT_PORT), 2
     )
     if not has_tls:
         return connection
-    import ssl
-
     connection.settimeout(4)
-    context = ssl.create_default_context(cadata=trusted) if host else loopback_context()
-    return context.wrap_socket(connection, server_hostname=host)
+    if not host:
+        return loopback_context(ssl.SSLContext).wrap_socket(connection)
+    return ssl.create_default_context(cadata=trusted).wrap_socket(connection, server_hostname=host)
 
 
 def accepts_plaintext():
     try:
-        dial("127.0.0.1").close()
+        Loopback(PLAINTEXT_PORT, has_tls=False, seconds=2).close()
     except OSError:
         return False
     return True
+
+
+def send(request, host, seconds, trusted):
+    """Returns the HTTP status and the body of the response."""
+    if host:
+        with dial(host, trusted) as connection, connection.makefile("rb") as stream:
+            connection.settimeout(seconds)
+            connection.sendall(request)
+            return engine.read_response(stream)
+    has_tls = tls_stage() != "Disabled"
+    with Loopback(TLS_PORT if has_tls else PLAINTEXT_PORT, has_tls, seconds) as connection:
+        connection.sendall(request)
+        return engine.read_response(BufferedReader(connection))
 
 
 def call(path, method="GET", body="", host=None, seconds=4, login=None, trusted=None):
@@ -105,19 +111,19 @@ def call(path, method="GET", body="", host=None, seconds=4, login=None, trusted=
     if not login:
         return as_admin(lambda it: call(path, method, body, host, seconds, it, trusted))
     token = b2a_base64(login.encode(), newline=False).decode()
-    text = body if isinstance(body, str) else json.dumps(body)
+    if not isinstance(body, str):
+        import json
+
+        body = json.dumps(body)
     head = [f"{method} {path} HTTP/1.0", f"Authorization: Basic {token}"]
-    head += ["Content-Type: application/json", f"Content-Length: {len(text)}", "", text]
-    with dial(host, trusted) as connection, connection.makefile("rb") as stream:
-        connection.settimeout(seconds)
-        connection.sendall("\r\n".join(head).encode())
-        status, content = engine.read_response(stream)
+    head += ["Content-Type: application/json", f"Content-Length: {len(body)}", "", body]
+    status, content = send("\r\n".join(head).encode(), host, seconds, trusted)
     if status[0] != "2":
         why = f"{status} {content[:400].decode(errors='replace')}"
         if status == "400":
             raise Invalid(why, content)
         raise {"401": Denied, "429": Busy, "503": Busy}.get(status, Refused)(why)
-    return json.loads(content or "{}")
+    return parse_json(content or b"{}")
 
 
 def observe():

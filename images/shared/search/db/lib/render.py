@@ -54,6 +54,7 @@ def java_options(heap):
     options = [f"-Xms{heap >> 10}k", f"-Xmx{heap >> 10}k", f"-XX:MaxDirectMemorySize={heap >> 11}k"]
     options += ["-XX:-AlwaysPreTouch", "-XX:-UsePerfData", "-XX:+ExitOnOutOfMemoryError"]
     options += ["-XX:ErrorFile=/tmp/hs_err.log", *engine.JAVA_OPTIONS]
+    options.append("-XX:MetaspaceSize=96m")  # or loading classes triggers full collections
     # A member's address changes when its pod is replaced.
     options += [
         f"-D{engine.PREFIX}.networkaddress.cache.{it}" for it in ("ttl=10", "negative.ttl=0")
@@ -114,7 +115,7 @@ def render():
         "FORWARDER_CONNECTIONS": str(limit >> 22 or 1024),
     }
     certificate = f"{env['DB_SECRETS']}/tls/server.pem" if has_tls else ""
-    argv = ["/db/lib/start", engine.NAME, env["DB_ENGINE_NAME"], certificate]
+    argv = ["/db/lib/start", engine.NAME, env["DB_ENGINE_NAME"], env["DB_SECRETS"], certificate]
     done(output={"argv": argv, "env": variables, "files": files + account_store.rendered()})
 
 

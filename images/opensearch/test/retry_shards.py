@@ -1,0 +1,1 @@
+../../shared/search/test/retry_shards.py
