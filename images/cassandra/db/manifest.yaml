@@ -58,8 +58,14 @@ refusals:
   certificate: [certificate verify failed]
 objects:
   keyspace: {description: "An additional keyspace for the user app, replicated like keyspace app"}
-# Allows for commit log replay after a crash.
-startup: {maxSeconds: 3600}
+startup:
+  maxSeconds: 3600 # Allows for commit log replay after a crash.
+  # Checksum errors in the commit log; see logback.xml. A full volume can cause its other errors.
+  corruptionMessages:
+    - "FATAL org.apache.cassandra.db.commitlog.CommitLogReadHandler$CommitLogReadException:
+      Mutation"
+    - "FATAL org.apache.cassandra.db.commitlog.CommitLogReadHandler$CommitLogReadException:
+      Encountered bad header"
 stop: {sequence: [{signal: SIGTERM, seconds: 120}], okExitCodes: [143]}
 security: {uid: 10001}
 poll: {seconds: 15}
@@ -96,18 +102,20 @@ config:
   default_keyspace_rf: {type: integer, minimum: 1, default: 3,
     description: Replication factor of new keyspaces that do not specify one.}
   # `reconfigure` applies these through JMX.
-  max_hint_window: {type: native, apply: live, default: 3h,
+  max_hint_window: {type: native, apply: live, default: 3h, example: 6h,
     description: How long hints are collected for a member that is down.}
   compaction_throughput: {type: native, apply: live, default: 64MiB/s, example: 48MiB/s,
     description: Compaction rate limit. 0MiB/s means unlimited.}
-  stream_throughput_outbound: {type: native, apply: live, default: 24MiB/s,
+  stream_throughput_outbound: {type: native, apply: live, default: 24MiB/s, example: 48MiB/s,
     description: Outbound streaming limit for joins and repairs. 0MiB/s means unlimited.}
   concurrent_compactors: {type: integer, apply: live, minimum: 1, default: 2,
     description: Maximum number of concurrent compactions.}
-  read_request_timeout: {type: native, apply: live, default: 5s, description: Timeout for reads.}
-  range_request_timeout: {type: native, apply: live, default: 10s,
+  read_request_timeout: {type: native, apply: live, default: 5s, example: 8s,
+    description: Timeout for reads.}
+  range_request_timeout: {type: native, apply: live, default: 10s, example: 20s,
     description: Timeout for range scans.}
-  write_request_timeout: {type: native, apply: live, default: 2s, description: Timeout for writes.}
+  write_request_timeout: {type: native, apply: live, default: 2s, example: 4s,
+    description: Timeout for writes.}
   tombstone_warn_threshold: {type: integer, apply: live, minimum: 1, default: 1000,
     description: Number of scanned tombstones above which a read logs a warning.}
   tombstone_failure_threshold: {type: integer, apply: live, minimum: 1000, default: 100000,

@@ -14,5 +14,6 @@ UPDATE "All" SET l = l + [4] WHERE p = 1 AND c = '';
 INSERT INTO "All" (p, c) VALUES (1, 'only a key');
 INSERT INTO "All" (p, s) VALUES (2, 3);
 UPDATE counts SET n = n - 4, o = o + 0 WHERE p = 1;
+CREATE TABLE backlot.misplaced (p int PRIMARY KEY);
 CREATE ROLE reader WITH LOGIN = true AND PASSWORD = 'not-in-backups';
 GRANT SELECT ON counts TO reader;

@@ -276,6 +276,16 @@ def warn_about_triggers():
         )
 
 
+def warn_about_misplaced_tables():
+    """The permission to create keyspaces also lets `app` create tables in the internal one."""
+    query = "SELECT table_name FROM system_schema.tables WHERE keyspace_name = %s"
+    if tables := [it for (it,) in cql.run(query, cql.KEYSPACE) if it != "state"]:
+        warn(
+            f"Backups do not contain the keyspace {cql.KEYSPACE}. Move these tables to another "
+            f"keyspace: {', '.join(tables)}"
+        )
+
+
 def restore_space():
     """Extrapolates from this member's data, because the stream is much larger than SSTables."""
     factors, managed = jmx.replication_factors(), {"app", *keyspaces.created()}
@@ -306,6 +316,7 @@ def backup():
     if part == "commit":
         warn_about_triggers()  # in the last part, because a later call would clear the warning
         warn_about_key_only_rows()
+        warn_about_misplaced_tables()
         done(output={"position": f"schema {version}", "restoreSpace": restore_space()})
     write("header", FORMAT, version, shares, share if part == "share" else None)
     if part == "share":

@@ -35,6 +35,8 @@ def health():
     if mode != "NORMAL" or not jmx.read("NativeTransportRunning"):
         message = f"Cassandra is not accepting clients (operation mode: {mode.lower()})"
         report("unknown", "NotServing", message, ready=False)
+    if not jmx.read("GossipRunning"):  # its view of the ring is frozen, and the others see it down
+        report("unknown", "NotServing", "gossip is disabled; run nodetool enablegossip")
     relocation.record_addresses()
     for warning in maintenance.warnings():
         warn(warning)

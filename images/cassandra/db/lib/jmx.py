@@ -1,10 +1,10 @@
 """Calls the local server's MBeans through the Jolokia agent, which needs no second JVM."""
 
+from _json import make_scanner
 from _socket import socket
 from binascii import b2a_base64
-from json import dumps, loads
 
-from sdk import env, secret
+from sdk import dump, env, secret
 
 PORT = 8778
 STORAGE = "org.apache.cassandra.db:type=StorageService"
@@ -23,9 +23,24 @@ class NotRegistered(Error):
     """The MBean does not exist, usually because the server is still starting."""
 
 
+class JsonOptions:
+    strict, object_hook, object_pairs_hook = True, None, None
+    parse_int, parse_float, parse_constant = int, float, float
+
+
+def loads(text):
+    """Imports `json` only to report an error, because that would double the cost of a poll."""
+    try:
+        return make_scanner(JsonOptions)(text, 0)[0]
+    except (StopIteration, SystemError):
+        import json
+
+        return json.loads(text)
+
+
 def send(request, timeout=TIMEOUT):
     """Importing http.client would triple the cost of a poll."""
-    login, body = b2a_base64(f"backlot:{secret('jmx')}".encode(), newline=False), dumps(request)
+    login, body = b2a_base64(f"backlot:{secret('jmx')}".encode(), newline=False), dump(request)
     connection = socket()
     try:
         connection.settimeout(timeout)
@@ -38,7 +53,7 @@ def send(request, timeout=TIMEOUT):
     finally:
         connection.close()
     try:
-        result = loads(response.partition(b"\r\n\r\n")[2])
+        result = loads(response.partition(b"\r\n\r\n")[2].decode())
     except ValueError:
         raise ConnectionError("the JMX agent sent an incomplete response") from None
     if "error" in result:

@@ -10,5 +10,12 @@
     <encoder><pattern>%msg %ex{1}%n</pattern></encoder>
   </appender>
   <logger name="org.apache.cassandra.service.CassandraDaemon"><appender-ref ref="STARTUP"/></logger>
+  <!-- For corruptionMessages. Cassandra logs the same exceptions for errors that it tolerates. -->
+  <appender name="FATAL" class="ch.qos.logback.core.ConsoleAppender">
+    <encoder><pattern>%replace(%ex{1}){'^(?=.*CommitLogRead)', 'FATAL '}%nopex</pattern></encoder>
+  </appender>
+  <logger name="org.apache.cassandra.utils.JVMStabilityInspector">
+    <appender-ref ref="FATAL"/>
+  </logger>
   <root level="${logLevel:-INFO}"><appender-ref ref="OUT"/></root>
 </configuration>

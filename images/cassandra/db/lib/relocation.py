@@ -5,7 +5,6 @@ Kubernetes cluster has the same key and host ID, so it would take over the origi
 """
 
 import os
-from contextlib import suppress
 
 from sdk import env, later, members, refuse
 
@@ -14,6 +13,19 @@ OWN_ADDRESS = "/data/own-address"
 STARTUP_ERRORS = "/run/db/startup-errors"  # of the last start in this pod; see logback.xml
 TLS_ALERT = b"\x15"
 PROBED_MEMBERS = 8  # at 2 seconds each, within the deadline of `prepare`
+
+
+class suppress:
+    """Like contextlib.suppress, whose import is too costly for `health`."""
+
+    def __init__(self, ignored):
+        self.ignored = ignored
+
+    def __enter__(self):
+        pass
+
+    def __exit__(self, _type, error, _traceback):
+        return isinstance(error, self.ignored)
 
 
 def current_addresses():

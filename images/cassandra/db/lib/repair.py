@@ -1,7 +1,6 @@
 """Full repair in segments. A plan is a JSON value, so that it can be stored and resumed."""
 
 import os
-from json import dumps, loads
 from time import time
 
 import jmx
@@ -14,12 +13,14 @@ TOKENS = 1 << 64
 def load(path):
     try:
         with open(path, encoding="utf-8") as file:
-            return loads(file.read())
+            return jmx.loads(file.read())
     except (FileNotFoundError, ValueError):
         return {}
 
 
 def store(path, value):
+    from json import dumps
+
     with open(f"{path}.new", "w", encoding="utf-8") as file:
         file.write(dumps(value))
         file.flush()
