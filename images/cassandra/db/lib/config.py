@@ -216,6 +216,8 @@ def render():
     if heap < 1024:  # typical of tests, which also need a short ring delay
         java += [*SMALL_JVM, "-Dcassandra.ring_delay_ms=15000"]
         java += ["-Dcassandra.gossip_settle_min_wait_ms=1000"]  # a join waits three times
+    else:  # On a single CPU, the JVM would select the serial collector.
+        java += ["-XX:+UseG1GC"]
     if not any(it["state"] in ("joined", "leaving") for it in peers):
         java += ["-Dcassandra.skip_wait_for_gossip_to_settle=0"]
     files = [

@@ -25,6 +25,13 @@ def report(*args, **fields):
     )
 
 
+def lacks_quorum():
+    try:
+        return not jmx.has_quorum("app", jmx.read("LiveNodesWithPort"))
+    except jmx.Error:  # The keyspace was dropped.
+        return False
+
+
 def health():
     try:
         mode = jmx.mode()
@@ -44,6 +51,8 @@ def health():
     message = f"only {sum(up)} of {len(up)} members are up"
     if sum(up) <= len(up) // 2:  # requests that need fewer replicas still succeed
         report("noQuorum", "MembersMissing", message, ready=True)
+    if up.count(False) > 1 and lacks_quorum():
+        report("partlyLost", "MembersMissing", f"{message}, so some token ranges lack a quorum")
     schemas_differ = any(jmx.read("OutstandingSchemaVersionsWithPort").values())
     # An intact ring stays "ok", because adding a member is one remedy.
     if jmx.is_disk_full(jmx.own_endpoint()):

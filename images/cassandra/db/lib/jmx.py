@@ -100,6 +100,14 @@ def ring():
     }
 
 
+def has_quorum(keyspace, live):
+    """Whether a majority of each token range's replicas is among the endpoints `live`."""
+    ranges = call("describeRingWithPortJMX", keyspace)
+    # For example: TokenRange(start_token:1, end_token:2, endpoints:[10.0.0.1:7000, …], …)
+    replicas = [it.split(" endpoints:[")[1].split("], ")[0].split(", ") for it in ranges]
+    return all(2 * sum(one in live for one in it) > len(it) for it in replicas)
+
+
 def is_stable():
     """Whether this member is in the ring, and no member is joining or leaving."""
     changes = ["JoiningNodesWithPort", "LeavingNodesWithPort"]

@@ -125,8 +125,9 @@ def heap_options(requested):
     if 0 < limit < minimum_memory(heap):
         highest = (limit - OUTSIDE_HEAP) >> 20
         reject("heap", f"exceeds {highest}Mi. Lower it, or raise spec.resources.limits.memory")
-    small = ["-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"] if heap < 256 << 20 else []
-    return [f"-Xmx{heap >> 10}k", *small]
+    small = ["-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"]
+    # On a single CPU, the JVM would select the serial collector for a large heap too.
+    return [f"-Xmx{heap >> 10}k", *(small if heap < 256 << 20 else ["-XX:+UseG1GC"])]
 
 
 def add_log_defaults(given):
