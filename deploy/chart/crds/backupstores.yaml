@@ -146,7 +146,6 @@ spec:
                     enum:
                     - Daily
                     - Weekly
-                    nullable: true
                     type: string
                   volumeSnapshots:
                     description: Schedules snapshots of the leader's volume in addition to the backups in the store. Disabled by default.

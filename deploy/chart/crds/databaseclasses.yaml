@@ -96,7 +96,6 @@ spec:
                       - Stable
                       - Preview
                       - Untested
-                      nullable: true
                       type: string
                     version:
                       description: Name that a Database uses in `spec.version`, for example "18" or "18.6".
@@ -178,7 +177,6 @@ spec:
                 - Stable
                 - Preview
                 - Untested
-                nullable: true
                 type: string
               versions:
                 description: Inspection result for each version.

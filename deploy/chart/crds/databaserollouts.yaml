@@ -431,7 +431,6 @@ spec:
                       - Waiting
                       - SiteUnreachable
                       - Unhealthy
-                      nullable: true
                       type: string
                     lastTransitionTime:
                       description: In the Updating phase, the time from which the timeout is measured. In the Done phase, the time at which the Database became unhealthy.

@@ -110,7 +110,6 @@ spec:
                     enum:
                     - Daily
                     - Weekly
-                    nullable: true
                     type: string
                   volumeSnapshots:
                     description: Schedules snapshots of the leader's volume in addition to the backups in the store. Disabled by default.
@@ -148,7 +147,6 @@ spec:
                     enum:
                     - Automatic
                     - Manual
-                    nullable: true
                     type: string
                   backupMaxAge:
                     description: Blocks an irreversible change until there is a backup no older than this duration, for example "1h". By default no backup is required.
@@ -309,7 +307,6 @@ spec:
                 enum:
                 - Quorum
                 - Async
-                nullable: true
                 type: string
               exposure:
                 description: Access for clients outside the Kubernetes cluster. Disabled by default.
@@ -483,7 +480,6 @@ spec:
                     enum:
                     - Nodes
                     - Zones
-                    nullable: true
                     type: string
                   tolerations:
                     description: Tolerations of the member pods.
@@ -774,7 +770,6 @@ spec:
                     - Required
                     - Optional
                     - Disabled
-                    nullable: true
                     type: string
                   rotation:
                     description: Rotation of the CA and all private keys. The interval defaults to 5 years.
@@ -936,7 +931,6 @@ spec:
                         enum:
                         - Daily
                         - Weekly
-                        nullable: true
                         type: string
                       volumeSnapshots:
                         description: Schedules snapshots of the leader's volume in addition to the backups in the store. Disabled by default.
@@ -1395,7 +1389,6 @@ spec:
                                 enum:
                                 - Nodes
                                 - Zones
-                                nullable: true
                                 type: string
                               tolerations:
                                 description: Tolerations of the member pods.

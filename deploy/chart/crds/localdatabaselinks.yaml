@@ -303,7 +303,6 @@ spec:
                 - Replicating
                 - Stalled
                 - Diverged
-                nullable: true
                 type: string
               reversible:
                 default: false
@@ -317,7 +316,6 @@ spec:
                 - Seeding
                 - Mirror
                 - Unlinked
-                nullable: true
                 type: string
               token:
                 description: Final replication position of this Database while its writes are blocked. Set only when all data members report the same position.
