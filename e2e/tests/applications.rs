@@ -55,8 +55,13 @@ fn applications_resume_after_every_routine_operation() -> Result<()> {
 
 /// Runs a DatabaseOperation, and waits until the applications work again.
 fn operate(database: &Database, operation: &str, parameters: &Value) -> Result<()> {
-    database.order(operation, &json!({operation: parameters}))?;
-    // This scenario sets no limit on the duration. Some engines need a minute for each member.
+    // This scenario does not test durations. Some engines need a minute for each member, and a
+    // switchover waits until the state of new consumers is replicated.
+    let mut spec = json!({operation: parameters});
+    if operation != "restore" {
+        spec["notAfter"] = json!(format!("{:.0}", jiff::Timestamp::now() + LIMIT));
+    }
+    database.order(operation, &spec)?;
     let kubectl = &database.kubectl;
     kubectl.wait_complete("databaseoperation", operation, LIMIT)?;
     database.wait_ready(database.profile.members)?;

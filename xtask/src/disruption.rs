@@ -88,9 +88,14 @@ pub const FAILOVERS: &[Disruption] = &[
     always("node-partition", |it| it.node_fault("partition", "heal")),
     always("node-one-way-partition", |it| it.node_fault("mute", "heal")),
     always("node-loss-without-api", lose_node_without_api),
-    always("switchover", |it| it.operate(&json!({"switchover": {}})))
-        .only_if(Profile::agents_elect),
-    always("rolling-restart", |it| it.operate(&json!({"restart": {}}))),
+    // Some workloads deliberately have data that the engine does not replicate.
+    always("switchover", |it| {
+        it.operate(&json!({"switchover": {"acceptDataLoss": true}}))
+    })
+    .only_if(Profile::agents_elect),
+    always("rolling-restart", |it| {
+        it.operate(&json!({"restart": {"acceptDataLoss": true}}))
+    }),
 ];
 
 /// Every member's container is short of CPU for a minute. The leader must not change.

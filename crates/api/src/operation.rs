@@ -120,10 +120,15 @@ pub struct Maintain {
     pub task: String,
 }
 
-/// A rolling restart. It has no parameters.
+/// Parameters of a rolling restart.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct Restart {}
+pub struct Restart {
+    /// Proceeds although the leader change would lose data that the engine has not replicated. The
+    /// Database's `status.warnings` names that data. By default, the operation waits.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub accept_data_loss: bool,
+}
 
 /// Parameters of an in-place restore.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
@@ -153,6 +158,10 @@ pub struct Switchover {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 63))]
     pub to: Option<String>,
+    /// Proceeds although the leader change would lose data that the engine has not replicated. The
+    /// Database's `status.warnings` names that data. By default, the operation waits.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub accept_data_loss: bool,
 }
 
 /// Parameters of a recovery from the loss of quorum.

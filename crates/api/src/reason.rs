@@ -385,6 +385,8 @@ pub enum Reason {
     SwitchingOver,
     /// The members elected a different leader than the requested one.
     DifferentLeaderElected,
+    /// A leader change would lose data that the engine has not replicated.
+    UnreplicatedData,
     /// The remaining members are recovering from the loss of quorum.
     Recovering,
     /// A majority of the members is running and electing a leader, so no recovery is forced.

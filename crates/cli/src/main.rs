@@ -94,7 +94,13 @@ enum Command {
     /// Wait until a Database matches its spec: ready with no change in progress, or stopped.
     Wait(ClusterCommand<DatabaseRef>),
     /// Perform a rolling restart of a Database, replacing one pod at a time.
-    Restart(ClusterCommand<DatabaseRef>),
+    Restart {
+        #[command(flatten)]
+        common: ClusterCommand<DatabaseRef>,
+        /// Proceed although the leader change loses data that the engine has not replicated.
+        #[arg(long)]
+        accept_data_loss: bool,
+    },
     /// Make another member the leader of a Database, without losing writes.
     Switchover {
         #[command(flatten)]
@@ -102,6 +108,9 @@ enum Command {
         /// Member to promote to leader. Defaults to the most up-to-date follower.
         #[arg(long)]
         to: Option<String>,
+        /// Proceed although the leader change loses data that the engine has not replicated.
+        #[arg(long)]
+        accept_data_loss: bool,
     },
     /// Replace a member with a new member that has new volumes.
     Rebuild {
@@ -200,8 +209,15 @@ fn main() -> ExitCode {
         Command::Explain(common) => common.run(explain::print),
         Command::Dashboard(common) => common.run(dashboard::print),
         Command::Wait(common) => common.run(operations::wait),
-        Command::Restart(common) => common.operate(json!({"restart": {}})),
-        Command::Switchover { common, to } => common.operate(json!({"switchover": {"to": to}})),
+        Command::Restart {
+            common,
+            accept_data_loss,
+        } => common.operate(json!({"restart": {"acceptDataLoss": accept_data_loss}})),
+        Command::Switchover {
+            common,
+            to,
+            accept_data_loss,
+        } => common.operate(json!({"switchover": {"to": to, "acceptDataLoss": accept_data_loss}})),
         Command::Stop(common) => {
             common.run(|it, database_ref| operations::set_stopped(it, database_ref, true))
         }

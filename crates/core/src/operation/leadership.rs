@@ -6,7 +6,7 @@
 use std::cmp::Reverse;
 
 use backlot_api::Reason;
-use backlot_api::database::MemberRecord;
+use backlot_api::database::{Disruption, MemberRecord};
 use backlot_api::operation::{RecoverQuorum, Switchover};
 use backlot_standard::block_reason::BlockReason;
 use backlot_standard::manifest::Elections;
@@ -80,6 +80,9 @@ pub(super) fn switch_over(
     }
     match successor(group, &leader, switchover.to.as_deref()) {
         Ok(to) => {
+            if let Some(waits) = wait_for_replication(group, switchover.accept_data_loss) {
+                return waits;
+            }
             let message = format!("preparing to switch over from {leader} to {to}");
             (step.status.previous_leader, step.status.target_leader) = (Some(leader), Some(to));
             step.status.epoch = Some(group.record.epoch);
@@ -87,6 +90,28 @@ pub(super) fn switch_over(
         }
         Err(progress) => progress,
     }
+}
+
+/// Postpones a requested leader change while the leader reports that it would lose data (SPEC §7.2,
+/// `risks`), unless the user accepts the loss.
+pub(super) fn wait_for_replication(
+    group: &Group<'_>,
+    accepts_loss: bool,
+) -> Option<OperationProgress> {
+    if accepts_loss || group.record.members.len() < 2 {
+        return None;
+    }
+    let warnings = group.status(&group.acting_leader()?)?.warnings.iter();
+    let risks: Vec<&str> = warnings
+        .filter(|it| it.applies_to == Some(Disruption::LeaderChange))
+        .map(|it| it.message.as_str())
+        .collect();
+    let message = format!(
+        "waiting, because a leader change would lose data. {}. To proceed anyway, delete this \
+         DatabaseOperation and repeat it with acceptDataLoss: true (--accept-data-loss)",
+        risks.join(". ")
+    );
+    (!risks.is_empty()).then_some(Waits(Reason::UnreplicatedData, message))
 }
 
 /// Chooses the next leader: the requested member, or else the healthy voter with the most data.

@@ -5,6 +5,7 @@ use backlot_api::Reason;
 use backlot_api::database::{ChangeKind, DatabaseStatus, MemberRecord};
 use kube::ResourceExt;
 
+use super::leadership::wait_for_replication;
 use crate::model::operation_status::OperationProgress::{self, Complete, Waits};
 use crate::model::pods;
 use crate::model::snapshot::Snapshot;
@@ -29,6 +30,12 @@ pub(super) fn restart(
 ) -> OperationProgress {
     let request_time = operation.creation_timestamp();
     if !is_restarting(snapshot, operation) {
+        let parameters = operation.spec.restart.as_ref();
+        let accepts_loss = parameters.is_some_and(|it| it.accept_data_loss);
+        let waits = |group| wait_for_replication(group, accepts_loss);
+        if let Some(waits) = groups.iter().find_map(waits) {
+            return waits;
+        }
         database_status.restart_request_time = request_time;
         return Waits(
             Reason::Restarting,

@@ -5,6 +5,8 @@ use backlot_api::DatabaseOperation;
 use backlot_core::lifecycle::validate;
 use backlot_core::model::snapshot::{Observed, Question, Snapshot};
 use backlot_core::operation::{self, Facts, Step};
+use backlot_standard::result::Disruption;
+use backlot_standard::status::Warning;
 use backlot_standard::verb::Verb;
 use serde_json::{Value, json};
 
@@ -60,6 +62,28 @@ fn condition_text(operation: &DatabaseOperation, kind: &str) -> String {
         "{} {}: {}",
         condition.status, condition.reason, condition.message
     )
+}
+
+#[test]
+fn a_requested_leader_change_waits_while_it_would_lose_data() {
+    for (kind, started) in [("switchover", "SwitchingOver"), ("restart", "Restarting")] {
+        let mut world = World::ready(Shape::Elected, json!({"members": 3}));
+        let progress = |world: &World, accepts: bool| {
+            let mut resource = operation(&json!({kind: {"acceptDataLoss": accepts}}));
+            json!(step(world, &mut resource).status.conditions).to_string()
+        };
+        assert!(progress(&world, false).contains(started));
+        world.agents.get_mut("orders-0").unwrap().warnings = vec![Warning {
+            member: "orders-0".into(),
+            verb: "health".into(),
+            message: "Slot cdc is lost".into(),
+            applies_to: Some(Disruption::LeaderChange),
+        }];
+        let waiting = progress(&world, false);
+        assert!(waiting.contains("Slot cdc is lost"), "{waiting}");
+        assert!(!waiting.contains(started), "{waiting}");
+        assert!(progress(&world, true).contains(started));
+    }
 }
 
 #[test]
