@@ -272,8 +272,12 @@ pub struct InPlace {
 pub struct Restored {
     /// Name of the backup.
     pub backup: String,
-    /// Point in time to which the data was restored.
+    /// Point in time up to which the restored data is complete.
     pub time: Time,
+    /// Completion time of a backup that was restored without log replay. The data can also contain
+    /// writes from between `time` and this time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backup_completion_time: Option<Time>,
 }
 
 /// A volume snapshot used as the source of a restore.

@@ -56,6 +56,7 @@ pub fn find(access: &ClusterAccess, choice: &Choice, depth: Depth) -> Result<Fou
         // A backup may lack writes that were made while it ran.
         None => taken.start_time.0,
     };
+    let backup_completion_time = end.is_none().then(|| taken.completion_time.clone());
     // The backup already contains an idle log's last segment, which may since have been lost.
     let end = end.filter(|end| taken.log_from.as_ref() <= Some(&end.segment));
     let replayed = segments(&log, taken.log_from.as_ref(), end.as_ref())?;
@@ -79,6 +80,7 @@ pub fn find(access: &ClusterAccess, choice: &Choice, depth: Depth) -> Result<Fou
         restored: Restored {
             backup: record.name.clone(),
             time: time.into(),
+            backup_completion_time,
         },
         params: json!({"method": record.method, "version": record.version}),
         backup: Some((repository, snapshot.clone())),
@@ -93,6 +95,7 @@ fn after_volume(access: &ClusterAccess, volume: &Volume, choice: &Choice) -> Res
         restored: Restored {
             backup: volume.name.clone(),
             time: choice.time.unwrap_or(volume.time).into(),
+            backup_completion_time: None,
         },
         params: json!({"version": volume.version}),
         backup: None,

@@ -262,12 +262,13 @@ fn finish(
     }
     let restored = status.backup.as_ref().and_then(|it| it.restored.as_ref());
     let description = restored.map_or(format!("a backup of {}", from.database_name), |it| {
-        let point = from
-            .target_position
-            .clone()
-            .unwrap_or(it.time.0.to_string());
+        let point = match (&from.target_position, &it.backup_completion_time) {
+            (Some(position), _) => format!("at {position}"),
+            (None, Some(end)) => format!("between {} and {}", it.time.0, end.0),
+            (None, None) => format!("at {}", it.time.0),
+        };
         format!(
-            "{} as it was at {point}, from backup {}",
+            "{} as it was {point}, from backup {}",
             from.database_name, it.backup
         )
     });

@@ -316,6 +316,20 @@ fn one_member_cannot_declare_a_running_restore_loaded() {
 }
 
 #[test]
+fn a_restore_without_log_replay_reports_the_period_of_the_backup() {
+    let spec = json!({"members": 3, "restoreFrom": from()});
+    let mut fixture = Fixture::of(Shape::Leaderless, json!({"restorePhase": "running"}), spec);
+    fixture.world.settle_with_obstacles();
+    fixture.settle();
+    let (start, end) = ("2025-01-01T02:00:00Z", "2025-01-01T04:00:00Z");
+    let restored = json!({"backup": "nightly", "time": start, "backupCompletionTime": end});
+    fixture.answer(&json!({"restored": restored}));
+    let condition = fixture.world.condition("Restored");
+    let period = format!("between {start} and {end}");
+    assert!(condition.contains(&period), "{condition}");
+}
+
+#[test]
 fn a_restored_database_survives_the_restore_of_its_namespace() {
     let spec = json!({"members": 1, "restoreFrom": from()});
     let mut fixture = Fixture::new(spec.clone());
