@@ -21,6 +21,14 @@ mod tests {
 
     use super::*;
 
+    #[test]
+    fn a_new_database_is_announced_as_created() {
+        let mut report = report();
+        report.is_new = true;
+        report.preview.changes.clear();
+        assert_eq!(report.headline(), "cart will be created");
+    }
+
     fn report() -> Report {
         let step = |action, member: &str, why: &[&str], write_gap| Step {
             action,

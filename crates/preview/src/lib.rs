@@ -54,6 +54,7 @@ pub async fn plan(
     let mut report = Report {
         database: database.name_any(),
         namespace: database.namespace().unwrap_or_default(),
+        is_new: database.status.iter().all(|it| it.groups.is_empty()),
         ..Report::default()
     };
     let groups = database.status.iter().flat_map(|it| &it.groups);

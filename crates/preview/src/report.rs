@@ -17,6 +17,9 @@ pub struct Report {
     pub database: String,
     /// Namespace of the Database.
     pub namespace: String,
+    /// Whether the Database has no members yet.
+    #[serde(skip)]
+    pub is_new: bool,
     /// Reasons why the spec would be refused. If there are any, there is no plan.
     pub refused: Vec<String>,
     /// The planned changes and steps.
@@ -42,6 +45,7 @@ impl Report {
             ),
             ([], []) if preview.stops.is_some() => format!("{database}: all members will start"),
             ([], []) => format!("{database}: nothing changes for its members"),
+            ([], _) if self.is_new => format!("{database} will be created"),
             ([], _) => {
                 format!("{database}: no new changes, but steps from earlier changes are pending")
             }
