@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use backlot_standard::config::{Apply, Setting, SettingType};
-use backlot_standard::log_event::LogEvent;
 use backlot_standard::verb::Verb;
 use serde_json::{Value, json};
 
@@ -308,19 +307,15 @@ fn serves_with_parts(kit: &mut Kit, settings: &Settings, refusal: &str) -> Resul
     serves_with(kit, other)
 }
 
-/// Deletes the pod of the member with the highest ordinal, and waits until the engine is up in the
-/// new pod.
+/// Deletes the pod of the member with the highest ordinal, and waits until the new pod is ready.
+/// The status cannot show that, because it may still report rejected settings.
 fn restart(kit: &Kit) -> Result<()> {
     let member = kit.last()?;
     kit.delete_pods(std::slice::from_ref(&member), None)?;
-    kit.wait(
-        "the database engine is running in the member's new pod",
-        kit.timeout,
-        || {
-            let is_up = |log: String| log.contains(&LogEvent::EngineUp.pattern());
-            Ok(kit.log(&member).is_ok_and(is_up).then_some(()))
-        },
-    )
+    kit.wait("the member's new pod is ready", kit.timeout, || {
+        let is_ready = kit.world.machine(|it| it.is_ready_now(&member));
+        Ok(is_ready.then_some(()))
+    })
 }
 
 /// Replaces the Database's settings and waits until the members apply or reject them.
