@@ -113,7 +113,7 @@ pub fn patterns(_: &mut SchemaGenerator) -> Schema {
 
 /// Makes Kubernetes treat `null` in an optional enum field as unset. Helm templates produce it for
 /// empty values. Kubernetes keeps `null` in a `nullable` field, and then rejects it as a value that
-/// the enum lacks.
+/// the enum lacks. Server-side apply rejects `null` in an enum field with any schema.
 pub fn prune_null_enums(definition: &mut CustomResourceDefinition) {
     fn visit(schema: &mut JSONSchemaProps) {
         if schema.enum_.is_some() {
