@@ -116,6 +116,10 @@ spec:
               restart:
                 description: Performs a rolling restart. Pods are replaced one at a time, and only while the other members are healthy.
                 nullable: true
+                properties:
+                  acceptDataLoss:
+                    description: Proceeds although the leader change would lose data that the engine has not replicated. The Database's `status.warnings` names that data. By default, the operation waits.
+                    type: boolean
                 type: object
               restore:
                 description: 'Replaces the data of the Database: writes after the restore point are no longer available. Restores a backup onto new members, verifies it, and then switches to them. Services, passwords and the old volumes are kept.'
@@ -196,6 +200,9 @@ spec:
                 description: Transfers leadership to another member without losing writes.
                 nullable: true
                 properties:
+                  acceptDataLoss:
+                    description: Proceeds although the leader change would lose data that the engine has not replicated. The Database's `status.warnings` names that data. By default, the operation waits.
+                    type: boolean
                   to:
                     description: Name of the member to promote, for example `orders-1`. Defaults to the most up-to-date follower.
                     maxLength: 63

@@ -1036,8 +1036,13 @@ spec:
                       backup:
                         description: Name of the backup.
                         type: string
+                      backupCompletionTime:
+                        description: Completion time of a backup that was restored without log replay. The data can also contain writes from between `time` and this time.
+                        format: date-time
+                        nullable: true
+                        type: string
                       time:
-                        description: Point in time to which the data was restored.
+                        description: Point in time up to which the restored data is complete.
                         format: date-time
                         type: string
                     required:
