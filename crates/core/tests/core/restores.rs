@@ -320,6 +320,7 @@ fn a_restore_without_log_replay_reports_the_period_of_the_backup() {
     let spec = json!({"members": 3, "restoreFrom": from()});
     let mut fixture = Fixture::of(Shape::Leaderless, json!({"restorePhase": "running"}), spec);
     fixture.world.settle_with_obstacles();
+    fixture.restored_member = Some("orders-1");
     fixture.settle();
     let (start, end) = ("2025-01-01T02:00:00Z", "2025-01-01T04:00:00Z");
     let restored = json!({"backup": "nightly", "time": start, "backupCompletionTime": end});
