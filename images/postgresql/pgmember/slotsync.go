@@ -20,6 +20,9 @@ const (
 	slotSyncFile = "slots.conf"
 	// slotQueryTimeout leaves time for the rest of a health check.
 	slotQueryTimeout = time.Second
+	// usableSlotsSQL selects the logical slots that a consumer can resume after it reconnects.
+	usableSlotsSQL = `pg_replication_slots
+  where slot_type = 'logical' and not temporary and invalidation_reason is null`
 )
 
 func isLogicalReplicationEnabled() bool { return setting("logical_replication") == "true" }
@@ -98,8 +101,32 @@ func slotsAtRisk(req request, seen observation) []string {
 	if len(req.peers) == 0 {
 		return nil
 	}
-	if len(slots) == 0 || !isLogicalReplicationEnabled() || seen.probeErr != nil {
+	if len(slots) == 0 || seen.probeErr != nil {
 		return slots
+	}
+	if unsynchronized, err := unsynchronizedSlots(req); err == nil {
+		return unsynchronized
+	}
+	return slots
+}
+
+// printAwaitedSlots prints the slots whose synchronization a restart of the leader must wait for.
+func printAwaitedSlots(req request) error {
+	if !isLogicalReplicationEnabled() || liveData().isStandby() {
+		return nil // The followers do not synchronize slots, so waiting would not help.
+	}
+	slots, err := unsynchronizedSlots(req)
+	fmt.Print(strings.Join(slots, ", "))
+	return err
+}
+
+// unsynchronizedSlots lists the leader's usable slots that some follower lacks.
+func unsynchronizedSlots(req request) ([]string, error) {
+	usable, err := query(slotQueryTimeout,
+		"select string_agg(slot_name, ' ' order by slot_name) as names from "+usableSlotsSQL)
+	slots := strings.Fields(usable["names"])
+	if len(slots) == 0 || !isLogicalReplicationEnabled() {
+		return slots, err
 	}
 	missing := make([][]string, len(req.peers))
 	var queries sync.WaitGroup
@@ -118,10 +145,10 @@ func slotsAtRisk(req request, seen observation) []string {
 	queries.Wait()
 	atRisk := slices.Concat(missing...)
 	slices.Sort(atRisk)
-	return slices.Compact(atRisk)
+	return slices.Compact(atRisk), nil
 }
 
-// usableSlotsOn lists another member's valid, persistent logical slots that match a condition.
+// usableSlotsOn lists another member's usable slots that match a condition.
 func usableSlotsOn(req request, server conninfo, condition string) ([]string, error) {
 	// A leader has no passfile: fence removed it.
 	passfile, err := os.CreateTemp(os.Getenv("DB_SCRATCH"), passFile)
@@ -134,8 +161,7 @@ func usableSlotsOn(req request, server conninfo, condition string) ([]string, er
 		return nil, err
 	}
 	server += conninfo(" passfile=" + passfile.Name())
-	psql := server.psqlArguments(`select slot_name from pg_replication_slots
-  where slot_type = 'logical' and not temporary and invalidation_reason is null and ` + condition)
+	psql := server.psqlArguments("select slot_name from " + usableSlotsSQL + " and " + condition)
 	names, err := run("timeout", append([]string{fmt.Sprint(slotQueryTimeout), "psql"}, psql...)...)
 	return lines(names), err
 }
