@@ -54,6 +54,9 @@ def require_quorum():
 
 
 def prepare():
+    # `health` runs as soon as the start script does, and must not see the last run's state.
+    for path in broker.BOOTED_MARKER, broker.CHANGING_MARKER, settings.APPLIED_LIMITS:
+        broker.remove_file(path)
     if os.path.isdir(f"{broker.DATA}/mnesia"):
         holds("foreign", "the volume has data of RabbitMQ 3, which cannot be upgraded in place")
     if not broker.is_member():
