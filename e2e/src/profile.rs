@@ -324,6 +324,7 @@ impl Profile {
     /// libraries.
     pub fn client_needs_own_image(&self) -> bool {
         let script = self.script("client");
-        script.is_some_and(|script| script.starts_with("#!/usr/bin/python"))
+        let is_python = |line: &str| line.starts_with("#!") && line.contains("python");
+        script.is_some_and(|script| script.lines().next().is_some_and(is_python))
     }
 }
