@@ -63,6 +63,9 @@ func clone(req request) (done result, err error) {
 			return done, err
 		}
 	}
+	if synchronizesSlots(req) {
+		addSlotsToClone(leader)
+	}
 	err = removeAll(stalePath(), onVolume("db.init"), onVolume("db.seeded"),
 		inRunDir(corruptionFile), inRunDir(startCountFile))
 	if err != nil {

@@ -16,9 +16,11 @@ const healthSQL = `select ` + isStreamingSQL + ` as streaming,
   (select max(age(datfrozenxid)) from pg_database where datconnlimit <> -2) as xid_age,
   (select rolpassword from pg_authid where rolname = 'app') as app_password,
   ` + checksumFailuresSQL + ` as checksum_failures,
+  exists (select from ` + seedSlotsSQL + `) as has_seed_slots,
+  (select string_agg(slot_name, ' ') from ` + usableSlotsSQL + ` and synced) as synced_slots,
   (select string_agg(slot_name, ', ' order by slot_name) from pg_replication_slots
-    where wal_status = 'lost' and not (synced and pg_is_in_recovery()) and not %s)
-    as invalidated_slots`
+    where wal_status = 'lost' and not (synced and pg_is_in_recovery()) and not %s
+      and not ` + isPlaceholderSQL + `) as invalidated_slots`
 
 const (
 	// lossReportPeriod is how long health warns about state that was lost.
@@ -69,6 +71,10 @@ func health(req request) (result, error) {
 	}
 	if report.Ready && !seen.standby && hasLessSpaceThan(minSpaceForWrites) {
 		report.add("WritesBlocked", "the volume is full; raise spec.storage.size or drop tables")
+	}
+	if advanceSeeding(req, seen) {
+		report.Ready = false
+		report.add("SynchronizingSlots", "the member is synchronizing logical replication slots")
 	}
 	config := parseConfig(readOptional(inRunDir(settingsFile)))
 	// See validate.sh. Without a value, the operator would keep the last one.

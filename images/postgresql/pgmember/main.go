@@ -27,6 +27,7 @@ var verbs = map[string]func(request) (result, error){
 // helpers are called by the image's shell scripts. They print their result.
 var helpers = map[string]func(request) error{
 	"apply-settings":  applySettings,
+	"await-slot-sync": awaitSlotSync,
 	"awaited-slots":   printAwaitedSlots,
 	"before-start":    beforeStart,
 	"evict-clients":   evictClients,

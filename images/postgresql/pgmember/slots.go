@@ -139,14 +139,17 @@ func (d dataDir) logicalSlots() []string {
 	return names
 }
 
+// consumerSlots lists this member's logical slots without the placeholders.
+func consumerSlots() []string { return without(liveData().logicalSlots(), placeholderSlots) }
+
 // recordLostSlots records the logical slots of a former leader that its successor lacks.
 func recordLostSlots(req request) error {
-	lost := liveData().logicalSlots()
+	lost := consumerSlots()
 	if len(lost) == 0 || !wasLeader(req) {
 		return nil
 	}
 	if req.intent == "follower" && req.link.allowsWrites() {
-		kept, err := usableSlotsOn(req, req.promotedLeader(), "true")
+		kept, err := usableSlotsOn(req, req.promotedLeader(), "true", slotQueryTimeout)
 		if err != nil {
 			return err
 		}
@@ -186,7 +189,15 @@ func dropStaleSlots(req request) {
 		logf("cannot compare this member's replication slots with the leader's: %v", err)
 		return
 	}
-	stale := "slot_type = 'logical' and not synced"
+	if synchronizesSlots(req) && len(consumerSlots()) > 0 {
+		if err := createPlaceholders(); err != nil {
+			logf("cannot retain the positions of the logical replication slots: %v", err)
+			if sqlState(err) == cannotConnectNow || seedingTime() < seedingTimeout {
+				return
+			}
+		}
+	}
+	stale := "slot_type = 'logical' and not synced and not " + isPlaceholderSQL
 	if !leadsAsStandby() {
 		stale += fmt.Sprintf(" or %s or slot_name = '%s'", req.isMemberSlotSQL(), linkSlot)
 	}

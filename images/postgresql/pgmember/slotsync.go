@@ -6,6 +6,7 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"slices"
@@ -20,12 +21,22 @@ const (
 	slotSyncFile = "slots.conf"
 	// slotQueryTimeout leaves time for the rest of a health check.
 	slotQueryTimeout = time.Second
+	// disruptionQueryTimeout fits twice into the timeout of can-disrupt.
+	disruptionQueryTimeout = 3 * time.Second
 	// usableSlotsSQL selects the logical slots that a consumer can resume after it reconnects.
 	usableSlotsSQL = `pg_replication_slots
-  where slot_type = 'logical' and not temporary and invalidation_reason is null`
+  where slot_type = 'logical' and not temporary and invalidation_reason is null
+    and not ` + isPlaceholderSQL
+	// isLastingSQL excludes slots that are being created, and those of a subscription's table copies.
+	isLastingSQL = `confirmed_flush_lsn is not null and slot_name !~ '^pg_\d+_sync_'`
 )
 
 func isLogicalReplicationEnabled() bool { return setting("logical_replication") == "true" }
+
+// synchronizesSlots reports whether followers get copies of the leader's logical slots.
+func synchronizesSlots(req request) bool {
+	return isLogicalReplicationEnabled() && req.link.allowsWrites()
+}
 
 func maintainSlotSync(req request, seen observation) error {
 	switch {
@@ -76,10 +87,8 @@ func enableFailover() error {
 	if len(liveData().logicalSlots()) == 0 {
 		return nil
 	}
-	// The slots of a subscription's initial table copies are short-lived.
-	slot, err := query(slotQueryTimeout, `select slot_name, active_pid from pg_replication_slots
-  where slot_type = 'logical' and not failover and not temporary and invalidation_reason is null
-    and confirmed_flush_lsn is not null and slot_name !~ '^pg_\d+_sync_'
+	slot, err := query(slotQueryTimeout, `select slot_name, active_pid from `+usableSlotsSQL+`
+    and not failover and `+isLastingSQL+`
     and (not active or active_pid in (select pid from pg_stat_replication))
   order by random() limit 1`)
 	if err != nil || slot["slot_name"] == "" {
@@ -97,14 +106,14 @@ func enableFailover() error {
 
 // slotsAtRisk lists the leader's logical slots that some follower could not continue.
 func slotsAtRisk(req request, seen observation) []string {
-	slots := liveData().logicalSlots()
+	slots := consumerSlots()
 	if len(req.peers) == 0 {
 		return nil
 	}
 	if len(slots) == 0 || seen.probeErr != nil {
 		return slots
 	}
-	if unsynchronized, err := unsynchronizedSlots(req); err == nil {
+	if unsynchronized, err := unsynchronizedSlots(req, slotQueryTimeout); err == nil {
 		return unsynchronized
 	}
 	return slots
@@ -115,20 +124,60 @@ func printAwaitedSlots(req request) error {
 	if !isLogicalReplicationEnabled() || liveData().isStandby() {
 		return nil // The followers do not synchronize slots, so waiting would not help.
 	}
-	slots, err := unsynchronizedSlots(req)
+	if len(consumerSlots()) == 0 {
+		return nil
+	}
+	slots, err := unsynchronizedSlots(req, disruptionQueryTimeout)
 	fmt.Print(strings.Join(slots, ", "))
 	return err
 }
 
-// unsynchronizedSlots lists the leader's usable slots that some follower lacks.
-func unsynchronizedSlots(req request) ([]string, error) {
-	usable, err := query(slotQueryTimeout,
+// unsynchronizedSlots lists the leader's usable slots that some follower lacks. It fails if a
+// member does not respond within the timeout.
+func unsynchronizedSlots(req request, timeout time.Duration) ([]string, error) {
+	usable, err := query(timeout,
 		"select string_agg(slot_name, ' ' order by slot_name) as names from "+usableSlotsSQL)
 	slots := strings.Fields(usable["names"])
 	if len(slots) == 0 || !isLogicalReplicationEnabled() {
 		return slots, err
 	}
-	missing := make([][]string, len(req.peers))
+	return missingOnFollowers(req, slots, "synced", timeout)
+}
+
+// awaitSlotSync lets the connected followers synchronize the slots before the leader stops. This
+// includes the last position of an idle slot: a former leader cannot synchronize an older one.
+func awaitSlotSync(req request) error {
+	const timeout = 35 * time.Second // The synchronization pauses for up to 30 seconds.
+	if !synchronizesSlots(req) || liveData().isStandby() || len(consumerSlots()) == 0 {
+		return nil
+	}
+	own, err := query(disruptionQueryTimeout, `select string_agg(slot_name, ' ') as names,
+  string_agg(format(' and (slot_name <> %L or restart_lsn >= %L and confirmed_flush_lsn >= %L)',
+    slot_name, restart_lsn, confirmed_flush_lsn), '') filter (where not active) as positions,
+  (select string_agg(application_name, ' ') from pg_stat_replication where state = 'streaming')
+    as standbys
+from `+usableSlotsSQL+" and "+isLastingSQL)
+	if err != nil {
+		return err
+	}
+	req.peers = slices.DeleteFunc(req.peers, func(peer member) bool {
+		return !slices.Contains(strings.Fields(own["standbys"]), peer.id)
+	})
+	for start := time.Now(); time.Since(start) < timeout; time.Sleep(time.Second) {
+		missing, err := missingOnFollowers(req, strings.Fields(own["names"]),
+			"synced"+own["positions"], disruptionQueryTimeout)
+		if err != nil || len(missing) == 0 {
+			return err
+		}
+	}
+	return errors.New("the followers have not synchronized all logical replication slots")
+}
+
+// missingOnFollowers selects the slots for which some follower has no copy that meets a condition.
+func missingOnFollowers(
+	req request, slots []string, condition string, timeout time.Duration,
+) ([]string, error) {
+	missing, failures := make([][]string, len(req.peers)), make([]error, len(req.peers))
 	var queries sync.WaitGroup
 	for i, peer := range req.peers {
 		if peer.state != "joined" {
@@ -138,18 +187,23 @@ func unsynchronizedSlots(req request) ([]string, error) {
 		go func(i int, host string) {
 			defer queries.Done()
 			follower := req.conninfoAs(replicationUser) + conninfo(" host="+host)
-			synchronized, _ := usableSlotsOn(req, follower, "synced") // none if it is unreachable
+			synchronized, err := usableSlotsOn(req, follower, condition, timeout)
+			if err != nil {
+				failures[i] = fmt.Errorf("cannot read the replication slots of %s: %w", host, err)
+			}
 			missing[i] = without(slots, synchronized)
 		}(i, peer.host)
 	}
 	queries.Wait()
 	atRisk := slices.Concat(missing...)
 	slices.Sort(atRisk)
-	return slices.Compact(atRisk), nil
+	return slices.Compact(atRisk), errors.Join(failures...)
 }
 
 // usableSlotsOn lists another member's usable slots that match a condition.
-func usableSlotsOn(req request, server conninfo, condition string) ([]string, error) {
+func usableSlotsOn(
+	req request, server conninfo, condition string, timeout time.Duration,
+) ([]string, error) {
 	// A leader has no passfile: fence removed it.
 	passfile, err := os.CreateTemp(os.Getenv("DB_SCRATCH"), passFile)
 	if err != nil {
@@ -162,7 +216,7 @@ func usableSlotsOn(req request, server conninfo, condition string) ([]string, er
 	}
 	server += conninfo(" passfile=" + passfile.Name())
 	psql := server.psqlArguments("select slot_name from " + usableSlotsSQL + " and " + condition)
-	names, err := run("timeout", append([]string{fmt.Sprint(slotQueryTimeout), "psql"}, psql...)...)
+	names, err := run("timeout", append([]string{fmt.Sprint(timeout), "psql"}, psql...)...)
 	return lines(names), err
 }
 

@@ -17,7 +17,7 @@ func beforeStart(request) error {
 	data := liveData()
 	for _, stale := range []string{socketFile, socketFile + ".lock", "accounts",
 		quorumFile, asyncFile, receivedFile, resumeFile, unloggedResetFile, crashRecoveryFile,
-		lowerLimitsFile, restartedFile} {
+		lowerLimitsFile, restartedFile, seedingFile} {
 		if err := removeAll(inRunDir(stale)); err != nil {
 			return err
 		}

@@ -100,13 +100,19 @@ func removeAll(paths ...string) error {
 	return nil
 }
 
+// command prepares a program, and returns the buffer for its standard error.
+func command(program string, arguments ...string) (*exec.Cmd, *strings.Builder) {
+	var stderr strings.Builder
+	prepared := exec.Command(program, arguments...)
+	prepared.Env = append(os.Environ(), "LC_ALL=C", "PGOPTIONS="+sessionOptions())
+	prepared.Stderr = &stderr
+	return prepared, &stderr
+}
+
 // run returns the standard output of a program, even if it fails. The error quotes standard error.
 func run(program string, arguments ...string) (string, error) {
-	var stderr strings.Builder
-	command := exec.Command(program, arguments...)
-	command.Env = append(os.Environ(), "LC_ALL=C", "PGOPTIONS="+sessionOptions())
-	command.Stderr = &stderr
-	stdout, err := command.Output()
+	prepared, stderr := command(program, arguments...)
+	stdout, err := prepared.Output()
 	if err != nil {
 		err = fmt.Errorf("%s (%w)", lastLines(stderr.String()), err)
 	}
