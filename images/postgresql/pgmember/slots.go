@@ -3,6 +3,7 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"path/filepath"
 	"slices"
@@ -190,7 +191,7 @@ func dropStaleSlots(req request) {
 		return
 	}
 	if synchronizesSlots(req) && len(consumerSlots()) > 0 {
-		if err := createPlaceholders(); err != nil {
+		if err := errors.Join(forwardConfirmations(req), createPlaceholders()); err != nil {
 			logf("cannot retain the positions of the logical replication slots: %v", err)
 			if sqlState(err) == cannotConnectNow || seedingTime() < seedingTimeout {
 				return

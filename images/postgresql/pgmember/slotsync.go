@@ -43,8 +43,14 @@ func maintainSlotSync(req request, seen observation) error {
 	case seen.standby:
 		// Only the synchronization can drop a synchronized slot, so it continues while one exists.
 		isNeeded := isLogicalReplicationEnabled() || len(liveData().logicalSlots()) > 0
-		if isNeeded && seen.follows && req.link.allowsWrites() {
-			return setSlotSync("sync_replication_slots = on\nhot_standby_feedback = on\n")
+		// A former leader first records its lost slots, which the synchronization would drop.
+		if isNeeded && seen.follows && req.link.allowsWrites() && !wasLeader(req) {
+			err := setSlotSync("sync_replication_slots = on\nhot_standby_feedback = on\n")
+			if err == nil && seen.status["streaming"] == "true" &&
+				seen.status["has_sync_worker"] != "true" {
+				return forwardConfirmations(req)
+			}
+			return err
 		}
 	case isLogicalReplicationEnabled() && len(req.peers) > 0:
 		if slots, isEnough := standbySlots(req.peers, seen.status); isEnough {
@@ -55,6 +61,34 @@ func maintainSlotSync(req request, seen observation) error {
 		return enableFailover()
 	}
 	return setSlotSync("")
+}
+
+// forwardConfirmations advances the leader's idle slots to the positions that their consumers had
+// confirmed to a previous leader, if only this follower has recorded them. PostgreSQL stops
+// synchronizing all slots while one is ahead of the leader's.
+func forwardConfirmations(req request) error {
+	if len(consumerSlots()) == 0 {
+		return nil
+	}
+	w, err := liveData().wal()
+	if err != nil {
+		return err
+	}
+	// A position after the last promotion could refer to WAL that the leader never had.
+	own, err := query(slotQueryTimeout, `select string_agg(format('(%L, %L, %L::pg_lsn)',
+  slot_name, database, confirmed_flush_lsn), ', ') as positions
+from `+usableSlotsSQL+` and failover
+  and confirmed_flush_lsn <= '`+w.history(w.newestHistory).fork().lsn.String()+"'")
+	if own["positions"] == "" {
+		return err
+	}
+	// The first call moves restart_lsn and catalog_xmin by only one step. A long call continues on
+	// the leader after the timeout.
+	const advance = "pg_replication_slot_advance(slot_name, confirmed)"
+	_, err = req.promotedLeader().sqlWithin(slotQueryTimeout, "select "+advance+", "+advance+`
+from (values `+own["positions"]+`) follower (slot_name, database, confirmed)
+  natural join `+usableSlotsSQL+" and not active and confirmed_flush_lsn < confirmed")
+	return err
 }
 
 func setSlotSync(config string) error {
@@ -215,8 +249,7 @@ func usableSlotsOn(
 		return nil, err
 	}
 	server += conninfo(" passfile=" + passfile.Name())
-	psql := server.psqlArguments("select slot_name from " + usableSlotsSQL + " and " + condition)
-	names, err := run("timeout", append([]string{fmt.Sprint(timeout), "psql"}, psql...)...)
+	names, err := server.sqlWithin(timeout, "select slot_name from "+usableSlotsSQL+" and "+condition)
 	return lines(names), err
 }
 

@@ -137,6 +137,10 @@ func (c conninfo) sql(statement string) (string, error) {
 	return strings.TrimSpace(output), err
 }
 
+func (c conninfo) sqlWithin(timeout time.Duration, statement string) (string, error) {
+	return run("timeout", append([]string{timeout.String(), "psql"}, c.psqlArguments(statement)...)...)
+}
+
 // upstreamConfig also makes the leader time out: a WAL sender that hangs can block a checkpoint.
 func (c conninfo) upstreamConfig() string {
 	// These apply to members only. An application's logical replication keeps the defaults.

@@ -55,6 +55,12 @@ changes() { PGPASSWORD=secret pg_recvlogical -h 127.0.0.1 -U app -d app -S event
 stop_consumer() {
   grep -las '^pg_recvlogical' /proc/[0-9]*/cmdline | cut -d / -f 3 | xargs -r sh -c 'kill "$@"' -
 }
+# stop_slot_sync: lasts until the next call of `health`.
+stop_slot_sync() {
+  : > /run/db/slots.conf
+  sql 'select from pg_reload_conf()'
+  eventually returns '' "select pid from pg_stat_activity where backend_type = 'slotsync worker'"
+}
 launch() {
   ok render
   cp $DB_SCRATCH/*.conf /run/db
