@@ -19,6 +19,8 @@ const healthSQL = `select ` + isStreamingSQL + ` as streaming,
   exists (select from ` + seedSlotsSQL + `) as has_seed_slots,
   exists (select from pg_stat_activity where backend_type = 'slotsync worker') as has_sync_worker,
   (select string_agg(slot_name, ' ') from ` + usableSlotsSQL + ` and synced) as synced_slots,
+  (select string_agg(quote_literal(slot_name), ', ') from pg_replication_slots
+    where synced and temporary) as waiting_slots,
   (select string_agg(slot_name, ', ' order by slot_name) from pg_replication_slots
     where wal_status = 'lost' and not (synced and pg_is_in_recovery()) and not %s
       and not ` + isPlaceholderSQL + `) as invalidated_slots`

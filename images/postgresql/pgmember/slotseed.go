@@ -67,7 +67,11 @@ func advanceSeeding(req request, seen observation) (isPending bool) {
 		wanted, err := usableSlotsOn(req, req.promotedLeader(), isLastingSQL, slotQueryTimeout)
 		missing := without(wanted, strings.Fields(seen.status["synced_slots"]))
 		if (err != nil || len(missing) > 0) && seedingTime() < placeholderLifetime {
-			return seedingTime() < seedingTimeout
+			isPending = seedingTime() < seedingTimeout
+			if waiting := seen.status["waiting_slots"]; isPending && err == nil && waiting != "" {
+				refreshRestartPositions(req, waiting)
+			}
+			return isPending
 		}
 	}
 	_, err := query(slotQueryTimeout,
@@ -76,6 +80,18 @@ func advanceSeeding(req request, seen observation) (isPending bool) {
 		logf("the placeholder slots will be dropped later: %v", err)
 	}
 	return false
+}
+
+// refreshRestartPositions lets idle slots on the leader release what they no longer need, without
+// consuming a change. A confirmation moves restart_lsn and catalog_xmin by only one step, so they
+// can be older than a former leader's placeholders. quotedNames is a list of SQL literals.
+func refreshRestartPositions(req request, quotedNames string) {
+	_, err := req.promotedLeader().sqlWithin(slotQueryTimeout,
+		"select pg_replication_slot_advance(slot_name, confirmed_flush_lsn) from "+usableSlotsSQL+
+			" and not active and slot_name in ("+quotedNames+")")
+	if err != nil {
+		logf("cannot refresh the leader's replication slots %s: %v", quotedNames, err)
+	}
 }
 
 // addSlotsToClone tolerates a failure: the member is useful without the slots, and the leader

@@ -55,7 +55,7 @@ changes() { PGPASSWORD=secret pg_recvlogical -h 127.0.0.1 -U app -d app -S event
 stop_consumer() {
   grep -las '^pg_recvlogical' /proc/[0-9]*/cmdline | cut -d / -f 3 | xargs -r sh -c 'kill "$@"' -
 }
-# stop_slot_sync: lasts until the next call of `health`.
+# stop_slot_sync: until the next `health`. On a leader, consumers no longer wait for the follower.
 stop_slot_sync() {
   : > /run/db/slots.conf
   sql 'select from pg_reload_conf()'
