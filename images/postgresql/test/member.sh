@@ -57,7 +57,7 @@ stop_consumer() {
 }
 # stop_slot_sync: until the next `health`. On a leader, consumers no longer wait for the follower.
 stop_slot_sync() {
-  : > /run/db/slots.conf
+  echo "synchronized_standby_slots = ''" > /run/db/slots.conf
   sql 'select from pg_reload_conf()'
   eventually returns '' "select pid from pg_stat_activity where backend_type = 'slotsync worker'"
 }
