@@ -71,6 +71,7 @@ pub fn scope(scenario: &str) -> Scope {
         "operations" => PerEngine(Profile::has_agent_elections),
         "own_certificate" => PerEngine(|it| it.capabilities.tls_restarts.is_some()),
         "stuck_engine" => PerEngine(|it| it.script("block").is_some()),
+        "unreplicated_data" => PerEngine(|it| it.script("unreplicated").is_some()),
         "versions_are_upgraded" => PerEngine(|it| it.upgrade.is_some()),
         _ => PerEngine(|_| true),
     }

@@ -394,6 +394,10 @@ pub struct DatabaseStatus {
     /// requested a restart of all members.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restart_request_time: Option<Time>,
+    /// Internal, not covered by API compatibility. Whether the restart in progress has
+    /// `acceptDataLoss: true`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub restart_accepts_data_loss: bool,
     /// Change plan that is waiting for approval or for a backup.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pending_plan: Option<PendingPlan>,

@@ -186,6 +186,8 @@ config:
     raiseFirstOn: followers, description: Maximum number of background workers}
   min_wal_size: {type: native, apply: live, default: 128MB,
     description: WAL that is recycled instead of removed}
+  protect_unlogged_tables: {type: boolean, apply: live, default: true,
+    description: "Make planned leader changes and node drains wait while unlogged tables have data"}
   random_page_cost: {type: native, apply: live, default: "1.1",
     description: "The planner's cost of a nonsequential page read"}
   shared_buffers: {type: native, apply: restart, default: 1/4 of memory, example: 40MB,

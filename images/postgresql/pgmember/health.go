@@ -3,6 +3,7 @@ package main
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 )
@@ -258,16 +259,17 @@ func (o observation) warnings() []string {
 
 // addUnreplicatedState reports what a primary would lose in a leader change, or lost in the last.
 func addUnreplicatedState(done *result, req request, seen observation) {
-	hasPeers := len(req.peers) > 0
-	if slots := slotsAtRisk(req, seen); len(slots) > 0 {
-		done.Risks = append(done.Risks, risk{"leaderChange", "Logical replication slots are not " +
-			"synchronized to all followers, so a leader change can lose them, and their " +
-			"consumers must then resynchronize: " + strings.Join(slots, ", ")})
-	}
 	initForks := liveData().initForks()
-	if hasPeers && len(initForks) > 0 {
-		done.Risks = append(done.Risks, risk{"leaderChange",
-			"Unlogged tables are emptied when the leader changes"})
+	if len(req.peers) > 0 {
+		if message := slotRisk(req, seen); message != "" {
+			done.Risks = append(done.Risks, risk{"leaderChange", message})
+		}
+		if setting("protect_unlogged_tables") != "false" &&
+			slices.ContainsFunc(initForks, hasUnloggedData) {
+			done.Risks = append(done.Risks, risk{"leaderChange", "Unlogged tables are emptied " +
+				"when the leader changes. Make them logged, truncate them, or set " +
+				"protect_unlogged_tables to false in spec.config"})
+		}
 	}
 	reset := modified(inRunDir(unloggedResetFile))
 	for _, fork := range initForks {

@@ -28,7 +28,6 @@ var verbs = map[string]func(request) (result, error){
 var helpers = map[string]func(request) error{
 	"apply-settings":  applySettings,
 	"await-slot-sync": awaitSlotSync,
-	"awaited-slots":   printAwaitedSlots,
 	"before-start":    beforeStart,
 	"evict-clients":   evictClients,
 	"find-corruption": printCorruption,

@@ -21,8 +21,6 @@ const (
 	slotSyncFile = "slots.conf"
 	// slotQueryTimeout leaves time for the rest of a health check.
 	slotQueryTimeout = time.Second
-	// disruptionQueryTimeout fits twice into the timeout of can-disrupt.
-	disruptionQueryTimeout = 3 * time.Second
 	// usableSlotsSQL selects the logical slots that a consumer can resume after it reconnects.
 	usableSlotsSQL = `pg_replication_slots
   where slot_type = 'logical' and not temporary and invalidation_reason is null
@@ -138,54 +136,48 @@ func enableFailover() error {
 	return err
 }
 
-// slotsAtRisk lists the leader's logical slots that some follower could not continue.
-func slotsAtRisk(req request, seen observation) []string {
-	slots := consumerSlots()
-	if len(req.peers) == 0 {
-		return nil
+// slotRisk describes the leader's logical slots that some follower could not continue, if any.
+func slotRisk(req request, seen observation) string {
+	slots, err := consumerSlots(), seen.probeErr
+	if len(slots) > 0 && err == nil {
+		slots, err = unsynchronizedSlots(req)
 	}
-	if len(slots) == 0 || seen.probeErr != nil {
-		return slots
+	switch {
+	case err != nil && len(consumerSlots()) > 0:
+		return "A member does not respond, so it is unknown whether all followers have these " +
+			"logical replication slots: " + strings.Join(consumerSlots(), ", ")
+	case len(slots) == 0:
+		return ""
 	}
-	if unsynchronized, err := unsynchronizedSlots(req, slotQueryTimeout); err == nil {
-		return unsynchronized
+	remedy := "End long transactions and let the consumers confirm a new change"
+	if !isLogicalReplicationEnabled() {
+		remedy = "Set logical_replication to true in spec.config"
 	}
-	return slots
-}
-
-// printAwaitedSlots prints the slots whose synchronization a restart of the leader must wait for.
-func printAwaitedSlots(req request) error {
-	if !isLogicalReplicationEnabled() || liveData().isStandby() {
-		return nil // The followers do not synchronize slots, so waiting would not help.
-	}
-	if len(consumerSlots()) == 0 {
-		return nil
-	}
-	slots, err := unsynchronizedSlots(req, disruptionQueryTimeout)
-	fmt.Print(strings.Join(slots, ", "))
-	return err
+	return "Logical replication slots are not synchronized to all followers: " +
+		strings.Join(slots, ", ") + ". " + remedy + ", or drop the slots"
 }
 
 // unsynchronizedSlots lists the leader's usable slots that some follower lacks. It fails if a
-// member does not respond within the timeout.
-func unsynchronizedSlots(req request, timeout time.Duration) ([]string, error) {
-	usable, err := query(timeout,
+// member does not respond.
+func unsynchronizedSlots(req request) ([]string, error) {
+	usable, err := query(slotQueryTimeout,
 		"select string_agg(slot_name, ' ' order by slot_name) as names from "+usableSlotsSQL)
 	slots := strings.Fields(usable["names"])
 	if len(slots) == 0 || !isLogicalReplicationEnabled() {
 		return slots, err
 	}
-	return missingOnFollowers(req, slots, "synced", timeout)
+	return missingOnFollowers(req, slots, "synced", slotQueryTimeout)
 }
 
 // awaitSlotSync lets the connected followers synchronize the slots before the leader stops. This
 // includes the last position of an idle slot: a former leader cannot synchronize an older one.
 func awaitSlotSync(req request) error {
 	const timeout = 35 * time.Second // The synchronization pauses for up to 30 seconds.
+	const queryTimeout = 3 * time.Second
 	if !synchronizesSlots(req) || liveData().isStandby() || len(consumerSlots()) == 0 {
 		return nil
 	}
-	own, err := query(disruptionQueryTimeout, `select string_agg(slot_name, ' ') as names,
+	own, err := query(queryTimeout, `select string_agg(slot_name, ' ') as names,
   string_agg(format(' and (slot_name <> %L or restart_lsn >= %L and confirmed_flush_lsn >= %L)',
     slot_name, restart_lsn, confirmed_flush_lsn), '') filter (where not active) as positions,
   (select string_agg(application_name, ' ') from pg_stat_replication where state = 'streaming')
@@ -197,10 +189,13 @@ from `+usableSlotsSQL+" and "+isLastingSQL)
 	req.peers = slices.DeleteFunc(req.peers, func(peer member) bool {
 		return !slices.Contains(strings.Fields(own["standbys"]), peer.id)
 	})
+	failuresLeft := 2 // A busy follower gets another chance, but a dead one must not delay the stop.
 	for start := time.Now(); time.Since(start) < timeout; time.Sleep(time.Second) {
 		missing, err := missingOnFollowers(req, strings.Fields(own["names"]),
-			"synced"+own["positions"], disruptionQueryTimeout)
-		if err != nil || len(missing) == 0 {
+			"synced"+own["positions"], queryTimeout)
+		if err != nil && failuresLeft > 0 {
+			failuresLeft--
+		} else if err != nil || len(missing) == 0 {
 			return err
 		}
 	}

@@ -147,3 +147,11 @@ func copyFile(from, to string) error {
 	}
 	return replaceFile(to, string(content))
 }
+
+// hasUnloggedData reports whether a relation has grown beyond the state to which a leader change
+// resets it. PostgreSQL extends the file before it stores a row in a new page.
+func hasUnloggedData(initFork string) bool {
+	initial, initialErr := os.Stat(initFork)
+	current, currentErr := os.Stat(strings.TrimSuffix(initFork, "_init"))
+	return initialErr == nil && currentErr == nil && current.Size() > initial.Size()
+}

@@ -322,7 +322,8 @@ impl<'a> Subject<'a> {
     }
 
     /// Whether the Database is `Ready`, or is unready only because of a running restore, a pending
-    /// external address, a rejected Kubernetes API write or an engine resource limit.
+    /// external address, a rejected Kubernetes API write, a postponed leader change or an engine
+    /// resource limit.
     fn is_ready(self) -> bool {
         self.database().status.as_ref().is_some_and(|status| {
             let available = find(&status.conditions, "Available");
@@ -334,6 +335,7 @@ impl<'a> Subject<'a> {
                         &[
                             Reason::ExposurePending,
                             Reason::NotFullyApplied,
+                            Reason::UnreplicatedData,
                             Reason::WritesBlocked,
                         ],
                     )

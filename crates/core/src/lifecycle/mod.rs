@@ -2,6 +2,7 @@
 
 pub mod preview;
 pub mod stopping;
+pub(crate) mod unreplicated;
 pub mod validate;
 
 pub(crate) mod adoption;

@@ -16,7 +16,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use crate::lifecycle::adoption::has_older_volume;
-use crate::lifecycle::volumes;
+use crate::lifecycle::{unreplicated, volumes};
 use crate::model::reason::{Activity, stuck, working};
 use crate::model::snapshot::{Snapshot, UsableImage, annotation, belongs_to, entry, label, named};
 use crate::model::{names, pods};
@@ -195,11 +195,7 @@ pub(crate) fn common(
     exposure::services(snapshot, desired, next, plan);
     let mut desired_objects = vec![build::network_policy(desired, &snapshot.operator)];
     for (group, next) in groups.iter().zip(next) {
-        desired_objects.push(build::budget(
-            desired,
-            group.component,
-            min_available(group, next),
-        ));
+        desired_objects.push(budget(group, next, plan));
     }
     let addresses = exposure::addresses(snapshot, desired, next)
         .filter(|_| is_open && credentials::outdated(snapshot).is_none());
@@ -232,6 +228,27 @@ pub(crate) fn common(
 
 fn live<K: kube::Resource + Serialize>(objects: &[Shared<K>], name: &str) -> Option<Value> {
     serde_json::to_value(named(objects, name)?).ok()
+}
+
+/// Builds a group's disruption budget. While evicting the leader would lose data, the budget allows
+/// no eviction, and an event gives the reason.
+fn budget(group: &Group<'_>, next: &GroupStatus, plan: &mut Plan) -> build::Object {
+    let leader = group.acting_leader().unwrap_or_default();
+    let Some(loss) = unreplicated::lost_by_restart(group, &leader) else {
+        return build::budget(group.desired, group.component, min_available(group, next));
+    };
+    let budget = build::budget(group.desired, group.component, next.members.len());
+    let live = live(&group.snapshot.objects.budgets, &budget.name);
+    if live.is_none_or(|live| !build::covers(&live["spec"], &budget.body["spec"])) {
+        plan.events.push(Event {
+            reason: Reason::UnreplicatedData,
+            message: format!(
+                "node drains wait, because {loss}. Pods can still be deleted, but deleting \
+                 {leader} loses this data"
+            ),
+        });
+    }
+    budget
 }
 
 /// Returns `minAvailable` for the disruption budget: all members but one. Unschedulable members,

@@ -3,7 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use backlot_api::database::{Disruption, ExposureType, GroupStatus, MemberRecord, TlsMode};
+use backlot_api::database::{
+    Disruption, ExposureType, GroupStatus, MemberRecord, TlsMode, Warning,
+};
 use backlot_standard::changes::{PointOfNoReturn, release_line};
 use backlot_standard::manifest::Elections;
 use backlot_standard::verb::Verb;
@@ -177,7 +179,14 @@ fn triggered_risks(snapshot: &Snapshot, preview: &Preview) -> Vec<String> {
             }
         }
     });
-    let messages: BTreeSet<_> = triggered.map(|it| it.message.clone()).collect();
+    let describe = |warning: &Warning| match warning.applies_to {
+        Some(Disruption::LeaderChange) if !stops => format!(
+            "{}. The leader change waits until this is resolved, or you accept the loss",
+            warning.message.trim_end_matches('.')
+        ),
+        _ => warning.message.clone(),
+    };
+    let messages: BTreeSet<_> = triggered.map(describe).collect();
     messages.into_iter().collect()
 }
 

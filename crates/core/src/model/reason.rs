@@ -91,6 +91,7 @@ pub(crate) fn is_unapplied(activity: &Activity) -> bool {
         Reason::SecretUnreadable,
         Reason::SettingsNotApplied,
         Reason::TlsChanging,
+        Reason::UnreplicatedData,
         Reason::UpdateRefused,
         Reason::UpdateStopped,
         Reason::ViewRefused,
@@ -101,9 +102,10 @@ pub(crate) fn is_unapplied(activity: &Activity) -> bool {
 }
 
 /// `Degraded` reasons that, if they persist, mean that a spec change requires manual intervention.
-pub const NEEDS_INTERVENTION: [Reason; 6] = [
+pub const NEEDS_INTERVENTION: [Reason; 7] = [
     Reason::MoveRefused,
     Reason::SettingsNotApplied,
+    Reason::UnreplicatedData,
     Reason::UpdateRefused,
     Reason::UpdateStopped,
     Reason::UpgradeStepFailed,

@@ -6,7 +6,7 @@
 use std::cmp::Reverse;
 
 use backlot_api::Reason;
-use backlot_api::database::{Disruption, MemberRecord};
+use backlot_api::database::{ChangeKind, MemberRecord};
 use backlot_api::operation::{RecoverQuorum, Switchover};
 use backlot_standard::block_reason::BlockReason;
 use backlot_standard::manifest::Elections;
@@ -17,6 +17,7 @@ use serde_json::{Map, json};
 
 use super::{Request, Step};
 use crate::lifecycle::change::prove_loss;
+use crate::lifecycle::unreplicated;
 use crate::model::operation_status::OperationProgress::{self, Complete, Refused, Waits};
 use crate::planning::cluster::Group;
 use crate::planning::plan::Plan;
@@ -70,7 +71,9 @@ pub(super) fn switch_over(
     if switchover.to.as_ref() == Some(&leader) {
         return Complete(format!("{leader} is already the leader"));
     }
-    if group.is_changing() {
+    let loss = unreplicated::lost_by_switchover(group, &leader);
+    let unblocks_move = loss.is_some() && only_leader_must_leave(group, &leader);
+    if group.is_changing() && !unblocks_move {
         return Waits(
             Reason::MembersChanging,
             "waiting for changes to the Database's members, such as scaling or a restart, to \
@@ -80,8 +83,8 @@ pub(super) fn switch_over(
     }
     match successor(group, &leader, switchover.to.as_deref()) {
         Ok(to) => {
-            if let Some(waits) = wait_for_replication(group, switchover.accept_data_loss) {
-                return waits;
+            if let Some(loss) = loss.filter(|_| !switchover.accept_data_loss) {
+                return wait_for_replication(&loss);
             }
             let message = format!("preparing to switch over from {leader} to {to}");
             (step.status.previous_leader, step.status.target_leader) = (Some(leader), Some(to));
@@ -92,26 +95,24 @@ pub(super) fn switch_over(
     }
 }
 
-/// Postpones a requested leader change while the leader reports that it would lose data (SPEC §7.2,
-/// `risks`), unless the user accepts the loss.
-pub(super) fn wait_for_replication(
-    group: &Group<'_>,
-    accepts_loss: bool,
-) -> Option<OperationProgress> {
-    if accepts_loss || group.record.members.len() < 2 {
-        return None;
-    }
-    let warnings = group.status(&group.acting_leader()?)?.warnings.iter();
-    let risks: Vec<&str> = warnings
-        .filter(|it| it.applies_to == Some(Disruption::LeaderChange))
-        .map(|it| it.message.as_str())
-        .collect();
+/// Reports that a requested leader change is postponed because of `loss`.
+pub(super) fn wait_for_replication(loss: &str) -> OperationProgress {
     let message = format!(
-        "waiting, because a leader change would lose data. {}. To proceed anyway, delete this \
-         DatabaseOperation and repeat it with acceptDataLoss: true (--accept-data-loss)",
-        risks.join(". ")
+        "waiting, because {loss}. To proceed anyway, delete this DatabaseOperation and repeat it \
+         with acceptDataLoss: true (--accept-data-loss)"
     );
-    (!risks.is_empty()).then_some(Waits(Reason::UnreplicatedData, message))
+    Waits(Reason::UnreplicatedData, message)
+}
+
+/// Whether the only change in progress is the move of `leader`, whose replacement has joined.
+fn only_leader_must_leave(group: &Group<'_>, leader: &str) -> bool {
+    let members = &group.record.members;
+    // Rebuilds of healthy members queue behind the move.
+    let mut changes = group.record.changes.iter();
+    group.change(ChangeKind::Move, leader).is_some()
+        && changes.all(|it| matches!(it.kind, ChangeKind::Move | ChangeKind::Rebuild))
+        && members.len() > group.component.members as usize
+        && members.iter().all(|it| it.state == MemberState::Joined)
 }
 
 /// Chooses the next leader: the requested member, or else the healthy voter with the most data.

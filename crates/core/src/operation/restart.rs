@@ -6,6 +6,7 @@ use backlot_api::database::{ChangeKind, DatabaseStatus, MemberRecord};
 use kube::ResourceExt;
 
 use super::leadership::wait_for_replication;
+use crate::lifecycle::unreplicated;
 use crate::model::operation_status::OperationProgress::{self, Complete, Waits};
 use crate::model::pods;
 use crate::model::snapshot::Snapshot;
@@ -32,10 +33,11 @@ pub(super) fn restart(
     if !is_restarting(snapshot, operation) {
         let parameters = operation.spec.restart.as_ref();
         let accepts_loss = parameters.is_some_and(|it| it.accept_data_loss);
-        let waits = |group| wait_for_replication(group, accepts_loss);
-        if let Some(waits) = groups.iter().find_map(waits) {
-            return waits;
+        let loss = |group| unreplicated::lost_by_restart(group, &group.acting_leader()?);
+        if let Some(loss) = groups.iter().find_map(loss).filter(|_| !accepts_loss) {
+            return wait_for_replication(&loss);
         }
+        database_status.restart_accepts_data_loss = accepts_loss;
         database_status.restart_request_time = request_time;
         return Waits(
             Reason::Restarting,
@@ -61,6 +63,7 @@ pub(super) fn restart(
         members.clone().count(),
     );
     if new == all && members.clone().all(is_back) {
+        database_status.restart_accepts_data_loss = false;
         return Complete(format!(
             "{new} of {all} members were restarted with new pods"
         ));
@@ -78,6 +81,7 @@ pub(super) fn restart(
 /// Cancels a rolling restart by marking all pod revisions in the status as already restarted, so
 /// that no further pod is replaced.
 pub(super) fn withdraw(database_status: &mut DatabaseStatus) {
+    database_status.restart_accepts_data_loss = false;
     for revision in database_status
         .groups
         .iter_mut()

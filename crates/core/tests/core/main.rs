@@ -45,6 +45,7 @@ mod snapshots_and_masking;
 mod stopping;
 mod store_safety;
 mod tls;
+mod unreplicated_data;
 mod updating;
 mod upgrading;
 mod world;

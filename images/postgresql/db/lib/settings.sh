@@ -8,7 +8,8 @@ within() { echo $(($2 < $1 ? $1 : $2 > $3 ? $3 : $2)); } # MIN VALUE MAX
 settings() {
   awk -F '\t' -v q="'" '
     { key = tolower($1) }
-    $2 == "immutable" || key ~ /^(logical_replication$|app_role\.|pg_hba\.)/ || NF < 4 { next }
+    key ~ /^(logical_replication$|protect_unlogged_tables$|app_role\.|pg_hba\.)/ { next }
+    $2 == "immutable" || NF < 4 { next }
     { gsub(/\\/, "&&", $4); gsub(q, q q, $4); print key " = " q $4 q }
   ' "$DB_SETTINGS"
 }

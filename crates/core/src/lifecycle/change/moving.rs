@@ -18,7 +18,7 @@ use super::misplacement::{Misplacement, claims, misplacement};
 use super::turns::{sort_for_restart, window_is_closed};
 use super::upgrading::upgrade_of;
 use super::{Progress, corruption, removal};
-use crate::lifecycle::volumes;
+use crate::lifecycle::{unreplicated, volumes};
 use crate::model::reason::{counted, stuck, working};
 use crate::planning::cluster::{Group, stays};
 use crate::planning::plan::{Event, Plan};
@@ -322,6 +322,19 @@ fn hand_over(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan, name: &
         )
     } else if let Some(why) = removal::removal_blocker(group, member) {
         stuck(Reason::MovePending, stays(&why))
+    } else if let Some(loss) = unreplicated::lost_by_switchover(group, name) {
+        // With two members, the replacement has no vote, so a switchover would be refused.
+        let first = if members.len() > 2 {
+            ""
+        } else {
+            "add a member and "
+        };
+        let why = format!(
+            "{loss}. To proceed anyway, {first}run kubectl backlot switchover {} \
+             --accept-data-loss",
+            group.desired.name
+        );
+        stuck(Reason::UnreplicatedData, stays(&why))
     } else {
         removal::mark(group, next, member);
         working(

@@ -18,7 +18,7 @@ use super::membership::{self, ListError};
 use super::misplacement::{Misplacement, misplacement};
 use super::turns::{self, describe, differences_of, sort_for_restart};
 use super::{Progress, upgrading};
-use crate::lifecycle::objects;
+use crate::lifecycle::{objects, unreplicated};
 use crate::model::pods;
 use crate::model::reason::{Activity, counted, stuck, working};
 use crate::model::snapshot::{Observed, PodUpdate, Question, belongs_to};
@@ -246,7 +246,20 @@ const REASONS_TO_WAIT: &[fn(&RestartContext<'_>) -> Option<Activity>] = &[
     credential_is_missing,
     files_are_missing,
     another_member_is_unhealthy,
+    data_is_unreplicated,
 ];
+
+fn data_is_unreplicated(context: &RestartContext<'_>) -> Option<Activity> {
+    let (group, name) = (context.group, &context.member.name);
+    let loss = unreplicated::lost_by_restart(group, name)
+        .filter(|_| !unreplicated::is_loss_accepted(group, name))?;
+    let message = format!(
+        "cannot restart {name} yet: {loss}. To proceed anyway, delete any pending restart \
+         operation and run kubectl backlot restart {} --accept-data-loss",
+        group.desired.name
+    );
+    Some(stuck(Reason::UnreplicatedData, message))
+}
 
 fn upgrade_is_halted(context: &RestartContext<'_>) -> Option<Activity> {
     upgrading::why_halted(context.group).filter(|_| context.is_update)

@@ -79,7 +79,10 @@ pub(crate) async fn publish_changes<A>(
         .iter()
         .map(|event| {
             event_content(
-                event.reason == Reason::FinalLogNotArchived,
+                matches!(
+                    event.reason,
+                    Reason::FinalLogNotArchived | Reason::UnreplicatedData
+                ),
                 event.reason,
                 &event.message,
             )
