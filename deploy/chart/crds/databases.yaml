@@ -1646,6 +1646,9 @@ spec:
                 minimum: 0.0
                 nullable: true
                 type: integer
+              restartAcceptsDataLoss:
+                description: 'Internal, not covered by API compatibility. Whether the restart in progress has `acceptDataLoss: true`.'
+                type: boolean
               restartRequestTime:
                 description: Internal, not covered by API compatibility. Creation time of the last DatabaseOperation that requested a restart of all members.
                 format: date-time
