@@ -184,7 +184,15 @@ impl World {
         let view = leader.and_then(|leader| self.volumes[&self.volume_name(&leader)?].view.clone());
         let Some(view) = view else { return };
         let desired = view.members.iter().filter(|member| member.vote);
-        let desired: BTreeSet<_> = desired.map(|member| member.id.clone()).collect();
+        let mut desired: BTreeSet<_> = desired.map(|member| member.id.clone()).collect();
+        // Of two members, only the leader votes.
+        if let Some(leader) = &self.engine.leader
+            && desired.len() == 2
+            && self.engine.voters.is_subset(&desired)
+            && desired.contains(leader)
+        {
+            desired.retain(|it| it == leader);
+        }
         let voters = &self.engine.voters;
         if let Some(gone) = voters.difference(&desired).next().cloned() {
             self.engine.voters.remove(&gone);
