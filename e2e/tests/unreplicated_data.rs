@@ -1,11 +1,17 @@
 //! Evictions, storage migrations and rolling updates keep a leader that has unreplicated data, until
 //! the data is replicated or the user accepts its loss (ADR 61).
 
+use std::thread::sleep;
+use std::time::Duration;
+
 use anyhow::{Context as _, Result, ensure};
 use backlot_e2e::cluster::{fixture, profiles};
 use backlot_e2e::database::{Database, LIMIT};
 use backlot_e2e::kubectl::wait_for;
 use serde_json::{Value, json};
+
+/// Long enough for a new health report to reach the status.
+const HEALTH_CHECK_DELAY: Duration = Duration::from_secs(25);
 
 #[test]
 fn planned_leader_changes_wait_for_unreplicated_data() -> Result<()> {
@@ -49,6 +55,20 @@ fn scenario(database: &Database, script: &str) -> Result<()> {
     database.wait_ready(members)?;
     wait_for_eviction_verdict(database, true)?;
     run("verify", "kept")?;
+
+    // A single member must report the risk before its replacement exists.
+    run("create", "single")?;
+    database.edit(&json!({"members": 1}))?;
+    database.wait_ready(1)?;
+    sleep(HEALTH_CHECK_DELAY);
+    let warnings = database.get()?["status"]["warnings"].to_string();
+    ensure!(warnings.contains("LeaderChange"), "no risk in {warnings}");
+    database.order("move", &json!({"rebuild": {"member": database.leader()?}}))?;
+    wait_until_blocked(database)?;
+    run("replicate", "single")?;
+    kubectl.wait_complete("databaseoperation", "move", LIMIT)?;
+    database.wait_ready(1)?;
+    run("verify", "single")?;
     database.verify(1, 10)
 }
 
@@ -57,11 +77,16 @@ fn edit_until_blocked(database: &Database, spec: &Value) -> Result<()> {
     let leader = database.leader()?;
     wait_for_eviction_verdict(database, false)?;
     database.edit(spec)?;
+    wait_until_blocked(database)?;
+    ensure!(database.leader()? == leader, "the leader changed");
+    Ok(())
+}
+
+fn wait_until_blocked(database: &Database) -> Result<()> {
     wait_for("the reason UnreplicatedData", LIMIT, || {
         let ready = database.condition("Ready")?;
         Ok(ready.filter(|(_, reason, _)| reason == "UnreplicatedData"))
     })?;
-    ensure!(database.leader()? == leader, "the leader changed");
     Ok(())
 }
 

@@ -258,18 +258,17 @@ func (o observation) warnings() []string {
 }
 
 // addUnreplicatedState reports what a primary would lose in a leader change, or lost in the last.
+// A single member reports it too, because its replacement can join between two health checks.
 func addUnreplicatedState(done *result, req request, seen observation) {
 	initForks := liveData().initForks()
-	if len(req.peers) > 0 {
-		if message := slotRisk(req, seen); message != "" {
-			done.Risks = append(done.Risks, risk{"leaderChange", message})
-		}
-		if setting("protect_unlogged_tables") != "false" &&
-			slices.ContainsFunc(initForks, hasUnloggedData) {
-			done.Risks = append(done.Risks, risk{"leaderChange", "Unlogged tables are emptied " +
-				"when the leader changes. Make them logged, truncate them, or set " +
-				"protect_unlogged_tables to false in spec.config"})
-		}
+	if message := slotRisk(req, seen); message != "" {
+		done.Risks = append(done.Risks, risk{"leaderChange", message})
+	}
+	if setting("protect_unlogged_tables") != "false" &&
+		slices.ContainsFunc(initForks, hasUnloggedData) {
+		done.Risks = append(done.Risks, risk{"leaderChange", "Unlogged tables are emptied " +
+			"when the leader changes. Make them logged, truncate them, or set " +
+			"protect_unlogged_tables to false in spec.config"})
 	}
 	reset := modified(inRunDir(unloggedResetFile))
 	for _, fork := range initForks {

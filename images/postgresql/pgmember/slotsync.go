@@ -149,6 +149,10 @@ func slotRisk(req request, seen observation) string {
 	case len(slots) == 0:
 		return ""
 	}
+	if !hasFollowers(req) && isLogicalReplicationEnabled() {
+		return "No follower has these logical replication slots: " + strings.Join(slots, ", ") +
+			". A new member copies them automatically"
+	}
 	remedy := "End long transactions and let the consumers confirm a new change"
 	if !isLogicalReplicationEnabled() {
 		remedy = "Set logical_replication to true in spec.config"
@@ -157,13 +161,17 @@ func slotRisk(req request, seen observation) string {
 		strings.Join(slots, ", ") + ". " + remedy + ", or drop the slots"
 }
 
+func hasFollowers(req request) bool {
+	return slices.ContainsFunc(req.peers, func(peer member) bool { return peer.state == "joined" })
+}
+
 // unsynchronizedSlots lists the leader's usable slots that some follower lacks. It fails if a
 // member does not respond.
 func unsynchronizedSlots(req request) ([]string, error) {
 	usable, err := query(slotQueryTimeout,
 		"select string_agg(slot_name, ' ' order by slot_name) as names from "+usableSlotsSQL)
 	slots := strings.Fields(usable["names"])
-	if len(slots) == 0 || !isLogicalReplicationEnabled() {
+	if len(slots) == 0 || !isLogicalReplicationEnabled() || !hasFollowers(req) {
 		return slots, err
 	}
 	return missingOnFollowers(req, slots, "synced", slotQueryTimeout)
