@@ -31,13 +31,12 @@ fn planned_leader_changes_wait_for_unreplicated_data() -> Result<()> {
 
 fn scenario(database: &Database, script: &str) -> Result<()> {
     let (kubectl, members) = (&database.kubectl, database.profile.members);
-    let run = |step: &str, name: &str| {
-        let client = database.client_pod();
-        kubectl.run(&["exec", client, "--", "sh", "-c", script, "-", step, name])
-    };
+    let run = |step: &str, name: &str| run_step(database, script, &[step, name]);
     let config: Value = serde_json::from_str(&run("config", "")?)?;
     database.edit(&json!({"config": config}))?;
     database.wait_ready(members)?;
+
+    each_kind_is_protected(database, script)?;
 
     run("create", "kept")?;
     let migration = json!({"storage": {"storageClassName": "network"}});
@@ -69,7 +68,40 @@ fn scenario(database: &Database, script: &str) -> Result<()> {
     kubectl.wait_complete("databaseoperation", "move", LIMIT)?;
     database.wait_ready(1)?;
     run("verify", "single")?;
+    opting_out_releases_a_wait(database, script)?;
     database.verify(1, 10)
+}
+
+fn run_step(database: &Database, script: &str, arguments: &[&str]) -> Result<String> {
+    let command = ["exec", database.client_pod(), "--", "sh", "-c", script, "-"];
+    database.kubectl.run(&[&command, arguments].concat())
+}
+
+fn each_kind_is_protected(database: &Database, script: &str) -> Result<()> {
+    for kind in run_step(database, script, &["kinds"])?.split_whitespace() {
+        run_step(database, script, &["create", "alone", kind])?;
+        wait_for_eviction_verdict(database, false)?;
+        run_step(database, script, &["drop", "alone", kind])?;
+        wait_for_eviction_verdict(database, true)?;
+    }
+    Ok(())
+}
+
+fn opting_out_releases_a_wait(database: &Database, script: &str) -> Result<()> {
+    let kinds = run_step(database, script, &["kinds"])?;
+    let kind = kinds.split_whitespace().next().context("no kinds")?;
+    run_step(database, script, &["create", "cache", kind])?;
+    sleep(HEALTH_CHECK_DELAY);
+    database.order(
+        "opt-out",
+        &json!({"rebuild": {"member": database.leader()?}}),
+    )?;
+    wait_until_blocked(database)?;
+    let config: Value = serde_json::from_str(&run_step(database, script, &["opt-out"])?)?;
+    database.edit(&json!({"config": config}))?;
+    (database.kubectl).wait_complete("databaseoperation", "opt-out", LIMIT)?;
+    database.wait_ready(1)?;
+    Ok(())
 }
 
 /// Checks that neither an eviction nor the edit `spec` replaces the leader.

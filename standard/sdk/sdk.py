@@ -114,7 +114,7 @@ def warn(text):
 
 
 def risk(on, text):
-    """Adds what a `restart` or `leaderChange` of this member would lose or interrupt."""
+    """Adds what a `restart`, `leaderChange` or `linkSwitchover` would lose or interrupt."""
     _notices.setdefault("risks", []).append({"on": on, "message": text})
 
 

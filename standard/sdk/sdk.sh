@@ -16,7 +16,7 @@ quote() {
 # warn TEXT: adds a warning for the database's status and events to the result.
 warn() { sdk_warnings="${sdk_warnings:+$sdk_warnings, }$(quote "$1")"; }
 
-# risk restart|leaderChange TEXT: adds what that disruption of this member would lose or interrupt.
+# risk restart|leaderChange|linkSwitchover TEXT: adds what that disruption would lose or interrupt.
 risk() { sdk_risks="${sdk_risks:+$sdk_risks, }{\"on\": \"$1\", \"message\": $(quote "$2")}"; }
 
 # answer JSON: writes the result atomically, so that a killed verb leaves no partial file.

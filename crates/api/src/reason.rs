@@ -385,7 +385,7 @@ pub enum Reason {
     SwitchingOver,
     /// The members elected a different leader than the requested one.
     DifferentLeaderElected,
-    /// A leader change would lose data that the engine has not replicated.
+    /// A leader change or a link switchover would lose data that the engine has not replicated.
     UnreplicatedData,
     /// The remaining members are recovering from the loss of quorum.
     Recovering,

@@ -58,6 +58,8 @@ pub enum Disruption {
     Restart,
     /// Another member takes over from this leader.
     LeaderChange,
+    /// The mirror of a replication link takes over from this leader.
+    LinkSwitchover,
 }
 
 /// Progress of long-running work.

@@ -1770,6 +1770,7 @@ spec:
                       enum:
                       - Restart
                       - LeaderChange
+                      - LinkSwitchover
                       type: string
                     member:
                       description: Name of the member that reported the warning.

@@ -321,6 +321,10 @@ spec:
                 description: Final replication position of this Database while its writes are blocked. Set only when all data members report the same position.
                 nullable: true
                 type: string
+              unreplicatedData:
+                description: Describes data that the link does not replicate. This blocks a switchover, which would lose that data.
+                nullable: true
+                type: string
             type: object
         required:
         - spec

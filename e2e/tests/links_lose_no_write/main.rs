@@ -34,6 +34,7 @@ const MIRROR: &[(&str, Step)] = &[
         "the hub is unavailable",
         absences::data_flows_without_the_hub,
     ),
+    ("unreplicated data", switchovers::unreplicated_data_blocks),
     ("a grant is withdrawn", absences::data_stops_with_the_grant),
     ("keys have expired", absences::expired_keys_are_renewed),
     ("the link is dead", absences::dead_link_spares_the_volume),

@@ -7,7 +7,7 @@ use anyhow::{Context as _, Result, ensure};
 use backlot_dev_cluster::{cut_port, open_node_ports};
 use backlot_e2e::kubectl::wait_for;
 use backlot_e2e::link::Side::{Source, Target};
-use backlot_e2e::link::{LIMIT, Link};
+use backlot_e2e::link::{LIMIT, Link, shell};
 use serde_json::{Value, json};
 
 use crate::fixture::{
@@ -28,6 +28,37 @@ pub fn two_switchovers_lose_no_write(link: &Link<'_>) -> Result<()> {
         "both sides accepted writes at the same time"
     );
     link.wait_for_replication(Source)
+}
+
+/// Checks that a switchover waits until the writer has no data that the link does not replicate.
+pub fn unreplicated_data_blocks(link: &Link<'_>) -> Result<()> {
+    let source = link.end(Source);
+    let Some(script) = source.profile.script("unreplicated") else {
+        return Ok(());
+    };
+    let run = |step, kind: &str| shell(source, &format!("set -- {step} kept {kind}\n{script}"));
+    let config: Value = serde_json::from_str(&run("config", "")?)?;
+    source.edit(&json!({"config": config}))?;
+    source.wait_ready(source.profile.members)?;
+    for kind in run("kinds", "")?.split_whitespace() {
+        run("create", kind)?;
+        wait_for("a report of unreplicated data", LIMIT, || {
+            Ok(local_link(link, Source)?["status"]
+                .get("unreplicatedData")
+                .cloned())
+        })?;
+        link.edit(&json!({"writer": Target}))?;
+        link.wait_for_message("UnreplicatedData:")?;
+        println!("{}", link.status()?["summary"]);
+        link.verify_single_writer(Source)?;
+        run("verify", kind)?;
+        run("drop", kind)?;
+        for side in [Target, Source] {
+            link.switch_to(side)?;
+            link.wait_for_replication(side)?;
+        }
+    }
+    Ok(())
 }
 
 /// Checks that a switchover does not promote a replica that lacks recent writes. Only replication

@@ -3,7 +3,6 @@ package main
 import (
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 )
@@ -29,7 +28,9 @@ const healthSQL = `select ` + isStreamingSQL + ` as streaming,
 const (
 	// lossReportPeriod is how long health warns about state that was lost.
 	lossReportPeriod = time.Hour
-	checksumMessage  = "data pages failed checksum verification"
+	// probeTimeout leaves time to report a verdict within the verb's timeout of 5 seconds.
+	probeTimeout    = 3 * time.Second
+	checksumMessage = "data pages failed checksum verification"
 )
 
 // observation is everything that the health verdict depends on.
@@ -46,6 +47,7 @@ type observation struct {
 	replayErr error
 	// ignoredProbe is true if the postmaster did not run while the probe waited for it.
 	ignoredProbe bool
+	startTime    time.Time
 }
 
 type healthReport struct {
@@ -114,12 +116,12 @@ func health(req request) (result, error) {
 }
 
 func observe(req request) observation {
-	seen := observation{peers: req.peers, standby: liveData().isStandby()}
+	seen := observation{peers: req.peers, standby: liveData().isStandby(), startTime: time.Now()}
 	seen.follows = seen.standby && !leadsAsStandby()
 	seen.listens = exists(inRunDir(socketFile))
 	seen.uptime = time.Since(modified(inRunDir(startedConfigFile)))
 	before := readProcess(liveData().postmasterPID()).contextSwitches()
-	seen.status, seen.probeErr = probe(3*time.Second, fmt.Sprintf(healthSQL, req.isMemberSlotSQL()))
+	seen.status, seen.probeErr = probe(probeTimeout, fmt.Sprintf(healthSQL, req.isMemberSlotSQL()))
 	if seen.probeErr != nil {
 		seen.server, _ = liveData().server()
 		postmaster := seen.server.postmaster
@@ -264,11 +266,13 @@ func addUnreplicatedState(done *result, req request, seen observation) {
 	if message := slotRisk(req, seen); message != "" {
 		done.Risks = append(done.Risks, risk{"leaderChange", message})
 	}
-	if setting("protect_unlogged_tables") != "false" &&
-		slices.ContainsFunc(initForks, hasUnloggedData) {
-		done.Risks = append(done.Risks, risk{"leaderChange", "Unlogged tables are emptied " +
-			"when the leader changes. Make them logged, truncate them, or set " +
-			"protect_unlogged_tables to false in spec.config"})
+	if slots := consumerSlots(); len(slots) > 0 && req.link.servesPeer() {
+		done.Risks = append(done.Risks, risk{"linkSwitchover", "The mirror lacks these logical " +
+			"replication slots: " + strings.Join(slots, ", ") + ". Before you switch over to it, " +
+			"let their consumers finish and drop the slots"})
+	}
+	if message := unloggedRisk(initForks, seen.startTime.Add(probeTimeout)); message != "" {
+		done.Risks = append(done.Risks, risk{"leaderChange", message})
 	}
 	reset := modified(inRunDir(unloggedResetFile))
 	for _, fork := range initForks {

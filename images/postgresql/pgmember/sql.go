@@ -49,7 +49,8 @@ func (d deadlineDialer) DialTimeout(network, address string, _ time.Duration) (n
 // connect opens a superuser session. It tries the next target if the server rejects one.
 func connect(timeout time.Duration, targets ...string) (conn driver.Conn, err error) {
 	dialer := deadlineDialer{time.Now().Add(timeout)}
-	options := strings.ReplaceAll(sessionOptions(), `\`, `\\`)
+	// A login trigger in a user's database would run as the superuser.
+	options := strings.ReplaceAll(sessionOptions(), `\`, `\\`) + " -c event_triggers=off"
 	for _, target := range targets {
 		conn, err = pq.DialOpen(dialer, fmt.Sprintf(
 			"host=%s user=postgres options='%s' %s", runDir, options, target))

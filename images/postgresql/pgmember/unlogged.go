@@ -147,11 +147,3 @@ func copyFile(from, to string) error {
 	}
 	return replaceFile(to, string(content))
 }
-
-// hasUnloggedData reports whether a relation is a table with pages. Only a table's init fork is
-// empty, and PostgreSQL extends the file before it stores a row in a new page.
-func hasUnloggedData(initFork string) bool {
-	initial, initialErr := os.Stat(initFork)
-	current, currentErr := os.Stat(strings.TrimSuffix(initFork, "_init"))
-	return initialErr == nil && currentErr == nil && initial.Size() == 0 && current.Size() > 0
-}

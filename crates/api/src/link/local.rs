@@ -113,6 +113,10 @@ pub struct LocalDatabaseLinkStatus {
     /// Whether log archiving is behind. This blocks a switchover, because a writer discards
     /// unarchived log segments when it becomes a mirror.
     pub log_archive_lagging: bool,
+    /// Describes data that the link does not replicate. This blocks a switchover, which would lose
+    /// that data.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unreplicated_data: Option<String>,
     /// The version of the link's configuration (`spec.decision.epoch`) to which `role`,
     /// `confirmed`, `token`, `reached`, `replicationState` and `lag` refer.
     #[serde(skip_serializing_if = "Option::is_none")]

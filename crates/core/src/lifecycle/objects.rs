@@ -233,8 +233,7 @@ fn live<K: kube::Resource + Serialize>(objects: &[Shared<K>], name: &str) -> Opt
 /// Builds a group's disruption budget. While evicting the leader would lose data, the budget allows
 /// no eviction, and an event gives the reason.
 fn budget(group: &Group<'_>, next: &GroupStatus, plan: &mut Plan) -> build::Object {
-    let leader = group.acting_leader().unwrap_or_default();
-    let Some(loss) = unreplicated::lost_by_restart(group, &leader) else {
+    let Some((leader, loss)) = unreplicated::member_at_risk(group) else {
         return build::budget(group.desired, group.component, min_available(group, next));
     };
     let budget = build::budget(group.desired, group.component, next.members.len());

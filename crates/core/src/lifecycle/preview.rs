@@ -166,7 +166,7 @@ fn triggered_risks(snapshot: &Snapshot, preview: &Preview) -> Vec<String> {
     let triggered = status.warnings.iter().filter(|warning| {
         let mut own_steps = (preview.steps.iter()).filter(|step| step.member == warning.member);
         match warning.applies_to {
-            None => false,
+            None | Some(Disruption::LinkSwitchover) => false,
             Some(Disruption::Restart) => {
                 stops
                     || own_steps
@@ -175,13 +175,15 @@ fn triggered_risks(snapshot: &Snapshot, preview: &Preview) -> Vec<String> {
             // After a stop, any member can be elected.
             Some(Disruption::LeaderChange) => {
                 (stops && status.members > 1)
-                    || own_steps.any(|it| it.write_gap == WriteGap::Handover)
+                    || own_steps.any(|it| {
+                        it.write_gap == WriteGap::Handover || it.action == Action::MoveOrRestart
+                    })
             }
         }
     });
     let describe = |warning: &Warning| match warning.applies_to {
         Some(Disruption::LeaderChange) if !stops => format!(
-            "{}. The leader change waits until this is resolved, or you accept the loss",
+            "{}. If this still applies when the leader is due to change, the change waits",
             warning.message.trim_end_matches('.')
         ),
         _ => warning.message.clone(),
@@ -320,10 +322,12 @@ fn step(group: &Group<'_>, action: Action, member: &MemberRecord, why: Vec<Strin
     let (manifest, members) = (&group.desired.manifest, group.component.members);
     let leads = group.is_leader(&member.name);
     let has_elections = group.record.leader.is_none() || group.record.lease_milliseconds.is_some();
+    // One of two members is not a majority.
+    let can_elect_another = has_elections && members > 2;
     let votes = group.desired.root(&group.record.component) == group.record.component;
     let is_needed = members == 1
         || (members == 2 && votes && manifest.membership.quorum)
-        || (leads && !has_elections && manifest.elections == Elections::Agent);
+        || (leads && !can_elect_another && manifest.elections == Elections::Agent);
     let write_gap = match action {
         Action::Add | Action::Resize => WriteGap::None,
         Action::Restart | Action::MoveOrRestart if is_needed => WriteGap::Restart,

@@ -33,8 +33,8 @@ pub(super) fn restart(
     if !is_restarting(snapshot, operation) {
         let parameters = operation.spec.restart.as_ref();
         let accepts_loss = parameters.is_some_and(|it| it.accept_data_loss);
-        let loss = |group| unreplicated::lost_by_restart(group, &group.acting_leader()?);
-        if let Some(loss) = groups.iter().find_map(loss).filter(|_| !accepts_loss) {
+        let at_risk = groups.iter().find_map(unreplicated::member_at_risk);
+        if let Some((_, loss)) = at_risk.filter(|_| !accepts_loss) {
             return wait_for_replication(&loss);
         }
         database_status.restart_accepts_data_loss = accepts_loss;

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use backlot_api::database::{Change, ChangeKind, GroupStatus, MemberRecord, Revision};
+use backlot_api::database::{Change, ChangeKind, GroupStatus, MemberRecord, Revision, Warning};
 use backlot_standard::block_reason::BlockReason;
 use backlot_standard::manifest::Manifest;
 use backlot_standard::operation::{OperationAction, OperationReport, OperationRequest};
@@ -70,6 +70,28 @@ pub(crate) fn member_status<'a>(
         (None, _) | (_, None) => true,
     };
     is_own.then_some(status)
+}
+
+/// Whether a member's pod is ready although the operator has no health report, for example because
+/// the agent is unreachable or has just restarted.
+pub(crate) fn serves_without_report(snapshot: &Snapshot, member: &str) -> bool {
+    let status = snapshot.agents.get(member).and_then(Observed::known);
+    status.is_none_or(|it| it.health.is_none())
+        && snapshot.objects.pod(member).is_some_and(pods::is_ready)
+}
+
+/// Returns the warnings that `member` reports. While it cannot report, returns those in the
+/// Database's status.
+pub(crate) fn latest_warnings(snapshot: &Snapshot, member: &str) -> Vec<Warning> {
+    let previous = || (snapshot.database.status.iter()).flat_map(|it| it.warnings.clone());
+    let mut warnings: Vec<Warning> = match snapshot.agents.get(member) {
+        _ if serves_without_report(snapshot, member) => previous().collect(),
+        Some(Observed::Unknown(_)) => previous().collect(),
+        Some(Observed::Known(status)) => status.warnings.iter().map(Warning::from).collect(),
+        Some(Observed::Absent) | None => vec![],
+    };
+    warnings.retain(|it| it.member == member);
+    warnings
 }
 
 /// The lowest memory limit that holds a group's data, in bytes, according to its running members.

@@ -10,8 +10,8 @@ use crate::world::{Shape, World};
 
 #[test]
 fn a_plan_shows_only_the_risks_that_it_triggers() {
-    let slot = "slot. The leader change waits until this is resolved, or you accept the loss";
-    for (members, expected) in [(3, &["cache", slot][..]), (1, &["cache"])] {
+    let slot = "slot. If this still applies when the leader is due to change, the change waits";
+    for (members, expected) in [(3, &["cache", slot][..]), (2, &["cache"]), (1, &["cache"])] {
         let mut world = World::ready(Shape::Elected, json!({"members": members}));
         let leader = world.database.status.clone().unwrap().leader.unwrap();
         let warnings = [

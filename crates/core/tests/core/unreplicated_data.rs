@@ -2,12 +2,17 @@
 //! accepts the loss.
 
 use backlot_api::Reason;
+use backlot_core::database::reconcile;
+use backlot_core::lifecycle::validate;
+use backlot_core::link::site::LinkedDatabase;
+use backlot_core::model::snapshot::Observed;
+use backlot_standard::changes::Resource;
 use backlot_standard::result::Disruption;
 use backlot_standard::status::Warning;
 use kube::ResourceExt;
 use serde_json::{Value, json};
 
-use crate::world::{Shape, World};
+use crate::world::{Shape, World, from};
 
 const LEADER: &str = "orders-0";
 
@@ -25,6 +30,10 @@ fn report_risk(world: &mut World) {
 
 fn at_risk(members: u32) -> World {
     let mut world = World::ready(Shape::Elected, json!({"members": members}));
+    for pod in &mut world.objects.pods {
+        pod.status.as_mut().unwrap().conditions =
+            from(json!([{"type": "Ready", "status": "True"}]));
+    }
     report_risk(&mut world);
     world
 }
@@ -134,5 +143,86 @@ fn the_only_voter_is_updated_and_evicted_without_waiting() {
         assert_eq!(min_available(&mut world), members - 1);
         world.edit(memory("1Gi"));
         assert_eq!(world.settle().activities, []);
+    }
+}
+
+#[test]
+fn an_unreachable_leader_is_neither_evicted_nor_updated() {
+    for unreachable in [&[LEADER][..], &[LEADER, "orders-1", "orders-2"]] {
+        let mut world = at_risk(3);
+        world.edit(memory("1Gi"));
+        assert_blocked(&mut world);
+        let pod = leader_pod(&world);
+        (world.unresponsive).extend(unreachable.iter().map(|it| ((*it).to_owned(), 20)));
+        for _ in 0..25 {
+            world.step();
+            assert_eq!(json!(world.objects.budgets[0].spec)["minAvailable"], 3);
+            assert_eq!(leader_pod(&world), pod);
+        }
+    }
+}
+
+#[test]
+fn a_missing_report_from_a_ready_pod_keeps_the_budget() {
+    let mut world = at_risk(3);
+    assert_eq!(min_available(&mut world), 3);
+    let mut snapshot = world.snapshot();
+    let desired = validate::check(&snapshot).unwrap();
+    let mut restarted = snapshot.agents[LEADER].known().unwrap().clone();
+    (restarted.health, restarted.role, restarted.warnings) = (None, None, vec![]);
+    for agent in [Observed::Known(restarted), Observed::Absent] {
+        snapshot.agents.insert(LEADER.into(), agent);
+        let writes = format!("{:?}", reconcile::plan_towards(&snapshot, &desired).writes);
+        assert!(!writes.contains("minAvailable"), "{writes}");
+    }
+}
+
+#[test]
+fn the_last_report_of_a_former_leader_blocks_no_eviction() {
+    let mut world = at_risk(3);
+    world.agents.get_mut("orders-1").unwrap().warnings.clear();
+    assert_eq!(min_available(&mut world), 3);
+    world.hand_over("orders-1");
+    world.unresponsive.insert(LEADER.into(), 20);
+    (0..5).for_each(|_| drop(world.step()));
+    assert_eq!(json!(world.objects.budgets[0].spec)["minAvailable"], 2);
+}
+
+#[test]
+fn the_loss_can_be_accepted_after_a_failed_resize() {
+    let mut image = Shape::Elected.image();
+    image.manifest.resize = vec![Resource::Cpu];
+    let cpu = |limit| json!({"members": 3, "resources": {"limits": {"cpu": limit}}});
+    let mut world = World::of(image, cpu(1));
+    world.settle();
+    report_risk(&mut world);
+    world.has_room = false;
+    let pod = leader_pod(&world);
+    world.edit(cpu(2));
+    // The resize times out on a follower, and later on the leader.
+    for _ in 0..2 {
+        world.settle();
+        world.wait(2);
+    }
+    assert_blocked(&mut world);
+    assert_eq!(leader_pod(&world), pod);
+    let mut restart = world.new_operation(json!({"restart": {"acceptDataLoss": true}}));
+    let result = world.run_to_completion(&mut restart);
+    assert!(result.contains("3 of 3 members were restarted"), "{result}");
+}
+
+#[test]
+fn a_link_reports_the_risks_of_the_leader() {
+    for (disruption, expected_loss, expected_budget) in [
+        (Disruption::LeaderChange, Some("Slot cdc is lost"), 3),
+        (Disruption::LinkSwitchover, Some("Slot cdc is lost"), 2),
+        (Disruption::Restart, None, 2),
+    ] {
+        let mut world = at_risk(3);
+        world.agents.get_mut(LEADER).unwrap().warnings[0].applies_to = Some(disruption);
+        assert_eq!(min_available(&mut world), expected_budget);
+        let snapshot = world.snapshot();
+        let linked = LinkedDatabase::of(&snapshot, &validate::routed(&snapshot).unwrap());
+        assert_eq!(linked.unreplicated_data.as_deref(), expected_loss);
     }
 }

@@ -105,6 +105,24 @@ fn switchover_waits_for_the_archive_and_failover_requires_a_send_grant() {
 }
 
 #[test]
+fn switchover_waits_for_unreplicated_data_but_a_forced_failover_does_not() {
+    for is_forced in [false, true] {
+        let mut world = World::linked();
+        world.sites[0].end.unreplicated_data = Some("Slot cdc is lost".into());
+        world.settle();
+        world.request_writer(Side::Target);
+        assert_settles(&mut world, "UnreplicatedData", EAST);
+        if is_forced {
+            world.link.spec.force_failover = world.confirmation();
+        } else {
+            world.sites[0].end.unreplicated_data = None;
+        }
+        world.settle();
+        assert_eq!(world.writable(), [false, true]);
+    }
+}
+
+#[test]
 fn implausible_epoch_does_not_block_a_forced_failover() {
     let mut world = World::linked();
     world.sites[0]

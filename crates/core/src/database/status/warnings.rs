@@ -3,22 +3,18 @@
 use backlot_api::database::Warning;
 
 use crate::model::reason::truncate;
-use crate::model::snapshot::{Observed, Snapshot};
+use crate::model::snapshot::Snapshot;
+use crate::planning::cluster::latest_warnings;
 
 const MAX_WARNINGS: usize = 32;
 
 /// Collects the warnings that the members report. For an unreachable member, its last reported
 /// warnings are kept.
 pub(super) fn collect(snapshot: &Snapshot) -> Vec<Warning> {
-    let mut warnings: Vec<Warning> = vec![];
-    for (member, agent) in &snapshot.agents {
-        let reported: Vec<Warning> = match (agent, &snapshot.database.status) {
-            (Observed::Known(status), _) => status.warnings.iter().map(Warning::from).collect(),
-            (Observed::Unknown(_), Some(previous)) => previous.warnings.clone(),
-            (Observed::Unknown(_), None) | (Observed::Absent, _) => continue,
-        };
-        warnings.extend(reported.into_iter().filter(|it| it.member == *member));
-    }
+    let members = snapshot.agents.keys();
+    let mut warnings: Vec<_> = members
+        .flat_map(|it| latest_warnings(snapshot, it))
+        .collect();
     // Plans depend on the risks, so the limit drops other warnings first.
     warnings.sort_by_key(|it| it.applies_to.is_none());
     let shortened = warnings.into_iter().map(|it| Warning {

@@ -327,7 +327,7 @@ fn hand_over(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan, name: &
         let first = if members.len() > 2 {
             ""
         } else {
-            "add a member and "
+            "set spec.members to 2 and "
         };
         let why = format!(
             "{loss}. To proceed anyway, {first}run kubectl backlot switchover {} \

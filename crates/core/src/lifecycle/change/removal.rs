@@ -403,6 +403,11 @@ fn call(
 ) {
     let (name, verb_name) = (&member.name, verb.name());
     let Some(place) = group.executor_for(verb, name) else {
+        if group.image(name).rule(verb).runs_on == RunsOn::Leader {
+            // This is normal after the leaving member has handed over its leadership.
+            let why = format!("waiting for a leader, which must remove {name}");
+            return plan.activities.push(working(Reason::Leaving, why));
+        }
         let why = format!(
             "cannot remove {name}: no member is available to run the image's `{verb_name}` command"
         );

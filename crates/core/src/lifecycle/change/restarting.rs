@@ -254,8 +254,8 @@ fn data_is_unreplicated(context: &RestartContext<'_>) -> Option<Activity> {
     let loss = unreplicated::lost_by_restart(group, name)
         .filter(|_| !unreplicated::is_loss_accepted(group, name))?;
     let message = format!(
-        "cannot restart {name} yet: {loss}. To proceed anyway, delete any pending restart \
-         operation and run kubectl backlot restart {} --accept-data-loss",
+        "cannot restart {name} yet: {loss}. To proceed anyway, delete any pending \
+         DatabaseOperation and run kubectl backlot restart {} --accept-data-loss",
         group.desired.name
     );
     Some(stuck(Reason::UnreplicatedData, message))

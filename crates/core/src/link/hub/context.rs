@@ -10,6 +10,7 @@ use jiff::{SignedDuration, Timestamp};
 use serde_json::json;
 
 use crate::model::gates;
+use crate::model::reason::truncate;
 use crate::model::snapshot::Observed;
 
 /// Age at which the hub ignores the status of a LocalDatabaseLink. Sites renew their status every
@@ -291,6 +292,10 @@ impl<'a> Context<'a> {
             let message = "a switchover would discard log segments that the writable Database has not \
                  archived. Fix archiving or disable spec.backup.logArchive";
             return Err(self.blocker(mirror.other(), Reason::LogArchiveLagging, message));
+        }
+        if let Some(loss) = &self.current(mirror.other())?.unreplicated_data {
+            let message = format!("a switchover would lose data. {}", truncate(loss));
+            return Err(self.blocker(mirror.other(), Reason::UnreplicatedData, message));
         }
         if let Some(side) = Side::BOTH
             .into_iter()

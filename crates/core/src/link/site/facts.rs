@@ -14,6 +14,7 @@ use backlot_standard::result::Role;
 use jiff::Timestamp;
 use kube::ResourceExt as _;
 
+use crate::lifecycle::unreplicated;
 use crate::model::snapshot::{ExposurePolicy, Snapshot};
 use crate::network::link_endpoint;
 use crate::planning::cluster;
@@ -84,6 +85,8 @@ pub struct LinkedDatabase {
     pub is_available: bool,
     /// Whether any member has log segments that are overdue for archiving.
     pub is_log_behind: bool,
+    /// Describes what is lost if the mirror takes over.
+    pub unreplicated_data: Option<String>,
     /// The policy that restricts how the replication endpoint may be exposed.
     pub policy: ExposurePolicy,
     /// Addresses of the replication endpoint.
@@ -174,6 +177,7 @@ impl LinkedDatabase {
                 .values()
                 .filter_map(|it| it.known()?.log)
                 .any(|it| matches!(it.state, LogState::Behind(_))),
+            unreplicated_data: unreplicated::lost_by_link_switchover(snapshot),
             policy: snapshot.operator.exposure.clone(),
             addresses: endpoint
                 .and_then(|it| link_endpoint::addresses(it, snapshot, desired))

@@ -12,6 +12,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use super::facts::{Facts, LinkedDatabase, Member, Refusal};
 use super::promotion;
 use crate::database::status::{conditions, verdict};
+use crate::model::reason::truncate;
 use crate::network::link_endpoint;
 use crate::records::link_record::LinkRecord;
 
@@ -81,6 +82,7 @@ fn observed(
             .is_some_and(|it| it.send && it.receive),
         available: end.is_available,
         log_archive_lagging: end.is_log_behind,
+        unreplicated_data: end.unreplicated_data.as_deref().map(truncate),
         consistent: record.is_whole,
         epoch: Some(link.epoch),
         role: Some(link.role),
