@@ -30,6 +30,7 @@ const MIRROR: &[(&str, Step)] = &[
         "two switchovers in a row",
         switchovers::two_switchovers_lose_no_write,
     ),
+    ("consumers have a backlog", switchovers::backlog_is_kept),
     (
         "the hub is unavailable",
         absences::data_flows_without_the_hub,

@@ -30,6 +30,19 @@ pub fn two_switchovers_lose_no_write(link: &Link<'_>) -> Result<()> {
     link.wait_for_replication(Source)
 }
 
+/// Checks that consumers receive from the new writer what they had not read from the old one.
+pub fn backlog_is_kept(link: &Link<'_>) -> Result<()> {
+    let Some(script) = link.end(Source).profile.script("applications/backlog.sh") else {
+        return Ok(());
+    };
+    for (side, step) in [(Source, "create"), (Target, "verify")] {
+        shell(link.end(side), &format!("set -- {step}\n{script}"))?;
+        link.switch_to(side.other())?;
+        link.wait_for_replication(side.other())?;
+    }
+    Ok(())
+}
+
 /// Checks that a switchover waits until the writer has no data that the link does not replicate.
 pub fn unreplicated_data_blocks(link: &Link<'_>) -> Result<()> {
     let source = link.end(Source);

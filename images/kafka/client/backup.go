@@ -51,6 +51,8 @@ type backup struct {
 	copied  offsets
 	current partitionKey
 	commits map[groupPartition]groupOffset
+	// Share groups do not keep their offsets in offsetsTopic.
+	shareOffsets []groupOffset
 
 	// The inputs of estimateSpace.
 	streamBytes, logBytes, padding map[partitionKey]int64
@@ -78,6 +80,9 @@ func backUp() error {
 		if err := b.catchUp(); err != nil {
 			return err
 		}
+		if err := retry(b.readShareOffsets); err != nil {
+			return err
+		}
 		if rest, err = b.prepareCut(); err != nil && attempt >= attemptLimit(err) {
 			return err
 		}
@@ -92,7 +97,8 @@ func backUp() error {
 		}
 	}
 	b.measureLogs()
-	for _, commit := range slices.SortedFunc(maps.Values(b.commits), compareCommits) {
+	commits := slices.SortedFunc(maps.Values(b.commits), compareCommits)
+	for _, commit := range append(commits, b.shareOffsets...) {
 		if int(commit.Partition) < b.written[commit.Topic].Partitions {
 			b.output.putJSON(commitFrame, commit)
 		}
@@ -386,7 +392,7 @@ func (b *backup) applyCommit(record *kgo.Record) error {
 		if value.Version > maxCommitVersion {
 			err = fmt.Errorf("this image does not support record version %d", value.Version)
 		}
-		b.commits[id] = groupOffset{id, value.Offset, value.Metadata}
+		b.commits[id] = groupOffset{id, value.Offset, value.Metadata, false}
 	}
 	if err != nil {
 		return fmt.Errorf("cannot decode an offset of consumer group %q: %w", key.Group, err)

@@ -337,7 +337,7 @@ func (l *loader) commitOffsets(gapFile io.Reader) error {
 			}
 		}
 	}
-	groups := map[string]kadm.Offsets{}
+	groups, isShare := map[string]kadm.Offsets{}, map[string]bool{}
 	for _, partition := range l.partitions {
 		for _, commit := range partition.commits {
 			offsets := groups[commit.Group]
@@ -345,13 +345,13 @@ func (l *loader) commitOffsets(gapFile io.Reader) error {
 				Topic: commit.Topic, Partition: commit.Partition, Metadata: commit.Metadata,
 				At: min(max(translated[commit], partition.start), partition.end), LeaderEpoch: -1,
 			})
-			groups[commit.Group] = offsets
+			groups[commit.Group], isShare[commit.Group] = offsets, commit.IsShare
 		}
 	}
 	for group, offsets := range groups {
-		err := retry(func() error { return l.admin.CommitAllOffsets(background, group, offsets) })
+		err := retry(func() error { return l.writeOffsets(group, isShare[group], offsets) })
 		if err != nil {
-			return fmt.Errorf("cannot restore the offsets of consumer group %q: %w", group, err)
+			return fmt.Errorf("cannot restore the offsets of group %q: %w", group, err)
 		}
 	}
 	return nil

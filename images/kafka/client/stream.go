@@ -37,7 +37,7 @@ var (
 type clusterInfo struct {
 	// The cluster-wide settings of administrators. Retention has the keys of topic settings.
 	Settings, Retention map[string]string
-	// ACLs and quotas, which the verb restores.
+	// ACLs, quotas and group configs, which the verb restores.
 	Access json.RawMessage
 	// The users and settings that are not restored.
 	Omitted []string
@@ -74,6 +74,7 @@ type groupOffset struct {
 	groupPartition
 	Offset   int64
 	Metadata string
+	IsShare  bool `json:",omitempty"`
 }
 
 func encodeRecord(record *kgo.Record) []byte {

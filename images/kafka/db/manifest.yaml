@@ -97,7 +97,7 @@ backup:
   # Transactions are complete across partitions. Other writes are cut per partition (ADR 52).
   methods:
     - {name: records, consistency: perShard, containsSecrets: false,
-       excludes: share groups or the original offsets of compacted and transactional topics}
+       excludes: the original offsets of compacted and transactional topics}
   restorePhase: running
   restoreNeedsClientRestart: true # Leader epochs start again at zero.
 refusals:

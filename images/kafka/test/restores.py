@@ -1,6 +1,7 @@
 """Backs up the cluster while transactions run, and restores it in place.
 
-`extra` runs it in a broker's container, while the cluster has `log.retention.ms: 10d`.
+`extra` runs it in a broker's container, while the cluster has `log.retention.ms: 10d`, and after
+group_offsets.py has made Kafka create its internal topics.
 """
 
 import os
@@ -18,6 +19,7 @@ import administration
 import backup
 from accounts import drop_passwords, set_passwords
 from acls import Acl, acls, create_acls, delete_acls
+from groups import read_groups, share_offsets, write_offsets
 from journal import Cluster, outlasts_default
 from kafka import DATA, KEY, RENUMBERED, UNRESTORED, Client
 from state import State
@@ -30,6 +32,7 @@ MEMBER["allow.auto.create.topics"] = False
 UNUSUAL = [(b"key", None, [("a", None)]), (None, b"", [("a", b""), ("a", b"1")]), (b"", b"x", None)]
 MANUAL_ACL = Acl("TOPIC", "secret", "PREFIXED", "User:app", "*", "READ", "DENY")
 MANUAL_SETTINGS = {"log.cleaner.min.compaction.lag.ms": "3600000", "max.connections.per.ip": "999"}
+GROUP_SETTINGS = {"share.isolation.level": "read_committed"}
 QUOTA = {
     "Entity": [{"Type": "client-id", "Name": None}],
     "Values": [{"Key": "producer_byte_rate", "Value": 1 << 30}],
@@ -98,6 +101,11 @@ def next_input():
     return position.offset, values[position.offset]
 
 
+def queue_offsets():
+    cluster.refresh()
+    return share_offsets(cluster, "queue", read_groups(cluster)["queue"])
+
+
 def restore(retention, keep_expired="false", padding=100000):
     """Returns the settings of a topic that inherited its retention, and the expired topics."""
     backup.settings = lambda typed: {"restore.keepExpired": keep_expired}
@@ -114,6 +122,8 @@ def configure_manually(is_set):
     (set_passwords if is_set else drop_passwords)(client, {"legacy": "password"})
     values = MANUAL_SETTINGS if is_set else dict.fromkeys(MANUAL_SETTINGS)
     client.alter_configs("BROKER", "", values)
+    values = GROUP_SETTINGS if is_set else dict.fromkeys(GROUP_SETTINGS)
+    client.alter_configs("GROUP_CONFIG", "queue", values)
     changes = [it | {"Remove": not is_set} for it in QUOTA["Values"]]
     client.call("AlterClientQuotas", Entries=[{"Entity": QUOTA["Entity"], "Ops": changes}])
     deadline = time() + 30
@@ -141,7 +151,8 @@ for it, value in (writer, b"compressed" * 100), (Producer(MEMBER), b"plain" * 10
     it.produce("t-mixed", value)
     assert not it.flush(120)
 
-cluster = Cluster({"id": "restores"}, client, Client)
+cluster = Cluster({"id": "restores"}, client, lambda host: Client(host, seconds=30))
+write_offsets(cluster, "queue", "share", {("t-input", 0): 700})
 for name, start in ("t-input", 2), ("t-purged", 20001):
     purge = [{"Topic": name, "Partitions": [{"Partition": 0, "Offset": start}]}]
     cluster.leader((name, 0)).call("DeleteRecords", Topics=purge, TimeoutMillis=20000)
@@ -170,6 +181,11 @@ restored = client.configs("BROKER", [""])[""].keys() & MANUAL_SETTINGS.keys()
 assert restored == {"log.cleaner.min.compaction.lag.ms"}, restored
 omitted = Path(UNRESTORED).read_text("utf-8").splitlines()
 assert omitted == ["user legacy", "setting max.connections.per.ip"], omitted
+assert queue_offsets() == {("t-input", 0): 700}
+assert administration.group_configs(client) == {"queue": GROUP_SETTINGS}
+beyond_limit = {"queue": GROUP_SETTINGS | {"share.session.timeout.ms": "999999999"}}
+omitted = list(administration.restore_group_configs(client, beyond_limit))
+assert omitted == ["setting share.session.timeout.ms of group queue"], omitted
 outputs = [int(it.value()) for it in read("t-output")]
 offset, consumed = next_input()
 assert offset == consumed and renumbered() == {"t-output", "t-state"}
@@ -189,6 +205,7 @@ assert b"plain" * 100 in stored and b"compressed" * 100 not in stored
 # Without enough padding, partitions start at zero and the group's offset is translated.
 assert restore({"retention.ms": "86400000"}, padding=1) == ({}, ["t-old"])
 assert next_input() == (consumed - 2, consumed)
+assert queue_offsets() == {("t-input", 0): 698}
 assert renumbered() == {"t-input", "t-output", "t-purged", "t-state"}
 assert restore({"retention.ms": "86400000"}, keep_expired="true") == ({"retention.ms": "-1"}, [])
 os.remove(RENUMBERED)

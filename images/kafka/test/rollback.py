@@ -6,7 +6,9 @@ by recreating the topic and writing its new ID to the journal.
 
 from contextlib import suppress
 from time import monotonic, sleep
+from unittest.mock import Mock, patch
 
+import groups
 import mirror
 from continuity import is_same_record
 from journal import SEEDED, Cluster, key_of
@@ -95,6 +97,13 @@ replace_source("first", "second")
 cluster.write({mirror.FOLLOWS: SEEDED, mirror.offset_key(CONNECTOR, "orders", 0): 1})
 start_worker("Replicating")
 restarted = start_worker("Replicating")
+
+# A switchover waits for the group offsets, and a lasting failure to copy them stalls the link.
+token = cluster.token(cluster.final_ends())
+with patch.multiple(groups, read_groups=Mock(side_effect=Refused("offline")), STALLED_SECONDS=0):
+    stalled = restarted.answer("link-status", LINK | {"token": token}, ["localhost"])
+    assert stalled["flow"] == "Stalled" and not stalled["reached"], stalled
+assert any(restarted.tend().get("reached") for _ in range(20))
 
 # The mirror itself has lost a record.
 end = key_of("end", of=CONNECTOR, partition=0, topic=cluster.topics["orders"]["id"])

@@ -4,11 +4,12 @@ import re
 
 from accounts import users
 from acls import Acl, acls, create_acls, user_of
-from kafka import DECLARED, RETENTION, Client, Refused
+from kafka import DECLARED, INVALID_CONFIG, RETENTION, Client, Refused
 from link import FENCE, GUARD
 from sdk import settings
 from state import State
 
+GROUP_RESOURCE = 32
 # Defaults for topics. Other settings can depend on the source's resources, files or network.
 PORTABLE = re.compile(
     r"compression\.|log\.(flush|index|message|preallocate|roll|segment|cleaner\.(delete|min|max))"
@@ -25,6 +26,15 @@ def per_broker_settings(client):
             # The image sets the keystore's location to reload certificates.
             if it["Source"] == "DYNAMIC_BROKER_CONFIG" and "keystore.location" not in key:
                 yield f"setting {key} of broker {number}"
+
+
+def group_configs(client):
+    """Returns the dynamic settings of groups, such as share.isolation.level, by group."""
+    listed = client.call("ListConfigResources", ResourceTypes=[GROUP_RESOURCE])["ConfigResources"]
+    return {
+        name: {key: it["Value"] for key, it in configs.items() if it["Source"] == "GROUP_CONFIG"}
+        for name, configs in client.configs("GROUP_CONFIG", [it["Name"] for it in listed]).items()
+    }
 
 
 def export(client):
@@ -49,6 +59,7 @@ def export(client):
     access = {
         "acls": sorted(it for it in entries if user_of(it) not in managed),
         "quotas": client.call("DescribeClientQuotas")["Entries"],
+        "groups": group_configs(client),
     }
     omitted += sorted(per_broker_settings(client))
     return {"Settings": portable, "Retention": retention, "Access": access, "Omitted": omitted}
@@ -58,3 +69,22 @@ def restore_access(client, access):
     create_acls(client, {Acl(*it) for it in access["acls"]} - acls(client))
     for it in access["quotas"]:
         client.call("AlterClientQuotas", Entries=[{"Entity": it["Entity"], "Ops": it["Values"]}])
+
+
+def restore_group_configs(client, groups):
+    """Yields the settings that this cluster rejects, because its brokers have other limits."""
+
+    def is_accepted(name, values):
+        try:
+            client.alter_configs("GROUP_CONFIG", name, values)
+        except Refused as error:
+            if error.code != INVALID_CONFIG:
+                raise
+            return False
+        return True
+
+    for name, values in groups.items():
+        if not is_accepted(name, values):
+            for key, value in values.items():
+                if not is_accepted(name, {key: value}):
+                    yield f"setting {key} of group {name}"

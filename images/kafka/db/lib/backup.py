@@ -65,10 +65,12 @@ def load(client, state):
     options["KeepExpired"] = settings(typed=False)["restore.keepExpired"] == "true"
     options |= {"MaxPadding": max_padding(), "CheckpointMillis": checkpoint_millis(client)}
     summary = transfer("restore", options | {"Settings": settings(typed=False)})
-    if summary["Access"]:  # after the records, because quotas also throttle the restore
-        administration.restore_access(client, summary["Access"])
+    omitted = summary["Omitted"] or []
+    if access := summary["Access"]:  # after the records, because quotas also throttle the restore
+        administration.restore_access(client, access)
+        omitted += administration.restore_group_configs(client, access.get("groups", {}))
     # `health` reports these lists, because this verb's warnings do not survive a restart.
-    for path, names in (RENUMBERED, summary["Renumbered"]), (UNRESTORED, summary["Omitted"]):
+    for path, names in (RENUMBERED, summary["Renumbered"]), (UNRESTORED, omitted):
         with open(path, "w", encoding="utf-8") as file:
             file.writelines(f"{name}\n" for name in names or [])
     # The records are flushed, but group offsets are not, and this broker may have the only copy.

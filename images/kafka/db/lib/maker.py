@@ -14,6 +14,7 @@ from threading import Thread
 from time import monotonic, sleep
 
 from continuity import offset_key
+from groups import EXCLUDED_GROUPS
 from journal import pattern
 from kafka import KEY, Refused
 from sdk import env
@@ -102,7 +103,7 @@ def settings(own, name, heap, excluded):
         "name": "groups",
         "connector.class": f"{CONNECT}.mirror.MirrorCheckpointConnector",
         "checkpoints.topic.replication.factor": -1,
-        "groups.exclude": "console-consumer-.*",
+        "groups.exclude": EXCLUDED_GROUPS,
         "refresh.groups.interval.seconds": 10,
         "emit.checkpoints.interval.seconds": 2,
         "sync.group.offsets.enabled": True,

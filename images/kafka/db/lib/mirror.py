@@ -13,6 +13,7 @@ from random import choice
 from time import monotonic, time
 
 from continuity import Continuity, RolledBack, offset_key
+from groups import GroupSync
 from journal import SEEDED, Cluster, RecordsDeleted, key_of
 from kafka import EARLIEST, KEY, LATEST, WORKER, Client, Refused, session
 from maker import Maker, make_identity, password
@@ -122,12 +123,13 @@ class Worker:
         self.maker, self.link, self.hosts = maker, {}, []
         self.own = self.peer = self.progress = self.task = self.continuity = None
         self.reached_at = monotonic()
-        self.offline_since = {}
+        self.offline_since, self.groups = {}, GroupSync()
 
     def answer(self, verb, link, hosts):
         if any(link.get(it) != self.link.get(it) for it in ("id", "role", "include")):
             self.maker.stop(0 if link["role"] in ("Writer", "Unlinked") else 5)
             self.own = self.peer = self.task = None
+            self.groups = GroupSync()
         self.link, self.hosts = link, hosts
         return self.tend() if verb == "link-status" else {}
 
@@ -218,11 +220,17 @@ class Worker:
         seconds = int(monotonic() - self.progress.waiting[0][0]) if lag else 0
         has_all = not lag and ends.keys() <= set(own.keys)
         status = {"lag": lag, "lagSeconds": seconds}
+        is_final = bool(token) and has_all and peer.token(ends) == token
+        # Groups come after the initial copy, so that a failure cannot hide that copy's completion.
+        is_whole = own.noted(WHOLE, False)
+        has_groups = is_whole and self.groups.advance(own, peer, token if is_final else None)
         if token:
-            status["reached"] = has_all and peer.token(ends) == token
+            status["reached"] = is_final and has_groups
         moves = monotonic() < self.progress.arrived + RECENT_SECONDS
         if self.maker.is_ready() and (has_all or moves):
-            return status | {"flow": "Replicating" if own.noted(WHOLE) else "CatchingUp"}
+            if self.groups.is_stalled():  # prevents a switchover before it blocks writes
+                return status | {"flow": "Stalled", "message": self.groups.error}
+            return status | {"flow": "Replicating" if is_whole else "CatchingUp"}
         if min(seconds, monotonic() - progress.began) < STALLED_SECONDS:
             absent = sorted(ends.keys() - set(own.keys))
             what = f" to create topic {absent[0][0]}" if absent else ""
