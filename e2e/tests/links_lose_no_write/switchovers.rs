@@ -36,7 +36,10 @@ pub fn backlog_is_kept(link: &Link<'_>) -> Result<()> {
         return Ok(());
     };
     for (side, step) in [(Source, "create"), (Target, "verify")] {
-        shell(link.end(side), &format!("set -- {step}\n{script}"))?;
+        // Only the database's own image has the engine's command-line clients.
+        let tools = link.end(side).with_client("tools");
+        tools.start_client_with(&tools.get()?["status"]["image"], &json!({}))?;
+        shell(&tools, &format!("set -- {step}\n{script}"))?;
         link.switch_to(side.other())?;
         link.wait_for_replication(side.other())?;
     }
