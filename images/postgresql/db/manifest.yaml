@@ -98,6 +98,7 @@ links:
   mirror: {mechanism: physical streaming, port: 5432, lagUnit: bytes, sameLine: true}
   instead:
     Peer: "PostgreSQL supports only one primary. Use a Mirror link and switch over when needed"
+import: {modes: [Live, Offline], lagUnit: bytes}
 resize: [cpu]
 maintenance:
   - {name: vacuum, runsOn: leader,

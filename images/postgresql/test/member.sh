@@ -34,6 +34,7 @@ expect() {
   echo "$result" | grep -q "$pattern" || fail "$*: expected $pattern, got $result"
 }
 ok() { expect '^exit=0' "$@"; }
+has_no_risk() { ok health && ! echo "$result" | grep leaderChange; }
 offset() { eventually expect offset role && verb role | sed 's/.*"offset":\([0-9]*\).*/\1/'; }
 
 set_up() {

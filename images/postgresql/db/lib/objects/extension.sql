@@ -10,13 +10,13 @@ select count(*) = 0 as is_missing, coalesce(min(pg_get_userbyid(datdba)), '') as
 \if :is_missing
 select '{"exists": false}';
 \else
+\set allowed `cat /db/lib/objects/allowed-extensions`
 \connect :"database"
 select case when :'act' in ('create', 'apply') and count(*) = 0
     then 'this image does not contain the extension ' || :'extension' else '' end as why,
   :'act' in ('create', 'apply') and min(installed_version) is null as creates,
   -- PostgreSQL does not trust these, but they give no access to files or to other databases.
-  :'extension' in ('bloom', 'earthdistance', 'pg_cron', 'pg_stat_statements', 'pgaudit', 'postgis',
-    'postgis_raster', 'vector') as is_allowed
+  :'extension' = any (string_to_array(:'allowed', ' ')) as is_allowed
   from pg_available_extensions where name = :'extension' \gset
 \ir ../accounts/refuse.sql
 \if :is_allowed

@@ -1,0 +1,210 @@
+// The preflight check. It only reads from the source.
+
+package main
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"syscall"
+
+	"github.com/jackc/pgx/v5/pgconn"
+)
+
+const oldestSource = 15
+
+// A rule applies if its query returns any names. They replace %s in the message.
+type rule struct{ query, message string }
+
+// The functions that resolve names with their caller's search path, and the objects that use them.
+const pathDependentFunctions = `select distinct p.oid::regproc::text
+	from pg_proc p join pg_language l on l.oid = prolang
+		join pg_depend on refclassid = 'pg_proc'::regclass and refobjid = p.oid
+	where lanname in ('sql', 'plpgsql') and prosqlbody is null
+		and coalesce(proconfig::text, '') !~ 'search_path=' `
+
+var blockers = []rule{
+	// The comparison does not cover generated columns, which this server computes again.
+	{pathDependentFunctions + `and classid = 'pg_attrdef'::regclass
+		and objid in (select d.oid from pg_attrdef d
+			join pg_attribute on (attrelid, attnum) = (adrelid, adnum) where attgenerated = 's')
+		and exists (select from pg_proc where oid >= 16384
+			group by proname having count(distinct pronamespace) > 1)`,
+		"The values of generated columns could change, because %s can call a function of the same " +
+			"name in another schema. Run ALTER FUNCTION with SET search_path"},
+	{"select 'a standby' where pg_is_in_recovery()", "The source is %s. Connect to its primary"},
+	{withRelations + "select name from relation where not pg_has_role(relowner, 'usage')",
+		"The source's user does not own %s. Grant the owners' roles to it"},
+	{`select oid::text from pg_largeobject_metadata where not pg_has_role(lomowner, 'usage')`,
+		"The source's user does not own the large objects %s. Grant the owners' roles to it"},
+	{withRelations + `select name from relation where relforcerowsecurity
+		and (select not (rolbypassrls or rolsuper) from pg_roles where rolname = current_user)`,
+		"Row-level security would hide rows of %s. Give the source's user the attribute BYPASSRLS"},
+	{`select tgname || ' on ' || tgrelid::regclass from pg_trigger where tgenabled in ('A', 'R')`,
+		"The triggers %s would fire again for the imported rows. Use ENABLE TRIGGER without ALWAYS " +
+			"or REPLICA until the cutover"},
+}
+
+var liveBlockers = []rule{
+	{"select setting from pg_settings where name = 'wal_level' and setting <> 'logical'",
+		"The source's wal_level is %s. Set it to logical and restart the source, or set " +
+			"spec.importFrom.mode to Offline"},
+	{"select current_database()::text where not has_database_privilege(current_database(), 'create')",
+		"The source's user cannot create a publication. Grant it CREATE on the database %s"},
+	// One for the subscription, and one for each of the two tables that are copied at a time.
+	{`select name from pg_settings where case name
+		when 'max_replication_slots' then setting::int - (select count(*) from pg_replication_slots)
+		when 'max_wal_senders' then setting::int - (select count(*) from pg_stat_replication) end < 3`,
+		"The import needs three free replication slots and WAL senders. Raise %s at the source"},
+}
+
+var warnings = []rule{
+	{pathDependentFunctions + "and classid = 'pg_class'::regclass",
+		"Since PostgreSQL 17, ANALYZE and REINDEX fail if the index functions %s use unqualified " +
+			"names. Run ALTER FUNCTION with SET search_path"},
+	{withRelations + "select name from relation where relrowsecurity and not relforcerowsecurity",
+		"Row-level security will not restrict the role app, because it becomes the owner of %s. " +
+			"Connect with a DatabaseAccount, or use FORCE ROW LEVEL SECURITY"},
+	{"select oid::regproc::text from pg_proc where prosecdef and oid >= 16384",
+		"Only the role app can call these SECURITY DEFINER functions until you grant EXECUTE: %s"},
+	{"select extname::text from pg_extension where extname = 'pg_cron'",
+		"The extension %s and its jobs are not imported. Create them after the cutover"},
+	{`select datname::text from pg_database where not datistemplate
+		and datname not in (current_database(), 'postgres', 'rdsadmin', 'cloudsqladmin')`,
+		"The source's other databases are not imported: %s. Import each into its own Database"},
+	{`select distinct refobjid::regrole::text from pg_shdepend join pg_database on dbid = oid
+		where datname = current_database() and refclassid = 'pg_authid'::regclass`,
+		"Roles, grants and revocations are not imported. The role app owns everything and replaces " +
+			"%s. Create DatabaseAccounts for other users"},
+	{`select nspname::text from pg_namespace join pg_roles on rolname = nspname
+		where nspname <> 'app'`,
+		"The search path of the role app does not include the user schemas %s. Set search_path in " +
+			"spec.config"},
+	{`select distinct split_part(unnest(setconfig), '=', 1) from pg_db_role_setting
+		where setdatabase in (0, (select oid from pg_database where datname = current_database()))`,
+		"Defaults from ALTER DATABASE and ALTER ROLE are not imported: %s. Set them in spec.config"},
+	{"select unnest(extconfig)::regclass::text from pg_extension",
+		"Rows that you added to these tables of extensions are not imported: %s"},
+	{`select pubname::text from pg_publication where pubname !~ '^backlot_import_'
+		union all select subname::text from pg_subscription join pg_database d on d.oid = subdbid
+			where datname = current_database()`,
+		"Publications, subscriptions and replication slots are not imported: %s"},
+	{"select evtname::text from pg_event_trigger",
+		"Event triggers need a superuser and are not imported: %s"},
+	{"select distinct provider from pg_seclabel", "Security labels are not imported: %s"},
+	{withRelations + "select name from relation where relkind = 'm' and relispopulated",
+		"These materialized views are refreshed while writes are stopped: %s"},
+	{"select count(*)::text from pg_largeobject_metadata having count(*) > 0",
+		"Large objects (%s) are copied while writes are stopped"},
+}
+
+var liveWarnings = []rule{
+	{"select name from pg_settings where name = 'max_slot_wal_keep_size' and setting = '-1'",
+		"The source's disk can fill with WAL if the import stalls. Set %s at the source"},
+}
+
+func applyRules(source session, always, ifLive []rule) (messages []string, err error) {
+	if isLive() {
+		always = append(always, ifLive...)
+	}
+	for _, it := range always {
+		names, err := column[string](source, it.query+" order by 1")
+		if err != nil {
+			return nil, err
+		}
+		if len(names) > 0 {
+			messages = append(messages, fmt.Sprintf(it.message, summarize(names)))
+		}
+	}
+	return messages, nil
+}
+
+func (im *importer) check() (out output, err error) {
+	if param("DATABASE") == "" || param("USERNAME") == "" {
+		return out, refuse("the source's Secret needs the keys database and username")
+	}
+	if err = im.begin(); err != nil {
+		return out, err
+	}
+	if err = im.checkVersions(); err != nil {
+		return out, err
+	}
+	if out.Blockers, err = applyRules(im.source, blockers, liveBlockers); err != nil {
+		return out, err
+	}
+	if out.Warnings, err = applyRules(im.source, warnings, liveWarnings); err != nil {
+		return out, err
+	}
+	for _, check := range []func(*output) error{im.checkSpace, im.checkStreaming, im.trySchema} {
+		if err := check(&out); err != nil {
+			out.Blockers = append(out.Blockers, err.Error())
+		}
+	}
+	return out, nil
+}
+
+func (im *importer) checkVersions() error {
+	const query = "select current_setting('server_version_num')::int / 10000"
+	own, err := value[int](im.admin, query)
+	if err != nil {
+		return err
+	}
+	source, err := value[int](im.source, query)
+	if err == nil && (source < oldestSource || source > own) {
+		return refuse("the source runs PostgreSQL %d, but this image imports from versions %d to %d",
+			source, oldestSource, own)
+	}
+	return err
+}
+
+func (im *importer) checkSpace(*output) error {
+	size, err := value[int64](im.source, "select pg_database_size(current_database())")
+	if err != nil {
+		return err
+	}
+	var volume syscall.Statfs_t
+	if err := syscall.Statfs("/data", &volume); err != nil {
+		return err
+	}
+	// By default, WAL can take a quarter of the volume and temporary files a tenth.
+	if needed := size * 8 / 5; needed > int64(volume.Blocks)*volume.Bsize {
+		return fmt.Errorf("The source has %d MiB, and WAL needs more space. Raise spec.storage.size "+
+			"to at least %dGi", size>>20, (needed*11/10)>>30+1)
+	}
+	return nil
+}
+
+func (im *importer) checkStreaming(out *output) error {
+	tables, err := records[table](im.source, tablesQuery, true)
+	if err != nil || !isLive() {
+		return err
+	}
+	if rest := filterTables(tables, false); len(rest) > 0 {
+		out.Warnings = append(out.Warnings, fmt.Sprintf("Unlogged tables and tables without a "+
+			"usable replica identity (%d MiB) are copied, and their foreign keys validated, while "+
+			"writes are stopped: %s",
+			totalBytes(rest)>>20, summarize(tableNames(rest))))
+	}
+	cleanup, err := im.sourceCleanup()
+	if err != nil {
+		return err
+	}
+	out.ManualCleanup = strings.Join(cleanup, "; ") + ";"
+	// Managed services grant replication through their own roles, so only a login proves it.
+	conn, err := pgconn.Connect(ctx, sourceConninfo()+" replication=database")
+	if err != nil {
+		return fmt.Errorf("The source's user cannot replicate. Give it the REPLICATION attribute, "+
+			"or the provider's replication role: %w", err)
+	}
+	return conn.Close(ctx)
+}
+
+// trySchema finds everything that the role app cannot create in this image, by trying it.
+func (im *importer) trySchema(out *output) error {
+	if len(out.Blockers) > 0 {
+		return nil
+	}
+	warnings, err := im.copySchema()
+	out.Warnings = append(out.Warnings, warnings...)
+	return errors.Join(err, im.dropStaging())
+}
