@@ -54,6 +54,9 @@ allow:
   metadataKeys: []
   # The `system-*` PriorityClasses that Databases may use.
   priorityClasses: []
+  # Hosts that `spec.importFrom` may connect to: DNS names, `*.` followed by a domain, CIDR blocks,
+  # or `*` for any host. Names are not resolved. Removing a host does not stop a running import.
+  importSources: []
   # Allows changing `podDefaults.omitUserIds` while Databases exist. Some engines fail to start with
   # a different user ID.
   userIdChange: false

@@ -16,6 +16,7 @@ pub mod cluster;
 pub mod database;
 pub mod faults;
 pub mod fleet;
+pub mod import;
 pub mod kubectl;
 pub mod link;
 pub mod load;

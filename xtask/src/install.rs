@@ -157,6 +157,7 @@ pub fn install(cluster: &Layout, types: &Types) -> Result<()> {
         // Tests often remove nodes, so replace their members quickly.
         "replaceAfterSeconds": 10,
         "certManager": true,
+        "allow": {"importSources": ["*.svc"]},
         "connectionReaper": {"enabled": true, "netnsDirectory": cluster.pod_networks(), "env": [
             {"name": "NODE", "valueFrom": {"fieldRef": {"fieldPath": "spec.nodeName"}}},
             {"name": "BACKLOT_NETNS_DIRECTORY", "value": "/netns/$(NODE)"},

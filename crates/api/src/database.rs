@@ -18,6 +18,7 @@ pub use crate::files::{File, KeyRef};
 pub use crate::group::{
     BootstrapMember, Change, ChangeKind, GroupStatus, MemberRecord, Revision, UpgradeRecord,
 };
+use crate::import::{ImportFrom, ImportStatus};
 use crate::metadata::{InheritedMetadata, Metadata};
 pub use crate::placement::{Placement, Spread};
 use crate::protection::{BackupSettings, ProtectionStatus, RestoreFrom};
@@ -66,7 +67,11 @@ pub use crate::warning::Warning;
     validation = Rule::new("!has(self.restoreFrom) || has(oldSelf.restoreFrom) && self.restoreFrom == oldSelf.restoreFrom")
         .message("spec.restoreFrom cannot be added or changed after creation; it can only be removed. Create a new Database"),
     validation = Rule::new("!has(oldSelf.restoreFrom) || !has(oldSelf.restoreFrom.maskName) || has(self.restoreFrom)")
-        .message("spec.restoreFrom cannot be removed if it has a maskName, because that could expose unmasked data")
+        .message("spec.restoreFrom cannot be removed if it has a maskName, because that could expose unmasked data"),
+    validation = Rule::new("!has(self.importFrom) || has(oldSelf.importFrom)")
+        .message("spec.importFrom cannot be added after creation. Create a new Database"),
+    validation = Rule::new("!has(self.importFrom) || !has(self.restoreFrom)")
+        .message("spec: set importFrom or restoreFrom, not both")
 )]
 pub struct DatabaseSpec {
     /// Name of the DatabaseClass, which selects the engine. Immutable. List the classes with
@@ -165,6 +170,11 @@ pub struct DatabaseSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[x_kube(validation = Rule::new("!has(self.backupName) || !has(self.volumeSnapshotName)").message("spec.restoreFrom: set backupName or volumeSnapshotName, not both"))]
     pub restore_from: Option<RestoreFrom>,
+    /// An existing server to import the data from. It can only be added at creation. Clients get
+    /// access after a cutover, which is a DatabaseOperation. Removing this field earlier cancels the
+    /// import permanently.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub import_from: Option<Box<ImportFrom>>,
     /// Overrides for individual components of the engine, keyed by name. A JSON merge patch
     /// replaces the whole list, and omitted components lose their overrides.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -425,6 +435,9 @@ pub struct DatabaseStatus {
     /// localdatabaselink`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub link: Option<crate::link::Linked>,
+    /// Progress of the import from `spec.importFrom`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub import: Option<Box<ImportStatus>>,
     /// Host and port for clients outside the Kubernetes cluster. Set when the endpoint is ready.
     /// DNS records are managed by external-dns and can appear later.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -109,8 +109,11 @@ pub const POD_DEFAULTS: &str = "backlot.dev/pod-defaults";
 /// Annotation of the temporary Database of an in-place restore: UID of the DatabaseOperation that
 /// requested the restore.
 pub const RESTORE_OPERATION: &str = "backlot.dev/restore-operation";
-/// Annotation of a Database whose `spec.restoreFrom` is done: UID of the resulting cluster.
+/// Annotation of a Database whose `spec.restoreFrom` or `spec.importFrom` is done: UID of the
+/// resulting cluster.
 pub const RESTORED_CLUSTER: &str = "backlot.dev/restored-cluster";
+/// Annotation of a Database: the `status.import.id` of an import whose source needs no cleanup.
+pub const SKIP_IMPORT_CLEANUP: &str = "backlot.dev/skip-import-cleanup";
 /// Annotation of a DatabaseOperation or DatabaseBackup: its original UID and final status.
 pub const RECEIPT: &str = "backlot.dev/receipt";
 /// Annotation of a retained volume: an encrypted copy of the cluster's Secret.

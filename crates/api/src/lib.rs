@@ -22,6 +22,7 @@ mod failover;
 mod files;
 pub mod fleet;
 mod group;
+pub mod import;
 pub mod job;
 pub mod labels;
 pub mod link;

@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::protection::RestoreFrom;
 
-/// The action to perform. Exactly one action must be set. Only `cancel` can be changed later.
+/// The action to perform. Exactly one action must be set. Only `cancel` and
+/// `cutover.writesStopped` can be changed later.
 #[derive(CustomResource, KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[kube(
     group = "backlot.dev",
@@ -41,8 +42,10 @@ use crate::protection::RestoreFrom;
 )]
 #[serde(rename_all = "camelCase")]
 #[x_kube(
-    validation = Rule::new("[has(self.restart), has(self.switchover), has(self.rebuild), has(self.maintain), has(self.recoverQuorum), has(self.restore)].exists_one(is, is)")
-        .message("spec must set exactly one of restart, switchover, rebuild, maintain, recoverQuorum or restore"),
+    validation = Rule::new("[has(self.restart), has(self.switchover), has(self.rebuild), has(self.maintain), has(self.recoverQuorum), has(self.restore), has(self.cutover)].exists_one(is, is)")
+        .message("spec must set exactly one of restart, switchover, rebuild, maintain, recoverQuorum, restore or cutover"),
+    validation = Rule::new("!has(self.cutover) || !has(self.requestId)")
+        .message("spec.cutover cannot be combined with requestId"),
     validation = Rule::new("!has(self.restore) || !(has(self.requestId) || has(self.notAfter) || has(self.cancel))")
         .message("spec.restore cannot be combined with requestId, notAfter or cancel"),
     validation = Rule::new("self.databaseName == oldSelf.databaseName && \
@@ -52,9 +55,10 @@ use crate::protection::RestoreFrom;
         (has(self.maintain) ? has(oldSelf.maintain) && self.maintain == oldSelf.maintain : !has(oldSelf.maintain)) && \
         (has(self.recoverQuorum) ? has(oldSelf.recoverQuorum) && self.recoverQuorum == oldSelf.recoverQuorum : !has(oldSelf.recoverQuorum)) && \
         (has(self.restore) ? has(oldSelf.restore) && self.restore == oldSelf.restore : !has(oldSelf.restore)) && \
+        (has(self.cutover) ? has(oldSelf.cutover) && (self.cutover.writesStopped || !oldSelf.cutover.writesStopped) : !has(oldSelf.cutover)) && \
         (has(self.requestId) ? has(oldSelf.requestId) && self.requestId == oldSelf.requestId : !has(oldSelf.requestId)) && \
         (has(self.notAfter) ? has(oldSelf.notAfter) && self.notAfter == oldSelf.notAfter : !has(oldSelf.notAfter))")
-        .message("spec is immutable except for cancel. Create another DatabaseOperation")
+        .message("spec is immutable except for cancel, and for setting cutover.writesStopped. Create another DatabaseOperation")
 )]
 pub struct DatabaseOperationSpec {
     /// Name of the Database in the same namespace. Immutable.
@@ -84,8 +88,14 @@ pub struct DatabaseOperationSpec {
     /// passwords and the old volumes are kept.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore: Option<Restore>,
+    /// Completes the import from the Database's `spec.importFrom`: compares the data, copies the
+    /// remainder once writes have stopped, and opens the Database to clients. If it fails, the
+    /// source's data is unchanged and the import continues.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cutover: Option<Cutover>,
     /// Idempotency key. If the Database has already processed this key, the operation completes
-    /// without doing anything. A Database records its last 64 requests. Not allowed with `restore`.
+    /// without doing anything. A Database records its last 64 requests. Not allowed with `restore`
+    /// or `cutover`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 63))]
     pub request_id: Option<String>,
@@ -100,6 +110,17 @@ pub struct DatabaseOperationSpec {
     /// steps are not undone. Defaults to false. Not allowed with `restore`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub cancel: bool,
+}
+
+/// Parameters of the cutover of an import.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Cutover {
+    /// Confirms that nothing writes to the source any more. Later writes are not copied, and
+    /// Backlot cannot prevent them. Defaults to false, which waits after the comparison with the
+    /// reason `AwaitingWriteStop`. For the shortest downtime, stop the writes and set it then.
+    #[serde(default)]
+    pub writes_stopped: bool,
 }
 
 /// Parameters of a member rebuild.

@@ -152,6 +152,26 @@ pub enum Reason {
     /// A backup schedule is not a valid cron expression.
     InvalidSchedule,
 
+    // Import
+    /// The image does not support `spec.importFrom`, or the Database already has data.
+    InvalidImport,
+    /// An import is in progress. Clients get access after its cutover.
+    Importing,
+    /// The import cannot continue. See `status.import.blockers`.
+    ImportBlocked,
+    /// The import was cancelled, and the Database stays closed to clients.
+    ImportCancelled,
+    /// The import's objects have not been removed from the source, where they can fill the disk.
+    ImportCleanupPending,
+    /// The cutover is comparing or copying data.
+    CuttingOver,
+    /// The cutover waits for `spec.cutover.writesStopped`.
+    AwaitingWriteStop,
+    /// The Database has no import that is ready for a cutover.
+    CutoverRefused,
+    /// The cutover has ended without opening the Database. Applications can use the source.
+    CutoverAborted,
+
     // Bootstrap, scaling and deletion
     /// The keys, Services, volumes and first members are being created.
     Creating,

@@ -160,7 +160,7 @@ impl Adoption {
             Some(_) => {}
         }
         println!(
-            "Secret {name} is in place. Apply the manifest of Database {database} without spec.restoreFrom to start it on the retained volumes."
+            "Secret {name} is in place. Apply the manifest of Database {database} without spec.restoreFrom and spec.importFrom to start it on the retained volumes."
         );
         Ok(())
     }

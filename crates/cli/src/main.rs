@@ -8,6 +8,7 @@ mod dashboard;
 mod diagnostics;
 mod explain;
 mod fleet;
+mod import;
 mod kubectl;
 mod link;
 mod operations;
@@ -154,6 +155,8 @@ enum Command {
     /// Recreate the PersistentVolumeClaims and the Secret of a Database from its retained volumes,
     /// for example after its namespace was deleted. Requires permission to patch PersistentVolumes.
     Adopt(ClusterCommand<adopt::Arguments>),
+    /// Move the data of an existing server into a Database that has `spec.importFrom`.
+    Import(ClusterCommand<import::Arguments>),
     /// Back up a Database now and wait for the backup to complete.
     Backup(ClusterCommand<backups::BackupArguments>),
     /// List the backups in a BackupStore, including those of deleted Databases and namespaces.
@@ -205,6 +208,7 @@ fn main() -> ExitCode {
             common.operate(json!({"rebuild": {"member": member}}))
         }
         Command::Maintain { common, task } => common.operate(json!({"maintain": {"task": task}})),
+        Command::Import(common) => common.run(import::run),
         Command::Fleet(common) => common.run(fleet::run),
         Command::Explain(common) => common.run(explain::print),
         Command::Dashboard(common) => common.run(dashboard::print),

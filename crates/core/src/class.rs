@@ -171,6 +171,7 @@ fn first_problem(manifest: &Manifest, verbs: &[String]) -> Option<String> {
             manifest.secrets.iter().any(|it| it.rotation.is_some()),
         ),
         (Verb::Object, !manifest.objects.is_empty()),
+        (Verb::Import, manifest.import.is_some()),
         (Verb::LinkApply, topology.is_some()),
         (Verb::LinkSeed, mirrors),
         (Verb::LinkStatus, topology.is_some()),

@@ -235,7 +235,7 @@ impl Facts<'_> {
         let pending = |why| refuse(Reason::ObjectPending, format!("Database {name} {why}"));
         let desired = self
             .desired
-            .filter(|it| !origin::is_closed(&snapshot.database, &it.manifest));
+            .filter(|it| !origin::is_closed(snapshot, &it.manifest));
         let desired = desired.ok_or_else(|| pending("is not accepting clients yet"))?;
         let values = || self.values(&desired.manifest);
         let (act, values) = match self.applied() {

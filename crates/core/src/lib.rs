@@ -13,7 +13,7 @@
 //! 4. [`security`]: TLS and credential rotation. [`network`]: Services, routes and external access.
 //! 5. [`lifecycle`]: spec validation, change previews and changes to members.
 //! 6. [`accounts`], [`backup`], [`operation`] and [`database_object`]: resources that refer to a
-//!    Database.
+//!    Database. `import`: the phases of an import from another server.
 //! 7. [`database`]: the complete reconcile and the status of a Database.
 //! 8. [`fleet`] and [`link`]: decisions across sites. [`health`]: conditions for Flux and Argo CD.
 //!
@@ -36,6 +36,7 @@ pub mod database;
 pub mod database_object;
 pub mod fleet;
 pub mod health;
+mod import;
 pub mod lifecycle;
 pub mod link;
 pub mod model;

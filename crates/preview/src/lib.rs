@@ -257,6 +257,7 @@ fn permissive_operator() -> OperatorFacts {
             allow: Allow {
                 metadata_keys: vec!["*".to_owned()],
                 priority_classes: vec!["*".to_owned()],
+                import_sources: vec!["*".to_owned()],
             },
             ..Platform::default()
         }),

@@ -22,6 +22,7 @@ pub mod block_reason;
 pub mod changes;
 pub mod config;
 pub mod environment;
+pub mod import;
 pub mod layout;
 pub mod link;
 pub mod log_event;

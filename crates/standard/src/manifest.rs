@@ -78,6 +78,9 @@ pub struct Manifest {
     /// The kinds of replication to other databases that the image supports.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub links: Option<crate::link::Links>,
+    /// How the image imports the data of another server. Absent if it cannot.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub import: Option<crate::import::ImportSupport>,
     /// Startup timeout and failure detection.
     #[serde(default)]
     pub startup: Startup,

@@ -85,6 +85,9 @@ pub struct MemberStatus {
     /// Status of the replication link, if one is configured.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub link: Option<crate::link::LinkReport>,
+    /// The state of the current import step, if this member runs it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub import: Option<Box<crate::import::ImportReport>>,
     /// Why the member cannot proceed, if it is blocked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub blocked: Option<Blocked>,

@@ -74,6 +74,7 @@ verbs! {
          the linked database.",
     LinkStatus = "link-status": "Called periodically: report the state and position of \
          replication with the linked database.",
+    Import = "import": "Run one step of an import from another server.",
     UpgradePlan = "upgrade-plan": "Compute the ordered steps of an upgrade, without side effects.",
     UpgradeStep = "upgrade-step": "After all members are upgraded: switch the cluster to the new \
          version's formats.",
@@ -92,7 +93,7 @@ pub enum Lane {
     Data,
     /// Queue for verbs that change the leader. They cancel any running verb in the `data` queue.
     Election,
-    /// Queue for read-only verbs that may wait for a linked database to respond.
+    /// Queue for verbs that may wait for a linked database or for the source of an import.
     Link,
 }
 
@@ -208,6 +209,7 @@ impl Verb {
             Verb::LinkFollow => rule(Election, Running, Leader, 30, false),
             Verb::LinkSeed => rule(Data, Stopped, Self_, 86_400, false),
             Verb::LinkStatus => rule(Lane::Link, Running, RunsOn::Every, 10, false),
+            Verb::Import => rule(Lane::Link, Running, Leader, 86_400, false),
             Verb::Recover => rule(Lifecycle, Stopped, Self_, 120, false),
             Verb::Maintain => rule(Data, Running, Self_, 600, true),
             Verb::Backup | Verb::Verify => rule(Data, Running, Self_, 86_400, false),

@@ -71,7 +71,10 @@ pub struct ClusterView {
     /// The replication link. Absent if the cluster has never had a link.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub link: Option<crate::link::LinkView>,
-    /// The encrypted keys and passwords for `tls`, `accounts` and `link`.
+    /// The import step to run. Absent if no import is in progress.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub import: Option<Box<crate::import::ImportView>>,
+    /// The encrypted keys and passwords for `tls`, `accounts`, `link` and `import`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sealed: Option<Sealed>,
     /// Encryption key for the recovery copy of the cluster's Secret, which is kept with retained

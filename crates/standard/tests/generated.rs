@@ -105,6 +105,7 @@ fn result_schema_is_up_to_date_and_describes_every_output() {
         generator.subschema_for::<ReconfigureOutput>();
         generator.subschema_for::<backlot_standard::accounts::AccountOutput>();
         generator.subschema_for::<backlot_standard::link::LinkOutput>();
+        generator.subschema_for::<backlot_standard::import::ImportOutput>();
         generator.subschema_for::<backlot_standard::objects::ObjectOutput>();
         generator.subschema_for::<BackupOutput>();
         generator.subschema_for::<SetOutput>();

@@ -33,11 +33,20 @@ spec:
         description: 'DatabaseOperation is a one-time action on a Database. To wait for it, run: kubectl wait --for=condition=Complete databaseoperation/NAME'
         properties:
           spec:
-            description: The action to perform. Exactly one action must be set. Only `cancel` can be changed later.
+            description: The action to perform. Exactly one action must be set. Only `cancel` and `cutover.writesStopped` can be changed later.
             properties:
               cancel:
                 description: Cancels the operation. A step that is already running on a member finishes, and completed steps are not undone. Defaults to false. Not allowed with `restore`.
                 type: boolean
+              cutover:
+                description: 'Completes the import from the Database''s `spec.importFrom`: compares the data, copies the remainder once writes have stopped, and opens the Database to clients. If it fails, the source''s data is unchanged and the import continues.'
+                nullable: true
+                properties:
+                  writesStopped:
+                    default: false
+                    description: Confirms that nothing writes to the source any more. Later writes are not copied, and Backlot cannot prevent them. Defaults to false, which waits after the comparison with the reason `AwaitingWriteStop`. For the shortest downtime, stop the writes and set it then.
+                    type: boolean
+                type: object
               databaseName:
                 description: Name of the Database in the same namespace. Immutable.
                 maxLength: 32
@@ -108,7 +117,7 @@ spec:
                 - message: 'spec.recoverQuorum: set member, clusterUid and epoch together'
                   rule: has(self.member) == has(self.clusterUid) && has(self.member) == has(self.epoch)
               requestId:
-                description: Idempotency key. If the Database has already processed this key, the operation completes without doing anything. A Database records its last 64 requests. Not allowed with `restore`.
+                description: Idempotency key. If the Database has already processed this key, the operation completes without doing anything. A Database records its last 64 requests. Not allowed with `restore` or `cutover`.
                 maxLength: 63
                 minLength: 1
                 nullable: true
@@ -214,12 +223,14 @@ spec:
             - databaseName
             type: object
             x-kubernetes-validations:
-            - message: spec must set exactly one of restart, switchover, rebuild, maintain, recoverQuorum or restore
-              rule: '[has(self.restart), has(self.switchover), has(self.rebuild), has(self.maintain), has(self.recoverQuorum), has(self.restore)].exists_one(is, is)'
+            - message: spec must set exactly one of restart, switchover, rebuild, maintain, recoverQuorum, restore or cutover
+              rule: '[has(self.restart), has(self.switchover), has(self.rebuild), has(self.maintain), has(self.recoverQuorum), has(self.restore), has(self.cutover)].exists_one(is, is)'
+            - message: spec.cutover cannot be combined with requestId
+              rule: '!has(self.cutover) || !has(self.requestId)'
             - message: spec.restore cannot be combined with requestId, notAfter or cancel
               rule: '!has(self.restore) || !(has(self.requestId) || has(self.notAfter) || has(self.cancel))'
-            - message: spec is immutable except for cancel. Create another DatabaseOperation
-              rule: 'self.databaseName == oldSelf.databaseName && (has(self.restart) ? has(oldSelf.restart) && self.restart == oldSelf.restart : !has(oldSelf.restart)) && (has(self.switchover) ? has(oldSelf.switchover) && self.switchover == oldSelf.switchover : !has(oldSelf.switchover)) && (has(self.rebuild) ? has(oldSelf.rebuild) && self.rebuild == oldSelf.rebuild : !has(oldSelf.rebuild)) && (has(self.maintain) ? has(oldSelf.maintain) && self.maintain == oldSelf.maintain : !has(oldSelf.maintain)) && (has(self.recoverQuorum) ? has(oldSelf.recoverQuorum) && self.recoverQuorum == oldSelf.recoverQuorum : !has(oldSelf.recoverQuorum)) && (has(self.restore) ? has(oldSelf.restore) && self.restore == oldSelf.restore : !has(oldSelf.restore)) && (has(self.requestId) ? has(oldSelf.requestId) && self.requestId == oldSelf.requestId : !has(oldSelf.requestId)) && (has(self.notAfter) ? has(oldSelf.notAfter) && self.notAfter == oldSelf.notAfter : !has(oldSelf.notAfter))'
+            - message: spec is immutable except for cancel, and for setting cutover.writesStopped. Create another DatabaseOperation
+              rule: 'self.databaseName == oldSelf.databaseName && (has(self.restart) ? has(oldSelf.restart) && self.restart == oldSelf.restart : !has(oldSelf.restart)) && (has(self.switchover) ? has(oldSelf.switchover) && self.switchover == oldSelf.switchover : !has(oldSelf.switchover)) && (has(self.rebuild) ? has(oldSelf.rebuild) && self.rebuild == oldSelf.rebuild : !has(oldSelf.rebuild)) && (has(self.maintain) ? has(oldSelf.maintain) && self.maintain == oldSelf.maintain : !has(oldSelf.maintain)) && (has(self.recoverQuorum) ? has(oldSelf.recoverQuorum) && self.recoverQuorum == oldSelf.recoverQuorum : !has(oldSelf.recoverQuorum)) && (has(self.restore) ? has(oldSelf.restore) && self.restore == oldSelf.restore : !has(oldSelf.restore)) && (has(self.cutover) ? has(oldSelf.cutover) && (self.cutover.writesStopped || !oldSelf.cutover.writesStopped) : !has(oldSelf.cutover)) && (has(self.requestId) ? has(oldSelf.requestId) && self.requestId == oldSelf.requestId : !has(oldSelf.requestId)) && (has(self.notAfter) ? has(oldSelf.notAfter) && self.notAfter == oldSelf.notAfter : !has(oldSelf.notAfter))'
           status:
             default:
               observedGeneration: -1

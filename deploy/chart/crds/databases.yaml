@@ -409,6 +409,34 @@ spec:
                 x-kubernetes-list-map-keys:
                 - name
                 x-kubernetes-list-type: map
+              importFrom:
+                description: An existing server to import the data from. It can only be added at creation. Clients get access after a cutover, which is a DatabaseOperation. Removing this field earlier cancels the import permanently.
+                nullable: true
+                properties:
+                  attempt:
+                    default: 0
+                    description: Before the cutover, a value above `status.import.attempt` discards the copy and starts again with the preflight check. Defaults to 0.
+                    format: int32
+                    maximum: 2147483647.0
+                    minimum: 0.0
+                    type: integer
+                  mode:
+                    description: Live copies the data while the source accepts writes. Offline copies it during the cutover. Defaults to Live if the image supports it. A change before the cutover discards the copy.
+                    enum:
+                    - Live
+                    - Offline
+                    type: string
+                  preflightOnly:
+                    description: Keeps the import from starting after the preflight check, which only reads from the source. It does not stop an import that has started. Defaults to false.
+                    type: boolean
+                  secretName:
+                    description: Name of a Secret with the label `backlot.dev/readable=true` and the source's `host`, `port`, `username`, `password` and `database`. The key `sslmode` is `verify-full` (the default), `verify-ca`, `require` or `disable`, and `ca.crt` replaces the public CAs. The host must be listed in the chart value `allow.importSources`.
+                    maxLength: 253
+                    minLength: 1
+                    type: string
+                required:
+                - secretName
+                type: object
               inheritedMetadata:
                 description: Labels and annotations for the pods, volume claims, Services and other objects of this Database. Existing objects are updated without a restart. Annotation keys must be listed in the chart value `allow.metadataKeys`.
                 properties:
@@ -823,6 +851,10 @@ spec:
               rule: '!has(self.restoreFrom) || has(oldSelf.restoreFrom) && self.restoreFrom == oldSelf.restoreFrom'
             - message: spec.restoreFrom cannot be removed if it has a maskName, because that could expose unmasked data
               rule: '!has(oldSelf.restoreFrom) || !has(oldSelf.restoreFrom.maskName) || has(self.restoreFrom)'
+            - message: spec.importFrom cannot be added after creation. Create a new Database
+              rule: '!has(self.importFrom) || has(oldSelf.importFrom)'
+            - message: 'spec: set importFrom or restoreFrom, not both'
+              rule: '!has(self.importFrom) || !has(self.restoreFrom)'
           status:
             default:
               observedGeneration: -1
@@ -1510,6 +1542,133 @@ spec:
                 description: Image that the members run, pinned by digest.
                 nullable: true
                 type: string
+              import:
+                description: Progress of the import from `spec.importFrom`.
+                nullable: true
+                properties:
+                  attempt:
+                    default: 0
+                    description: The `spec.importFrom.attempt` that this status describes.
+                    format: int32
+                    maximum: 2147483647.0
+                    minimum: 0.0
+                    type: integer
+                  blockers:
+                    description: What currently prevents progress. The import retries by itself.
+                    items:
+                      type: string
+                    type: array
+                  cutover:
+                    description: Internal, not covered by API compatibility. The latest cutover that was processed.
+                    nullable: true
+                    properties:
+                      failure:
+                        description: Why the cutover was aborted. It is never resumed.
+                        nullable: true
+                        type: string
+                      operationUid:
+                        description: UID of the DatabaseOperation.
+                        type: string
+                    required:
+                    - operationUid
+                    type: object
+                  id:
+                    default: ''
+                    description: Identifies this attempt. The import's objects at the source are named after it.
+                    type: string
+                  lag:
+                    description: Replication lag behind the source, in the engine's unit. Absent if it is unknown.
+                    format: int64
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
+                  lastTransitionTime:
+                    description: Time at which the phase began.
+                    format: date-time
+                    nullable: true
+                    type: string
+                  manualCleanup:
+                    description: Commands that remove the import's objects from the source. Present while any may exist.
+                    nullable: true
+                    type: string
+                  message:
+                    default: ''
+                    description: Human-readable state and next step.
+                    type: string
+                  phase:
+                    default: Preflight
+                    description: The phase of the import.
+                    enum:
+                    - Preflight
+                    - Copying
+                    - AwaitingCutover
+                    - Comparing
+                    - AwaitingWriteStop
+                    - Finalizing
+                    - Opening
+                    - CleaningUp
+                    - Completed
+                    - Cancelling
+                    - Cancelled
+                    type: string
+                  preflightPassed:
+                    default: false
+                    description: Whether the latest preflight check found no blockers.
+                    type: boolean
+                  progress:
+                    description: Progress of the current copy or comparison.
+                    nullable: true
+                    properties:
+                      bytesPerSecond:
+                        description: Average rate. Absent until progress has been measured.
+                        format: int64
+                        minimum: 0.0
+                        nullable: true
+                        type: integer
+                      doneBytes:
+                        description: Size of the completed work.
+                        format: int64
+                        minimum: 0.0
+                        type: integer
+                      remainingSeconds:
+                        description: Time left at the average rate.
+                        format: int64
+                        minimum: 0.0
+                        nullable: true
+                        type: integer
+                      totalBytes:
+                        description: Size of all the work.
+                        format: int64
+                        minimum: 0.0
+                        type: integer
+                    required:
+                    - doneBytes
+                    - totalBytes
+                    type: object
+                  requestedCutover:
+                    description: Internal, not covered by API compatibility. The latest cutover that was requested.
+                    nullable: true
+                    properties:
+                      abortMessage:
+                        description: Set if the operation was cancelled or has passed its deadline.
+                        nullable: true
+                        type: string
+                      operationUid:
+                        description: UID of the DatabaseOperation.
+                        type: string
+                      writesStopped:
+                        description: The operation's `spec.cutover.writesStopped`.
+                        type: boolean
+                    required:
+                    - operationUid
+                    - writesStopped
+                    type: object
+                  warnings:
+                    description: What the import omits, and how it affects the source. Read these before the cutover.
+                    items:
+                      type: string
+                    type: array
+                type: object
               lastApprovedPlan:
                 description: Hash of the last change plan that was approved and started.
                 nullable: true

@@ -7,7 +7,7 @@
 {{- define "backlot.platform" -}}
 {{- $names := list }}
 {{- range .Values.imagePullSecrets }}{{ $names = append $names .name }}{{ end }}
-{{- $allow := pick .Values.allow "metadataKeys" "priorityClasses" }}
+{{- $allow := pick .Values.allow "metadataKeys" "priorityClasses" "importSources" }}
 {{- dict "podDefaults" .Values.podDefaults "inheritedMetadata" .Values.inheritedMetadata "allow" $allow "imagePullSecrets" $names | toJson }}
 {{- end -}}
 

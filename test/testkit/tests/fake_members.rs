@@ -52,6 +52,7 @@ impl Fixture {
             sealed: None,
             recovery_key: None,
             link: None,
+            import: None,
             rotation: None,
             monitor: None,
             engine_name: "x-1".to_owned(),

@@ -6,6 +6,7 @@ pub mod failover;
 mod fleet;
 mod hub;
 mod link;
+mod migrate;
 mod skeleton;
 mod table;
 mod witness;
@@ -36,6 +37,8 @@ enum Suite {
     Link(link::Arguments),
     /// Speed, memory and size of backups and restores, compared with zstd and restic.
     Backup(backup::Arguments),
+    /// Copy time and write gap of a live import, compared with the engine's dump and restore.
+    Migrate(migrate::Arguments),
 }
 
 /// Runs the selected benchmark.
@@ -53,6 +56,7 @@ pub fn run(arguments: &Arguments) -> Result<()> {
         Suite::Fleet(arguments) => fleet::run(arguments),
         Suite::Hub(arguments) => hub::run(arguments),
         Suite::Link(arguments) => link::run(arguments),
+        Suite::Migrate(arguments) => migrate::run(arguments),
         Suite::Backup(arguments) => backup::run(arguments),
     }
 }

@@ -55,8 +55,10 @@ pub fn all(store: &Store) -> Result<Vec<Source>> {
         for folder in folders(&store.checkout().join(parent))? {
             if let Some(name) = folder.file_name().and_then(|name| name.to_str()) {
                 sources.push(Source::read(name.to_owned(), folder.clone()));
-                let applications = folder.join("test/applications");
-                sources.push(Source::read(format!("{name}-applications"), applications));
+                for fixture in ["applications", "source"] {
+                    let folder = folder.join("test").join(fixture);
+                    sources.push(Source::read(format!("{name}-{fixture}"), folder));
+                }
             }
         }
     }

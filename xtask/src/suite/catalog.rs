@@ -16,7 +16,7 @@ const BUILD: &str = "*Cargo.toml Cargo.lock rust-toolchain.toml .cargo";
 const PRODUCT: &str = "crates/*/src/* test/testkit/src xtask/src/image standard/sdk";
 const CONFORMANCE: &str = ":!crates/hub/src :!crates/cli/src :!crates/preview/src :!crates/reaper/src \
                            :!images/*/test/applications* :!images/*/test/configurations.json \
-                           images/extra.sh dev/images";
+                           :!images/*/test/source* images/extra.sh dev/images";
 const END_TO_END: &str = "deploy dev examples e2e/src e2e/browser e2e/fixtures xtask/src/e2e.rs xtask/src/install* \
                           :!crates/conform/src";
 

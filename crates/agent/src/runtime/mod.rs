@@ -340,6 +340,7 @@ fn start_tasks(runtime: &Rc<Runtime>, inbox: mpsc::Receiver<Envelope>) {
     tokio::task::spawn_local(reactions::lead(runtime.clone()));
     tokio::task::spawn_local(reactions::configure(runtime.clone()));
     tokio::task::spawn_local(accounts::run(runtime.clone()));
+    tokio::task::spawn_local(tasks::import::run(runtime.clone()));
     tokio::task::spawn_local(rotation::run(runtime.clone()));
     tokio::task::spawn_local(link::reconcile::run(runtime.clone()));
     tokio::task::spawn_local(link::run_tunnel(runtime.clone()));
@@ -439,6 +440,7 @@ fn load_state(
         copied_in: read_own(ours, &directory, state::COPIED_IN),
         view,
         link: state::LinkState::of(read_own(ours, &directory, state::SEEDED)),
+        import: None,
         view_unsaved: false,
         volume,
         history: marks::history(&directory, ours),

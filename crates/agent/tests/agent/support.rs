@@ -449,6 +449,7 @@ pub fn view(generation: u64, founded: bool) -> ClusterView {
         sealed: None,
         recovery_key: None,
         link: None,
+        import: None,
         rotation: None,
         monitor: None,
         engine_name: "orders-1".to_owned(),

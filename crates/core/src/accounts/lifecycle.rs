@@ -166,7 +166,7 @@ fn account_support<'a>(
         let (engine, version) = (&manifest.engine, &manifest.version);
         refuse(Reason::Unsupported, format!("spec.databaseName: this image of {engine} {version} does not support accounts. Use the Secret {name}-binding for the application's credentials instead"))
     })?;
-    if origin::is_closed(&snapshot.database, manifest) {
+    if origin::is_closed(snapshot, manifest) {
         return Err(not_ready());
     }
     Ok((snapshot, support))

@@ -28,7 +28,7 @@ use crate::model::reason::{Refusal, refuse};
 use crate::model::snapshot::{Counterpart, ImageFacts, entry};
 use crate::planning::build::password_key;
 use crate::records::link_record::LinkRecord;
-use crate::records::{origin, staging};
+use crate::records::{import_record, origin, staging};
 
 /// Seconds within which an in-place restore must create its temporary Database. Users would not
 /// expect the restore to start later.
@@ -68,6 +68,13 @@ pub(super) fn advance(facts: &Facts<'_>, subject: Option<Subject<'_>>, step: &mu
                     newer.name_any()
                 ),
             ),
+            (None, Some(subject), None) if import_record::is_unfinished(subject.snapshot) => {
+                Refused(
+                    Reason::RestoreRefused,
+                    "the Database's import has not completed. Restore into a new Database"
+                        .to_owned(),
+                )
+            }
             (None, Some(subject), None) => {
                 let state = stage(facts, subject, operation, restore, step);
                 active = state.is_ok().then_some(operation);
@@ -361,6 +368,7 @@ fn staging_database(
         stopped: false,
         deletion_policy: DeletionPolicy::Delete,
         backup: None,
+        import_from: None,
         restore_from: Some(restore.from.clone()),
         ..target.spec.clone()
     };

@@ -354,7 +354,7 @@ impl<'a> Subject<'a> {
     }
 
     fn is_closed(self) -> bool {
-        origin::is_closed(self.database(), &self.desired.manifest)
+        origin::is_closed(self.snapshot, &self.desired.manifest)
     }
 
     /// Whether log archiving is enabled and supported by the image.

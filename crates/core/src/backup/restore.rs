@@ -51,7 +51,7 @@ pub(super) fn advance(
     }
     let Some(from) = origin::of(database) else {
         status.conditions.retain(|it| it.type_ != RESTORED);
-        return false;
+        return subject.is_closed();
     };
     let backup = status.backup.get_or_insert_default();
     if condition

@@ -191,6 +191,7 @@ fn verification_database(
         stopped: false,
         deletion_policy: DeletionPolicy::Delete,
         backup: None,
+        import_from: None,
         restore_from: Some(RestoreFrom {
             store_name: settings.store_name.clone(),
             database_name: desired.name.clone(),

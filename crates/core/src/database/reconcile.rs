@@ -8,6 +8,7 @@ use serde_json::json;
 
 use crate::backup::cutover;
 use crate::database::view;
+use crate::import;
 use crate::lifecycle::groups::groups;
 use crate::lifecycle::validate::{self, Validation};
 use crate::lifecycle::{adoption, change, deletion, objects, stopping, volumes};
@@ -30,7 +31,8 @@ pub fn plan(snapshot: &Snapshot, validation: &Validation) -> Plan {
         return Plan::untouched(snapshot);
     }
     if snapshot.database.metadata.deletion_timestamp.is_some() {
-        return deletion::plan(snapshot);
+        let cleanup = plan_import_cleanup(snapshot, validation.effective.as_ref());
+        return cleanup.unwrap_or_else(|| deletion::plan(snapshot));
     }
     if let Some(restore) = origin::pending_switch(&snapshot.database) {
         return cutover::plan(snapshot, restore);
@@ -53,6 +55,24 @@ pub fn plan(snapshot: &Snapshot, validation: &Validation) -> Plan {
         plan.activities.splice(0..0, held.why.clone());
     }
     plan
+}
+
+/// Keeps the members of a deleted Database until they have cleaned up the source of its import.
+fn plan_import_cleanup(snapshot: &Snapshot, desired: Option<&Desired>) -> Option<Plan> {
+    let mut plan = Plan::untouched(snapshot);
+    plan.activities
+        .push(import::status::pending_cleanup(snapshot, desired)?);
+    if let Some(desired) = desired.filter(|_| snapshot.objects.secret.is_some()) {
+        let tls = snapshot
+            .database
+            .status
+            .as_ref()
+            .and_then(|it| it.tls.as_ref());
+        let stage = tls.map(|it| it.stage).unwrap_or_default();
+        plan.view = Some(view::view(snapshot, desired, &plan.groups, stage));
+        plan.append(import::advance(snapshot, desired));
+    }
+    Some(plan)
 }
 
 /// Plans one reconcile for a valid spec.
@@ -114,6 +134,9 @@ pub fn plan_towards(snapshot: &Snapshot, desired: &Desired) -> Plan {
     plan.append(encryption);
     if has_keys {
         plan.append(credentials::advance(snapshot, desired, &next));
+        plan.append(import::advance(snapshot, desired));
+        plan.activities
+            .extend(import::status::pending_cleanup(snapshot, Some(desired)));
     }
     let stage = plan.tls.as_ref().map(|it| it.stage).unwrap_or_default();
     plan.view =
@@ -193,6 +216,7 @@ fn changed_durability(snapshot: &Snapshot, desired: &Desired) -> Option<Event> {
 fn ensure_finalizer(snapshot: &Snapshot, desired: &Desired, plan: &mut Plan) {
     let finalizers = snapshot.database.finalizers();
     let is_required = desired.deletion_policy == DeletionPolicy::Delete
+        || desired.import_from.is_some()
         || stopping::final_archive::applies(&snapshot.database, &desired.manifest);
     if is_required && !finalizers.iter().any(|known| known == labels::FINALIZER) {
         let own = finalizers.iter().map(String::as_str);

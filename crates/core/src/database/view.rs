@@ -4,17 +4,18 @@
 use std::collections::BTreeMap;
 
 use backlot_api::database::GroupStatus;
-use backlot_standard::link;
 use backlot_standard::request::{Member, MemberState, Plan, Resources};
 use backlot_standard::sealed::{ALTERNATE_KEY_PREFIX, Sealed};
 use backlot_standard::tls::{self, Stage};
 use backlot_standard::view::{ClusterView, ComponentView, GroupView};
+use backlot_standard::{import, link};
 
 use crate::backup;
 use crate::model::names;
 use crate::model::snapshot::{Observed, Snapshot, belongs_to, entry};
 use crate::network::exposure;
 use crate::planning::desired::Desired;
+use crate::records::import_record::ImportRecord;
 use crate::records::keyring::Keyring;
 use crate::records::ledger::Ledger;
 use crate::records::link_record::LinkRecord;
@@ -47,8 +48,12 @@ pub fn view(
         tls: keyring.as_ref().map(|it| it.view(stage)),
         accounts: ledger.accounts(),
         link: LinkRecord::of(secret).map(|it| it.view),
+        import: ImportRecord::of(snapshot)
+            .and_then(|it| it.view(snapshot))
+            .map(Box::new),
         sealed: (desired.manifest.tls.is_some()
             || desired.manifest.link().is_some()
+            || desired.manifest.import.is_some()
             || desired.manifest.accounts.is_some())
         .then(|| seal(snapshot, &members, keyring.as_ref(), &ledger))
         .flatten(),
@@ -82,6 +87,8 @@ fn seal(
         LinkRecord::from_snapshot(snapshot)
             .and_then(|it| Some((link::DIRECTORY.to_owned(), it.files()?))),
     );
+    let source = ImportRecord::of(snapshot).and_then(|it| it.credentials);
+    files.extend(source.map(|it| (import::DIRECTORY.to_owned(), it.files)));
     let present = members
         .iter()
         .filter(|it| !matches!(it.state, MemberState::Left | MemberState::Dead));

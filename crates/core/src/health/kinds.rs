@@ -24,8 +24,10 @@ use crate::records::origin;
 const STALL_DELAY: SignedDuration = SignedDuration::from_mins(1);
 /// Reasons of the `Degraded` condition that mark a Database as stalled, in addition to
 /// [`NEEDS_INTERVENTION`].
-const BLOCKING: [Reason; 5] = [
+const BLOCKING: [Reason; 7] = [
     Reason::CertificateNotIssued,
+    Reason::ImportBlocked,
+    Reason::ImportCancelled,
     Reason::NameConflict,
     Reason::SecretMissing,
     Reason::SecretOutdated,

@@ -1,8 +1,9 @@
 //! Deletes a Database. With `deletionPolicy: Delete` the order is pods, volumes, the Secret, then
 //! the finalizer.
 //!
-//! A Database with `Retain` has a finalizer only to archive its last log segments. Garbage
-//! collection removes the objects that it owns; the volumes and the Secret have no owner.
+//! A Database with `Retain` has a finalizer only to archive its last log segments or to clean up
+//! after an import. Garbage collection removes the objects that it owns; the volumes and the Secret
+//! have no owner.
 
 use backlot_api::Reason;
 use backlot_api::database::DeletionPolicy;

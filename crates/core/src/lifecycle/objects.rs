@@ -26,6 +26,7 @@ use crate::planning::cluster::Group;
 use crate::planning::desired::{Desired, DesiredComponent};
 use crate::planning::member_defaults;
 use crate::planning::plan::{Event, Plan, Target, Write};
+use crate::records::import_record::ImportRecord;
 use crate::records::keyring::Keyring;
 use crate::records::ledger::Ledger;
 use crate::records::link_record::LinkRecord;
@@ -148,6 +149,8 @@ pub(crate) fn unreadable(secret: Option<&Secret>) -> Option<Activity> {
     let key = is_bad::<Keyring>(secret, Keyring::ENTRY).then_some(Keyring::ENTRY);
     let key = key.or(is_bad::<Ledger>(secret, Ledger::ENTRY).then_some(Ledger::ENTRY));
     let key = key.or(is_bad::<LinkRecord>(secret, LinkRecord::ENTRY).then_some(LinkRecord::ENTRY));
+    let key =
+        key.or(is_bad::<ImportRecord>(secret, ImportRecord::ENTRY).then_some(ImportRecord::ENTRY));
     let key = key.or(is_bad::<Record>(secret, Record::ENTRY).then_some(Record::ENTRY))?;
     let then = if key == LinkRecord::ENTRY {
         "abandon the replication link"
@@ -191,7 +194,7 @@ pub(crate) fn common(
     plan: &mut Plan,
 ) {
     let objects = &snapshot.objects;
-    let is_open = !origin::is_closed(&snapshot.database, &desired.manifest);
+    let is_open = !origin::is_closed(snapshot, &desired.manifest);
     exposure::services(snapshot, desired, next, plan);
     let mut desired_objects = vec![build::network_policy(desired, &snapshot.operator)];
     for (group, next) in groups.iter().zip(next) {

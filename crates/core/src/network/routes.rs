@@ -47,7 +47,7 @@ pub fn routes(snapshot: &Snapshot, desired: &Desired) -> Vec<Write> {
     let followers = followers(snapshot, live(&read_only));
     let is_deleted = snapshot.database.metadata.deletion_timestamp.is_some();
     let mut routes = [(writable, to_leader), (read_only, followers)];
-    if origin::is_closed(&snapshot.database, &desired.manifest) {
+    if origin::is_closed(snapshot, &desired.manifest) {
         routes = routes.map(|(service, _)| (service, vec![]));
     }
     let writes = routes
@@ -77,10 +77,7 @@ pub fn can_wait_for_leader(snapshot: &Snapshot, desired: &Desired) -> bool {
         |endpoints: &[Endpoint], member: &str| endpoints.iter().any(|it| it.member == member);
     let has_new_leader = leader(snapshot, desired)
         .is_some_and(|leader| !contains(&valid_endpoints(snapshot, writable), &leader.member));
-    if has_stale_address
-        || has_new_leader
-        || origin::is_closed(&snapshot.database, &desired.manifest)
-    {
+    if has_stale_address || has_new_leader || origin::is_closed(snapshot, &desired.manifest) {
         return false;
     }
     let withdraws = |live, next: Vec<Endpoint>| {

@@ -4,6 +4,7 @@
 //! handles queueing, deadlines, cancellation and request IDs; its submodules implement the
 //! operations.
 
+mod cutover;
 mod leadership;
 mod maintain;
 mod rebuild;
@@ -109,7 +110,11 @@ pub fn step(facts: Facts<'_>, operation: &DatabaseOperation) -> Step {
     } else if ahead.is_none() && step.status.start_time.is_none() {
         step.status.start_time = operation.creation_timestamp();
     }
+    let mut end = abort_reason(facts, operation, &step.status, ahead.is_some());
     let progress = match (repeated(&stored, operation), ahead) {
+        _ if cutover::has_begun(operation) => {
+            cutover::cut_over(operation, end.take().map(|(_, cause)| cause), &mut order)
+        }
         (Some(progress), _) => progress,
         (None, Some(ahead)) => Waits(
             Reason::Queued,
@@ -125,7 +130,6 @@ pub fn step(facts: Facts<'_>, operation: &DatabaseOperation) -> Step {
         ),
         (None, None) => dispatch(facts, operation, &mut step, &mut order),
     };
-    let end = abort_reason(facts, operation, &step.status, ahead.is_some());
     let progress = match (
         progress,
         end.or((previous == Reason::Cancelling)
@@ -162,13 +166,14 @@ fn queue_position(operation: &DatabaseOperation) -> (Option<Time>, String) {
 
 /// Whether `operation` must queue behind `other`.
 ///
-/// Restarts and maintenance wait for all earlier operations, and switchovers for earlier
-/// switchovers. Repairs never queue, because they may unblock the others. Rebuilds are serialized
-/// as member changes.
+/// Restarts and maintenance wait for all earlier operations, and switchovers and cutovers for
+/// earlier ones of their kind. Repairs never queue, because they may unblock the others. Rebuilds
+/// are serialized as member changes.
 fn waits_for(operation: &DatabaseOperation, other: &DatabaseOperation) -> bool {
     let (own, other_spec): (&DatabaseOperationSpec, _) = (&operation.spec, &other.spec);
     let conflicts = own.restart.is_some()
         || own.maintain.is_some()
+        || own.cutover.is_some() && other_spec.cutover.is_some()
         || own.switchover.is_some() && other_spec.switchover.is_some();
     // A started operation is not requeued behind one from the same second that is observed later.
     let previous = operation.find_condition("Complete");
@@ -232,7 +237,9 @@ fn abort_reason(
             .status
             .as_ref()
             .is_some_and(|it| is_processed(it, operation));
-        restart::is_restarting(snapshot, operation) || spec.rebuild.is_some() && is_requested
+        restart::is_restarting(snapshot, operation)
+            || spec.rebuild.is_some() && is_requested
+            || cutover::has_begun(operation)
     }) || spec.maintain.is_some()
         && (status.current_member.is_some() || !status.completed_members.is_empty());
     let limit = if spec.recover_quorum.is_some() || spec.maintain.is_some() {
@@ -305,6 +312,7 @@ fn dispatch(
         &spec.switchover,
         with_leader,
     ) {
+        _ if spec.cutover.is_some() => cutover::cut_over(operation, None, order),
         _ if spec.restart.is_some() => restart::restart(snapshot, &groups, operation, order),
         (Some(it), ..) if is_processed => rebuild::rebuild_progress(
             &groups,

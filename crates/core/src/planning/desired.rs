@@ -87,6 +87,8 @@ pub struct Desired {
     pub is_superseded: bool,
     /// Whether all members should be stopped.
     pub stopped: bool,
+    /// The import to carry out, with its mode set.
+    pub import_from: Option<backlot_api::import::ImportFrom>,
     /// Time of the latest request to restart all members.
     pub restart_request_time: Option<Time>,
     /// The persisted state of an earlier cluster whose retained volumes this Database adopts.

@@ -1,6 +1,7 @@
 //! Patches that repair a Database's metadata after a namespace backup tool has restored its objects
 //! without status and owner references.
 
+use backlot_api::import::ImportPhase;
 use backlot_api::labels;
 use kube::ResourceExt as _;
 use serde_json::json;
@@ -9,10 +10,10 @@ use crate::model::snapshot::{Snapshot, annotation, belongs_to};
 use crate::planning::build::{self, Kind};
 use crate::planning::desired::Desired;
 use crate::planning::plan::{Target, Write};
-use crate::records::origin;
+use crate::records::{import_record, origin};
 
 /// Returns patches that make the Database the owner of its ownerless pods, and that annotate the
-/// Database once the restore from `spec.restoreFrom` has finished.
+/// Database once `spec.restoreFrom` or `spec.importFrom` has been carried out.
 pub(crate) fn patches(snapshot: &Snapshot, desired: &Desired) -> Vec<Write> {
     let (database, uid) = (&snapshot.database, &desired.cluster_uid);
     let orphans = snapshot.objects.pods.iter().filter(|pod| {
@@ -24,8 +25,10 @@ pub(crate) fn patches(snapshot: &Snapshot, desired: &Desired) -> Vec<Write> {
         target: Target::of(Kind::Pod, pod),
         patch: json!({"metadata": {"ownerReferences": build::owner(desired)}}),
     });
-    let is_restored =
-        database.spec.restore_from.is_some() && origin::unfinished(database).is_none();
+    let is_restored = database.spec.restore_from.is_some()
+        && origin::unfinished(database).is_none()
+        || database.spec.import_from.is_some()
+            && import_record::phase(snapshot).is_some_and(ImportPhase::is_open);
     let record =
         (is_restored && annotation(database, labels::RESTORED_CLUSTER) != Some(uid)).then(|| {
             Write::Patch {

@@ -9,8 +9,10 @@ use serde_json::Value;
 
 pub use crate::model::reason::{Activity, ActivityKind, stuck, working};
 use crate::model::snapshot::{Question, Snapshot};
+use crate::model::sources::Source;
 use crate::planning::build::{self, Object, SecretRequest};
 use crate::planning::desired::FileEntry;
+use crate::records::import_record::ImportRecord;
 use crate::records::keyring;
 
 /// The actions of one reconcile. They are executed in the order of the fields.
@@ -97,6 +99,16 @@ pub enum Write {
         secret: Object,
         /// The files to copy.
         entries: Vec<FileEntry>,
+    },
+    /// Store the record of an import in the cluster Secret, with the connection details that the
+    /// operator reads from the user's Secret when it applies the write.
+    ImportSecret {
+        /// The cluster Secret to update.
+        target: Target,
+        /// The user's Secret.
+        source: Source,
+        /// The record, with its previous connection details.
+        record: Box<ImportRecord>,
     },
     /// Create a missing object.
     Create(Object),

@@ -9,6 +9,8 @@ use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 
 use crate::model::reason::{Activity, stuck, working};
+use crate::model::snapshot::Snapshot;
+use crate::records::import_record;
 
 /// Database condition: backups satisfy the backup settings.
 pub const PROTECTED: &str = "Protected";
@@ -84,10 +86,13 @@ pub(crate) fn has_post_bootstrap_work(database: &Database, manifest: &Manifest) 
     unfinished(database).is_some_and(|from| from.mask_name.is_some() || manifest.restores_running())
 }
 
-/// Whether a restore blocks client access, so that Services have no endpoints and no binding Secret
-/// is published.
-pub(crate) fn is_closed(database: &Database, manifest: &Manifest) -> bool {
-    is_loading(database) || has_post_bootstrap_work(database, manifest)
+/// Whether a restore or an import blocks client access, so that Services have no endpoints and no
+/// binding Secret is published.
+pub(crate) fn is_closed(snapshot: &Snapshot, manifest: &Manifest) -> bool {
+    let database = &snapshot.database;
+    import_record::phase(snapshot).is_some_and(|it| !it.is_open())
+        || is_loading(database)
+        || has_post_bootstrap_work(database, manifest)
 }
 
 /// Returns the name of the VolumeSnapshot from which the first member's volume is created, or

@@ -49,6 +49,7 @@ fn describe(write: &Write) -> String {
     match write {
         Write::Resize { target, resources } => format!("resize {} to {resources}", target.name),
         Write::Keyring { order, .. } => format!("{:?} keys", order.step),
+        Write::ImportSecret { source, .. } => format!("copy {source}"),
         Write::Files { secret, .. } => format!("copy files to {}", secret.name),
         Write::Succession(it) => format!("copy Secret {} to {}", it.name, it.copy),
         Write::ClusterSecret(order) => {
@@ -149,6 +150,7 @@ fn summarize_plan(plan: &Plan, with_objects: bool) -> PlanSummary {
         Write::ClusterSecret(_)
         | Write::Keyring { .. }
         | Write::Succession(_)
+        | Write::ImportSecret { .. }
         | Write::Files { .. }
         | Write::Apply(_)
         | Write::Patch { .. }

@@ -17,6 +17,7 @@ mod failover_operations;
 mod fixture;
 mod golden;
 mod image_reports;
+mod imports;
 mod incidents;
 mod interrupted_changes;
 mod invariants;

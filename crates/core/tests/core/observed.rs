@@ -174,6 +174,7 @@ impl Member {
             log: None,
             archive: None,
             link: None,
+            import: None,
             nearly_full: BTreeMap::new(),
             warnings: vec![],
             full_at_bytes: BTreeMap::new(),

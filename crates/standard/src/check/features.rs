@@ -69,6 +69,9 @@ impl Manifest {
         }
         self.check_metrics(errors);
         self.check_links(errors);
+        if self.import.as_ref().is_some_and(|it| it.modes.is_empty()) {
+            errors.add("import.modes", "list Live, Offline or both");
+        }
     }
 
     fn check_links(&self, errors: &mut Errors) {

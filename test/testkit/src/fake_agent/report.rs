@@ -114,6 +114,7 @@ impl State {
         let skipped = ended.len().saturating_sub(SHOWN_OPERATIONS);
         let volume = self.volumes.get(&agent.volume);
         MemberStatus {
+            import: None,
             standard: STANDARD.to_owned(),
             revision: agent.revision,
             boot_id: agent.boot_id.clone(),

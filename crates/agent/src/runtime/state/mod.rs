@@ -109,6 +109,8 @@ pub struct State {
     pub copied_in: Option<u64>,
     /// This member's state in a replication link to another database.
     pub link: LinkState,
+    /// The state of the import step that this member runs.
+    pub import: Option<backlot_standard::import::ImportReport>,
     /// Whether the data volume belongs to this member, belongs to another member or is unusable.
     pub volume: Volume,
     /// Whether an engine start, a bootstrap or a restore has happened on the volume.

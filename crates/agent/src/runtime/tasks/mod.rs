@@ -5,6 +5,7 @@
 pub mod accounts;
 pub mod driver;
 pub mod hangs;
+pub mod import;
 pub mod journal;
 pub mod operations;
 pub mod polls;

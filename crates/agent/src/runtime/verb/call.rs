@@ -66,7 +66,7 @@ impl Runtime {
         let routine = matches!(
             call.verb,
             Verb::Role | Verb::Health | Verb::RotateLog | Verb::LinkStatus
-        );
+        ) || call.verb == Verb::Import && !failed;
         let (verb, took) = (call.verb.name(), took.as_millis());
         if failed && !routine {
             let fields: [(&str, &dyn std::fmt::Display); 5] = [
@@ -125,7 +125,9 @@ impl Runtime {
         let key = paths.at(layout::IDENTITY_DIR).join("tls.key");
         secrets.unseal((sealed, has_expired), (&self.member.id, &key), &to)?;
         // The verb would otherwise confirm passwords that it never received.
-        if matches!(verb, Verb::Account | Verb::LinkApply) && !secrets.are_from(sealed) {
+        if matches!(verb, Verb::Account | Verb::LinkApply | Verb::Import)
+            && !secrets.are_from(sealed)
+        {
             return Err(io::Error::other(
                 "cannot decrypt the credentials received from the operator",
             ));

@@ -49,6 +49,7 @@ fn view(leader: Option<&str>, founded: bool) -> ClusterView {
         sealed: None,
         recovery_key: None,
         link: None,
+        import: None,
         rotation: None,
         monitor: None,
         engine_name: "m-1a".to_owned(),

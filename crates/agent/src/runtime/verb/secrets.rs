@@ -11,7 +11,7 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use backlot_standard::sealed::Sealed;
-use backlot_standard::{accounts, link, tls};
+use backlot_standard::{accounts, import, link, tls};
 
 use crate::log::{self, Level};
 use crate::runtime::disk;
@@ -123,7 +123,11 @@ impl Secrets {
 fn is_sealed(name: &str, file: &str) -> bool {
     // An image without links may have a secret of that name.
     let is_of_link = name == link::DIRECTORY && [link::KEY, link::PASSWORD].contains(&file);
-    is_of_link || name == tls::DIRECTORY || name.starts_with(accounts::DIRECTORY_PREFIX)
+    let is_of_import = name == import::DIRECTORY && import::FILES.contains(&file);
+    is_of_link
+        || is_of_import
+        || name == tls::DIRECTORY
+        || name.starts_with(accounts::DIRECTORY_PREFIX)
 }
 
 /// Reads the current value of a secret. Trailing newlines are assumed accidental and removed.

@@ -19,6 +19,7 @@ use kube::ResourceExt;
 
 use crate::backup::cutover;
 use crate::backup::{PROTECTED, RESTORED};
+use crate::import;
 use crate::lifecycle::validate::Validation;
 use crate::lifecycle::{adoption, volumes};
 use crate::model::names;
@@ -39,7 +40,11 @@ use verdict::{Activities, Verdict};
 /// Returns the status to write for a reconcile with the given validation result and plan.
 pub fn status(snapshot: &Snapshot, validation: &Validation, plan: &Plan) -> DatabaseStatus {
     let now = snapshot.now;
-    let previous = snapshot.database.status.clone().unwrap_or_default();
+    let mut previous = snapshot.database.status.clone().unwrap_or_default();
+    // A Database that was refused from the start does not report the import of retained data.
+    if validation.effective.is_some() || previous.import.is_some() {
+        previous.import = import::status::of(snapshot, validation.effective.as_ref());
+    }
     let generation = snapshot.database.metadata.generation;
     if snapshot.database.metadata.deletion_timestamp.is_some() {
         return shutdown_status(previous, Reason::Deleting, plan, generation, now);
@@ -326,13 +331,16 @@ fn footprint(
     desired.footprint.zip_with(held, u64::max)
 }
 
-/// Returns the progress or error to report while an unfinished restore blocks client access, or
-/// `None` if clients have access.
+/// Returns the progress or error to report while an unfinished restore or import blocks client
+/// access, or `None` if clients have access.
 fn client_access_blocker(
     snapshot: &Snapshot,
     desired: &Desired,
     is_settled: bool,
 ) -> Option<Activity> {
+    if let Some(activity) = import::status::client_access_blocker(snapshot, desired) {
+        return Some(activity);
+    }
     let database = &snapshot.database;
     let reported = origin::restored_condition(database);
     let detail = reported
@@ -349,7 +357,7 @@ fn client_access_blocker(
         None | Some(Reason::Restoring | Reason::Masking) => working(reason, message),
         Some(_) => stuck(reason, message),
     };
-    origin::is_closed(database, &desired.manifest).then_some(activity)
+    origin::is_closed(snapshot, &desired.manifest).then_some(activity)
 }
 
 /// Returns progress to report that is not part of the plan: initial creation or a recovering

@@ -41,6 +41,7 @@ fn plan_fields(spec: &DatabaseSpec) -> DatabaseSpec {
         deletion_policy: DeletionPolicy::default(),
         changes: ChangePolicy::default(),
         backup: None,
+        import_from: None,
         restore_from: None,
         ..spec.clone()
     }

@@ -8,6 +8,7 @@ mod bootstrap_member;
 mod draft;
 mod exposure;
 mod files;
+mod import;
 mod members;
 mod placement;
 mod quota;
@@ -51,6 +52,7 @@ const RULES: &[fn(&Draft<'_>) -> Vec<Refusal>] = &[
     sizes::cpu_request_is_in_range,
     bootstrap_member::is_unchanged,
     restore::is_possible,
+    import::is_possible,
     members::durability_is_offered,
     members::lease_applies,
     tls::is_offered,
@@ -247,6 +249,7 @@ impl Draft<'_> {
         Desired {
             footprint: quota::footprint(&self),
             files: files::desired(&self),
+            import_from: import::desired(&self),
             engine_name: names::engine_name(&cluster_name, &self.identity.cluster_uid),
             name: database.name_any(),
             cluster_name,

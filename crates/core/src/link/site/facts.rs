@@ -20,7 +20,7 @@ use crate::network::link_endpoint;
 use crate::planning::cluster;
 use crate::planning::desired::Desired;
 use crate::records::link_record::LinkRecord;
-use crate::records::origin;
+use crate::records::{import_record, origin};
 
 /// The reason and message that explain why a LocalDatabaseLink is not applied.
 pub(super) type Refusal = (Reason, String);
@@ -143,6 +143,7 @@ impl LinkedDatabase {
         let elects = manifest.elections == Elections::Agent;
         let unfit = if !groups.iter().any(|it| it.bootstrapped)
             || origin::unfinished(&snapshot.database).is_some()
+            || import_record::is_unfinished(snapshot)
         {
             Some("the Database is still being created")
         } else if elects && groups.iter().all(|it| it.lease_milliseconds.is_none()) {

@@ -29,7 +29,7 @@ pub struct Platform {
     pub allow: Allow,
 }
 
-/// Metadata keys and priority classes that a Database may use although they are restricted. A
+/// What a Database may use although it is restricted. In metadata keys and priority classes, a
 /// trailing `*` matches any suffix.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -38,6 +38,8 @@ pub struct Allow {
     pub metadata_keys: Vec<String>,
     /// System priority classes that Databases may use.
     pub priority_classes: Vec<String>,
+    /// Hosts that Databases may import from: names, `*.` and a domain, CIDR blocks, or `*`.
+    pub import_sources: Vec<String>,
 }
 
 impl Allow {

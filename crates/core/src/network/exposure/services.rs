@@ -29,7 +29,7 @@ pub(crate) fn services(
     groups: &[GroupStatus],
     plan: &mut Plan,
 ) {
-    let admits_clients = !origin::is_closed(&snapshot.database, &desired.manifest);
+    let admits_clients = !origin::is_closed(snapshot, &desired.manifest);
     let has_staging = staging::is_announced(&snapshot.database);
     let (mut all, mut routes) = (
         build::services(desired, admits_clients, has_staging),

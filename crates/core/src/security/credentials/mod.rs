@@ -119,8 +119,7 @@ impl Rotation<'_> {
         // Both clusters of an in-place restore must keep the same passwords.
         staging::is_announced(database)
             || staging::target(database).is_some()
-            || self.is_bootstrapped()
-                && origin::is_closed(&self.snapshot.database, &self.desired.manifest)
+            || self.is_bootstrapped() && origin::is_closed(self.snapshot, &self.desired.manifest)
     }
 
     /// The members that must confirm each step of a credential rotation: joined members and those

@@ -99,6 +99,9 @@ impl World {
             Write::Keyring { target, order } => {
                 self.patch(target, &super::security::keyring(order));
             }
+            Write::ImportSecret { target, record, .. } => {
+                self.patch(target, &self.read_import_secret(record));
+            }
             Write::ClusterSecret(order) => self.fill_secret(order),
             Write::Create(object) => self.put(object, true),
             Write::Apply(object) => self.put(object, false),

@@ -477,6 +477,7 @@ impl World {
                     volume.data()
                 }
             }),
+            import: self.import_report(volume.view.as_ref()),
             role: is_up.then(|| self.role(name)),
             election: self.election(),
             health: is_up.then(|| self.health(name)),

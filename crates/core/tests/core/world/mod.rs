@@ -4,6 +4,7 @@
 
 mod api;
 mod engine;
+mod import;
 mod kubernetes;
 mod members;
 mod security;
@@ -21,6 +22,7 @@ use backlot_core::model::snapshot::{
 };
 use backlot_core::network::routes;
 use backlot_core::planning::plan::Plan;
+use backlot_standard::import::{ImportStep, StepOutcome};
 use backlot_standard::view::ClusterView;
 use jiff::Timestamp;
 use kube::ResourceExt;
@@ -87,6 +89,8 @@ pub struct World {
     pub is_zone_known: bool,
     /// Whether members report a completely restored backup.
     pub restored: bool,
+    /// The import step that does not succeed, and its outcome.
+    pub import_fault: Option<(ImportStep, StepOutcome)>,
     /// How the simulated storage driver handles volume expansion.
     pub driver: Driver,
     /// Members that the operator stopped and that have not recovered yet.
@@ -154,6 +158,7 @@ impl World {
             refused_pods: None,
             is_zone_known: true,
             restored: false,
+            import_fault: None,
             driver: Driver::Online,
             disrupted: BTreeSet::new(),
             epoch: 1,

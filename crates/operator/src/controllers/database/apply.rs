@@ -155,6 +155,16 @@ impl Writer {
             Write::Keyring { target, order } => self.keyring(database, target, order).await,
             Write::Succession(succession) => self.replace_cluster_keys(database, succession).await,
             Write::Files { secret, entries } => self.copy_files(database, secret, entries).await,
+            Write::ImportSecret {
+                target,
+                source,
+                record,
+            } => {
+                let entries = self.read_source(&key.namespace, source).await?.entries;
+                let mut record = record.clone();
+                record.read_secret(&entries, &self.platform.allow.import_sources);
+                self.patch(database, target, &record.patch()).await
+            }
             Write::Create(object) => self.create(database, object).await,
             Write::Apply(object) => {
                 self.merge(&key, object.kind, &object.name, &object.body)

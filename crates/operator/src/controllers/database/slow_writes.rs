@@ -38,6 +38,7 @@ fn updated_kind(write: &Write) -> Option<Kind> {
         Write::ClusterSecret(_)
         | Write::Keyring { .. }
         | Write::Succession(_)
+        | Write::ImportSecret { .. }
         | Write::Files { .. }
         | Write::Create(_)
         | Write::Delete { .. } => None,

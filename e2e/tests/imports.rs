@@ -1,0 +1,74 @@
+//! Applications move in from a server that Backlot did not create (ADR 63).
+
+use anyhow::{Context as _, Result, ensure};
+use backlot_e2e::cluster::{fixture, profiles};
+use backlot_e2e::database::Database;
+use backlot_e2e::import::{Source, has_source, import};
+
+type Scenario = fn(&Source, &Database) -> Result<()>;
+
+/// The target's name, member count and import mode, and what happens to it.
+const SCENARIOS: [(&str, u32, &str, Scenario); 5] = [
+    ("early", 1, "Live", a_cutover_under_writes_aborts),
+    ("offline", 1, "Offline", a_cutover_under_writes_aborts),
+    ("cancelled", 1, "Live", cancelling_cleans_up),
+    ("deleted", 1, "Live", |source, target| {
+        import(target, "start")?;
+        source.run("stop").map(drop)
+    }),
+    ("killed", 3, "Live", |source, target| {
+        source.import_with_kills(target)?;
+        source.verify(target)
+    }),
+];
+
+#[test]
+fn existing_servers_are_imported() -> Result<()> {
+    for profile in profiles()?.into_iter().filter(has_source) {
+        let Some(fixture) = fixture(&format!("imports-{}", profile.class))? else {
+            return Ok(());
+        };
+        let source = Source::start(&fixture, &profile, 100)?;
+        for (name, members, mode, scenario) in SCENARIOS {
+            println!("{}: {name}", profile.class);
+            source.run("start")?;
+            let target = source.create_target(name, members, Some(mode))?;
+            scenario(&source, &target).with_context(|| target.diagnostics())?;
+            target.delete()?;
+            source.ensure_clean()?;
+        }
+        fixture.clean_up()?;
+    }
+    Ok(())
+}
+
+fn ensure_closed(target: &Database) -> Result<()> {
+    let binding = target.kubectl.get("secret", target.binding())?;
+    ensure!(binding.is_none(), "clients have access before a cutover");
+    Ok(())
+}
+
+fn a_cutover_under_writes_aborts(source: &Source, target: &Database) -> Result<()> {
+    println!("{}", import(target, "check")?);
+    source.ensure_clean()?;
+    println!("{}", import(target, "start")?);
+    source.run("use")?;
+    let early = import(target, "cutover --writes-stopped").err();
+    let error = early
+        .context("a cutover succeeded under writes")?
+        .to_string();
+    ensure!(error.contains("the cutover was aborted"), "{error}");
+    ensure_closed(target)?;
+    println!("{error}\n{}", import(target, "cutover")?);
+    println!("no writes for {:.1?}", source.switch_to(target)?);
+    source.verify(target)
+}
+
+fn cancelling_cleans_up(source: &Source, target: &Database) -> Result<()> {
+    for step in ["start", "retry", "cancel"] {
+        import(target, step)?;
+    }
+    source.run("stop")?;
+    source.ensure_clean()?;
+    ensure_closed(target)
+}
