@@ -40,6 +40,17 @@ var blockers = []rule{
 	{withRelations + `select name from relation where relforcerowsecurity
 		and (select not (rolbypassrls or rolsuper) from pg_roles where rolname = current_user)`,
 		"Row-level security would hide rows of %s. Give the source's user the attribute BYPASSRLS"},
+	// Between two Databases, app stays the owner and the accounts stay restricted.
+	{withRelations + `select name from relation r where relrowsecurity and not relforcerowsecurity
+		and (pg_get_userbyid(relowner), current_user) <> ('app', 'app')
+		and exists (select from pg_roles reader where rolcanlogin and not rolbypassrls
+			and not pg_has_role(reader.oid, relowner, 'usage')
+			and exists (select from pg_roles it where pg_has_role(reader.oid, it.oid, 'member')
+				and (has_any_column_privilege(it.oid, r.oid, 'select, insert, update')
+					or has_table_privilege(it.oid, r.oid, 'delete'))))`,
+		"Row-level security would stop restricting your application, because its role app becomes " +
+			"the owner of %s. Give the current owner and the source's user BYPASSRLS, and run " +
+			"ALTER TABLE with FORCE ROW LEVEL SECURITY"},
 	{`select tgname || ' on ' || tgrelid::regclass from pg_trigger where tgenabled in ('A', 'R')`,
 		"The triggers %s would fire again for the imported rows. Use ENABLE TRIGGER without ALWAYS " +
 			"or REPLICA until the cutover"},
@@ -181,8 +192,7 @@ func (im *importer) checkStreaming(out *output) error {
 	}
 	if rest := filterTables(tables, false); len(rest) > 0 {
 		out.Warnings = append(out.Warnings, fmt.Sprintf("Unlogged tables and tables without a "+
-			"usable replica identity (%d MiB) are copied, and their foreign keys validated, while "+
-			"writes are stopped: %s",
+			"usable replica identity (%d MiB) are copied while writes are stopped: %s",
 			totalBytes(rest)>>20, summarize(tableNames(rest))))
 	}
 	cleanup, err := im.sourceCleanup()

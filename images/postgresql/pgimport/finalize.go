@@ -103,11 +103,14 @@ func (im *importer) copyRemainder(sequences map[string]sequence) error {
 	reportProgress(output{Message: "waiting for the source's last changes"})
 	for _, step := range []func() error{
 		func() error { return im.awaitReplication(stallTimeout, true) },
+		im.emptyTables,
+		// The copy does not check foreign keys, so it accepts orphaned rows that the source has.
+		func() error { return im.restoreRules(true) },
 		im.copyTables,
 		im.copyLargeObjects,
 		func() error { return im.writeSequences(sequences) },
 		im.refreshViews,
-		im.restoreRules,
+		func() error { return im.restoreRules(false) },
 	} {
 		if err := step(); err != nil {
 			return err
@@ -116,19 +119,24 @@ func (im *importer) copyRemainder(sequences map[string]sequence) error {
 	return nil
 }
 
+// emptyTables removes the rows that an earlier cutover has copied.
+func (im *importer) emptyTables() (err error) {
+	tables := filterTables(im.Tables, false)
+	// TRUNCATE fails if another table refers to these.
+	if len(tables) > 0 && im.owner.exec("truncate "+listOnly(tables)) != nil {
+		for _, it := range tables {
+			err = errors.Join(err, im.owner.exec("delete from only "+it.Name))
+		}
+	}
+	return err
+}
+
 func (im *importer) copyTables() error {
 	tables := filterTables(im.Tables, false)
 	progress := output{TotalBytes: totalBytes(tables)}
-	// An earlier cutover may have copied rows. TRUNCATE fails if another table refers to these.
-	isEmpty := len(tables) == 0 || im.owner.exec("truncate "+listOnly(tables)) == nil
 	for _, it := range tables {
 		progress.Message = "copying " + it.Name
 		reportProgress(progress)
-		if !isEmpty {
-			if err := im.owner.exec("delete from only " + it.Name); err != nil {
-				return err
-			}
-		}
 		if err := im.copyTable(it); err != nil {
 			return fmt.Errorf("cannot copy %s: %w", it.Name, err)
 		}

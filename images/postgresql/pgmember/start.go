@@ -10,6 +10,8 @@ const (
 	startCountFile = "start-count"
 	// crashRecoveryFile exists if the running server began with crash recovery. See verbs/backup.
 	crashRecoveryFile = "crash-recovery"
+	// importCredentials must not stay on a former leader. Each call of `import` writes them again.
+	importCredentials = "import"
 )
 
 // beforeStart prepares the data directory for a start as a standby, whatever it was before.
@@ -17,7 +19,7 @@ func beforeStart(request) error {
 	data := liveData()
 	for _, stale := range []string{socketFile, socketFile + ".lock", "accounts",
 		quorumFile, asyncFile, receivedFile, resumeFile, unloggedResetFile, crashRecoveryFile,
-		lowerLimitsFile, restartedFile, seedingFile} {
+		lowerLimitsFile, restartedFile, seedingFile, importCredentials} {
 		if err := removeAll(inRunDir(stale)); err != nil {
 			return err
 		}
