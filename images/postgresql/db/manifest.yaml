@@ -4,6 +4,8 @@ engine: postgresql
 version: "18" # The build writes the exact version.
 components:
   - {name: data, leader: one, members: {min: 1, default: 3, max: 9}, minimumMemoryBytes: 134217728}
+  - {name: pooler, stateless: true, dependsOn: [data], members: {min: 0, default: 0, max: 9},
+     minimumMemoryBytes: 134217728, proxy: {bindingKeys: [host, uri, jdbc-url]}}
 elections: agent
 membership: {relocatable: true}
 durability: [{level: Quorum, confirms: flushed}, {level: Async, confirms: flushed}]
@@ -130,7 +132,7 @@ passThrough:
     update_process_title,
     # Session state, obsolete aliases and the image's own names
     role, seed, session_authorization, transaction_deferrable, transaction_isolation,
-    transaction_read_only, sort_mem, vacuum_mem, "backlot.*", app_role.superuser]
+    transaction_read_only, sort_mem, vacuum_mem, "backlot.*", "pooler.*", app_role.superuser]
   restricted: [
     # Durability and integrity
     "allow_in_place_*", allow_system_table_mods, data_sync_retry, fsync, full_page_writes,
@@ -187,6 +189,29 @@ config:
     raiseFirstOn: followers, description: Maximum number of background workers}
   min_wal_size: {type: native, apply: live, default: 128MB,
     description: WAL that is recycled instead of removed}
+  pooler.default_pool_size: {type: integer, apply: live, default: 20, minimum: 1, maximum: 10000,
+    description: "Server connections of each pooler, for each pair of user and database"}
+  pooler.ignore_startup_parameters: {type: string, apply: live, default: extra_float_digits,
+    description: "Comma-separated connection parameters to ignore instead of rejecting the client"}
+  pooler.log_connections: {type: boolean, apply: live, default: false,
+    description: Log each login to a pooler with the client's address}
+  pooler.max_client_conn: {type: integer, apply: live, default: 1000, minimum: 10, maximum: 100000,
+    description: Maximum number of client connections of each pooler}
+  pooler.max_db_connections: {type: integer, apply: live, default: 0, minimum: 0, maximum: 100000,
+    description: "Server connections of each pooler to one database; 0 means no limit"}
+  pooler.max_prepared_statements: {type: integer, apply: live, default: 200, minimum: 0,
+    maximum: 10000, description: Prepared statements that are cached on each server connection}
+  pooler.min_pool_size: {type: integer, apply: live, default: 1, minimum: 1, maximum: 10000,
+    description: Server connections that stay open while a pool has clients}
+  pooler.pool_mode: {type: string, apply: live, default: transaction,
+    enum: [transaction, session, statement],
+    description: How long a client keeps a server connection}
+  pooler.query_wait_timeout: {type: duration, apply: live, default: 10min,
+    description: "Maximum wait for a server connection, also during a pause; 0 means no limit"}
+  pooler.server_idle_timeout: {type: duration, apply: live, default: 10min,
+    description: "Time after which an unused server connection is closed; 0 means never"}
+  pooler.server_lifetime: {type: duration, apply: live, default: 1h, minimum: 1000,
+    description: Age at which a server connection is replaced}
   protect_unlogged_tables: {type: boolean, apply: live, default: true,
     description: "Make planned leader changes and node drains wait while unlogged tables have data"}
   random_page_cost: {type: native, apply: live, default: "1.1",

@@ -32,13 +32,16 @@ var helpers = map[string]func(request) error{
 	"evict-clients":   evictClients,
 	"find-corruption": printCorruption,
 	"leader-conninfo": printLeaderConninfo,
+	"pause-poolers":   pausePoolers,
 	"refill-ballast":  refillBallast,
 	"release-ballast": makeRoomToStart,
 	"stop-receiver":   stopReceiver,
 	"supervise":       supervise,
 	"sync-leader":     printSyncLeader,
 	"upstream":        printUpstream,
+	"verifier":        printVerifier,
 	"wal-end":         printWALEnd,
+	"watch-primary":   watchPrimary,
 	"write-passfile":  writePassfile,
 }
 
@@ -50,6 +53,9 @@ func main() {
 	}
 	name := filepath.Base(os.Args[1])
 	req, err := readRequest()
+	if os.Getenv("DB_SELF_COMPONENT") == poolerComponent {
+		verbs = poolerVerbs
+	}
 	switch {
 	case err != nil:
 	case verbs[name] != nil:

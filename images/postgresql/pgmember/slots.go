@@ -70,7 +70,8 @@ func appAttributesSQL() (statements string) {
 	return statements
 }
 
-// syncPrivilegesSQL applies appAttributesSQL, and lets members run pg_rewind.
+// syncPrivilegesSQL applies appAttributesSQL, and lets members run pg_rewind and poolers
+// authenticate clients.
 // The file functions reach only the data directory, which members can already copy.
 // It also protects a pg_cron that the superuser created: see db/lib/objects/extension.sql.
 const syncPrivilegesSQL = `do $$ begin
@@ -80,6 +81,10 @@ const syncPrivilegesSQL = `do $$ begin
     grant pg_checkpoint to replication;
     grant execute on function pg_ls_dir(text, boolean, boolean), pg_stat_file(text, boolean),
       pg_read_binary_file(text), pg_read_binary_file(text, bigint, bigint, boolean) to replication;
+  end if;
+  if not has_table_privilege('replication', 'pg_authid', 'select') then
+    grant select on pg_authid, pg_hba_file_rules to replication;
+    grant execute on function pg_hba_file_rules() to replication;
   end if;
   if current_setting('shared_preload_libraries') ~ 'pg_cron' and not exists (select from pg_roles
       where rolname = 'postgres' and 'search_path=pg_catalog, pg_temp' = any (rolconfig)) then

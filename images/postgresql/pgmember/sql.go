@@ -93,24 +93,37 @@ func queryOn(timeout time.Duration, statements string, targets ...string) (row, 
 		return nil, err
 	}
 	defer conn.Close()
+	rows, err := queryRows(conn, statements)
+	if len(rows) == 0 {
+		return row{}, err
+	}
+	return rows[0], err
+}
+
+// queryRows returns the rows of the first statement that has a result.
+func queryRows(conn driver.Conn, statements string) (all []row, err error) {
 	rows, err := conn.(driver.Queryer).Query(statements, nil)
 	if err != nil {
 		return nil, err
 	}
 	columns := rows.Columns()
 	values := make([]driver.Value, len(columns))
-	if err := rows.Next(values); err != nil && err != io.EOF {
-		return nil, err
-	}
-	first := row{}
-	for i, value := range values {
-		if bytes, isBytes := value.([]byte); isBytes {
-			first[columns[i]] = string(bytes)
-		} else if value != nil {
-			first[columns[i]] = fmt.Sprint(value)
+	for {
+		if err := rows.Next(values); err == io.EOF {
+			return all, rows.Close()
+		} else if err != nil {
+			return nil, err
 		}
+		next := row{}
+		for i, value := range values {
+			if bytes, isBytes := value.([]byte); isBytes {
+				next[columns[i]] = string(bytes)
+			} else if value != nil {
+				next[columns[i]] = fmt.Sprint(value)
+			}
+		}
+		all = append(all, next)
 	}
-	return first, rows.Close()
 }
 
 // isStreamingSQL is true once the WAL receiver has received a message. A receiver that is about to

@@ -24,8 +24,10 @@ func beforeStart(request) error {
 			return err
 		}
 	}
-	if err := touch(inRunDir(slotSyncFile)); err != nil { // Empties it.
-		return err
+	for _, emptied := range []string{slotSyncFile, pauseFile} {
+		if err := touch(inRunDir(emptied)); err != nil {
+			return err
+		}
 	}
 	starts := parseNumber(readOptional(inRunDir(startCountFile))) + 1
 	if err := replaceFile(inRunDir(startCountFile), fmt.Sprint(starts)); err != nil {

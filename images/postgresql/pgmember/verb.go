@@ -10,11 +10,14 @@ import (
 	"strings"
 )
 
-type member struct{ id, state, host string }
+type member struct {
+	id, state, host string
+	ordinal         uint64
+}
 
 type request struct {
 	self       member
-	peers      []member // the other members that have not left
+	peers      []member // the component's other members that have not left
 	intent     string
 	leaderHost string
 	durability string
@@ -53,7 +56,10 @@ func readRequest() (request, error) {
 	members, err := os.ReadFile(os.Getenv("DB_MEMBERS"))
 	for _, line := range lines(string(members)) {
 		fields := strings.Split(line, "\t")
-		peer := member{id: fields[0], state: fields[7], host: fields[2]}
+		if fields[4] != os.Getenv("DB_SELF_COMPONENT") {
+			continue
+		}
+		peer := member{id: fields[0], state: fields[7], host: fields[2], ordinal: parseNumber(fields[6])}
 		if peer.id != req.self.id && peer.state != "left" && peer.state != "dead" {
 			req.peers = append(req.peers, peer)
 		}

@@ -2,6 +2,7 @@
 # shellcheck shell=sh disable=SC2034
 set -eu
 umask 077
+[ "${DB_SELF_COMPONENT-}" != pooler ] || exec pgmember "$0" # see pgmember/pooler.go
 . /db/lib/sdk.sh
 # Overrides the session defaults that users and database owners can set. pgmember uses them too.
 NEUTRAL=

@@ -8,7 +8,7 @@ within() { echo $(($2 < $1 ? $1 : $2 > $3 ? $3 : $2)); } # MIN VALUE MAX
 settings() {
   awk -F '\t' -v q="'" '
     { key = tolower($1) }
-    key ~ /^(logical_replication$|protect_unlogged_tables$|app_role\.|pg_hba\.)/ { next }
+    key ~ /^(logical_replication$|protect_unlogged_tables$|app_role\.|pg_hba\.|pooler\.)/ { next }
     $2 == "immutable" || NF < 4 { next }
     { gsub(/\\/, "&&", $4); gsub(q, q q, $4); print key " = " q $4 q }
   ' "$DB_SETTINGS"
@@ -110,7 +110,7 @@ synchronized_standby_slots = '$(! $is_logical || member_slots)'
 CONF
   # Only the user's settings can be invalid.
   [ ! -s "${DB_CONFIG-}" ] || validate_settings
-  printf "include_if_exists '/run/db/%s.conf'\n" quorum slots upstream \
+  printf "include_if_exists '/run/db/%s.conf'\n" pause quorum slots upstream \
     >> "$DB_SCRATCH/postgresql.conf"
 }
 . /db/lib/validate.sh

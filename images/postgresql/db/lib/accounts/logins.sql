@@ -1,7 +1,15 @@
 -- Creates the three roles of the account :name and sets their passwords.
 select :'name' || '_a' as a, :'name' || '_b' as b \gset
-\set password_a `cat :'secrets'/a 2> /dev/null`
-\set password_b `cat :'secrets'/b 2> /dev/null`
+-- A new salt would disconnect the clients of poolers.
+select coalesce(min(salt) filter (where rolname = :'a'), '') as salt_a,
+  coalesce(min(salt) filter (where rolname = :'b'), '') as salt_b
+  from pg_authid, substring(rolpassword from ':([A-Za-z0-9+/]{22}==)\$') salt \gset
+\set password_a `pgmember verifier :'secrets'/a :'salt_a'`
+\set has_failed :SHELL_ERROR
+\set password_b `pgmember verifier :'secrets'/b :'salt_b'`
+select case when :has_failed or :SHELL_ERROR then 'cannot hash the passwords' else '' end
+  as why \gset
+\ir refuse.sql
 select coalesce(min('the role ' || rolname || ' already exists. Choose another username'), '')
   as why from pg_roles where rolname in (:'name', :'a', :'b')
   and shobj_description(oid, 'pg_authid') is distinct from
