@@ -64,6 +64,7 @@ upgrade:
   ranges: # For Valkey. See README.md before adding a range.
     - {from: "9.0", pointOfNoReturn: lastMember,
        why: "Applications can write commands to the append-only files that Valkey 9.0 cannot load"}
+import: {modes: [Live, Offline], lagUnit: seconds}
 resize: [cpu, memory]
 verbs:
   can-disrupt: {runsOn: leader}
