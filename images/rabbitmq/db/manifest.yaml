@@ -85,6 +85,10 @@ backup:
          server-named queues, retained MQTT messages, the retain flag of queued ones, and the
          stored offsets, deduplication state and filter values of stream protocol clients"}
   restoreSpaceFactor: 2
+import:
+  modes: [Live, Offline]
+  lagUnit: messages
+  options: [management-port, stream-port, max-backlog-mib]
 upgrade:
   ranges:
     - {from: "4.1", pointOfNoReturn: firstMember,

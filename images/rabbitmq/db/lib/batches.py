@@ -90,6 +90,10 @@ def filter_field(entry):
 class StreamClient:
     """A blocking client for one stream. It connects on first use, and raises only OSError."""
 
+    commit_seconds = COMMIT_SECONDS
+    # With a name, RabbitMQ stores the last publishing ID and ignores lower ones.
+    publisher = None
+
     def __init__(self, stream, host):
         self.vhost, self.name, self.host = Name(stream["vhost"]), Name(stream["name"]), host
         self.runner, self.received = asyncio.Runner(), asyncio.Queue()
@@ -109,18 +113,23 @@ class StreamClient:
         except (ServerError, TimeoutError) as error:
             raise OSError(f"a stream protocol request failed: {error!r}") from error
 
-    def connect(self):
-        if self.client:
-            return
+    def login(self):
+        """Returns the port, TLS context, user and password."""
         broker.allow_internal_user(self.vhost)
         tls, user = None, broker.INTERNAL_USER
         if broker.uses_tls():
             tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
             tls.load_verify_locations(broker.tls_file("ca.crt"))
-        client = Client(self.host, 5551 if tls else 5552, ssl_context=tls, frame_max=0, heartbeat=0)
+        return 5551 if tls else 5552, tls, user, broker.built_in_password(user)
+
+    def connect(self):
+        if self.client:
+            return
+        port, tls, user, password = self.login()
+        client = Client(self.host, port, ssl_context=tls, frame_max=0, heartbeat=0)
         self.run(client.start())
         self.client = client
-        self.run(client.authenticate(self.vhost, user, broker.built_in_password(user)))
+        self.run(client.authenticate(self.vhost, user, password))
         self.run(client.run_queue_listener_task(0, self.received.put_nowait))
         for kind in schema.Deliver, schema.PublishConfirm, schema.PublishError:
             client.add_handler(kind, self.received.put_nowait, name="0")
@@ -129,37 +138,43 @@ class StreamClient:
         """Returns None at the end of the stream, which a timeout alone could not prove."""
         await self.client.credit(0, 1)
         with contextlib.suppress(TimeoutError):
-            return await asyncio.wait_for(self.received.get(), COMMIT_SECONDS)
+            return await asyncio.wait_for(self.received.get(), self.commit_seconds)
         # RabbitMQ sends an available chunk before it responds to the next request.
         await self.client.query_publisher_sequence(self.name, broker.INTERNAL_USER)
         return None if self.received.empty() else self.received.get_nowait()
 
-    def read(self, end):
-        """Yields the chunks of messages up to the offset `end`. A client can read only once."""
+    def read(self, end, start="first"):
+        """Yields the chunks up to the offset `end`. `start` is an offset, "first" or "last"."""
         self.connect()
-        first = schema.OffsetSpec.from_params(OffsetType.FIRST, None)
+        if isinstance(start, int):
+            first = schema.OffsetSpec.from_params(OffsetType.OFFSET, start)
+        else:
+            first = schema.OffsetSpec.from_params(OffsetType[start.upper()], None)
         self.run(self.client.subscribe(self.name, 0, first, initial_credit=PREFETCH_CHUNKS))
         while chunk := self.run(self.next_chunk()):
             yield chunk
             if chunk.chunk_first_offset + chunk.num_records >= end:
                 break
         self.run(self.client.unsubscribe(0))  # Fails if the stream has stopped meanwhile.
+        while not self.received.empty():  # prefetched chunks
+            self.received.get_nowait()
 
-    async def send(self, entries, version):
-        numbered = (number.to_bytes(8) + it for number, it in enumerate(entries, self.published))
+    async def send(self, entries, version, ids):
+        numbered = (next(ids).to_bytes(8) + entry for entry in entries)
         frame = PublishEntries(struct.pack(">BI", 0, len(entries)) + b"".join(numbered))
         await self.client.send_frame(frame, version)
         self.published += len(entries)
 
-    def publish(self, data):
+    def publish(self, data, publishing_ids=None):
         """Publishes a sequence of entries, and waits until all are confirmed."""
         self.connect()
         if not (confirmed := self.published):
-            self.run(self.client.declare_publisher(self.name, None, 0))
+            self.run(self.client.declare_publisher(self.name, self.publisher, 0))
+        ids = iter(publishing_ids or itertools.count(self.published))
         entries = [(filter_field(entry), entry) for _, entry in entries_of(data)]
         # Only version 2 of the frame has filter values, and only version 1 has batches.
         for version, group in itertools.groupby(entries, lambda it: 2 if it[0] else 1):
-            self.run(self.send([field + entry for field, entry in group], version))
+            self.run(self.send([field + entry for field, entry in group], version, ids))
         while confirmed < self.published:
             if not isinstance(response := self.run(self.received.get()), schema.PublishConfirm):
                 raise OSError(f"RabbitMQ rejected messages: {str(response)[:200]}")
