@@ -19,10 +19,10 @@ from collections import defaultdict
 from contextlib import ExitStack, closing, contextmanager, suppress
 from hashlib import sha256
 from http.client import HTTPConnection, HTTPException
-from urllib.parse import quote
 
 sys.path.insert(0, "/db/lib")
 import engine
+from documents import parse_search, require_all_shards, routing_settings, url
 from member import CHOSEN, COPIES, Busy, Denied, Refused, as_admin, dial
 from sdk import done, env, fail, later, pending, run, warn
 
@@ -71,16 +71,6 @@ def exchange(method, path, body=None, ignored=None, limit=None, login=None):
 
 def call_json(*request, **options):
     return require_all_shards(json.loads(exchange(*request, **options)))
-
-
-def require_all_shards(answer):
-    if answer.get("timed_out") is True or answer.get("_shards", {}).get("failed"):
-        raise Busy(f"some shards failed or timed out: {str(answer['_shards'])[:400]}")
-    return answer
-
-
-def url(name):
-    return "/" + quote(name, safe="")
 
 
 def line(*record):
@@ -174,18 +164,12 @@ def point_in_time(name):
 
 
 def hits(name, content):
-    """Returns a response's hits and their raw sources, because parsing would round numbers. Latin-1
-    preserves bytes. The marker cannot match inside a JSON string, where quotes are escaped."""
-    text, start, rest, sources = content.decode("latin-1"), 0, [], []
-    mark, decoder = re.compile(r',"_source":\s*'), json.JSONDecoder(parse_int=str)
-    while found := mark.search(text, start):
-        rest.append(content[start : found.start()])
-        try:
-            start = decoder.raw_decode(text, found.end())[1]
-        except ValueError:
-            reject_index(name, "has a document that is not plain JSON")
-        sources.append(content[found.end() : start].replace(b"\n", b" "))
-    listed = require_all_shards(json.loads(b"".join(rest) + content[start:]))["hits"]["hits"]
+    """Returns a response's hits and their raw sources."""
+    try:
+        response, sources = parse_search(content)
+    except ValueError:
+        reject_index(name, "has a document that is not plain JSON")
+    listed = response["hits"]["hits"]
     if len(listed) != len(sources):
         reject_index(name, "does not store _source")
     return listed, sources
@@ -279,10 +263,8 @@ def lines(metadata, names, omitted):
                 later(f"index {name} was replaced during the backup; the backup will be retried")
             kept = {key: it for key, it in index["settings"].items() if not DROPPED.match(key)}
             settings[name] = {key: it for key, it in kept.items() if is_delayed(key)}
-            # After a split or shrink, number_of_routing_shards differs from the default.
-            shards, base = int(kept["index.number_of_shards"]), known["routing_num_shards"]
-            if shards > 1 and base != shards << max(1, 10 - (shards - 1).bit_length()):
-                kept["index.number_of_routing_shards"] = str(base)
+            shards = int(kept["index.number_of_shards"])
+            kept |= routing_settings(shards, known["routing_num_shards"])
             body = {"settings": kept, "mappings": index["mappings"], "stream": known.get("stream")}
             yield line("index", name, {**body, "aliases": aliases.get(name, {}).get("aliases", {})})
             yield from documents(name, search, kept)
