@@ -78,6 +78,7 @@ links:
       etcd has no resumable replication. Restore backups at the other site, or copy keys with
       etcdctl make-mirror
     Peer: Give each site its own Database, and copy selected keys with etcdctl make-mirror
+import: {modes: [Offline]}
 config:
   auto-compaction-retention:
     type: native
