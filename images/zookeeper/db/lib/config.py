@@ -118,13 +118,18 @@ def check_commands(given):
         reject("4lw.commands.whitelist", "must include conf, mntr and ruok for health checks")
 
 
-def heap_options(requested):
+def heap_bytes(requested):
     limit = memory(minimum_memory())
     default = min(limit * 3 // 4 - (64 << 20), limit - OUTSIDE_HEAP) if limit else 256 << 20
     heap = int(requested or default)
     if 0 < limit < minimum_memory(heap):
         highest = (limit - OUTSIDE_HEAP) >> 20
         reject("heap", f"exceeds {highest}Mi. Lower it, or raise spec.resources.limits.memory")
+    return heap
+
+
+def heap_options(requested):
+    heap = heap_bytes(requested)
     small = ["-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"]
     # On a single CPU, the JVM would select the serial collector for a large heap too.
     return [f"-Xmx{heap >> 10}k", *(small if heap < 256 << 20 else ["-XX:+UseG1GC"])]

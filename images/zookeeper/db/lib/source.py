@@ -1,0 +1,124 @@
+"""Connects to the source of an import, and reads trees of znodes."""
+
+import atexit
+import os
+import socket
+import ssl
+from collections import namedtuple
+
+from kazoo.client import KazooClient
+from kazoo.exceptions import KazooException, NoAuthError, NoNodeError
+from kazoo.handlers.threading import KazooTimeoutError, SequentialThreadingHandler
+from sdk import env
+
+TIMEOUT = 30
+PARALLEL_READS = 8
+MAX_RESPONSE_BYTES = 64 << 20
+CLIENT_ERRORS = (OSError, KazooException, KazooTimeoutError)
+SECRETS = f"{env['DB_SECRETS']}/import"
+USERNAME = env.get("DB_PARAM_USERNAME", "")
+
+Znode = namedtuple("Znode", "path data acl stat children")
+
+
+class ImportFailure(Exception):
+    """Has a message for the user."""
+
+
+def tls_context(mode):
+    bundle = f"{SECRETS}/ca.crt"
+    context = ssl.create_default_context(cafile=bundle if os.path.exists(bundle) else None)
+    context.check_hostname = mode == "verify-full"
+    if mode == "require":
+        context.verify_mode = ssl.CERT_NONE
+    return context
+
+
+class Handler(SequentialThreadingHandler):
+    """Uses one established connection, because Kazoo's own TLS does not verify host names."""
+
+    def __init__(self, connection):
+        super().__init__()
+        self.connection = connection
+
+    def create_connection(self, **_):
+        return self.connection
+
+    def select(self, readers, *args):
+        """Kazoo would overlook a response that arrived in the same TLS record as another."""
+        buffered = [it for it in readers if isinstance(it, ssl.SSLSocket) and it.pending()]
+        return (buffered, [], []) if buffered else super().select(readers, *args)
+
+
+def start_session(connection, **login):
+    connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    handler, once = Handler(connection), {"max_tries": 0}
+    client = KazooClient(timeout=TIMEOUT, handler=handler, connection_retry=once, **login)
+    read = client._connection._read
+
+    def read_limited(length, timeout):
+        if length > MAX_RESPONSE_BYTES:
+            raise KazooTimeoutError(f"a response of {length} bytes is too large")
+        return read(length, timeout)
+
+    client._connection._read = read_limited
+    client.start(TIMEOUT)
+    atexit.register(client.stop)
+    synchronize(client)
+    return client
+
+
+def synchronize(client):
+    """Waits until the server has caught up with its leader, and returns its zxid."""
+    client.sync_async("/").get(timeout=TIMEOUT)
+    return client.last_zxid
+
+
+def sasl(username, password):
+    return {"sasl_options": {"mechanism": "DIGEST-MD5", "username": username, "password": password}}
+
+
+def connect():
+    host, port, mode = (env[f"DB_PARAM_{key}"] for key in ("HOST", "PORT", "SSL_MODE"))
+    with open(f"{SECRETS}/password", encoding="utf-8") as file:
+        password = file.read()
+    login = sasl(USERNAME, password) if USERNAME else {}
+    if USERNAME.startswith("digest:"):
+        login = {"auth_data": [("digest", f"{USERNAME.removeprefix('digest:')}:{password}")]}
+    try:
+        connection = socket.create_connection((host, int(port)), TIMEOUT)
+        if mode != "disable":
+            connection = tls_context(mode).wrap_socket(connection, server_hostname=host)
+        return start_session(connection, **login)
+    except CLIENT_ERRORS as error:
+        raise ImportFailure(
+            f"cannot log in to {host}:{port}: {error!r}. Check the source's Secret"
+        ) from None
+
+
+def child_path(parent, name):
+    """The copy runs as the superuser, so a name must not be able to address another znode."""
+    if not name or name in (".", "..") or "/" in name:
+        raise ImportFailure(f"znode {parent} has the invalid child {name!r}. Check the source")
+    return f"{parent.rstrip('/')}/{name}"
+
+
+def walk(client):
+    """Yields the znodes outside /zookeeper in a repeatable order, parents first."""
+    paths = ["/"]
+    reads = (client.get_async, client.get_acls_async, client.get_children_async)
+    while paths:
+        requests = {path: [read(path) for read in reads] for path in paths[-PARALLEL_READS:]}
+        del paths[-PARALLEL_READS:]
+        for path, responses in requests.items():
+            try:
+                (data, stat), (acl, _), names = (it.get(timeout=TIMEOUT) for it in responses)
+            except NoNodeError:
+                continue  # A cutover detects this from the parent's pzxid.
+            except NoAuthError:
+                raise ImportFailure(
+                    f"the source's user cannot read znode {path}. Grant it READ, or use a superuser"
+                ) from None
+            children = sorted({child_path(path, name) for name in names} - {"/zookeeper"})
+            paths += children
+            yield Znode(path, data, acl, stat, len(children))
