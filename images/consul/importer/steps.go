@@ -1,0 +1,1 @@
+../../shared/offline-import/steps.go
