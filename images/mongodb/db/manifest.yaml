@@ -62,6 +62,7 @@ backup:
   methods: [{name: files, consistency: exact, containsSecrets: true}]
   volumeSnapshots: true
   restoreNeedsClientRestart: true # Drivers ignore a primary with a lower electionId.
+import: {modes: [Offline], options: [authSource, databases]}
 upgrade:
   ranges:
     - {from: "7.0", pointOfNoReturn: upgradeStep,
