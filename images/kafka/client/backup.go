@@ -32,11 +32,21 @@ const (
 
 var retentionKeys = []string{"cleanup.policy", "retention.ms", "retention.bytes"}
 
+// A catalog is a cluster and the topics that are being read from it.
+type catalog struct {
+	client *kgo.Client
+	admin  *kadm.Client
+	topics kadm.TopicDetails
+}
+
+func newCatalog(client *kgo.Client) catalog {
+	return catalog{client: client, admin: kadm.NewClient(client)}
+}
+
 // A backup copies committed records in passes until it has caught up. It then chooses a cut, and
 // spools the few remaining records before compaction or deletion can remove them.
 type backup struct {
-	client  *kgo.Client
-	admin   *kadm.Client
+	catalog
 	output  *streamWriter
 	options struct {
 		// The replication factors that topics should have, by name.
@@ -45,7 +55,6 @@ type backup struct {
 		Cluster    clusterInfo
 	}
 
-	topics  kadm.TopicDetails
 	written map[string]topicInfo
 	// All committed records below these offsets are in the backup.
 	copied  offsets
@@ -64,7 +73,7 @@ func backUp() error {
 		return err
 	}
 	b := &backup{
-		client: client, admin: kadm.NewClient(client), output: newStreamWriter(os.Stdout),
+		catalog: newCatalog(client), output: newStreamWriter(os.Stdout),
 		written: map[string]topicInfo{}, copied: offsets{},
 		commits: map[groupPartition]groupOffset{}, padding: map[partitionKey]int64{},
 		streamBytes: map[partitionKey]int64{}, logBytes: map[partitionKey]int64{},
@@ -96,7 +105,7 @@ func backUp() error {
 			b.selectPartition(partitionInfo{key, end, end})
 		}
 	}
-	b.measureLogs()
+	b.measureLogs(b.logBytes)
 	commits := slices.SortedFunc(maps.Values(b.commits), compareCommits)
 	for _, commit := range append(commits, b.shareOffsets...) {
 		if int(commit.Partition) < b.written[commit.Topic].Partitions {
@@ -178,14 +187,14 @@ func isSameTopic(a, b kadm.TopicDetail) bool {
 }
 
 // listTopics returns the application topics and offsetsTopic.
-func (b *backup) listTopics() (kadm.TopicDetails, error) {
-	metadata, err := b.admin.Metadata(background)
+func (c *catalog) listTopics() (kadm.TopicDetails, error) {
+	metadata, err := c.admin.Metadata(background)
 	if err != nil {
 		return nil, err
 	}
 	// A lagging broker may not know a topic for which another has acknowledged writes.
 	for _, id := range metadata.Brokers.NodeIDs() {
-		other, err := kmsg.NewPtrMetadataRequest().RequestWith(background, b.client.Broker(int(id)))
+		other, err := kmsg.NewPtrMetadataRequest().RequestWith(background, c.client.Broker(int(id)))
 		if err != nil {
 			return nil, err
 		}
@@ -212,7 +221,7 @@ func (b *backup) writeCluster() error {
 		return err
 	}
 	delete(topics, offsetsTopic)
-	b.measureLogs()
+	b.measureLogs(b.logBytes)
 	info := b.options.Cluster
 	for _, topic := range topics.Sorted() {
 		for index := range int32(len(topic.Partitions)) {
@@ -281,8 +290,8 @@ func describeTopic(admin *kadm.Client, name string) (map[string]kadm.Config, err
 	return configs, err
 }
 
-func (b *backup) partitions() (keys []partitionKey) {
-	for _, topic := range b.topics.Sorted() {
+func (c *catalog) partitions() (keys []partitionKey) {
+	for _, topic := range c.topics.Sorted() {
 		for index := range int32(len(topic.Partitions)) {
 			keys = append(keys, partitionKey{topic.Topic, index})
 		}
@@ -292,13 +301,13 @@ func (b *backup) partitions() (keys []partitionKey) {
 
 type offsetLister func(context.Context, ...string) (kadm.ListedOffsets, error)
 
-func (b *backup) listOffsets(list offsetLister) (offsets, error) {
+func (c *catalog) listOffsets(list offsetLister) (offsets, error) {
 	found := offsets{}
-	if len(b.topics) == 0 {
+	if len(c.topics) == 0 {
 		return found, nil
 	}
-	listed, err := list(background, b.topics.Names()...)
-	for _, key := range b.partitions() {
+	listed, err := list(background, c.topics.Names()...)
+	for _, key := range c.partitions() {
 		it, ok := listed.Lookup(key.Topic, key.Partition)
 		if !ok || it.Err != nil || it.Offset < 0 {
 			return nil, fmt.Errorf("cannot read the offsets of partition %d of topic %s: %w",

@@ -29,9 +29,10 @@ func main() {
 	debug.SetMemoryLimit(32 << 20)
 	commands := map[string]func() error{
 		"session": serveSession, "backup": backUp, "restore": restore, "metrics": serveMetrics,
+		"import": runImportStep,
 	}
 	if len(os.Args) != 2 || commands[os.Args[1]] == nil {
-		fmt.Fprintln(os.Stderr, "usage: kafka-client session|backup|restore|metrics")
+		fmt.Fprintln(os.Stderr, "usage: kafka-client session|backup|restore|metrics|import")
 		os.Exit(2)
 	}
 	if err := commands[os.Args[1]](); err != nil {
@@ -40,6 +41,8 @@ func main() {
 			os.Exit(21)
 		} else if errors.Is(err, errNoSpace) {
 			os.Exit(20)
+		} else if errors.Is(err, errRefused) {
+			os.Exit(22)
 		}
 		os.Exit(1)
 	}

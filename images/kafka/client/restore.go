@@ -349,7 +349,7 @@ func (l *loader) commitOffsets(gapFile io.Reader) error {
 		}
 	}
 	for group, offsets := range groups {
-		err := retry(func() error { return l.writeOffsets(group, isShare[group], offsets) })
+		err := retry(func() error { return writeOffsets(l.admin, group, isShare[group], offsets) })
 		if err != nil {
 			return fmt.Errorf("cannot restore the offsets of group %q: %w", group, err)
 		}
@@ -371,21 +371,7 @@ func (l *loader) configure(topic topicInfo) (hasExpired bool, err error) {
 	if l.options.KeepExpired {
 		wanted["retention.ms"] = "-1"
 	}
-	var changes []kadm.AlterConfig
-	for key, value := range wanted {
-		changes = append(changes, kadm.AlterConfig{Op: kadm.SetConfig, Name: key, Value: &value})
-	}
-	for key := range loadingConfigs {
-		if _, isWanted := wanted[key]; !isWanted {
-			changes = append(changes, kadm.AlterConfig{Op: kadm.DeleteConfig, Name: key})
-		}
-	}
-	results, err := l.admin.AlterTopicConfigs(background, changes, topic.Name)
-	for _, result := range results {
-		if result.Err != nil {
-			err = fmt.Errorf("%w %s", result.Err, result.ErrMessage)
-		}
-	}
+	err = replaceLoadingConfigs(l.admin, topic.Name, loadingConfigs, wanted)
 	maps.Copy(effective, wanted)
 	retention, unset := strconv.ParseInt(effective["retention.ms"], 10, 64)
 	if unset != nil {
@@ -394,4 +380,25 @@ func (l *loader) configure(topic topicInfo) (hasExpired bool, err error) {
 	oldest := l.oldest[topic.Name]
 	deletes := strings.Contains(cmp.Or(effective["cleanup.policy"], "delete"), "delete")
 	return deletes && oldest > 0 && retention >= 0 && retention < time.Now().UnixMilli()-oldest, err
+}
+
+func replaceLoadingConfigs(
+	admin *kadm.Client, topic string, loading, wanted map[string]string,
+) error {
+	var changes []kadm.AlterConfig
+	for key, value := range wanted {
+		changes = append(changes, kadm.AlterConfig{Op: kadm.SetConfig, Name: key, Value: &value})
+	}
+	for key := range loading {
+		if _, isWanted := wanted[key]; !isWanted {
+			changes = append(changes, kadm.AlterConfig{Op: kadm.DeleteConfig, Name: key})
+		}
+	}
+	results, err := admin.AlterTopicConfigs(background, changes, topic)
+	for _, result := range results {
+		if result.Err != nil {
+			err = fmt.Errorf("%w %s", result.Err, result.ErrMessage)
+		}
+	}
+	return err
 }

@@ -34,10 +34,10 @@ func (b *backup) readShareOffsets() error {
 }
 
 // writeOffsets creates a consumer group or a share group at the given offsets.
-func (l *loader) writeOffsets(group string, isShare bool, offsets kadm.Offsets) error {
+func writeOffsets(admin *kadm.Client, group string, isShare bool, offsets kadm.Offsets) error {
 	if !isShare {
-		return l.admin.CommitAllOffsets(background, group, offsets)
+		return admin.CommitAllOffsets(background, group, offsets)
 	}
-	results, err := l.admin.AlterShareGroupOffsets(background, group, offsets)
+	results, err := admin.AlterShareGroupOffsets(background, group, offsets)
 	return cmp.Or(err, results.Error())
 }

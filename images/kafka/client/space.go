@@ -14,14 +14,14 @@ type restoreSpace struct {
 }
 
 // measureLogs records the largest replica of each partition. It skips unavailable brokers.
-func (b *backup) measureLogs() {
+func (c *catalog) measureLogs(sizes map[partitionKey]int64) {
 	ctx, cancel := context.WithTimeout(background, 30*time.Second)
 	defer cancel()
-	described, _ := b.admin.DescribeAllLogDirs(ctx, nil)
+	described, _ := c.admin.DescribeAllLogDirs(ctx, nil)
 	for _, directories := range described {
 		directories.EachPartition(func(replica kadm.DescribedLogDirPartition) {
 			key := partitionKey{replica.Topic, replica.Partition}
-			b.logBytes[key] = max(b.logBytes[key], replica.Size)
+			sizes[key] = max(sizes[key], replica.Size)
 		})
 	}
 }

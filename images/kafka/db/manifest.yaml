@@ -100,6 +100,7 @@ backup:
        excludes: the original offsets of compacted and transactional topics}
   restorePhase: running
   restoreNeedsClientRestart: true # Leader epochs start again at zero.
+import: {modes: [Live, Offline], lagUnit: records}
 refusals:
   authentication: [Authentication failed, sasl.password must be set]
   authorization: [authorization failed]

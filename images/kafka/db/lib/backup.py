@@ -11,7 +11,7 @@ from replicas import intended_factors
 from sdk import done, env, fail, settings, warn
 from state import State
 
-NO_SPACE, UNKNOWN_FORMAT = 20, 21
+NO_SPACE, UNKNOWN_FORMAT, UNSAFE = 20, 21, 22
 
 
 def transfer(command, options):
@@ -22,7 +22,7 @@ def transfer(command, options):
     process = subprocess.run([PROGRAM, command], stderr=subprocess.PIPE, text=True, check=False)
     if code := process.returncode:
         message = process.stderr.strip()[:1000] or f"{PROGRAM} exited with code {code}"
-        is_final = code in (NO_SPACE, UNKNOWN_FORMAT)
+        is_final = code in (NO_SPACE, UNKNOWN_FORMAT, UNSAFE)
         fail(code if is_final else 30, f"{command.title()}Failed", message)
     with open(f"{env['DB_SCRATCH']}/summary.json", encoding="utf-8") as file:
         return json.load(file)

@@ -103,7 +103,7 @@ def warn_of_restore():
         warn(
             "Applications that store offsets outside Kafka can skip or repeat records. Reset "
             f"them for the topics in {RENUMBERED} on this member, then delete that file. The "
-            f"restore changed the offsets of {list_topics(topics)}."
+            f"restore or import changed the offsets of {list_topics(topics)}."
         )
 
 
@@ -578,3 +578,9 @@ def restore():
     import backup
 
     backup.restore()
+
+
+def import_step():
+    import imports
+
+    imports.run_step(len(brokers))

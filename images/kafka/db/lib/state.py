@@ -10,6 +10,7 @@ link ID        the newest epoch and role of a link
 copies         whether the mirror's worker may replicate
 copied         whether it has replicated since clients last wrote
 restore        the progress of a restore
+import         whether an import is copying or has been opened
 """
 
 import json

@@ -1,0 +1,31 @@
+package main
+
+import "testing"
+
+func TestOnlyAllowedHostsAreDialed(t *testing.T) {
+	source := sourceOptions{Host: "seed", AllowedHosts: []string{"b1", "*.example", "10.1.0.0/16"}}
+	for host, isAllowed := range map[string]bool{
+		"seed": true, "B1": true, "a.b.example": true, "10.1.2.3": true,
+		"": false, "b11": false, "evilexample": false, "10.2.0.1": false, "10.1.2.3.evil": false,
+		"::1%a.example": false,
+	} {
+		if err := source.checkHost(host); (err == nil) != isAllowed {
+			t.Errorf("host %q: %v", host, err)
+		}
+	}
+}
+
+func TestTopicSelection(t *testing.T) {
+	for _, it := range []struct {
+		patterns, topic string
+		isSelected      bool
+	}{
+		{"", "_schemas", true}, {"", "_.backlot.state", false}, {"*", "__consumer.offsets", false},
+		{"a, shop.*", "shop.paid", true}, {"shop.*", "other", false},
+		{"!canary", "other", true}, {"shop.*,!*.log", "shop.log", false},
+	} {
+		if (sourceOptions{Database: it.patterns}).selects(it.topic) != it.isSelected {
+			t.Error(it)
+		}
+	}
+}
