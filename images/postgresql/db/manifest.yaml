@@ -100,7 +100,12 @@ links:
   mirror: {mechanism: physical streaming, port: 5432, lagUnit: bytes, sameLine: true}
   instead:
     Peer: "PostgreSQL supports only one primary. Use a Mirror link and switch over when needed"
-import: {modes: [Live, Offline], lagUnit: bytes}
+import: {modes: [Live, Offline], lagUnit: bytes, sourceConfig: {logical_replication: "true"},
+         fenceSetting: allowed_clients}
+upgrade:
+  ranges:
+    - {from: "17", strategy: offline, pointOfNoReturn: upgradeStep,
+       why: "pg_upgrade converts the data in place, so PostgreSQL 17 can no longer open it"}
 resize: [cpu]
 maintenance:
   - {name: vacuum, runsOn: leader,
@@ -150,6 +155,8 @@ passThrough:
   fileSettings: [ident_file, ssl_ca_file, ssl_crl_file]
   examples: {checkpoint_completion_target: "0.8", wal_compression: lz4}
 config:
+  allowed_clients: {type: string, apply: live,
+    description: "If set, only these comma-separated IP addresses can connect, and poolers pause"}
   app_role.bypassrls: {type: boolean, apply: live, default: false,
     description: Let the role app bypass row-level security}
   app_role.createdb: {type: boolean, apply: live, default: false,

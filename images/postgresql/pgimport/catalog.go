@@ -114,6 +114,9 @@ const schemaQuery = withRelations + `, part (oid, definition) as (
 
 // requireSameSchema fails after DDL at the source, which logical replication does not carry.
 func (im *importer) requireSameSchema() error {
+	if im.IsOutdated {
+		return errOutdated
+	}
 	current, err := value[map[string]string](im.source, schemaQuery)
 	if err != nil {
 		return err

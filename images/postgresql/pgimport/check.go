@@ -5,13 +5,17 @@ package main
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"syscall"
 
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-const oldestSource = 15
+const (
+	oldestSource      = 15
+	majorVersionQuery = "select current_setting('server_version_num')::int / 10000"
+)
 
 // A rule applies if its query returns any names. They replace %s in the message.
 type rule struct{ query, message string }
@@ -73,6 +77,14 @@ var warnings = []rule{
 	{pathDependentFunctions + "and classid = 'pg_class'::regclass",
 		"Since PostgreSQL 17, ANALYZE and REINDEX fail if the index functions %s use unqualified " +
 			"names. Run ALTER FUNCTION with SET search_path"},
+	{withRelations + "select name from relation where relkind = 'm' and relispopulated",
+		"These materialized views are refreshed while writes are stopped: %s"},
+	{"select count(*)::text from pg_largeobject_metadata having count(*) > 0",
+		"Large objects (%s) are copied while writes are stopped"},
+}
+
+// An import that replaces its source copies these or is blocked (replace.go).
+var omissions = []rule{
 	{withRelations + "select name from relation where relrowsecurity and not relforcerowsecurity",
 		"Row-level security will not restrict the role app, because it becomes the owner of %s. " +
 			"Connect with a DatabaseAccount, or use FORCE ROW LEVEL SECURITY"},
@@ -103,10 +115,6 @@ var warnings = []rule{
 	{"select evtname::text from pg_event_trigger",
 		"Event triggers need a superuser and are not imported: %s"},
 	{"select distinct provider from pg_seclabel", "Security labels are not imported: %s"},
-	{withRelations + "select name from relation where relkind = 'm' and relispopulated",
-		"These materialized views are refreshed while writes are stopped: %s"},
-	{"select count(*)::text from pg_largeobject_metadata having count(*) > 0",
-		"Large objects (%s) are copied while writes are stopped"},
 }
 
 var liveWarnings = []rule{
@@ -143,7 +151,17 @@ func (im *importer) check() (out output, err error) {
 	if out.Blockers, err = applyRules(im.source, blockers, liveBlockers); err != nil {
 		return out, err
 	}
-	if out.Warnings, err = applyRules(im.source, warnings, liveWarnings); err != nil {
+	notices := warnings
+	if replacesSource() {
+		losses, err := im.findLosses()
+		if err != nil {
+			return out, err
+		}
+		out.Blockers = append(out.Blockers, losses...)
+	} else {
+		notices = slices.Concat(omissions, warnings)
+	}
+	if out.Warnings, err = applyRules(im.source, notices, liveWarnings); err != nil {
 		return out, err
 	}
 	for _, check := range []func(*output) error{im.checkSpace, im.checkStreaming, im.trySchema} {
@@ -155,12 +173,11 @@ func (im *importer) check() (out output, err error) {
 }
 
 func (im *importer) checkVersions() error {
-	const query = "select current_setting('server_version_num')::int / 10000"
-	own, err := value[int](im.admin, query)
+	own, err := value[int](im.admin, majorVersionQuery)
 	if err != nil {
 		return err
 	}
-	source, err := value[int](im.source, query)
+	source, err := value[int](im.source, majorVersionQuery)
 	if err == nil && (source < oldestSource || source > own) {
 		return refuse("the source runs PostgreSQL %d, but this image imports from versions %d to %d",
 			source, oldestSource, own)
@@ -204,7 +221,8 @@ func (im *importer) checkStreaming(out *output) error {
 	conn, err := pgconn.Connect(ctx, sourceConninfo()+" replication=database")
 	if err != nil {
 		return fmt.Errorf("The source's user cannot replicate. Give it the REPLICATION attribute, "+
-			"or the provider's replication role: %w", err)
+			"or the provider's replication role. For a Database, set logical_replication to true "+
+			"in its spec.config: %w", err)
 	}
 	return conn.Close(ctx)
 }

@@ -79,6 +79,9 @@ func (im *importer) compare() (output, error) {
 	if err := im.resume(); err != nil {
 		return output{}, err
 	}
+	if err := im.requireNoLosses(); err != nil {
+		return output{}, err
+	}
 	return output{}, im.compareStreamed()
 }
 

@@ -103,6 +103,7 @@ func (im *importer) copyRemainder(sequences map[string]sequence) error {
 	reportProgress(output{Message: "waiting for the source's last changes"})
 	for _, step := range []func() error{
 		func() error { return im.awaitReplication(stallTimeout, true) },
+		im.requireNoLosses,
 		im.emptyTables,
 		// The copy does not check foreign keys, so it accepts orphaned rows that the source has.
 		func() error { return im.restoreRules(true) },

@@ -15,6 +15,8 @@ const (
 	replaced = "backlot_import_empty"
 	// After this time, the user may have given up and resumed writes at the source.
 	maxFinalizedAge = time.Minute
+	// Without this directory, the verb `account` applies all grants again.
+	appliedAccounts = "/run/db/accounts"
 )
 
 func (im *importer) open() (out output, err error) {
@@ -28,7 +30,7 @@ func (im *importer) open() (out output, err error) {
 		}
 	}
 	// A killed call may have committed without waiting for the standbys.
-	return out, errors.Join(im.dropSubscription(), im.save())
+	return out, errors.Join(im.dropSubscription(), im.save(), os.RemoveAll(appliedAccounts))
 }
 
 func (im *importer) replaceAppDatabase() error {
@@ -52,6 +54,15 @@ func (im *importer) replaceAppDatabase() error {
 			where datname in ('app', '`+staging+`')`,
 		"begin", "alter database app rename to "+replaced, "alter database "+staging+" rename to app",
 		"revoke set on parameter session_replication_role from app")
+	// Otherwise `account` would revoke the access to the empty database, and end the sessions.
+	if err == nil {
+		err = im.admin.execGenerated(`select format('alter role %s in database %I reset all',
+			setrole::regrole, datname) from pg_db_role_setting join pg_database on oid = setdatabase
+			where datname = $1 and setrole <> 0`, replaced)
+	}
+	if err == nil && im.Properties != "" {
+		err = im.admin.execGenerated(applyPropertiesQuery, im.Properties)
+	}
 	if err != nil {
 		return err
 	}
@@ -67,7 +78,7 @@ func (im *importer) alterSubscription(statements string) error {
 	if err != nil || len(databases) == 0 {
 		return err
 	}
-	subscriber, err := connect("dbname=" + databases[0])
+	subscriber, err := connect("role=postgres dbname=" + databases[0])
 	if err != nil {
 		return err
 	}
@@ -90,11 +101,6 @@ func (im *importer) undoTampering() error {
 		return nil
 	}
 	password, err := os.ReadFile(os.Getenv("DB_SECRETS") + "/app/current")
-	if err != nil {
-		return err
-	}
-	err = im.admin.exec(`set track_activities = off; set pg_stat_statements.track = none;
-		set log_min_messages = fatal; set log_min_error_statement = panic`)
 	if err != nil {
 		return err
 	}

@@ -28,6 +28,9 @@ type state struct {
 	// The file of each table when it was compared. A rewrite changes rows without replicating them.
 	ComparedFiles map[string]int64
 	Opened        bool
+	// Only if the import replaces its source (replace.go).
+	DumpDigest, Properties string
+	IsOutdated             bool
 }
 
 type importer struct {
@@ -51,6 +54,9 @@ func newImporter() (*importer, error) {
 	}
 	// The lock waits for the last statement of a killed call.
 	err = im.admin.execEach("set synchronous_commit = on",
+		// This session handles passwords.
+		`set track_activities = off; set pg_stat_statements.track = none;
+		set log_min_messages = fatal; set log_min_error_statement = panic`,
 		"select pg_advisory_lock(hashtext('backlot_import'))",
 		"create table if not exists public.backlot_import as select '{}'::jsonb as state")
 	if err != nil {

@@ -16,7 +16,6 @@ import (
 const archive = "/tmp/import-schema.dump"
 
 var (
-	withoutOwnership = []string{"--no-owner", "--no-privileges", "--no-security-labels"}
 	// Entries of `pg_restore --list` that need a superuser.
 	omittedEntries = regexp.MustCompile(
 		`(?m)^\d+; \d+ \d+ (EVENT TRIGGER|COMMENT - (EXTENSION|EVENT TRIGGER)) .*$`)
@@ -37,14 +36,21 @@ func runTool(command *exec.Cmd) ([]byte, error) {
 	return printed, err
 }
 
+func withoutOwnership() []string {
+	if replacesSource() {
+		return []string{"--no-owner"}
+	}
+	return []string{"--no-owner", "--no-privileges", "--no-security-labels"}
+}
+
 func dump(options ...string) *exec.Cmd {
-	return exec.Command("pg_dump", slices.Concat(withoutOwnership, options,
+	return exec.Command("pg_dump", slices.Concat(withoutOwnership(), options,
 		[]string{"--format=custom", "--lock-wait-timeout=5s", "--dbname", sourceConninfo()})...)
 }
 
 // restore uses pg_restore instead of psql, which would run shell commands in a hostile dump.
 func restore(options ...string) *exec.Cmd {
-	return exec.Command("pg_restore", slices.Concat(withoutOwnership, options,
+	return exec.Command("pg_restore", slices.Concat(withoutOwnership(), options,
 		[]string{"--exit-on-error", "--transaction-size=50", "--dbname", asOwner})...)
 }
 
@@ -97,6 +103,9 @@ func (im *importer) copySchema() ([]string, error) {
 		return nil, fmt.Errorf("The role app cannot create one of the source's objects in this "+
 			"image. Change or drop it at the source: %w", err)
 	}
+	if replacesSource() {
+		return warnings, nil
+	}
 	// Without the source's privileges, every account could use these to act as the owner.
 	return warnings, im.owner.execGenerated(`select
 		format('revoke all on routine %s from public', oid::regprocedure)
@@ -124,13 +133,13 @@ func (im *importer) createStaging() (warnings []string, err error) {
 			when 'i' then format(' locale_provider icu icu_locale %L',
 				coalesce(d->>'datlocale', d->>'daticulocale'))
 			when 'b' then format(' locale_provider builtin builtin_locale %L', d->>'datlocale')
-			else '' end
+			else ' locale_provider libc' end
 		|| coalesce(' icu_rules ' || quote_literal(d->>'daticurules'), '')
 		from cast($1::text as jsonb) d`, locale)
 	if err != nil {
 		return nil, err
 	}
-	if localeSetting.Match(config) {
+	if localeSetting.Match(config) && !replacesSource() {
 		warnings = []string{"The sort order can change, because spec.config replaces the source's " +
 			options}
 		options = ""

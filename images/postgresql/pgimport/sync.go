@@ -56,10 +56,14 @@ func (im *importer) prepare() error {
 	if err != nil {
 		return err
 	}
+	digest, err := dumpDigest()
+	if err != nil {
+		return err
+	}
 	if _, err := im.copySchema(); err != nil {
 		return err
 	}
-	im.ID, im.Schema, im.Tables = param("ID"), schema, tables
+	im.ID, im.Schema, im.Tables, im.DumpDigest = param("ID"), schema, tables, digest
 	if err := errors.Join(im.findSuspensions(), im.postponeIndexes()); err != nil {
 		return err
 	}
@@ -94,8 +98,16 @@ func (im *importer) createSubscription() error {
 		publish += " for table " + listOnly(streamed)
 	}
 	reportProgress(output{Message: "waiting for the source's open transactions to end"})
-	err := im.source.execEach(publish, "set lock_timeout = 0",
-		"select pg_create_logical_replication_slot('"+im.name+"', 'pgoutput')")
+	version, err := value[int](im.source, majorVersionQuery)
+	if err != nil {
+		return err
+	}
+	arguments := "'" + im.name + "', 'pgoutput'"
+	if version >= 17 {
+		arguments += ", failover => true"
+	}
+	err = im.source.execEach(publish, "set lock_timeout = 0",
+		"select pg_create_logical_replication_slot("+arguments+")")
 	if err != nil {
 		return fmt.Errorf("cannot create the source's publication and replication slot: %w", err)
 	}

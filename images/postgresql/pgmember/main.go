@@ -29,6 +29,8 @@ var helpers = map[string]func(request) error{
 	"apply-settings":  applySettings,
 	"await-slot-sync": awaitSlotSync,
 	"before-start":    beforeStart,
+	"client-rules":    printClientRules,
+	"end-clients":     endOtherClients,
 	"evict-clients":   evictClients,
 	"find-corruption": printCorruption,
 	"leader-conninfo": printLeaderConninfo,

@@ -33,6 +33,13 @@ issue_certificate() (
   openssl req -x509 -noenc -newkey ec -pkeyopt group:P-256 -subj /CN=db -CA ca.crt -CAkey ca.crt \
     -addext "subjectAltName=DNS:db.test.svc,DNS:*.$DOMAIN" -keyout - 2> /dev/null > server.pem
 )
+import_from() {
+  export DB_PLAN_TARGET=1 DB_PARAM_ID=000000000001 DB_PARAM_LIVE=true DB_PARAM_HOST="$1.$DOMAIN" \
+    DB_PARAM_PORT=5432 DB_PARAM_USERNAME=app DB_PARAM_DATABASE=app DB_PARAM_SSL_MODE=verify-full \
+    DB_PARAM_CUTOVER=first DB_PARAM_PROGRESS_FILE=/tmp/progress DB_PARAM_REPLACES_SOURCE=true
+}
+step() { expect "${2:-^exit=0}" import "DB_PARAM_STEP=$1" DB_DEADLINE_SECONDS=86400; }
+passes_check() { step check 'output":{"\(warnings\|manualCleanup\)'; }
 
 # The rest is for the client's container. POOLER selects the pooler.
 route() { printf %s "$2.$DOMAIN" > /tmp/route && mv /tmp/route "/tmp/route.$1"; }

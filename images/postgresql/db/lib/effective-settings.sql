@@ -10,6 +10,8 @@ with written as (select distinct on (name) name, setting from pg_file_settings
     from string_to_table(:'keys', E'\n') key
       left join server on server.name = lower(key) left join written on written.name = lower(key)
     where key !~ '^(logical_replication$|protect_unlogged_tables$|app_role\.|pg_hba\.)'
+    union all select key, false, current_setting('backlot.' || key, true)
+      from string_to_table(:'keys', E'\n') key where key = 'allowed_clients'
     union all select 'protect_unlogged_tables', false, :'protect_unlogged_tables'
     union all select key, false, to_jsonb(pg_roles) ->> case key when 'logical_replication'
         then 'rolreplication' else replace(key, 'app_role.', 'rol') end

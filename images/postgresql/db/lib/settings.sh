@@ -9,6 +9,7 @@ settings() {
   awk -F '\t' -v q="'" '
     { key = tolower($1) }
     key ~ /^(logical_replication$|protect_unlogged_tables$|app_role\.|pg_hba\.|pooler\.)/ { next }
+    key == "allowed_clients" { key = "backlot." key }
     $2 == "immutable" || NF < 4 { next }
     { gsub(/\\/, "&&", $4); gsub(q, q q, $4); print key " = " q $4 q }
   ' "$DB_SETTINGS"
@@ -60,7 +61,10 @@ configuration() {
     "PostgreSQL needs at least 128Mi of memory. Raise spec.resources.limits.memory"
   is_logical=$(setting logical_replication false)
   hba > "$DB_SCRATCH/pg_hba.conf"
-  user_hba > "$DB_SCRATCH/user_hba.conf"
+  allowed_clients=$(setting allowed_clients)
+  { [ -z "$allowed_clients" ] || pgmember client-rules; } > "$DB_SCRATCH/user_hba.conf" ||
+    reject "allowed_clients must be a comma-separated list of IP addresses"
+  user_hba >> "$DB_SCRATCH/user_hba.conf"
   cat > "$DB_SCRATCH/postgresql.conf" << CONF
 shared_buffers = $((memory / 4))B
 effective_cache_size = $((memory * 5 / 8))B
@@ -90,6 +94,7 @@ timezone = UTC
 log_timezone = UTC
 default_text_search_config = 'pg_catalog.english'
 $(settings)
+${allowed_clients:+cron.launch_active_jobs = off}
 listen_addresses = '*'
 unix_socket_directories = '/run/db'
 unix_socket_permissions = 0700
