@@ -74,7 +74,7 @@ verbs:
 links:
   instead:
     Mirror: Consul does not replicate keys between datacenters. Restore a backup at the other site
-import: {modes: [Offline]}
+import: {modes: [Offline], options: [parts]}
 config:
   log_level: {type: native, apply: live, default: info, example: warn,
     description: "Minimum level of log messages: trace, debug, info, warn or error"}

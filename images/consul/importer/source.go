@@ -13,7 +13,7 @@ const (
 	anonymousToken   = "00000000-0000-0000-0000-000000000002"
 	// Memory that an empty member needs, and that each key needs besides its content.
 	baseMemory, memoryPerKey = 128 << 20, 512
-	omitAdvice               = "To import without them, set the key database of the source's " +
+	omitAdvice               = "To import without them, set the key parts of the source's " +
 		"Secret to keys,catalog,queries"
 )
 
@@ -23,7 +23,7 @@ var configKinds = strings.Fields(`api-gateway control-plane-request-limit export
 	service-router service-splitter tcp-route terminating-gateway`)
 
 // selection returns the parts that the user has chosen. If it is empty, nothing may be left out.
-func selection() []string { return strings.Fields(strings.ReplaceAll(param("DATABASE"), ",", " ")) }
+func selection() []string { return strings.Fields(strings.ReplaceAll(param("PARTS"), ",", " ")) }
 
 func isSelected(part string) bool {
 	return len(selection()) == 0 || slices.Contains(selection(), part)
@@ -32,7 +32,7 @@ func isSelected(part string) bool {
 func connectSource() (*client, error) {
 	for _, part := range selection() {
 		if !slices.Contains([]string{"keys", "catalog", "queries"}, part) {
-			return nil, fmt.Errorf("the key database of the source's Secret contains %q. "+
+			return nil, fmt.Errorf("the key parts of the source's Secret contains %q. "+
 				"Use keys, catalog or queries", part)
 		}
 	}
@@ -180,7 +180,7 @@ func (t *target) inspect(source *client, r registry, report *output) error {
 	if len(selection()) == 0 {
 		blockers = append(blockers, rejectUnsupported(source))
 	} else {
-		report.warn("only these parts are imported: %s", param("DATABASE"))
+		report.warn("only these parts are imported: %s", param("PARTS"))
 	}
 	if isSelected("keys") {
 		_, err := source.readKeys(usage.add)

@@ -1,6 +1,6 @@
 # shellcheck shell=sh
 # Imports from a plain server in the same container.
-export DB_ENGINE_NAME=new DB_PARAM_PORT=9501
+export DB_ENGINE_NAME=new DB_PARAM_PORT=9501 DB_REQUEST=/dev/null
 for name in app admin; do set_secret $name/current "$(cat /proc/sys/kernel/random/uuid)"; done
 request() {
   url=localhost:$1/v1/$3 token=$2
@@ -66,7 +66,8 @@ put config '{"Kind": "service-defaults", "Name": "web"}'
 put catalog/register '{"Node": "DB-0", "Address": "192.0.2.1"}'
 blocked 'service-defaults.*kv_max_value_size.*name of a member'
 delete kv/larger
-step compare ^0 DB_PARAM_DATABASE=keys,queries
+echo '{"params": {"options": {"parts": "keys,queries"}}}' > request
+step compare ^0 DB_REQUEST=/tmp/request
 delete config/service-defaults/web
 put catalog/deregister '{"Node": "DB-0"}'
 put kv/%ff
