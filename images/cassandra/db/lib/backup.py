@@ -58,8 +58,8 @@ class RawProtocol(ProtocolHandler):
     }
 
 
-def raw_session():
-    session = cql.new_session()
+def raw_session(connect=cql.new_session):
+    session = connect()
     session.client_protocol_handler = RawProtocol
     session.get_execution_profile(EXEC_PROFILE_DEFAULT).row_factory = tuple_factory
     return session
@@ -209,43 +209,66 @@ def read_rows(session, statement, first, last):
             first, span, failures = end, span * 2, 0
 
 
+class TableReader:
+    def __init__(self, run, keyspace, table):
+        """`run` queries the server that has the table's definition."""
+        query = "SELECT * FROM system_schema.columns WHERE keyspace_name = %s AND table_name = %s"
+        columns = sorted(run(query, keyspace, table), key=lambda it: it.position)
+        self.name = f"{quote(keyspace)}.{quote(table)}"
+        self.partition = [it.column_name for it in columns if it.kind == "partition_key"]
+        self.keys = self.partition + [it.column_name for it in columns if it.kind == "clustering"]
+        self.columns = [it for it in columns if it.column_name not in self.keys]
+        query = "SELECT type_name, field_names FROM system_schema.types WHERE keyspace_name = %s"
+        # A column's type is quoted only if necessary.
+        types = run(query, keyspace)
+        self.type_fields = {it: fields for name, fields in types for it in (name, quote(name))}
+
+    def has_times(self, column):
+        return column.type != "counter"
+
+    def cells(self, column, values, now):
+        return cells(column, self.type_fields, values, now)
+
+    def rows(self, session, level, first=MIN_TOKEN, last=MAX_TOKEN):
+        """Yields the key and the cells of each row in a token range."""
+        token = f"token({', '.join(map(quote, self.partition))})"
+        selectors = [token, *map(quote, self.keys)]
+        for it in self.columns:
+            forms = ["%s", "writetime(%s)", "ttl(%s)"] if self.has_times(it) else ["%s"]
+            selectors += [form % quote(it.column_name) for form in forms]
+        source = f"{self.name} WHERE {token} > ? AND {token} <= ?"
+        statement = prepare(session, f"SELECT {', '.join(selectors)} FROM {source}")
+        statement.consistency_level = level
+        previous = None
+        for row in read_rows(session, statement, first, last):
+            key, values = row[: len(self.keys)], iter(row[len(self.keys) :])
+            partition, static, regular, now = key[: len(self.partition)], [], [], int(time())
+            for it in self.columns:
+                (static if it.kind == "static" else regular).extend(self.cells(it, values, now))
+            if static and partition != previous:
+                yield partition, static
+            if None not in key:  # otherwise the partition has only static columns
+                yield key, regular
+            previous = partition
+
+
 def write_table(session, keyspace, table, first, last):
     """Returns whether the token range has rows with only a primary key."""
-    query = "SELECT * FROM system_schema.columns WHERE keyspace_name = %s AND table_name = %s"
-    columns = sorted(cql.run(query, keyspace, table), key=lambda it: it.position)
-    partition = [it.column_name for it in columns if it.kind == "partition_key"]
-    keys = partition + [it.column_name for it in columns if it.kind == "clustering"]
-    columns = [it for it in columns if it.column_name not in keys]
-    query = "SELECT type_name, field_names FROM system_schema.types WHERE keyspace_name = %s"
-    # A column's type is quoted only if necessary.
-    type_fields = {it: row[1] for row in cql.run(query, keyspace) for it in (row[0], quote(row[0]))}
-    token = f"token({', '.join(map(quote, partition))})"
-    selectors = [token, *map(quote, keys)]
-    for it in columns:
-        forms = ["%s"] if it.type == "counter" else ["%s", "writetime(%s)", "ttl(%s)"]
-        selectors += [form % quote(it.column_name) for form in forms]
-    source = f"{quote(keyspace)}.{quote(table)} WHERE {token} > ? AND {token} <= ?"
-    statement = prepare(session, f"SELECT {', '.join(selectors)} FROM {source}")
-    statement.consistency_level = majority(keyspace)
-    write("table", keyspace, table, keys)
-    previous, has_key_only_rows = None, False
-    for row in read_rows(session, statement, first, last):
-        key, values, static, regular = row[: len(keys)], iter(row[len(keys) :]), [], []
-        now = int(time())
-        for it in columns:
-            (static if it.kind == "static" else regular).extend(cells(it, type_fields, values, now))
-        if static and key[: len(partition)] != previous:
-            write("row", key[: len(partition)], static)
-        if None not in key:  # otherwise the partition has only static columns
-            write("row", key, regular)
-            has_key_only_rows |= not regular
-        previous = key[: len(partition)]
+    reader, has_key_only_rows = TableReader(cql.run, keyspace, table), False
+    write("table", keyspace, table, reader.keys)
+    for key, row_cells in reader.rows(session, majority(keyspace), first, last):
+        write("row", key, row_cells)
+        has_key_only_rows |= not row_cells
     return has_key_only_rows
+
+
+def token_range(share, shares):
+    return [MIN_TOKEN + (MAX_TOKEN - MIN_TOKEN) * it // shares for it in (share, share + 1)]
 
 
 def write_share(share, shares):
     session, key_only_tables = raw_session(), []
-    first, last = (MIN_TOKEN + (MAX_TOKEN - MIN_TOKEN) * it // shares for it in (share, share + 1))
+    first, last = token_range(share, shares)
     query = "SELECT table_name FROM system_schema.tables WHERE keyspace_name = %s"
     for keyspace in user_keyspaces():
         for (table,) in cql.run(query, keyspace):

@@ -25,7 +25,7 @@ class Rejected(jmx.Error):
     """The statement is invalid in the current state, so repeating it does not help."""
 
 
-def connect(hosts, user, password, ssl_context, only_these=True):
+def connect(hosts, user, password, ssl_context, only_these=True, **options):
     policy = WhiteListRoundRobinPolicy(hosts) if only_these else RoundRobinPolicy()
     profile = ExecutionProfile(policy, consistency_level=ConsistencyLevel.QUORUM)
     profile.request_timeout = 30
@@ -40,6 +40,7 @@ def connect(hosts, user, password, ssl_context, only_these=True):
         max_schema_agreement_wait=0,  # see wait_for_schema_agreement
         schema_metadata_enabled=False,
         token_metadata_enabled=False,
+        **options,
     ).connect()
 
 

@@ -51,27 +51,35 @@ def foreign_roles():
     return accounts.stored_roles().keys() - {*accounts.BUILT_IN_ROLES, *accounts.managed_roles()}
 
 
-def discard_earlier_attempt(is_first_attempt):
-    """Keeps the keyspaces of accounts and objects, which an in-place restore has already."""
-    kept = {"app", *keyspaces.created()}
-    objects = [
+def schema_objects(kept_keyspaces):
+    return [
         it
         for keyspace in backup.user_keyspaces()
         for it in backup.describe(keyspace)
-        if it.type != "keyspace" or keyspace not in kept
+        if it.type != "keyspace" or keyspace not in kept_keyspaces
     ]
-    roles = foreign_roles()
-    if is_first_attempt and (objects or roles):
-        reject("cannot restore over existing keyspaces, tables or roles", 23)
-    attempt = str(uuid4())
-    cql.set_state("restore", "attempt", attempt)
-    cql.run(f"DELETE FROM {cql.KEYSPACE}.state WHERE kind IN ('skipped', 'keysOnly')")
+
+
+def drop(objects):
     for it in reversed(objects):
         kind = it.type.replace("_", " ")
         target = f"{kind} {it.name if kind == 'keyspace' else f'{it.keyspace_name}.{it.name}'}"
         if kind in ("table", "materialized view"):  # the next attempt needs the snapshot's space
             cql.run(f"ALTER {target} WITH allow_auto_snapshot = false")
         cql.run(f"DROP {target}")
+
+
+def discard_earlier_attempt(is_first_attempt):
+    """Keeps the keyspaces of accounts and objects, which an in-place restore has already."""
+    kept = {"app", *keyspaces.created()}
+    objects = schema_objects(kept)
+    roles = foreign_roles()
+    if is_first_attempt and (objects or roles):
+        reject("cannot restore over existing keyspaces, tables or roles", 23)
+    attempt = str(uuid4())
+    cql.set_state("restore", "attempt", attempt)
+    cql.run(f"DELETE FROM {cql.KEYSPACE}.state WHERE kind IN ('skipped', 'keysOnly')")
+    drop(objects)
     for role in roles:
         cql.run(f"DROP ROLE {quote(role)}")
     # A member that applied the drops late would revoke the permissions on the new tables.
@@ -140,7 +148,6 @@ class TableWriter:
         self.has_key_only_rows = False
 
     def add_row(self, key, cells):
-        key = [b64decode(it) for it in key]
         keys, inserts, lists, now = self.keys[: len(key)], {}, {}, int(time())
         where = " AND ".join(f"{it} = ?" for it in keys)
         if not cells and not self.has_key_only_rows:
@@ -148,7 +155,6 @@ class TableWriter:
             cql.set_state("keysOnly", self.name, "")
         for column, operation, value, written, expiry in cells:
             column = ".".join(map(quote, column)) if operation == "field" else quote(column)
-            value = b64decode(value)
             if expiry and expiry <= now:
                 continue
             times = (to_bytes(expiry and expiry - now, 4), to_bytes(written))
@@ -238,12 +244,17 @@ class TableWriter:
         raise errors[0]
 
 
+def decode_row(key, cells):
+    cells = [(name, operation, b64decode(it), *times) for name, operation, it, *times in cells]
+    return [b64decode(it) for it in key], cells
+
+
 def load_rows(stream):
     writer = None
     try:
         for kind, *fields in stream:
             if kind == "row" and writer:
-                writer.add_row(*fields)
+                writer.add_row(*decode_row(*fields))
             elif kind == "table":
                 if writer:
                     writer.flush()
