@@ -102,10 +102,6 @@ links:
     Peer: "PostgreSQL supports only one primary. Use a Mirror link and switch over when needed"
 import: {modes: [Live, Offline], lagUnit: bytes, sourceConfig: {logical_replication: "true"},
          fenceSetting: allowed_clients}
-upgrade:
-  ranges:
-    - {from: "17", strategy: offline, pointOfNoReturn: upgradeStep,
-       why: "pg_upgrade converts the data in place, so PostgreSQL 17 can no longer open it"}
 resize: [cpu]
 maintenance:
   - {name: vacuum, runsOn: leader,
