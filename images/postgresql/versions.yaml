@@ -2,7 +2,7 @@
 - version: "17"
   tier: Preview
   vendorImage: docker.io/library/postgres:17-trixie
-  args: {SOURCE: debian, MAJOR: "17"}
+  args: {SOURCE: debian, MAJOR: "17", PREVIOUS_MAJOR: ""}
 - version: "18"
   tier: Preview
   vendorImage: docker.io/library/postgres:18-trixie

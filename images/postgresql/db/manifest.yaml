@@ -102,6 +102,10 @@ links:
     Peer: "PostgreSQL supports only one primary. Use a Mirror link and switch over when needed"
 import: {modes: [Live, Offline], lagUnit: bytes, sourceConfig: {logical_replication: "true"},
          fenceSetting: allowed_clients}
+upgrade:
+  ranges:
+    - {from: "17", strategy: offline, pointOfNoReturn: upgradeStep,
+       why: "pg_upgrade converts the data in place, so PostgreSQL 17 can no longer open it"}
 resize: [cpu]
 maintenance:
   - {name: vacuum, runsOn: leader,
@@ -115,6 +119,7 @@ verbs:
   link-status: {timeoutSeconds: 120} # may download one WAL segment (ADR 46)
   pre-stop: {timeoutSeconds: 60}
   forget: {runsOn: leader}
+  upgrade-step: {runsOn: leader, timeoutSeconds: 1800} # runs ANALYZE
 passThrough:
   apply: live
   reserved: [

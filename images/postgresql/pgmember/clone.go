@@ -45,6 +45,9 @@ func clone(req request) (done result, err error) {
 	if err != nil {
 		return done, later("the leader %s is not available: %v", req.leaderHost, err)
 	}
+	if err := abandonUpgrade(leader); err != nil {
+		return done, err
+	}
 	if err := recordLostSlots(req); err != nil {
 		logf("cannot compare this member's replication slots with the leader's: %v", err)
 	}
@@ -63,6 +66,7 @@ func clone(req request) (done result, err error) {
 			return done, err
 		}
 	}
+	cloneDir().usePrograms()
 	if synchronizesSlots(req) {
 		addSlotsToClone(leader)
 	}

@@ -17,6 +17,7 @@ type controlFile struct {
 	timeline         uint64 // of the checkpoint
 	minRecoveryPoint lsn
 	segmentSize      lsn
+	hasChecksums     bool
 	limits           map[string]int // the settings of the server that wrote the WAL
 }
 
@@ -32,9 +33,12 @@ var limitLabels = map[string]string{
 // control reads the control file. It retries, because a concurrent write can tear a read.
 func (d dataDir) control() (control controlFile, err error) {
 	waitUntil(100*time.Millisecond, func() bool {
-		var output string
-		if output, err = run("pg_controldata", d.path()); err == nil {
-			control, err = parseControl(output)
+		prepared, stderr := command("pg_controldata", d.path())
+		output, exit := prepared.Output()
+		control, err = parseControl(string(output))
+		// A wrong checksum is only a warning.
+		if exit != nil || strings.Contains(stderr.String(), "calculated CRC") {
+			err = fmt.Errorf("cannot read global/pg_control: %s", lastLines(stderr.String()))
 		}
 		return err == nil
 	})
@@ -51,6 +55,7 @@ func parseControl(output string) (controlFile, error) {
 		timeline:         parseNumber(fields["Latest checkpoint's TimeLineID"]),
 		minRecoveryPoint: parseLSN(fields["Minimum recovery ending location"]),
 		segmentSize:      lsn(parseNumber(fields["Bytes per WAL segment"])),
+		hasChecksums:     fields["Data page checksum version"] != "0",
 		limits:           map[string]int{},
 	}
 	for name, label := range limitLabels {

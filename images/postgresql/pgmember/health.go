@@ -57,6 +57,7 @@ type healthReport struct {
 	Reasons []string `json:"reasons"`
 	Message string   `json:"message"`
 
+	DataVersion        string   `json:"dataVersion,omitempty"`
 	MinimumMemoryBytes uint64   `json:"minimumMemoryBytes,omitempty"`
 	PendingRestart     []string `json:"pendingRestart,omitempty"`
 }
@@ -72,6 +73,7 @@ func (h *healthReport) add(reason, message string) {
 func health(req request) (result, error) {
 	seen := observe(req)
 	report := seen.verdict()
+	report.DataVersion = liveData().serverVersion()
 	if !report.Ready && isVolumeFull() {
 		report.add("VolumeFull", "the volume is full; raise spec.storage.size")
 	}
@@ -87,6 +89,7 @@ func health(req request) (result, error) {
 	report.MinimumMemoryBytes = max(128<<20, parseNumber(config["# minimum_memory_bytes"]))
 	var warnings []string
 	report.PendingRestart, warnings = reportLimits(seen)
+	warnings = append(warnings, upgradeWarnings()...)
 	done := result{Output: report, Warnings: append(seen.warnings(), warnings...)}
 	if seen.probeErr == nil {
 		if err := maintainSlotSync(req, seen); err != nil {

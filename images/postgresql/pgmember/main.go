@@ -22,6 +22,10 @@ var verbs = map[string]func(request) (result, error){
 	"link-follow": linkFollow,
 	"promote":     promote,
 	"role":        role,
+
+	"upgrade-data":     upgradeData,
+	"upgrade-plan":     upgradePlan,
+	"upgrade-restored": upgradeRestored, // part of the verb restore
 }
 
 // helpers are called by the image's shell scripts. They print their result.
@@ -54,6 +58,7 @@ func main() {
 		os.Exit(2)
 	}
 	name := filepath.Base(os.Args[1])
+	liveData().usePrograms()
 	req, err := readRequest()
 	if os.Getenv("DB_SELF_COMPONENT") == poolerComponent {
 		verbs = poolerVerbs

@@ -128,6 +128,9 @@ func linkFiles(files []string, from, to dataDir) error {
 		if err := os.MkdirAll(filepath.Dir(target), 0o700); err != nil {
 			return err
 		}
+		if err := removeAll(target); err != nil {
+			return err
+		}
 		if err := os.Link(file, target); err != nil {
 			return err
 		}

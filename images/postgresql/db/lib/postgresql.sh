@@ -7,7 +7,7 @@ umask 077
 # Overrides the session defaults that users and database owners can set. pgmember uses them too.
 NEUTRAL=
 while read -r option; do NEUTRAL="$NEUTRAL -c $option"; done < /db/lib/session-options
-read -r MAJOR_VERSION < /db/template/PG_VERSION
+. /db/lib/programs.sh
 # A login takes many seconds if queries use all CPU time. Remote connections set their own timeout.
 export PGCONNECT_TIMEOUT=$((DB_DEADLINE_SECONDS / 2))
 export PGOPTIONS="$NEUTRAL -c search_path=pg_catalog,pg_temp \

@@ -23,7 +23,7 @@ effective() { probe -C "$1"; }
 
 prepare_probe() {
   probe=$DB_SCRATCH/probe
-  rm -rf "$probe" && mkdir "$probe" && cp -r /db/template/. "$probe"
+  rm -rf "$probe" && mkdir "$probe" && cp -r "$PROGRAMS/template/." "$probe"
   mkdir "$probe/base" "$probe/pg_notify" "$probe/pg_stat_tmp" "$probe/pg_tblspc"
 }
 

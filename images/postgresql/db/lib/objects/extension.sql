@@ -35,8 +35,11 @@ select format('create extension %I schema %I', name, coalesce(schema, 'public'))
   from pg_available_extensions left join pg_available_extension_versions using (name)
   where :'creates' and name = :'extension' and version = default_version \gexec
 \endif
-select format('drop extension %I', extname)
-  from pg_extension where :'act' = 'drop' and extname = :'extension' and oid::text = :'id' \gexec
-select coalesce((select json_build_object('exists', true, 'id', oid::text)
+-- A major upgrade changes the OID, and keeps the first one in the comment.
+select coalesce(min(substring(obj_description(oid, 'pg_extension') from '\(backlot id (\d+)\)$')),
+  min(oid::text), '') as actual_id from pg_extension where extname = :'extension' \gset
+select format('drop extension %I', extname) from pg_extension
+  where :'act' = 'drop' and extname = :'extension' and :'actual_id' = :'id' \gexec
+select coalesce((select json_build_object('exists', true, 'id', :'actual_id')
   from pg_extension where extname = :'extension'), '{"exists": false}');
 \endif
