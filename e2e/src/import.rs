@@ -2,6 +2,7 @@
 //!
 //! It runs the image `images/<type>/test/source`, whose program `/legacy` has these commands. They
 //! address a Database instead of the source if `TARGET_URI` is set; its CA is in `/tmp/target.crt`.
+//! `TARGET_BINDING` is then a directory with its binding. `SOURCE_HOST` is the source's DNS name.
 //!
 //! | Command | Action |
 //! |---|---|
@@ -13,11 +14,12 @@
 //! | `use` | Runs the applications once. |
 //! | `digest` | Prints a checksum of the data, without using Backlot's code. |
 //! | `leftovers` | Prints what an import has created at the source. |
-//! | `dump-and-restore` | Copies the source's data with the engine's own tools. |
+//! | `dump-and-restore` | Copies the source's data with the engine's own tools, for benchmarks. |
 
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
+pub use backlot_standard::import::ImportMode;
 use serde_json::{Value, json};
 
 use crate::cluster::{Fixture, backlot};
@@ -31,6 +33,11 @@ const NAME: &str = "legacy";
 /// Whether the database type has a source image.
 pub fn has_source(profile: &Profile) -> bool {
     profile.script("source/Containerfile").is_some()
+}
+
+/// Whether the source image has the optional command `dump-and-restore`.
+pub fn has_baseline(profile: &Profile) -> bool {
+    (profile.script("source/legacy")).is_some_and(|it| it.contains("dump-and-restore"))
 }
 
 /// A running source.
@@ -87,10 +94,12 @@ impl Source {
                 json!({"apiVersion": "v1", "kind": kind, "metadata": metadata, field: content});
             kubectl.apply(&object.to_string())
         };
+        let host = format!("{NAME}.{}.svc", kubectl.namespace);
         let container = json!({
             "name": NAME,
             "image": fixture.image(&format!("{}-source", profile.class))?,
             "command": ["sh", "-c", "/legacy serve & wait"],
+            "env": [{"name": "SOURCE_HOST", "value": host}],
             "securityContext": {
                 "runAsNonRoot": true,
                 "seccompProfile": {"type": "RuntimeDefault"},
@@ -110,7 +119,7 @@ impl Source {
         )?;
         let binding = wait_for("the source", LIMIT, || source.run("binding").map(Some))?;
         let mut binding: Value = serde_json::from_str(&binding)?;
-        binding["host"] = json!(format!("{NAME}.{}.svc", kubectl.namespace));
+        binding["host"] = json!(host);
         create("Secret", "stringData", binding)?;
         source.run(&format!("load {mebibytes}"))?;
         Ok(source)
@@ -142,10 +151,15 @@ impl Source {
             .kubectl
             .get("secret", target.binding())?
             .context("no binding")?;
-        let (uri, ca) = (&binding["data"]["uri"], &binding["data"]["ca.crt"]);
+        let entries = binding["data"].as_object().into_iter().flatten();
+        let files: Vec<_> = entries
+            .map(|(key, it)| format!("echo {it} | base64 -d > {key}"))
+            .collect();
         let script = format!(
-            "echo {ca} | base64 -d > /tmp/target.crt
-            TARGET_URI=$(echo {uri} | base64 -d) /legacy {command}"
+            "export TARGET_BINDING=/tmp/binding; mkdir -p $TARGET_BINDING
+            (cd $TARGET_BINDING; {}; cp ca.crt /tmp/target.crt)
+            TARGET_URI=$(cat $TARGET_BINDING/uri) /legacy {command}",
+            files.join("; ")
         );
         self.kubectl.run(&["exec", NAME, "--", "sh", "-c", &script])
     }
@@ -156,12 +170,19 @@ impl Source {
     /// # Errors
     ///
     /// Fails if the Database cannot be created.
-    pub fn create_target(&self, name: &str, members: u32, mode: Option<&str>) -> Result<Database> {
+    pub fn create_target(
+        &self,
+        name: &str,
+        members: u32,
+        mode: Option<ImportMode>,
+    ) -> Result<Database> {
         let target = Database::new(&self.kubectl, name, &self.profile);
         let mut manifest = target.manifest(members);
         let spec = &mut manifest["spec"];
         spec["storage"]["size"] = json!(format!("{}Mi", 1024 + 2 * self.mebibytes));
-        spec["resources"]["limits"]["memory"] = json!("1Gi");
+        if self.mebibytes >= 100 {
+            spec["resources"]["limits"]["memory"] = json!("1Gi");
+        }
         spec["deletionPolicy"] = json!("Delete");
         if let Some(mode) = mode {
             spec["importFrom"] = json!({"secretName": NAME, "mode": mode, "preflightOnly": true});
@@ -184,7 +205,7 @@ impl Source {
         Ok(stopped.elapsed())
     }
 
-    /// Imports while the application writes, and deletes the leader's pod in each phase.
+    /// Imports while the application writes, and deletes the importing pod in each phase.
     ///
     /// # Errors
     ///
@@ -192,20 +213,16 @@ impl Source {
     pub fn import_with_kills(&self, target: &Database) -> Result<()> {
         let kill_in = |phases: &str| -> Result<()> {
             let status = wait_for_phase(target, phases)?;
-            let leader = status["lastLeader"]["member"]
-                .as_str()
-                .context("no leader")?;
+            let first = format!("{}-0", target.name);
+            let member = status["lastLeader"]["member"].as_str().unwrap_or(&first);
             self.kubectl
-                .run(&["delete", "pod", leader, "--grace-period=0", "--force"])?;
-            println!("killed {leader}: {}", status["import"]["message"]);
-            let recovered = |it: &Value| {
-                let now = &it["status"];
-                let is_new = now["groups"][0]["epoch"] != status["groups"][0]["epoch"];
-                ensure!(is_new && now["readyMembers"] == now["desiredMembers"]);
-                Ok(())
-            };
-            self.kubectl
-                .watch_until(&format!("database/{}", target.name), LIMIT, recovered)
+                .run(&["delete", "pod", member, "--grace-period=0", "--force"])?;
+            println!("killed {member}: {}", status["import"]["message"]);
+            wait_for("a new pod", LIMIT, || {
+                let wait = ["wait", "pod", member, "--for=condition=Ready"];
+                self.kubectl.run(&wait).map(Some)
+            })?;
+            wait_for_members(target)
         };
         let cut_over = |step| {
             wait_for("a cutover", LIMIT, || match import(target, step) {
@@ -217,25 +234,29 @@ impl Source {
         };
         import(target, "check")?;
         wait_for_members(target)?;
-        kill_in("Preflight")?;
+        // An offline import does all its work in the cutover.
+        let kill_if_live = |phases| match self.profile.capabilities.import_modes.first() {
+            Some(ImportMode::Live) => kill_in(phases),
+            _ => Ok(()),
+        };
+        kill_if_live("Preflight")?;
         target.edit(&json!({"importFrom": {"preflightOnly": false}}))?;
         self.kubectl
             .watch_until(&format!("database/{}", target.name), LIMIT, |it| {
-                it["status"]["import"]
-                    .get("progress")
-                    .map(drop)
-                    .context("no progress")
+                let import = &it["status"]["import"];
+                ensure!(import["progress"].is_object() || import["phase"] == "AwaitingCutover");
+                Ok(())
             })?;
-        kill_in("Copying AwaitingCutover")?;
-        kill_in("AwaitingCutover")?;
+        kill_if_live("Copying AwaitingCutover")?;
+        kill_if_live("AwaitingCutover")?;
         target.order("cutover", &json!({"cutover": {}}))?;
-        kill_in("Comparing AwaitingWriteStop")?;
+        kill_if_live("Comparing AwaitingWriteStop")?;
         cut_over("cutover")?;
-        kill_in("AwaitingWriteStop")?;
+        kill_if_live("AwaitingWriteStop")?;
         self.run("stop")?;
         std::thread::scope(|scope| {
             let command = scope.spawn(|| cut_over("cutover --writes-stopped"));
-            kill_in("Finalizing")?;
+            kill_in("Finalizing Opening CleaningUp Completed")?;
             kill_in("Opening CleaningUp Completed")?;
             command.join().ok().context("the cutover panicked")?
         })

@@ -22,6 +22,7 @@ pub mod link;
 pub mod load;
 pub mod markdown;
 pub mod outside;
+pub mod pooling;
 pub mod probe;
 pub mod profile;
 pub mod refusal;

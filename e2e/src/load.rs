@@ -34,6 +34,7 @@ impl Load {
         // CPU.
         database.pause = Duration::from_millis(500);
         let mut object = database.manifest(profile.members);
+        object["spec"]["changes"] = json!({"upgradeWithoutBackup": true});
         for (field, value) in spec.as_object().into_iter().flatten() {
             object["spec"][field] = value.clone();
         }

@@ -116,6 +116,8 @@ pub struct Capabilities {
     pub elections: Elections,
     /// The error texts of refused clients.
     pub refusals: Refusals,
+    /// Supported import modes, the default first.
+    pub import_modes: Vec<backlot_standard::import::ImportMode>,
     /// Supported upgrade paths.
     pub upgrade: Upgrade,
     /// Resources that can be increased without a restart.
@@ -222,6 +224,7 @@ impl Profile {
                 refusals: manifest.refusals,
                 rotates: manifest.secrets.iter().any(|it| it.rotation.is_some()),
                 version: versions.pop().map_or(manifest.version, |it| it.version),
+                import_modes: manifest.import.map(|it| it.modes).unwrap_or_default(),
                 upgrade: manifest.upgrade,
                 resize: manifest.resize,
                 links: manifest.links.unwrap_or_default(),

@@ -3,20 +3,20 @@
 use anyhow::{Context as _, Result, ensure};
 use backlot_e2e::cluster::{fixture, profiles};
 use backlot_e2e::database::Database;
-use backlot_e2e::import::{Source, has_source, import};
+use backlot_e2e::import::{Source, has_baseline, has_source, import};
 
 type Scenario = fn(&Source, &Database) -> Result<()>;
 
-/// The target's name, member count and import mode, and what happens to it.
-const SCENARIOS: [(&str, u32, &str, Scenario); 5] = [
-    ("early", 1, "Live", a_cutover_under_writes_aborts),
-    ("offline", 1, "Offline", a_cutover_under_writes_aborts),
-    ("cancelled", 1, "Live", cancelling_cleans_up),
-    ("deleted", 1, "Live", |source, target| {
+/// The target's name and member count, the index of its mode in the manifest, and what happens to it.
+const SCENARIOS: [(&str, u32, usize, Scenario); 5] = [
+    ("early", 1, 0, a_cutover_under_writes_aborts),
+    ("offline", 1, 1, a_cutover_under_writes_aborts),
+    ("cancelled", 1, 0, cancelling_cleans_up),
+    ("deleted", 1, 0, |source, target| {
         import(target, "start")?;
         source.run("stop").map(drop)
     }),
-    ("killed", 3, "Live", |source, target| {
+    ("killed", 3, 0, |source, target| {
         source.import_with_kills(target)?;
         source.verify(target)
     }),
@@ -28,8 +28,12 @@ fn existing_servers_are_imported() -> Result<()> {
         let Some(fixture) = fixture(&format!("imports-{}", profile.class))? else {
             return Ok(());
         };
-        let source = Source::start(&fixture, &profile, 100)?;
+        let mebibytes = if has_baseline(&profile) { 100 } else { 10 };
+        let source = Source::start(&fixture, &profile, mebibytes)?;
         for (name, members, mode, scenario) in SCENARIOS {
+            let Some(&mode) = profile.capabilities.import_modes.get(mode) else {
+                continue;
+            };
             println!("{}: {name}", profile.class);
             source.run("start")?;
             let target = source.create_target(name, members, Some(mode))?;

@@ -3,6 +3,8 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::upgrade::UpgradeStrategy;
+
 /// Controls when changes to the spec are applied.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
@@ -17,10 +19,19 @@ pub struct ChangePolicy {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub maintenance_window: Option<MaintenanceWindow>,
     /// Blocks an irreversible change until there is a backup no older than this duration, for
-    /// example "1h". By default no backup is required.
+    /// example "1h". By default, only an offline upgrade requires a backup, from the last 24 hours.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "crate::schema::duration")]
     pub backup_max_age: Option<String>,
+    /// How a change of `spec.version` to another major version is applied. `InPlace`, the default,
+    /// keeps the volumes. `BlueGreen` imports the data into new members first. It needs twice the
+    /// resources, and its downtime does not grow with the data.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub upgrade_strategy: Option<UpgradeStrategy>,
+    /// Lets an offline upgrade convert the data without a verified backup. There is then no way
+    /// back to the old version. Defaults to false.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub upgrade_without_backup: bool,
 }
 
 impl ChangePolicy {
@@ -66,4 +77,10 @@ pub struct PendingPlan {
     /// When and why the plan becomes irreversible. Not set if it can be rolled back.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub point_of_no_return: Option<String>,
+    /// What must be fixed before the plan can run, even if it is approved.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub blockers: Vec<String>,
+    /// Effects to consider before the approval, such as the expected downtime.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }

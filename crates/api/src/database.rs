@@ -174,6 +174,7 @@ pub struct DatabaseSpec {
     /// access after a cutover, which is a DatabaseOperation. Removing this field earlier cancels the
     /// import permanently.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[x_kube(validation = Rule::new("has(self.secretName) != has(self.databaseName)").message("spec.importFrom: set either secretName or databaseName"))]
     pub import_from: Option<Box<ImportFrom>>,
     /// Overrides for individual components of the engine, keyed by name. A JSON merge patch
     /// replaces the whole list, and omitted components lose their overrides.
@@ -438,6 +439,9 @@ pub struct DatabaseStatus {
     /// Progress of the import from `spec.importFrom`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub import: Option<Box<ImportStatus>>,
+    /// Progress of a blue/green upgrade.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub blue_green: Option<Box<crate::upgrade::BlueGreen>>,
     /// Host and port for clients outside the Kubernetes cluster. Set when the endpoint is ready.
     /// DNS records are managed by external-dns and can appear later.
     #[serde(skip_serializing_if = "Option::is_none")]

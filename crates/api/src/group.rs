@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::metadata::Metadata;
 use crate::placement::Placement;
+use crate::upgrade::Conversion;
 
 /// A replication group: the members of one shard of a component.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -17,6 +18,9 @@ pub struct GroupStatus {
     pub component: String,
     /// Index of the shard, starting at 0.
     pub shard: u32,
+    /// Whether the members only forward client connections, and hold no data.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub proxy: bool,
     /// Internal, not covered by API compatibility. The only member that is allowed to bootstrap
     /// this group. It is recorded before the bootstrap starts.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -88,6 +92,16 @@ pub struct UpgradeRecord {
     /// Internal, not covered by API compatibility. Member that runs the final upgrade step.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub executor: Option<String>,
+    /// The conversion of the data, if the upgrade requires all members to stop.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub conversion: Option<Box<Conversion>>,
+}
+
+impl GroupStatus {
+    /// The conversion of the group's unfinished offline upgrade.
+    pub fn conversion(&self) -> Option<&Conversion> {
+        self.upgrade.as_ref()?.conversion.as_deref()
+    }
 }
 
 /// The member selected to bootstrap a group.

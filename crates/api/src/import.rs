@@ -14,7 +14,13 @@ pub struct ImportFrom {
     /// `verify-ca`, `require` or `disable`, and `ca.crt` replaces the public CAs. The host must be
     /// listed in the chart value `allow.importSources`.
     #[schemars(length(min = 1, max = 253))]
-    pub secret_name: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub secret_name: Option<String>,
+    /// Name of a Database of the same engine in this namespace, instead of `secretName`. The import
+    /// connects with that Database's binding, and needs no entry in `allow.importSources`.
+    #[schemars(length(min = 1, max = 32))]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub database_name: Option<String>,
     /// Live copies the data while the source accepts writes. Offline copies it during the cutover.
     /// Defaults to Live if the image supports it. A change before the cutover discards the copy.
     #[serde(default, skip_serializing_if = "Option::is_none")]

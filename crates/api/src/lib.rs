@@ -33,6 +33,7 @@ pub mod protection;
 pub mod reason;
 pub mod rollout;
 pub mod tls_route;
+pub mod upgrade;
 pub mod volume_snapshot;
 
 mod address;

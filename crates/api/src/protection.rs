@@ -180,6 +180,9 @@ pub struct ProtectionStatus {
     /// Time of the last successful restore verification.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_verification_time: Option<Time>,
+    /// Completion time of the newest backup that has passed a restore verification.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_verified_backup_time: Option<Time>,
     /// Start of the continuous point-in-time recovery window. Without log archiving, the completion
     /// time of the oldest backup.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -259,6 +262,9 @@ pub struct InPlace {
     pub cluster_uid: String,
     /// UID of the database cluster that the restore replaces.
     pub replaces: String,
+    /// Whether the data comes from a blue/green upgrade instead of a backup.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub upgrade: bool,
     /// Description of the restored data.
     pub summary: String,
     /// Time at which the switch to the restored members started.

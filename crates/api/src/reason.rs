@@ -277,6 +277,10 @@ pub enum Reason {
     UpgradeUnsupported,
     /// A step of the upgrade failed. The operator retries.
     UpgradeStepFailed,
+    /// A major upgrade cannot start until a problem is fixed. The old version serves clients.
+    UpgradeBlocked,
+    /// An attempt at a major upgrade failed, and the old version serves clients again.
+    UpgradeRolledBack,
     /// The upgrade can no longer be rolled back.
     PointOfNoReturnPassed,
     /// The upgrade finished.

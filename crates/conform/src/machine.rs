@@ -15,6 +15,7 @@ use anyhow::{Context as _, Result};
 use backlot_testkit::api_server::ApiServer;
 use backlot_testkit::simulated::{Started, Workload};
 use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::ResourceExt as _;
 use serde_json::Value;
 
@@ -350,6 +351,35 @@ impl Machine {
             previous.unwrap_or(&self.image),
         )?);
         Ok(arguments)
+    }
+
+    /// Resolves the name of each Service to one of its ready endpoints, in place of kube-proxy.
+    pub fn route_services(&mut self, namespace: &str) {
+        let route = |slice: EndpointSlice| {
+            let service = slice
+                .metadata
+                .labels?
+                .remove("kubernetes.io/service-name")?;
+            let mut endpoints = slice.endpoints.into_iter();
+            let mut ready =
+                endpoints.find(|it| it.conditions.iter().all(|it| it.ready != Some(false)))?;
+            Some((
+                format!("{service}.{namespace}.svc.{}", crate::DOMAIN),
+                ready.addresses.pop()?,
+            ))
+        };
+        let services = self
+            .server
+            .list(namespace)
+            .into_iter()
+            .filter_map(route)
+            .collect();
+        if self.network.services != services {
+            self.network.services = services;
+            if let Err(error) = self.write_hosts() {
+                self.broken.get_or_insert(format!("{error:#}"));
+            }
+        }
     }
 
     fn write_hosts(&self) -> Result<()> {

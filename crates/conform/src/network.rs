@@ -1,5 +1,6 @@
 //! The isolated network of a conformance run: IP address allocation and pod name resolution.
 
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::fs;
 use std::io::Write as _;
@@ -19,6 +20,8 @@ const SUBNETS: std::ops::RangeInclusive<u8> = 180..=239;
 pub struct Network {
     /// File with the names of all pods, for `/etc/hosts` of every container.
     pub hosts_file: PathBuf,
+    /// The address of one ready endpoint, by the DNS name of its Service.
+    pub services: BTreeMap<String, String>,
     subnet: u8,
     addresses: u32,
 }
@@ -44,6 +47,7 @@ impl Network {
                 Ok(_) => {
                     return Ok(Self {
                         hosts_file,
+                        services: BTreeMap::new(),
                         subnet,
                         addresses: 0,
                     });
@@ -62,7 +66,7 @@ impl Network {
         format!("10.{}.{}.{}", self.subnet, number / 250, number % 250 + 1)
     }
 
-    /// Rewrites the hosts file to resolve exactly these pods.
+    /// Rewrites the hosts file to resolve exactly these pods and [`Self::services`].
     ///
     /// # Errors
     ///
@@ -72,6 +76,9 @@ impl Network {
         for (pod, address) in pods {
             let in_dns = dns_name(pod).unwrap_or_default();
             writeln!(text, "{address} {in_dns} {}", pod.name_any())?;
+        }
+        for (name, address) in &self.services {
+            writeln!(text, "{address} {name}")?;
         }
         // Write in place, because the bind mounts refer to the inode.
         let mut file = fs::File::options().write(true).open(&self.hosts_file)?;

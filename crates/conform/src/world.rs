@@ -156,6 +156,7 @@ fn step_until(cluster: &Mutex<Cluster<Machine>>, server: &ApiServer, stop: &Atom
             (seen, last_step) = (revision, now);
             let stepped = cluster.step();
             record_failure(&mut cluster, stepped.map(drop));
+            cluster.workload().route_services(NAMESPACE);
         }
         drop(cluster);
         std::thread::sleep(STEP_INTERVAL);

@@ -9,7 +9,7 @@ use backlot_api::database_class::{
     ClassVersion, DatabaseClassStatus, InspectedVersion, PullSecretRef,
 };
 use backlot_api::{Database, DatabaseClass, DatabaseImage, DatabaseImageSpec, labels};
-use backlot_standard::changes::{PointOfNoReturn, Resource};
+use backlot_standard::changes::{PointOfNoReturn, Resource, Strategy};
 use backlot_standard::link::Topology;
 use backlot_standard::manifest::{Elections, Manifest};
 use backlot_standard::pass_through::SettingsPolicy;
@@ -156,10 +156,13 @@ fn first_problem(manifest: &Manifest, verbs: &[String]) -> Option<String> {
     }
     let mut ranges = manifest.upgrade.ranges.iter();
     let has_step = ranges.any(|it| it.point_of_no_return == PointOfNoReturn::UpgradeStep);
+    let converts = (manifest.upgrade.ranges.iter()).any(|it| it.strategy == Strategy::Offline);
     let topology = manifest.link().map(|it| it.0);
     let mirrors = topology == Some(Topology::Mirror);
     let declared = [
         (Verb::UpgradeStep, has_step),
+        (Verb::UpgradePlan, converts),
+        (Verb::UpgradeData, converts),
         (Verb::Maintain, !manifest.maintenance.is_empty()),
         (
             Verb::Reconfigure,

@@ -93,8 +93,9 @@ pub async fn plan(
     let status = database.status.as_ref();
     let is_as_accepted =
         status.is_some_and(|it| it.accepted_spec.as_deref() == Some(&database.spec));
-    let is_upgrading =
-        status.is_some_and(|it| it.groups.iter().any(|group| group.upgrade.is_some()));
+    let is_upgrading = status.is_some_and(|it| {
+        it.blue_green.is_some() || it.groups.iter().any(|group| group.upgrade.is_some())
+    });
     let pending = status
         .and_then(|it| it.pending_plan.clone())
         .filter(|_| is_as_accepted && is_upgrading);
@@ -109,6 +110,9 @@ pub async fn plan(
         pending.filter(|it| report.preview.changes.is_empty() && it.point_of_no_return.is_some())
     {
         let preview = &mut report.preview;
+        let blockers = pending.blockers.iter().map(|it| format!("BLOCKED: {it}"));
+        report.notes.extend(blockers);
+        preview.warnings.extend(pending.warnings);
         (
             preview.changes,
             preview.point_of_no_return,

@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The supported rolling upgrades from other release lines to this image (SPEC.md §5.5). Patch
+/// The supported upgrades from other release lines to this image (SPEC.md §5.5). Patch
 /// upgrades need no declaration.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
@@ -22,11 +22,37 @@ pub struct Upgrade {
 pub struct UpgradeRange {
     /// The source release line: a version without its last number, such as `"4.0"` for 4.0.2.
     pub from: String,
+    /// How the data gets the new version's format.
+    #[serde(default)]
+    pub strategy: Strategy,
     /// The point after which the upgrade cannot be rolled back.
     pub point_of_no_return: PointOfNoReturn,
     /// Explains the irreversible step to the user who approves the upgrade.
     #[serde(default)]
     pub why: String,
+}
+
+/// How an upgrade changes the format of the data.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub enum Strategy {
+    /// Members of both versions work together.
+    #[default]
+    Rolling,
+    /// The image runs the old version until `upgrade-data` converts the stopped leader's data.
+    Offline,
+}
+
+/// The result of checking whether the data can be converted: the output of `upgrade-plan`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct UpgradePlanOutput {
+    /// What prevents the conversion, each with its remedy.
+    pub blockers: Vec<String>,
+    /// What the conversion changes or omits.
+    pub warnings: Vec<String>,
+    /// Estimated time for which the database accepts no writes.
+    pub downtime_seconds: u32,
 }
 
 /// The point in an upgrade after which the older version can no longer use the data.

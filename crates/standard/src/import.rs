@@ -1,5 +1,7 @@
 //! Importing the data of a server that Backlot does not manage (SPEC.md §5.14, ADR 63).
 
+use std::collections::BTreeMap;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -17,6 +19,16 @@ pub struct ImportSupport {
     /// The unit of the replication lag of a live import, such as `bytes`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lag_unit: Option<String>,
+    /// Further keys of the source's Secret that the verb receives. They must not be confidential.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub options: Vec<String>,
+    /// The settings that a Database with this image needs as the source of a live import.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub source_config: BTreeMap<String, String>,
+    /// The live setting that disconnects all clients except those at its comma-separated IP
+    /// addresses. Blue/green upgrades require it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fence_setting: Option<String>,
 }
 
 /// When the data is copied.
@@ -61,6 +73,9 @@ pub struct Connection {
     pub database: String,
     /// `disable`, `require`, `verify-ca` or `verify-full`.
     pub ssl_mode: String,
+    /// The values of [`ImportSupport::options`] that are set.
+    #[serde(default)]
+    pub options: BTreeMap<String, String>,
 }
 
 /// The import step that the operator requests. The fields are the parameters of the verb.
@@ -77,6 +92,12 @@ pub struct ImportView {
     pub live: bool,
     /// Identifies the cutover that the step belongs to. Empty outside a cutover.
     pub cutover: String,
+    /// The names, `*suffix` patterns and CIDR blocks of the other servers that may be contacted.
+    #[serde(default)]
+    pub allowed_hosts: Vec<String>,
+    /// Whether the source is discarded after the cutover, so that nothing may be omitted.
+    #[serde(default)]
+    pub replaces_source: bool,
     /// The server to import from.
     #[serde(flatten)]
     pub source: Connection,

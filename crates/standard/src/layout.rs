@@ -68,6 +68,8 @@ pub mod env {
     /// `true` if the member's volume was created from a snapshot, so that it is expected to contain
     /// a copy of another cluster's data.
     pub const FROM_SNAPSHOT: &str = "BACKLOT_FROM_SNAPSHOT";
+    /// `true` if the member belongs to a proxy component.
+    pub const PROXY: &str = "BACKLOT_PROXY";
 }
 
 /// DNS names in certificates. Peers are identified by these names, never by IP address.

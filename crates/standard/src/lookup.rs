@@ -10,6 +10,16 @@ use crate::manifest::{Component, IdRange, Manifest, Port};
 use crate::pass_through::Schema;
 use crate::verb::{Verb, VerbRule};
 
+impl Component {
+    /// Whether this is a proxy and `key` is one of its settings, which are named `COMPONENT.*`.
+    pub fn is_proxy_setting(&self, key: &str) -> bool {
+        self.proxy.is_some()
+            && key
+                .split_once('.')
+                .is_some_and(|(prefix, _)| prefix == self.name)
+    }
+}
+
 impl Manifest {
     /// Returns the replication link topology and mechanism that the image supports, if any.
     pub fn link(&self) -> Option<(Topology, &Mechanism)> {

@@ -139,6 +139,17 @@ pub struct Component {
     pub ids: Option<IdRange>,
     /// Whether members are stateless. They then have no volumes and skip `prepare` and `join`.
     pub stateless: bool,
+    /// Set if the members only forward client connections, as a connection pooler does.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub proxy: Option<Proxy>,
+}
+
+/// How clients reach a component that forwards their connections (SPEC.md §5.15).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Proxy {
+    /// Binding keys that are repeated as `COMPONENT-KEY`, with the component's Service as the host.
+    pub binding_keys: Vec<String>,
 }
 
 impl Default for Component {
@@ -152,6 +163,7 @@ impl Default for Component {
             joins: None,
             ids: None,
             stateless: false,
+            proxy: None,
         }
     }
 }

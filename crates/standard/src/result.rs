@@ -333,6 +333,10 @@ pub struct HealthOutput {
     /// now. Since 0.13.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub pending_restart: Vec<String>,
+    /// The version of the running engine, which is older than the image's before an offline
+    /// upgrade. Since 0.13.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub data_version: Option<String>,
 }
 
 /// Health of the engine's process.

@@ -75,7 +75,8 @@ verbs! {
     LinkStatus = "link-status": "Called periodically: report the state and position of \
          replication with the linked database.",
     Import = "import": "Run one step of an import from another server.",
-    UpgradePlan = "upgrade-plan": "Compute the ordered steps of an upgrade, without side effects.",
+    UpgradePlan = "upgrade-plan": "Report the blockers and the downtime of an offline upgrade.",
+    UpgradeData = "upgrade-data": "Convert the stopped leader's data to this image's version.",
     UpgradeStep = "upgrade-step": "After all members are upgraded: switch the cluster to the new \
          version's formats.",
 }
@@ -165,6 +166,12 @@ impl Verb {
         Self::ALL.iter().copied().find(|verb| verb.name() == name)
     }
 
+    /// Whether the verb is called on the members of a proxy component (SPEC.md §5.15).
+    pub fn runs_on_proxy(self) -> bool {
+        use Verb::{Health, PreStop, Reconfigure, Render, RotateSecret};
+        matches!(self, Render | Health | Reconfigure | PreStop | RotateSecret)
+    }
+
     /// Returns the execution rule that applies unless the manifest overrides it (SPEC.md §5).
     #[expect(
         clippy::match_same_arms,
@@ -214,7 +221,8 @@ impl Verb {
             Verb::Maintain => rule(Data, Running, Self_, 600, true),
             Verb::Backup | Verb::Verify => rule(Data, Running, Self_, 86_400, false),
             Verb::RotateLog => rule(Lifecycle, Running, Leader, 20, false),
-            Verb::UpgradePlan => rule(Observe, Any, RunsOn::Any, 10, false),
+            Verb::UpgradePlan => rule(Data, Running, Leader, 3600, false),
+            Verb::UpgradeData => rule(Data, Stopped, Leader, 86_400, true),
             Verb::UpgradeStep => rule(Lifecycle, Running, RunsOn::Any, 120, true),
         }
     }

@@ -28,7 +28,7 @@ const OPEN: &str = "<!-- generated: verbs (UPDATE_GENERATED=1 cargo test -p back
 const CLOSE: &str = "<!-- end generated -->";
 
 /// Verbs that the specification defines but that are not called yet.
-const RESERVED: &[Verb] = &[Verb::Salvage, Verb::Recover, Verb::UpgradePlan];
+const RESERVED: &[Verb] = &[Verb::Salvage, Verb::Recover];
 
 fn standard_dir() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../standard")

@@ -149,7 +149,7 @@ spec:
                     - Manual
                     type: string
                   backupMaxAge:
-                    description: Blocks an irreversible change until there is a backup no older than this duration, for example "1h". By default no backup is required.
+                    description: Blocks an irreversible change until there is a backup no older than this duration, for example "1h". By default, only an offline upgrade requires a backup, from the last 24 hours.
                     maxLength: 32
                     minLength: 2
                     pattern: ^([0-9]+w)?([0-9]+d)?([0-9]+h)?([0-9]+m)?([0-9]+s)?$
@@ -179,6 +179,15 @@ spec:
                     - duration
                     - schedule
                     type: object
+                  upgradeStrategy:
+                    description: How a change of `spec.version` to another major version is applied. `InPlace`, the default, keeps the volumes. `BlueGreen` imports the data into new members first. It needs twice the resources, and its downtime does not grow with the data.
+                    enum:
+                    - InPlace
+                    - BlueGreen
+                    type: string
+                  upgradeWithoutBackup:
+                    description: Lets an offline upgrade convert the data without a verified backup. There is then no way back to the old version. Defaults to false.
+                    type: boolean
                 type: object
               className:
                 description: Name of the DatabaseClass, which selects the engine. Immutable. List the classes with `kubectl get databaseclasses`.
@@ -420,6 +429,12 @@ spec:
                     maximum: 2147483647.0
                     minimum: 0.0
                     type: integer
+                  databaseName:
+                    description: Name of a Database of the same engine in this namespace, instead of `secretName`. The import connects with that Database's binding, and needs no entry in `allow.importSources`.
+                    maxLength: 32
+                    minLength: 1
+                    nullable: true
+                    type: string
                   mode:
                     description: Live copies the data while the source accepts writes. Offline copies it during the cutover. Defaults to Live if the image supports it. A change before the cutover discards the copy.
                     enum:
@@ -433,10 +448,12 @@ spec:
                     description: Name of a Secret with the label `backlot.dev/readable=true` and the source's `host`, `port`, `username`, `password` and `database`. The key `sslmode` is `verify-full` (the default), `verify-ca`, `require` or `disable`, and `ca.crt` replaces the public CAs. The host must be listed in the chart value `allow.importSources`.
                     maxLength: 253
                     minLength: 1
+                    nullable: true
                     type: string
-                required:
-                - secretName
                 type: object
+                x-kubernetes-validations:
+                - message: 'spec.importFrom: set either secretName or databaseName'
+                  rule: has(self.secretName) != has(self.databaseName)
               inheritedMetadata:
                 description: Labels and annotations for the pods, volume claims, Services and other objects of this Database. Existing objects are updated without a restart. Annotation keys must be listed in the chart value `allow.metadataKeys`.
                 properties:
@@ -899,6 +916,9 @@ spec:
                         default: ''
                         description: Description of the restored data.
                         type: string
+                      upgrade:
+                        description: Whether the data comes from a blue/green upgrade instead of a backup.
+                        type: boolean
                     type: object
                   inherited:
                     description: Settings inherited from a BackupStore's `spec.defaultPolicy` if `spec.backup` is unset.
@@ -1029,6 +1049,11 @@ spec:
                     format: date-time
                     nullable: true
                     type: string
+                  lastVerifiedBackupTime:
+                    description: Completion time of the newest backup that has passed a restore verification.
+                    format: date-time
+                    nullable: true
+                    type: string
                   lastVolumeSnapshotTime:
                     description: Time at which the latest volume snapshot was taken.
                     format: date-time
@@ -1120,6 +1145,49 @@ spec:
                     type: string
                 required:
                 - name
+                type: object
+              blueGreen:
+                description: Progress of a blue/green upgrade.
+                nullable: true
+                properties:
+                  allowedClients:
+                    description: Internal, not covered by API compatibility. The addresses of the new members, while only they can connect.
+                    nullable: true
+                    type: string
+                  attempt:
+                    description: Number of cutovers that failed. Each cutover needs its own approval.
+                    format: int32
+                    maximum: 2147483647.0
+                    minimum: 0.0
+                    type: integer
+                  failure:
+                    description: Why the latest cutover failed.
+                    nullable: true
+                    type: string
+                  fenceTime:
+                    description: Time since which clients are disconnected.
+                    format: date-time
+                    nullable: true
+                    type: string
+                  id:
+                    description: Identifies the copy of the data in the staging Database.
+                    type: string
+                  phase:
+                    description: The phase of the upgrade.
+                    enum:
+                    - Copying
+                    - Comparing
+                    - Fencing
+                    - Finalizing
+                    type: string
+                  specDigest:
+                    description: Internal, not covered by API compatibility. Digest of the spec that the copy was made for.
+                    type: string
+                required:
+                - attempt
+                - id
+                - phase
+                - specDigest
                 type: object
               classVersion:
                 description: Name of the DatabaseClass version selected at creation or by the last upgrade.
@@ -1347,6 +1415,9 @@ spec:
                       minimum: 0.0
                       nullable: true
                       type: integer
+                    proxy:
+                      description: Whether the members only forward client connections, and hold no data.
+                      type: boolean
                     rebalancedFor:
                       description: Internal, not covered by API compatibility. Names of the members across which data was last rebalanced.
                       nullable: true
@@ -1510,6 +1581,71 @@ spec:
                       description: Upgrade to another release line that is in progress. It is recorded on the group that bootstrapped the database.
                       nullable: true
                       properties:
+                        conversion:
+                          description: The conversion of the data, if the upgrade requires all members to stop.
+                          nullable: true
+                          properties:
+                            attempt:
+                              description: Number of earlier attempts that failed. Each attempt needs its own approval.
+                              format: int32
+                              maximum: 2147483647.0
+                              minimum: 0.0
+                              type: integer
+                            check:
+                              description: Result of the latest check.
+                              nullable: true
+                              properties:
+                                blockers:
+                                  default: []
+                                  description: What prevents the conversion, each with its remedy.
+                                  items:
+                                    type: string
+                                  type: array
+                                downtimeSeconds:
+                                  default: 0
+                                  description: Estimated time for which the database accepts no writes.
+                                  format: int32
+                                  maximum: 2147483647.0
+                                  minimum: 0.0
+                                  type: integer
+                                warnings:
+                                  default: []
+                                  description: What the conversion changes or omits.
+                                  items:
+                                    type: string
+                                  type: array
+                              type: object
+                            failure:
+                              description: Why the latest attempt failed.
+                              nullable: true
+                              type: string
+                            member:
+                              description: The member whose data is converted.
+                              type: string
+                            phase:
+                              description: The phase of the conversion.
+                              enum:
+                              - Planning
+                              - Checking
+                              - Stopping
+                              - Converting
+                              - Starting
+                              - Rebuilding
+                              type: string
+                            startTime:
+                              description: Time at which the phase began, or the latest check ended.
+                              format: date-time
+                              type: string
+                            unreachableSince:
+                              description: Time since which that member's agent has not responded during the downtime.
+                              format: date-time
+                              nullable: true
+                              type: string
+                          required:
+                          - attempt
+                          - phase
+                          - startTime
+                          type: object
                         executor:
                           description: Internal, not covered by API compatibility. Member that runs the final upgrade step.
                           nullable: true
@@ -1766,6 +1902,11 @@ spec:
                 description: Change plan that is waiting for approval or for a backup.
                 nullable: true
                 properties:
+                  blockers:
+                    description: What must be fixed before the plan can run, even if it is approved.
+                    items:
+                      type: string
+                    type: array
                   changes:
                     description: Human-readable list of the planned changes.
                     items:
@@ -1778,6 +1919,11 @@ spec:
                     description: When and why the plan becomes irreversible. Not set if it can be rolled back.
                     nullable: true
                     type: string
+                  warnings:
+                    description: Effects to consider before the approval, such as the expected downtime.
+                    items:
+                      type: string
+                    type: array
                 required:
                 - changes
                 - hash

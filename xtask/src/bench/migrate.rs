@@ -5,7 +5,9 @@ use std::time::Instant;
 
 use anyhow::{Context as _, Result, ensure};
 use backlot_e2e::cluster::Fixture;
-use backlot_e2e::import::{Source, has_source, import, wait_for_members};
+use backlot_e2e::import::ImportMode;
+use backlot_e2e::import::{Source, has_baseline, import, wait_for_members};
+use backlot_e2e::pooling::{Pooled, has_pooler};
 use clap::Args;
 
 use crate::install::{self, kubectl, local_cluster};
@@ -19,7 +21,7 @@ pub struct Arguments {
     /// Size of the source, in MiB. Requires ten times as much disk space.
     #[arg(long, default_value_t = 2048)]
     mebibytes: u32,
-    /// Skip the second import, in which the leader is killed in each phase.
+    /// Skip the switchovers behind a pooler, and the import in which the leader is killed in each phase.
     #[arg(long)]
     timing_only: bool,
 }
@@ -48,7 +50,7 @@ pub fn run(arguments: &Arguments) -> Result<()> {
         .types
         .profiles()?
         .into_iter()
-        .filter(has_source)
+        .filter(has_baseline)
     {
         fixture.clean_up()?;
         fixture.kubectl.make_namespace()?;
@@ -58,9 +60,14 @@ pub fn run(arguments: &Arguments) -> Result<()> {
             profile.class, arguments.mebibytes, profile.members
         );
         measure(&source, profile.members)?;
+        if has_pooler(&profile) && !arguments.timing_only {
+            let pooled = Pooled::create(&fixture, &profile, "pooled", &serde_json::json!({}))?;
+            pooled.switch_over_repeatedly()?;
+            pooled.0.delete()?;
+        }
         if !arguments.timing_only {
             source.run("start")?;
-            let target = source.create_target("killed", profile.members, Some("Live"))?;
+            let target = source.create_target("killed", profile.members, Some(ImportMode::Live))?;
             source
                 .import_with_kills(&target)
                 .with_context(|| target.diagnostics())?;
@@ -85,7 +92,7 @@ fn measure(source: &Source, members: u32) -> Result<()> {
     plain.delete()?;
     println!("| Step | Seconds |\n|---|---|\n| Dump and restore | {baseline:.1} |");
 
-    let target = source.create_target("imported", members, Some("Live"))?;
+    let target = source.create_target("imported", members, Some(ImportMode::Live))?;
     wait_for_members(&target)?;
     import(&target, "check")?;
     let copy = seconds(|| import(&target, "start"))?;

@@ -110,6 +110,13 @@ pub fn conform(store: &Store, names: &[String], arguments: &[String]) -> Result<
         if extra.is_file() {
             packages::ensure(&[("jq", "jq")])?;
             command.arg("--extra").arg(extra);
+            let imports = fs::read_to_string(source.folder.join("test/imports"));
+            if imports.is_ok_and(|it| it.contains("$SOURCE_IMAGE")) {
+                let server = format!("{}-source", name.split('@').next().unwrap_or(name));
+                let server = build_source(store, &source::find(store, &server)?)?;
+                engine.give(&server)?;
+                command.env("SOURCE_IMAGE", server.by_content());
+            }
         }
         if let Some(previous) = upgrade_source(&source, name, arguments)? {
             let previous = build_source(store, &source::find(store, &previous)?.for_tests())?;

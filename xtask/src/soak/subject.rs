@@ -62,6 +62,7 @@ impl Subject {
         let mut manifest = database.manifest(profile.members);
         let spec = &mut manifest["spec"];
         if is_upgraded {
+            spec["changes"] = json!({"upgradeWithoutBackup": true});
             spec["className"] = json!(fixture.class_with_two_versions(&profile)?);
             spec["version"] = json!("old");
         }

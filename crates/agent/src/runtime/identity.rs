@@ -26,7 +26,7 @@ pub fn state_directory(paths: &Paths, manifest: &Manifest) -> (PathBuf, bool) {
     let may_be_stateless = manifest
         .components
         .iter()
-        .any(|component| component.stateless);
+        .any(|component| component.stateless && component.proxy.is_none());
     match first {
         Some(path) if !may_be_stateless || is_writable(&path) => {
             (path.join(layout::STATE_DIR), true)

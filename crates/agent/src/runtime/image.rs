@@ -7,7 +7,8 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
 
 use backlot_standard::ManifestError;
-use backlot_standard::manifest::Manifest;
+use backlot_standard::layout;
+use backlot_standard::manifest::{Elections, Manifest};
 use backlot_standard::verb::Verb;
 use nix::libc::{ELOOP, O_NOFOLLOW, O_NONBLOCK};
 
@@ -23,12 +24,26 @@ pub struct Image {
     pub manifest: Manifest,
     /// Verbs for which the image has an executable.
     pub verbs: BTreeSet<Verb>,
+    /// Whether this member belongs to a proxy component.
+    pub is_proxy: bool,
 }
 
 impl Image {
     /// Whether the image supports this verb.
     pub fn has(&self, verb: Verb) -> bool {
         self.verbs.contains(&verb)
+    }
+
+    /// Removes the verbs and features that concern data (SPEC §5.15).
+    fn restrict_to_proxy(&mut self) {
+        self.verbs.retain(|verb| verb.runs_on_proxy());
+        let manifest = &mut self.manifest;
+        manifest.elections = Elections::None;
+        manifest.volumes.clear();
+        manifest.accounts = None;
+        manifest.backup = None;
+        manifest.import = None;
+        manifest.links = None;
     }
 }
 
@@ -116,10 +131,15 @@ pub fn load(paths: &Paths) -> Result<Image, ImageError> {
     let manifest = read_manifest(paths)?;
     let errors = manifest.check();
     if errors.is_empty() {
-        Ok(Image {
+        let mut image = Image {
             manifest,
             verbs: read_verbs(paths),
-        })
+            is_proxy: std::env::var(layout::env::PROXY).is_ok_and(|it| it == "true"),
+        };
+        if image.is_proxy {
+            image.restrict_to_proxy();
+        }
+        Ok(image)
     } else {
         Err(ImageError {
             path: paths.manifest(),

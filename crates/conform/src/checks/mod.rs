@@ -11,6 +11,7 @@ mod binding;
 mod cluster;
 mod extra;
 mod image;
+mod import;
 mod links;
 mod majority;
 mod member;
@@ -116,6 +117,7 @@ pub const ALL: &[Check] = &[
     check(3, Three, "backup-under-load-is-restored", backup::skip_reason_for_three, backup::under_load),
     check(3, One, "broken-streams-restore-nothing", backup::skip_reason, backup::broken_streams),
     check(4, One, "upgrade-keeps-the-data", upgrade::skip_reason, upgrade::keeps_the_data),
+    check(4, One, "import-copies-the-data", import::skip_reason, import::copies_the_data),
     check(5, Unlinked, "target-with-data-is-refused", links::no_mirror, |kit| with(kit, links::mirror::target_with_data)),
     check(5, Unlinked, "mirror-is-seeded-and-takes-no-writes", links::no_mirror, |kit| with(kit, links::mirror::seeded)),
     check(5, Unlinked, "writes-pass-both-ways", links::no_peer, |kit| with(kit, links::peer::joined)),

@@ -85,6 +85,9 @@ pub fn join_serve_and_leave(kit: &mut Kit) -> Result<()> {
         })?;
         kit.verify()?;
     }
+    for proxy in optional(&kit.claims).iter().filter(|it| it.proxy.is_some()) {
+        kit.verify_through(&members(kit, &proxy.name))?;
+    }
     let leaves: Vec<_> = counts
         .keys()
         .filter(|name| !is_joined(&kit.claims, name))

@@ -1,6 +1,7 @@
-//! Checks a rolling upgrade from another image of the same engine (SPEC.md §5.5).
+//! Checks a rolling or offline upgrade from another image of the same engine (SPEC.md §5.5).
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, bail, ensure};
+use backlot_api::database::GroupStatus;
 use backlot_api::labels::APPROVED;
 use kube::ResourceExt as _;
 use serde_json::json;
@@ -29,6 +30,7 @@ pub fn keeps_the_data(kit: &mut Kit) -> Result<()> {
     kit.delete()?;
     kit.create_with(&json!({
         "className": NAME, "version": PREVIOUS_VERSION, "members": members, "deletionPolicy": "Delete",
+        "changes": {"upgradeWithoutBackup": true},
     }))?;
     kit.wait_ready(members)?;
     kit.write(100)?;
@@ -69,7 +71,16 @@ fn advance(kit: &Kit) -> Result<bool> {
         "the operator refused the upgrade: {}",
         status.summary.unwrap_or_default()
     );
+    let mut conversions = status.groups.iter().filter_map(GroupStatus::conversion);
+    if let Some(why) = conversions.find_map(|it| it.failure.as_ref()) {
+        bail!("the conversion of the data failed: {why}");
+    }
     if let Some(plan) = &status.pending_plan {
+        ensure!(
+            plan.blockers.is_empty(),
+            "blocked: {}",
+            plan.blockers.join("; ")
+        );
         kit.edit(|database| {
             let annotations = database.annotations_mut();
             annotations.insert(APPROVED.to_owned(), plan.hash.clone());

@@ -11,6 +11,7 @@ use super::{Facts, secret_refs};
 use crate::model::reason::{Refusal, refuse};
 use crate::model::rotation::{Schedule, after};
 use crate::model::snapshot::Snapshot;
+use crate::planning::cluster;
 use crate::records::ledger::{Entry, Ledger, Password};
 use crate::records::origin;
 
@@ -235,6 +236,7 @@ fn confirmed(snapshot: &Snapshot, username: &str, entry: &mut Entry) -> Result<(
     let statuses = snapshot
         .agents
         .iter()
+        .filter(|(member, _)| !cluster::is_proxy(snapshot, member))
         .filter_map(|(member, it)| Some((member, it.known()?)));
     let rotates = entry.current.is_some() && entry.next.is_some() && !entry.drop;
     let (mut unconfirmed, mut is_written) = (None, false);

@@ -31,7 +31,9 @@ pub fn desired_archivers(
             |it: &&Shared<Database>| archive_settings(it).is_some_and(|it| it.store_name == name);
         let cluster = |database: &Shared<Database>| {
             let groups = database.status.iter().flat_map(|status| &status.groups);
-            let members = groups.flat_map(|group| &group.members);
+            let members = groups
+                .filter(|it| !it.proxy)
+                .flat_map(|group| &group.members);
             let active =
                 members.filter(|it| matches!(it.state, MemberState::Joined | MemberState::Leaving));
             mover::cluster(

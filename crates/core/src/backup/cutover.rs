@@ -1,5 +1,5 @@
-//! The final phase of an in-place restore. The Database takes over the restored data from the
-//! temporary [staging Database](crate::records::staging). The old pods stop; then the Secret, the
+//! The final phase of an in-place restore or a blue/green upgrade. The Database takes over the data
+//! of the [staging Database](crate::records::staging). The old pods stop; then the Secret, the
 //! volume claims and the status are transferred.
 //!
 //! Invariants:
@@ -132,7 +132,12 @@ pub(crate) fn plan(snapshot: &Snapshot, restore: &InPlace) -> Plan {
              the restored data. To return to the data from before the restore, follow docs/how-to/backup/restore-in-place.md",
         ),
     };
-    plan.activities.push(activity);
+    plan.activities
+        .push(if restore.upgrade && activity.reason == Reason::Restoring {
+            working(Reason::Upgrading, &restore.summary)
+        } else {
+            activity
+        });
     plan
 }
 
@@ -160,12 +165,14 @@ fn transfer_secret(
         return stuck(Reason::SecretMissing, message);
     }
     if let Some((desired, since)) = validate::routed(snapshot).zip(restore.start_time.as_ref())
+        // An upgrade loses no write, and its clients are already waiting.
+        && !restore.upgrade
         && final_archive::applies(&snapshot.database, &desired.manifest)
         && final_archive::is_pending(snapshot, since.0, plan)
     {
         return working(Reason::Restoring, final_archive::WAITING);
     }
-    let why = "the Database is being restored in place";
+    let why = "the members of the staging Database take over";
     if let Some(remaining) = deletion::stop_pods(snapshot, &restore.replaces, why, plan) {
         return unstoppable_pod(snapshot, &restore.replaces)
             .unwrap_or_else(|| working(Reason::Restoring, remaining));
@@ -198,6 +205,7 @@ pub(crate) fn status(
             backup.restored = staged.backup.and_then(|it| it.restored);
             backup.last_verification_time = None;
             backup.last_backup_time = None;
+            backup.last_verified_backup_time = None;
             backup.last_volume_snapshot_time = None;
             backup.earliest_restore_time = None;
             backup.latest_restore_time = None;
@@ -205,6 +213,10 @@ pub(crate) fn status(
             status.cluster_uid = Some(restore.cluster_uid.clone());
             status.groups = staged.groups;
             status.tls = staged.tls;
+            if status.blue_green.take().is_some() {
+                status.class_version = staged.class_version;
+                (status.version, status.image) = (staged.version, staged.image);
+            }
             status.restart_request_time = None;
             for group in &mut status.groups {
                 group.changes = group

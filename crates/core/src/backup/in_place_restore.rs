@@ -8,6 +8,7 @@
 
 use backlot_api::Reason;
 use backlot_api::database::{ChangePolicy, DeletionPolicy};
+use backlot_api::import::{ImportFrom, ImportMode};
 use backlot_api::labels::{self, CLUSTER_UID};
 use backlot_api::operation::Restore;
 use backlot_api::protection::{InPlace, ProtectionStatus};
@@ -25,7 +26,7 @@ use crate::model::operation_status;
 use crate::model::operation_status::OperationProgress::{self, Complete, Refused, Waits};
 use crate::model::quantity::format_bytes;
 use crate::model::reason::{Refusal, refuse};
-use crate::model::snapshot::{Counterpart, ImageFacts, entry};
+use crate::model::snapshot::{Counterpart, ImageFacts};
 use crate::planning::build::password_key;
 use crate::records::link_record::LinkRecord;
 use crate::records::{import_record, origin, staging};
@@ -100,7 +101,20 @@ pub(super) fn advance(facts: &Facts<'_>, subject: Option<Subject<'_>>, step: &mu
         step.requeue_after = Some(REQUEUE_BUSY);
     }
     if let Some(subject) = subject {
-        clean_up(subject, active, step);
+        let upgrade = staging::blue_green(subject.database()).filter(|_| active.is_none());
+        let needed = active.and_then(|it| it.metadata.uid.as_deref());
+        clean_up(subject, needed.or(upgrade.map(|it| &*it.id)), step);
+        if let Some(target) = validate::blue_green_target(subject.snapshot) {
+            step.requeue_after = Some(REQUEUE_BUSY);
+            if let Some(upgrade) = upgrade {
+                create(
+                    subject,
+                    &upgrade.id,
+                    upgrade_spec(subject, &target.class_version),
+                    step,
+                );
+            }
+        }
     }
     // Only one write of the status can succeed. A running backup continues meanwhile.
     let writes_status = step
@@ -191,8 +205,7 @@ fn write_status(subject: Subject<'_>, step: &mut Step, change: impl FnOnce(&mut 
 
 /// Deletes the temporary Database of an in-place restore once no operation needs it. Then removes
 /// its name from the target Database's status.
-fn clean_up(subject: Subject<'_>, active: Option<&DatabaseOperation>, step: &mut Step) {
-    let needed = active.and_then(|it| it.metadata.uid.as_deref());
+fn clean_up(subject: Subject<'_>, needed: Option<&str>, step: &mut Step) {
     if let Some(Counterpart { database, .. }) = staging::of(subject.snapshot) {
         step.requeue_after = Some(REQUEUE_BUSY);
         if staging::operation(database) != needed && database.metadata.deletion_timestamp.is_none()
@@ -202,7 +215,7 @@ fn clean_up(subject: Subject<'_>, active: Option<&DatabaseOperation>, step: &mut
                     Database::clone(database),
                 )));
         }
-    } else if active.is_none() && staging::is_announced(subject.database()) {
+    } else if needed.is_none() && staging::is_announced(subject.database()) {
         write_status(subject, step, |it| it.staging_database = None);
     }
 }
@@ -240,14 +253,11 @@ fn stage(
             None => Ok(Waits(Reason::Starting, refusal.message)),
         };
     }
-    if !staging::is_announced(subject.database()) {
-        write_status(subject, step, |it| it.staging_database = Some(name.clone()));
-    } else if existing.is_none() {
-        step.actions
-            .push(BackupAction::CreateTemporaryDatabase(Box::new(
-                staging_database(subject, operation, restore),
-            )));
-    }
+    let spec = DatabaseSpec {
+        restore_from: Some(restore.from.clone()),
+        ..staging_spec(subject, &subject.database().spec)
+    };
+    create(subject, &operation.uid().unwrap_or_default(), spec, step);
     Ok(Waits(
         Reason::Starting,
         format!(
@@ -316,6 +326,7 @@ fn track_staging(
             operation: staging::operation(database).unwrap_or_default().to_owned(),
             cluster_uid: database.uid().unwrap_or_default(),
             replaces: restore.cluster_uid.clone(),
+            upgrade: false,
             summary: outcome,
             start_time: Some(facts.now.into()),
         });
@@ -330,19 +341,13 @@ fn track_staging(
 /// passwords as the Database whose data it replaces.
 fn is_compatible(subject: Subject<'_>, staged: &Counterpart) -> bool {
     let desired = subject.desired;
-    let secrets = subject
-        .snapshot
-        .objects
-        .secret
-        .as_ref()
-        .zip(staged.secret.as_ref());
-    let mut keys = desired
+    let keys = desired
         .manifest
         .secrets
         .iter()
         .map(|it| password_key(&it.name));
     staged.database.spec.version.as_ref() == Some(&desired.class_version)
-        && secrets.is_some_and(|(old, new)| keys.all(|key| entry(old, &key) == entry(new, &key)))
+        && staging::has_same_passwords(subject.snapshot, staged, keys)
 }
 
 /// Whether a backup of the Database is in progress. It may be the last backup of the data that an
@@ -353,14 +358,9 @@ fn is_backing_up(facts: &Facts<'_>) -> bool {
     is_unfinished && job.is_some_and(|job| job.starts_with("backup-"))
 }
 
-/// Builds the temporary Database for an in-place restore. It has the target's spec, without backups
-/// or external access.
-fn staging_database(
-    subject: Subject<'_>,
-    operation: &DatabaseOperation,
-    restore: &Restore,
-) -> Database {
-    let (target, desired) = (subject.database(), subject.desired);
+/// Derives the spec of a staging Database from its target's, without backups or external access.
+fn staging_spec(subject: Subject<'_>, target: &DatabaseSpec) -> DatabaseSpec {
+    let desired = subject.desired;
     let mut spec = DatabaseSpec {
         version: Some(desired.class_version.clone()),
         exposure: None,
@@ -369,8 +369,9 @@ fn staging_database(
         deletion_policy: DeletionPolicy::Delete,
         backup: None,
         import_from: None,
-        restore_from: Some(restore.from.clone()),
-        ..target.spec.clone()
+        restore_from: None,
+        paused: false,
+        ..target.clone()
     };
     if desired.growth.is_some() {
         let data = spec.component_or_insert(desired.manifest.bound_component());
@@ -380,19 +381,47 @@ fn staging_database(
                 .into(),
         );
     }
-    let mut database = Database::new(&staging::name(target), spec);
+    spec
+}
+
+/// The spec of a blue/green upgrade's staging Database.
+fn upgrade_spec(subject: Subject<'_>, version: &str) -> DatabaseSpec {
+    let database = subject.database();
+    let accepted = (database.status.as_ref()).and_then(|it| it.accepted_spec.as_deref());
+    DatabaseSpec {
+        version: Some(version.to_owned()),
+        import_from: Some(Box::new(ImportFrom {
+            database_name: Some(database.name_any()),
+            mode: Some(ImportMode::Live),
+            ..ImportFrom::default()
+        })),
+        ..staging_spec(subject, accepted.unwrap_or(&database.spec))
+    }
+}
+
+/// Announces a staging Database in its target's status, and then creates it unless one exists.
+fn create(subject: Subject<'_>, operation: &str, spec: DatabaseSpec, step: &mut Step) {
+    let (target, desired) = (subject.database(), subject.desired);
+    let name = staging::name(target);
+    if !staging::is_announced(target) {
+        return write_status(subject, step, |it| it.staging_database = Some(name));
+    }
+    if staging::of(subject.snapshot).is_some() {
+        return;
+    }
+    let mut database = Database::new(&name, spec);
     database.metadata.namespace = Some(desired.namespace.clone());
     database
         .labels_mut()
         .insert(labels::VERIFIES.to_owned(), desired.name.clone());
-    database.annotations_mut().insert(
-        labels::RESTORE_OPERATION.to_owned(),
-        operation.uid().unwrap_or_default(),
-    );
+    database
+        .annotations_mut()
+        .insert(labels::RESTORE_OPERATION.to_owned(), operation.to_owned());
     database
         .owner_references_mut()
         .extend(target.owner_ref(&()));
-    database
+    step.actions
+        .push(BackupAction::CreateTemporaryDatabase(Box::new(database)));
 }
 
 fn check_preconditions(subject: Subject<'_>, restore: &Restore) -> Result<(), Refusal> {
@@ -419,6 +448,9 @@ fn check_preconditions(subject: Subject<'_>, restore: &Restore) -> Result<(), Re
     } else if LinkRecord::from_snapshot(snapshot).is_some_and(|it| !it.has_ended()) {
         "the Database is linked to another Database for replication; end the link first, or \
          restore into a new Database"
+    } else if subject.awaits_conversion() || staging::blue_green(&snapshot.database).is_some() {
+        "a major upgrade of the Database is pending; set spec.version back first, or restore into \
+         a new Database"
     } else if validation.held.is_some() {
         "the Database has a pending plan (an unapproved spec change), which the restored \
          members would apply; approve the plan or revert the edit"

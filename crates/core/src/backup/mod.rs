@@ -61,6 +61,7 @@ use backlot_api::{
     BackupStore, Database, DatabaseBackup, DatabaseOperation, DatabaseStatus, Shared,
     VolumeSnapshot,
 };
+use backlot_standard::changes::release_line;
 use backlot_standard::request::MemberState;
 use backlot_standard::status::MemberStatus;
 use jiff::Timestamp;
@@ -351,6 +352,16 @@ impl<'a> Subject<'a> {
         status
             .and_then(|it| it.version.clone())
             .unwrap_or_else(|| self.desired.manifest.version.clone())
+    }
+
+    /// Whether the spec requests an offline upgrade that can still be rolled back.
+    fn awaits_conversion(self) -> bool {
+        let groups = self.database().status.iter().flat_map(|it| &it.groups);
+        groups.filter_map(|it| it.upgrade.as_ref()).any(|it| {
+            it.conversion.is_some()
+                && !it.point_of_no_return_passed
+                && release_line(&it.to) == release_line(&self.desired.manifest.version)
+        })
     }
 
     fn is_closed(self) -> bool {

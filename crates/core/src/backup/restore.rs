@@ -42,7 +42,9 @@ pub(super) fn advance(
 ) -> bool {
     let database = subject.database();
     if let Some(switch) = origin::completed_switch(database) {
-        subject.set_condition(status, (RESTORED, true, Reason::Restored, &switch.summary));
+        if !switch.upgrade {
+            subject.set_condition(status, (RESTORED, true, Reason::Restored, &switch.summary));
+        }
         return false;
     }
     let condition = find(&status.conditions, RESTORED).cloned();

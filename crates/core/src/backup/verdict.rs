@@ -44,6 +44,11 @@ pub(super) fn update_status(
     let backup_status = status.backup.get_or_insert_default();
     backup_status.last_backup_time = completion_times().max();
     backup_status.last_volume_snapshot_time = volume_snapshots::last(snapshot_facts, subject);
+    backup_status.last_verified_backup_time = own
+        .iter()
+        .filter(|backup| super::is_true(conditions_of(backup), VERIFIED))
+        .filter_map(|backup| Some(backup_result(backup)?.completion_time.clone()))
+        .max();
     backup_status.earliest_restore_time = log_start(facts, subject).or(completion_times().min());
     backup_status.last_verification_time = verified
         .max()

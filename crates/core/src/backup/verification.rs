@@ -18,6 +18,7 @@ use super::{
     seconds_between, set_condition,
 };
 use crate::lifecycle::volumes;
+use crate::model::gates;
 use crate::model::quantity::format_bytes;
 
 /// Type of the DatabaseBackup condition that records the result of a verification (test restore).
@@ -40,6 +41,16 @@ pub(super) fn seconds(interval: VerificationInterval) -> i64 {
     }
 }
 
+/// Returns the minimum time between verifications, or `None` if none are wanted.
+fn interval_seconds(subject: Subject<'_>, settings: &BackupSettings) -> Option<i64> {
+    if subject.awaits_conversion()
+        && gates::lacks_verified_backup(subject.snapshot, &subject.desired.policy)
+    {
+        return Some(0);
+    }
+    settings.policy.verify.map(seconds)
+}
+
 /// Returns the result of the newest verification (test restore) whose backup still exists.
 pub(super) fn last<'a>(facts: &Facts<'a>, subject: Subject<'a>) -> Option<&'a Condition> {
     let own = subject.own_backups(facts);
@@ -51,7 +62,7 @@ pub(super) fn last<'a>(facts: &Facts<'a>, subject: Subject<'a>) -> Option<&'a Co
 pub(super) fn advance(facts: &Facts<'_>, subject: Subject<'_>, step: &mut Step) {
     let settings = subject
         .settings
-        .and_then(|it| Some((it, it.policy.verify?)));
+        .and_then(|it| Some((it, interval_seconds(subject, it)?)));
     let own = subject.own_backups(facts);
     let is_unverified = |backup: &DatabaseBackup| find(conditions_of(backup), VERIFIED).is_none();
     if let Some(verification_database) = facts.verification_database {
@@ -97,9 +108,7 @@ pub(super) fn advance(facts: &Facts<'_>, subject: Subject<'_>, step: &mut Step) 
         .map(|it| &it.last_transition_time)
         .max(status.and_then(|it| it.last_verification_time.as_ref()));
     let has_failed = last.is_some_and(|last| last.status == "False");
-    if !has_failed
-        && time.is_some_and(|time| seconds_between(time.0, facts.now) < seconds(interval))
-    {
+    if !has_failed && time.is_some_and(|time| seconds_between(time.0, facts.now) < interval) {
         return;
     }
     let has_log = subject.archives() && super::archive_settings(subject.database()).is_some();

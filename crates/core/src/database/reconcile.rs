@@ -8,7 +8,7 @@ use serde_json::json;
 
 use crate::backup::cutover;
 use crate::database::view;
-use crate::import;
+use crate::import::{self, blue_green};
 use crate::lifecycle::groups::groups;
 use crate::lifecycle::validate::{self, Validation};
 use crate::lifecycle::{adoption, change, deletion, objects, stopping, volumes};
@@ -137,6 +137,7 @@ pub fn plan_towards(snapshot: &Snapshot, desired: &Desired) -> Plan {
         plan.append(import::advance(snapshot, desired));
         plan.activities
             .extend(import::status::pending_cleanup(snapshot, Some(desired)));
+        blue_green::advance(snapshot, desired, &groups, &mut plan);
     }
     let stage = plan.tls.as_ref().map(|it| it.stage).unwrap_or_default();
     plan.view =
@@ -165,6 +166,7 @@ fn plan_paused_or_stopped(
         volumes::keep(snapshot, desired, &records, &mut plan);
         // External Services are still removed or updated while the Database is stopped.
         exposure::services(snapshot, desired, &records, &mut plan);
+        objects::delete_stray_pods(snapshot, desired, &records, &mut plan);
         stopping::stop(snapshot, desired, &mut plan)
     };
     plan.activities.push(activity);

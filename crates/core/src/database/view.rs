@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use backlot_api::database::GroupStatus;
+use backlot_standard::import::ImportView;
 use backlot_standard::request::{Member, MemberState, Plan, Resources};
 use backlot_standard::sealed::{ALTERNATE_KEY_PREFIX, Sealed};
 use backlot_standard::tls::{self, Stage};
@@ -19,7 +20,7 @@ use crate::records::import_record::ImportRecord;
 use crate::records::keyring::Keyring;
 use crate::records::ledger::Ledger;
 use crate::records::link_record::LinkRecord;
-use crate::records::origin;
+use crate::records::{origin, staging};
 use crate::security::{credentials, escrow};
 
 /// Builds the agents' configuration with `generation` 0; the caller assigns the generation. The
@@ -32,7 +33,9 @@ pub fn view(
 ) -> ClusterView {
     let secret = snapshot.objects.secret.as_deref();
     let keyring = Keyring::of(secret).filter(|_| desired.tls.is_some());
-    let ledger = Ledger::of(secret);
+    // Clients that wait during a blue/green cutover log in as soon as the new members start.
+    let target = staging::upgrade_target(snapshot);
+    let ledger = Ledger::of(target.map_or(secret, |it| it.secret.as_deref()));
     let members = members(snapshot, desired, groups);
     ClusterView {
         standard: backlot_standard::STANDARD.to_owned(),
@@ -50,7 +53,12 @@ pub fn view(
         link: LinkRecord::of(secret).map(|it| it.view),
         import: ImportRecord::of(snapshot)
             .and_then(|it| it.view(snapshot))
-            .map(Box::new),
+            .map(|it| {
+                Box::new(ImportView {
+                    replaces_source: target.is_some(),
+                    ..it
+                })
+            }),
         sealed: (desired.manifest.tls.is_some()
             || desired.manifest.link().is_some()
             || desired.manifest.import.is_some()
@@ -152,7 +160,7 @@ fn members(snapshot: &Snapshot, desired: &Desired, groups: &[GroupStatus]) -> Ve
 
 fn archives(snapshot: &Snapshot, desired: &Desired) -> bool {
     let backup = desired.manifest.backup.as_ref();
-    let owner = crate::records::staging::archiving_target(snapshot).unwrap_or(&snapshot.database);
+    let owner = staging::archiving_target(snapshot).unwrap_or(&snapshot.database);
     backup::archive_settings(owner).is_some() && backup.is_some_and(|it| it.spool.is_some())
 }
 

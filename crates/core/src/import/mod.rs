@@ -3,7 +3,9 @@
 //! Invariants: a phase is stored before a member acts on it. Clients get access only after a cutover
 //! has succeeded. The Database is not deleted while the source may have objects of the import.
 
+pub(crate) mod blue_green;
 mod phases;
+mod source_database;
 pub(crate) mod status;
 
 use backlot_api::import::{ImportFrom, ImportPhase};
@@ -26,6 +28,8 @@ use crate::records::import_record::{self, ImportRecord, stored_status};
 pub(crate) fn advance(snapshot: &Snapshot, desired: &Desired) -> Plan {
     Plan {
         writes: next_write(snapshot, desired).into_iter().collect(),
+        due: blue_green::cutover_request(snapshot)
+            .map(|_| snapshot.now + blue_green::POLL_INTERVAL),
         ..Plan::default()
     }
 }
@@ -41,11 +45,12 @@ fn next_write(snapshot: &Snapshot, desired: &Desired) -> Option<Write> {
         .filter(|it| it.phase != ImportPhase::Cancelled)
     {
         Some(mut record) => {
+            let request = blue_green::cutover_request(snapshot)
+                .or_else(|| stored_status(snapshot)?.requested_cutover.clone());
             let inputs = phases::Inputs {
                 wanted,
-                is_deleted,
                 report: report(snapshot, desired, &record),
-                request: stored_status(snapshot).and_then(|it| it.requested_cutover.as_ref()),
+                request: request.as_ref(),
                 have_members_joined: have_members_joined(snapshot),
                 skips_cleanup: skips_cleanup(snapshot, &record.id),
                 now: snapshot.now,
@@ -61,36 +66,82 @@ fn next_write(snapshot: &Snapshot, desired: &Desired) -> Option<Write> {
         .as_ref()
         .filter(|_| record.step().is_some())
     {
-        let source = Source::Secret(from.secret_name.clone());
-        let fingerprints = snapshot.objects.sources.as_ref()?.0.get(&source);
-        let allowed = &snapshot.operator.platform.allow.import_sources;
-        let digest = gates::hash(&json!([from.secret_name, fingerprints, allowed]));
-        if digest != record.secret_digest {
+        let input = Input::of(snapshot, desired, from)?;
+        if input.digest != record.secret_digest {
             // The preflight check has not seen this content.
             let unchanged = stored
                 .clone()
                 .filter(|it| it.phase == ImportPhase::Preflight);
             record = ImportRecord {
-                secret_digest: digest,
+                secret_digest: input.digest,
+                option_keys: desired.manifest.import.as_ref()?.options.clone(),
                 ..unchanged.unwrap_or(record)
             };
-            if fingerprints.is_some() {
-                return Some(Write::ImportSecret {
-                    target,
-                    source,
-                    record: Box::new(record),
-                });
+            match input.content {
+                Content::Secret(source) => {
+                    return Some(Write::ImportSecret {
+                        target,
+                        source,
+                        record: Box::new(record),
+                    });
+                }
+                Content::Database(access) => record.read_secret(&access.entries, &access.hosts),
+                Content::Unavailable(why) => {
+                    record
+                        .credentials
+                        .take_if(|_| record.phase == ImportPhase::Preflight);
+                    record.secret_error = Some(why);
+                }
             }
-            record
-                .credentials
-                .take_if(|_| record.phase == ImportPhase::Preflight);
-            record.secret_error = Some(SourceError::Missing(source).to_string());
         }
     }
     (stored.as_ref() != Some(&record)).then(|| Write::Patch {
         target,
         patch: record.patch(),
     })
+}
+
+/// The connection details that `spec.importFrom` refers to.
+struct Input {
+    /// Changes whenever the details have to be read again.
+    digest: String,
+    content: Content,
+}
+
+enum Content {
+    Secret(Source),
+    Database(source_database::Access),
+    Unavailable(String),
+}
+
+impl Input {
+    fn of(snapshot: &Snapshot, desired: &Desired, from: &ImportFrom) -> Option<Self> {
+        let (state, content) = if let Some(name) = &from.secret_name {
+            let source = Source::Secret(name.clone());
+            let fingerprints = snapshot.objects.sources.as_ref()?.0.get(&source);
+            let content = match fingerprints {
+                Some(_) => Content::Secret(source),
+                None => Content::Unavailable(SourceError::Missing(source).to_string()),
+            };
+            let allowed = &snapshot.operator.platform.allow.import_sources;
+            (json!([name, fingerprints, allowed]), content)
+        } else {
+            match source_database::access(snapshot, desired, from) {
+                Ok(access) => (
+                    json!([access.entries, access.hosts]),
+                    Content::Database(access),
+                ),
+                Err(why) => (
+                    json!(why.to_string()),
+                    Content::Unavailable(why.to_string()),
+                ),
+            }
+        };
+        Some(Self {
+            digest: gates::hash(&state),
+            content,
+        })
+    }
 }
 
 fn begin(snapshot: &Snapshot, from: &ImportFrom, previous: Option<&ImportRecord>) -> ImportRecord {
@@ -113,7 +164,8 @@ fn report<'a>(
     record: &ImportRecord,
 ) -> Option<&'a ImportReport> {
     let revision = record.view(snapshot)?.revision;
-    let members: Vec<_> = if build::has_leader(desired) {
+    let bound = desired.manifest.bound_component();
+    let members: Vec<_> = if build::has_leader(desired) && desired.root(bound) == bound {
         routes::leader(snapshot, desired).into_iter().collect()
     } else {
         snapshot
@@ -140,4 +192,5 @@ fn have_members_joined(snapshot: &Snapshot) -> bool {
 /// The annotation names one attempt, so that a forgotten one does not affect the next.
 fn skips_cleanup(snapshot: &Snapshot, id: &str) -> bool {
     annotation(&snapshot.database, SKIP_IMPORT_CLEANUP) == Some(id)
+        || source_database::is_deleted(snapshot)
 }

@@ -17,7 +17,6 @@ const MEMBER_TIMEOUT: SignedDuration = SignedDuration::from_mins(1);
 pub(super) struct Inputs<'a> {
     /// `None` if `spec.importFrom` was removed or the Database is being deleted.
     pub wanted: Option<&'a ImportFrom>,
-    pub is_deleted: bool,
     /// The report for the current phase.
     pub report: Option<&'a ImportReport>,
     pub request: Option<&'a CutoverRequest>,
@@ -51,7 +50,7 @@ pub(super) fn advance(record: &mut ImportRecord, inputs: &Inputs<'_>) {
         Opening => match inputs.report.map(|it| &it.outcome) {
             Some(StepOutcome::Done) => record.phase = CleaningUp,
             Some(StepOutcome::Refused(why)) => abort(record, why),
-            Some(StepOutcome::Failed(_)) if inputs.is_deleted => record.phase = Cancelling,
+            Some(StepOutcome::Failed(_)) if inputs.wanted.is_none() => record.phase = Cancelling,
             _ => {}
         },
         _ if !is_wanted && record.manual_cleanup.is_none() => record.end(),
@@ -99,7 +98,7 @@ fn pending<'a>(record: &ImportRecord, inputs: &Inputs<'a>) -> Option<&'a Cutover
 fn cut_over(record: &mut ImportRecord, inputs: &Inputs<'_>) {
     let Some(request) = pending(record, inputs) else {
         if record.phase != AwaitingCutover {
-            abort(record, "the Database's status was lost");
+            abort(record, "its request was withdrawn or lost");
         } else if inputs.output().is_some_and(|it| !it.copied) {
             record.phase = Copying;
         }

@@ -25,7 +25,7 @@ pub(crate) fn of(snapshot: &Snapshot, desired: Option<&Desired>) -> Option<Box<I
     let secret_error = record
         .secret_error
         .iter()
-        .map(|it| format!("spec.importFrom.secretName: {it}"));
+        .map(|it| format!("spec.importFrom: {it}"));
     match record.credentials {
         Some(_) => warnings.extend(secret_error),
         None => blockers.extend(secret_error),

@@ -16,6 +16,7 @@ use crate::lifecycle::volumes;
 use crate::model::pods;
 use crate::model::reason::{counted, working};
 use crate::model::snapshot::{Snapshot, belongs_to};
+use crate::network::proxies;
 use crate::planning::build::Kind;
 use crate::planning::plan::{Plan, Target, Write};
 
@@ -135,7 +136,9 @@ pub(crate) fn stop_pods(
     plan: &mut Plan,
 ) -> Option<String> {
     let pods = snapshot.objects.pods.iter();
-    let pods = pods.filter(|pod| belongs_to(*pod, cluster_uid));
+    let pods = pods.filter(|pod| {
+        belongs_to(*pod, cluster_uid) && proxies::drains_until(snapshot, pod).is_none()
+    });
     let overdue = pods
         .clone()
         .find_map(|pod| pods::stuck_terminating(pod, snapshot.now));

@@ -18,7 +18,10 @@ pub(crate) fn groups<'a>(
         .map(|component| {
             (
                 component,
-                adoption::stored_group(snapshot, desired, component, 0),
+                GroupStatus {
+                    proxy: component.declared.proxy.is_some(),
+                    ..adoption::stored_group(snapshot, desired, component, 0)
+                },
             )
         })
         .collect();

@@ -20,7 +20,7 @@ use crate::lifecycle::{unreplicated, volumes};
 use crate::model::reason::{Activity, stuck, working};
 use crate::model::snapshot::{Snapshot, UsableImage, annotation, belongs_to, entry, label, named};
 use crate::model::{names, pods};
-use crate::network::exposure;
+use crate::network::{exposure, proxies};
 use crate::planning::build::{self, Kind};
 use crate::planning::cluster::Group;
 use crate::planning::desired::{Desired, DesiredComponent};
@@ -130,11 +130,13 @@ pub(crate) fn files(snapshot: &Snapshot, desired: &Desired, next: &[GroupStatus]
 }
 
 /// Returns the credentials that an in-place restore copies from the target Database to the
-/// temporary staging Database. Account and link credentials are not copied.
+/// temporary staging Database. Account, link and import credentials are not copied.
 fn inherited_credentials(snapshot: &Snapshot) -> BTreeMap<String, Vec<u8>> {
     let all = staging::target_secret(snapshot).map(staging::credentials);
     let mut entries = all.unwrap_or_default();
-    entries.retain(|key, _| key != Ledger::ENTRY && key != LinkRecord::ENTRY);
+    entries.retain(|key, _| {
+        ![Ledger::ENTRY, LinkRecord::ENTRY, ImportRecord::ENTRY].contains(&&**key)
+    });
     entries
 }
 
@@ -565,7 +567,9 @@ pub(crate) fn delete_stray_pods(
         belongs_to(*pod, &desired.cluster_uid) || staging::is_superseded(snapshot, *pod)
     });
     for pod in ours.filter(|pod| pod.metadata.deletion_timestamp.is_none()) {
-        if !is_known(&pod.name_any()) {
+        if let Some(end) = proxies::drains_until(snapshot, pod) {
+            plan.requeue_at(end);
+        } else if !is_known(&pod.name_any()) {
             plan.writes.push(Write::Delete {
                 target: Target::of(Kind::Pod, pod),
                 why: "no member of this name is recorded in the Database's status",

@@ -12,7 +12,7 @@ use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 
 use crate::model::calendar::{self, DurationError, ScheduleError};
-use crate::model::reason::{Activity, Refusal, paused, refuse};
+use crate::model::reason::{Activity, Refusal, paused, refuse, stuck, working};
 use crate::model::snapshot::{Snapshot, annotation};
 
 /// Returns the first 12 hex digits of the SHA-256 of `content`, for example to identify a plan.
@@ -76,6 +76,48 @@ pub(crate) fn backup_blocker(
          backlot backup {name} -n {namespace}"
     );
     (!is_fresh).then(|| paused(Reason::WaitingForBackup, message))
+}
+
+/// Whether an offline upgrade has to wait for a recent backup that has passed a test restore.
+pub(crate) fn lacks_verified_backup(snapshot: &Snapshot, policy: &ChangePolicy) -> bool {
+    let status = snapshot.database.status.as_ref();
+    let last = status.and_then(|it| it.backup.as_ref()?.last_verified_backup_time.as_ref());
+    let max_age = duration(verified_backup_max_age(policy)).unwrap_or_default();
+    !policy.upgrade_without_backup
+        && last.is_none_or(|it| snapshot.now.duration_since(it.0) > max_age)
+}
+
+pub(crate) fn verified_backup_max_age(policy: &ChangePolicy) -> &str {
+    policy.backup_max_age.as_deref().unwrap_or("24h")
+}
+
+/// Returns what the downtime of a major upgrade is waiting for: the removal of blockers, an
+/// approval, a backup or the maintenance window. `failure` is the error of the previous attempt.
+pub(crate) fn downtime_blocker(
+    snapshot: &Snapshot,
+    policy: &ChangePolicy,
+    plan: &PendingPlan,
+    failure: Option<&String>,
+) -> Option<Activity> {
+    if !plan.blockers.is_empty() {
+        return Some(stuck(Reason::UpgradeBlocked, plan.blockers.join("; ")));
+    }
+    match (plan_blocker(snapshot, policy, plan), failure) {
+        (Some(wait), Some(why)) => {
+            let message = format!(
+                "the upgrade was rolled back: {why}. To retry, {}",
+                wait.message
+            );
+            Some(stuck(Reason::UpgradeRolledBack, message))
+        }
+        (Some(wait), None) => Some(wait),
+        (None, _) => closed_until(policy, snapshot.now).map(|opens| {
+            let message = format!(
+                "the upgrade is waiting for the maintenance window, which opens at {opens}"
+            );
+            working(Reason::WaitingForMaintenanceWindow, message)
+        }),
+    }
 }
 
 /// Returns when the maintenance window opens next; `None` if it is open or not configured.

@@ -77,6 +77,11 @@ pub fn read_only_service(database: &str) -> String {
     format!("{database}-ro")
 }
 
+/// Returns the name of the Service of a proxy component.
+pub fn proxy_service(database: &str, component: &str) -> String {
+    format!("{database}-{component}")
+}
+
 /// Returns the name of the Service that exposes one member to external clients. No Database can
 /// have this name.
 pub fn member_service(member: &str) -> String {
@@ -167,15 +172,19 @@ pub fn certificate_names(database: &str, namespace: &str, cluster_domain: &str) 
     let mut names = vec![dns("*", database, namespace, cluster_domain)];
     names.push(format!("*.{}.{namespace}.svc", members_service(database)));
     for name in [service(database), read_only_service(database)] {
-        let fqdn = service_dns(&name, namespace, cluster_domain);
-        names.extend([
-            fqdn,
-            format!("{name}.{namespace}.svc"),
-            format!("{name}.{namespace}"),
-            name,
-        ]);
+        names.extend(service_aliases(name, namespace, cluster_domain));
     }
     names
+}
+
+/// The DNS names under which pods can reach a Service.
+pub fn service_aliases(service: String, namespace: &str, cluster_domain: &str) -> [String; 4] {
+    [
+        service_dns(&service, namespace, cluster_domain),
+        format!("{service}.{namespace}.svc"),
+        format!("{service}.{namespace}"),
+        service,
+    ]
 }
 
 /// Name suffix of a DatabaseAccount's binding Secret.

@@ -102,12 +102,14 @@ pub(crate) fn is_unapplied(activity: &Activity) -> bool {
 }
 
 /// `Degraded` reasons that, if they persist, mean that a spec change requires manual intervention.
-pub const NEEDS_INTERVENTION: [Reason; 7] = [
+pub const NEEDS_INTERVENTION: [Reason; 9] = [
     Reason::MoveRefused,
     Reason::SettingsNotApplied,
     Reason::UnreplicatedData,
     Reason::UpdateRefused,
     Reason::UpdateStopped,
+    Reason::UpgradeBlocked,
+    Reason::UpgradeRolledBack,
     Reason::UpgradeStepFailed,
     Reason::VolumeResizeFailed,
 ];

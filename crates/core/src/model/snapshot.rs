@@ -140,20 +140,25 @@ pub struct Objects {
     pub quotas: Vec<Shared<DatabaseQuota>>,
     /// Quota usage of the other Databases in the namespace.
     pub used_by_others: Footprint,
-    /// The other Database of an in-place restore: the temporary Database that receives the backup
-    /// or, seen from that Database, the one being restored.
+    /// The staging Database of an in-place restore or a blue/green upgrade or, seen from that
+    /// Database, its target.
     pub counterpart: Option<Counterpart>,
+    /// The Database that `spec.importFrom.databaseName` names.
+    pub import_source: Option<Counterpart>,
 }
 
-/// The other Database of an in-place restore, which involves the Database being restored and a
-/// temporary Database that receives the backup.
+/// Another Database in the same namespace, with its objects.
 #[derive(Clone, Debug)]
 pub struct Counterpart {
-    /// The other Database of the in-place restore.
+    /// The Database.
     pub database: Shared<Database>,
-    /// The cluster Secret of the other Database of the in-place restore.
+    /// Its cluster Secret.
     pub secret: Option<Shared<Secret>>,
-    /// The volume claims of the other Database of the in-place restore.
+    /// Its binding Secret.
+    pub binding: Option<Shared<Secret>>,
+    /// Its members' pods.
+    pub pods: Vec<Shared<Pod>>,
+    /// Its members' volume claims.
     pub claims: Vec<Shared<PersistentVolumeClaim>>,
 }
 

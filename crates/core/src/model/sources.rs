@@ -53,7 +53,10 @@ impl Source {
     pub fn all_of(spec: &DatabaseSpec) -> impl Iterator<Item = Self> {
         let files = spec.files.iter().filter_map(|it| Some(Self::of(it)?.0));
         let certificate = spec.tls.secret_ref.iter();
-        let import = spec.import_from.iter().map(|it| it.secret_name.clone());
+        let import = spec
+            .import_from
+            .iter()
+            .filter_map(|it| it.secret_name.clone());
         files.chain(
             certificate
                 .map(|it| it.name.clone())

@@ -5,3 +5,4 @@ pub mod routes;
 
 pub(crate) mod exposure;
 pub(crate) mod link_endpoint;
+pub(crate) mod proxies;

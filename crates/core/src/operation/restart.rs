@@ -46,6 +46,7 @@ pub(super) fn restart(
     }
     let members = groups
         .iter()
+        .filter(|group| !group.record.proxy)
         .flat_map(|group| group.record.members.iter().map(move |it| (group, it)));
     let is_new = |(group, member): &(&Group<'_>, &MemberRecord)| {
         let pod_revision = snapshot.objects.pod(&member.name).map(pods::revision);
@@ -85,6 +86,7 @@ pub(super) fn withdraw(database_status: &mut DatabaseStatus) {
     for revision in database_status
         .groups
         .iter_mut()
+        .filter(|group| !group.proxy)
         .flat_map(|group| &mut group.revisions)
     {
         revision.restart_request_time = revision

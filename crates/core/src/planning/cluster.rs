@@ -46,11 +46,12 @@ pub(crate) struct Group<'a> {
 pub(crate) struct Image<'a> {
     pub(crate) manifest: &'a Manifest,
     verbs: &'a BTreeSet<Verb>,
+    is_proxy: bool,
 }
 
 impl Image<'_> {
     pub(crate) fn has(&self, verb: Verb) -> bool {
-        self.verbs.contains(&verb)
+        self.verbs.contains(&verb) && (!self.is_proxy || verb.runs_on_proxy())
     }
 
     pub(crate) fn rule(&self, verb: Verb) -> VerbRule {
@@ -70,6 +71,12 @@ pub(crate) fn member_status<'a>(
         (None, _) | (_, None) => true,
     };
     is_own.then_some(status)
+}
+
+/// Whether a member belongs to a proxy component, and so holds no data.
+pub(crate) fn is_proxy(snapshot: &Snapshot, member: &str) -> bool {
+    let mut groups = snapshot.database.status.iter().flat_map(|it| &it.groups);
+    groups.any(|group| group.proxy && group.members.iter().any(|it| it.name == member))
 }
 
 /// Whether a member's pod is ready although the operator has no health report, for example because
@@ -430,10 +437,12 @@ impl<'a> Group<'a> {
             Image {
                 manifest: &self.desired.manifest,
                 verbs: &self.desired.verbs,
+                is_proxy: self.record.proxy,
             },
             |image| Image {
                 manifest: &image.manifest,
                 verbs: &image.verbs,
+                is_proxy: self.record.proxy,
             },
         )
     }

@@ -226,6 +226,14 @@ impl Desired {
     pub fn has(&self, verb: Verb) -> bool {
         self.verbs.contains(&verb)
     }
+
+    /// The proxy components that should have members.
+    pub(crate) fn proxies(&self) -> impl Iterator<Item = &Component> {
+        let active = self.components.iter().filter(|it| it.members > 0);
+        active
+            .map(|it| &it.declared)
+            .filter(|it| it.proxy.is_some())
+    }
 }
 
 /// Returns the component that bootstraps the engine cluster of `component`. A component can join

@@ -2,6 +2,8 @@
 
 use backlot_api::Reason;
 use backlot_api::database::{GroupStatus, PendingPlan, RotationStatus, TlsStatus};
+use backlot_api::protection::InPlace;
+use backlot_api::upgrade::BlueGreen;
 use backlot_standard::operation::OperationRequest;
 use backlot_standard::view::ClusterView;
 use jiff::Timestamp;
@@ -33,6 +35,8 @@ pub struct Plan {
     pub tls: Option<TlsStatus>,
     /// Progress of the credential rotation, to report in the Database's status.
     pub rotation: Option<RotationStatus>,
+    /// How the state of a blue/green upgrade changes.
+    pub blue_green: Option<BlueGreenUpdate>,
     /// When to reconcile again even if nothing changes.
     pub due: Option<Timestamp>,
     /// Kubernetes events to emit once.
@@ -64,6 +68,11 @@ impl Plan {
         }
     }
 
+    /// Requests another reconcile no later than `time`.
+    pub(crate) fn requeue_at(&mut self, time: Timestamp) {
+        self.due = Some(self.due.map_or(time, |due| due.min(time)));
+    }
+
     /// Returns a plan that preserves the status of all groups and has no actions.
     pub(crate) fn untouched(snapshot: &Snapshot) -> Self {
         let status = snapshot.database.status.as_ref();
@@ -74,6 +83,17 @@ impl Plan {
             ..Self::default()
         }
     }
+}
+
+/// A change to `status.blueGreen`.
+#[derive(Clone, Debug, PartialEq)]
+pub enum BlueGreenUpdate {
+    /// The upgrade continues with this state.
+    Continue(Box<BlueGreen>),
+    /// The new members replace the old ones.
+    Switch(Box<InPlace>),
+    /// The upgrade is no longer requested.
+    Cancel,
 }
 
 /// A write to the Kubernetes API.

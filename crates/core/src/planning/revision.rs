@@ -27,14 +27,15 @@ pub(crate) fn record_desired(
     let before = present.map_or(0, |present| present.volume_bytes);
     // Keep the latest restart request, so that losing the status does not revert it.
     let restart_times = group.revisions.iter().map(|it| &it.restart_request_time);
+    let wanted = of(desired, component);
     let new = Revision {
         volume_bytes: volume_bytes.max(before),
         restart_request_time: restart_times
-            .chain([&desired.restart_request_time])
+            .chain([&wanted.restart_request_time])
             .max()
             .cloned()
             .flatten(),
-        ..of(desired, component)
+        ..wanted
     };
     let number = record_revision(new, group);
     let runs = |known: &Revision| {
@@ -55,6 +56,8 @@ pub(crate) fn record_desired(
 /// Builds the desired pod configuration (revision) of a component. The revision number is assigned
 /// later.
 pub(crate) fn of(desired: &Desired, component: &DesiredComponent) -> Revision {
+    // A proxy holds the clients' connections while the other members restart.
+    let has_data = component.declared.proxy.is_none();
     Revision {
         number: 0,
         image: desired.image.clone(),
@@ -63,8 +66,12 @@ pub(crate) fn of(desired: &Desired, component: &DesiredComponent) -> Revision {
         cpu_millis: component.cpu_millis,
         cpu_request_millis: component.cpu_request_millis,
         volume_bytes: 0,
-        restart_request_time: desired.restart_request_time.clone(),
-        files: desired.files.digest.clone(),
+        restart_request_time: desired.restart_request_time.clone().filter(|_| has_data),
+        files: if has_data {
+            desired.files.digest.clone()
+        } else {
+            String::new()
+        },
         placement: desired.placement.clone(),
         pod_metadata: desired.pod_metadata.clone(),
     }

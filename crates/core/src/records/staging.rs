@@ -1,5 +1,5 @@
-//! Staging Databases: an in-place restore builds and verifies the new cluster in a Database of its
-//! own, while the target Database keeps serving (ADR 36).
+//! Staging Databases: an in-place restore or a blue/green upgrade builds and verifies the new
+//! cluster in a Database of its own, while the target Database keeps serving (ADR 36, ADR 66).
 //!
 //! Invariant: everything that an engine stores is already that of the target (member names, DNS
 //! names, passwords, TLS CA). The switch in [`crate::backup::cutover`] is therefore a plain stop
@@ -7,22 +7,79 @@
 
 use std::collections::BTreeMap;
 
+use backlot_api::import::ImportPhase;
+use backlot_api::upgrade::BlueGreen;
 use backlot_api::{Database, labels};
+use backlot_standard::manifest::Manifest;
 use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt as _;
 
 use crate::model::conditions::Conditions as _;
-use crate::model::snapshot::{Counterpart, Snapshot, annotation, label};
+use crate::model::snapshot::{Counterpart, Snapshot, annotation, entry, label};
+use crate::records::import_record;
 use crate::records::origin::RESTORED;
 
-/// Returns the name of the temporary Database that an in-place restore of `target` uses.
-pub fn name(target: &Database) -> String {
+/// Returns the names of the staging Databases for restores and for upgrades of `target`.
+pub fn names(target: &Database) -> [String; 2] {
     let uid = target.uid().unwrap_or_default();
-    format!("restore-{:.15}-{uid:.8}", target.name_any())
+    ["restore", "upgrade"].map(|purpose| format!("{purpose}-{:.15}-{uid:.8}", target.name_any()))
 }
 
-/// UID of the DatabaseOperation that the temporary Database of an in-place restore was created for;
-/// `None` for other Databases.
+/// Returns the name for a new staging Database of `target`.
+pub fn name(target: &Database) -> String {
+    let [restore, upgrade] = names(target);
+    blue_green(target).map_or(restore, |_| upgrade)
+}
+
+/// The Database's blue/green upgrade in progress.
+pub(crate) fn blue_green(database: &Database) -> Option<&BlueGreen> {
+    database.status.as_ref()?.blue_green.as_deref()
+}
+
+/// For the staging Database of a blue/green upgrade, returns the target.
+pub(crate) fn upgrade_target(snapshot: &Snapshot) -> Option<&Counterpart> {
+    snapshot.database.spec.import_from.as_ref()?;
+    let counterpart = snapshot.objects.counterpart.as_ref();
+    counterpart.filter(|it| is_pair(&snapshot.database, &it.database))
+}
+
+/// The settings that a blue/green upgrade adds to those of the old members.
+pub(crate) fn source_settings(
+    snapshot: &Snapshot,
+    manifest: &Manifest,
+) -> BTreeMap<String, String> {
+    let state = blue_green(&snapshot.database);
+    // The import of a cancelled upgrade needs them for its cleanup.
+    let is_source = state.is_some()
+        || of(snapshot).is_some_and(|it| {
+            import_phase(&it.database).is_some_and(|phase| phase != ImportPhase::Completed)
+        });
+    let Some(import) = manifest.import.as_ref().filter(|_| is_source) else {
+        return BTreeMap::new();
+    };
+    let mut settings = import.source_config.clone();
+    settings.extend(
+        (import.fence_setting.clone()).zip(state.and_then(|it| it.allowed_clients.clone())),
+    );
+    settings
+}
+
+fn import_phase(database: &Database) -> Option<ImportPhase> {
+    Some(database.status.as_ref()?.import.as_ref()?.phase)
+}
+
+/// Whether a staging Database has the same generated passwords as its target.
+pub(crate) fn has_same_passwords(
+    snapshot: &Snapshot,
+    staged: &Counterpart,
+    mut keys: impl Iterator<Item = String>,
+) -> bool {
+    let secrets = snapshot.objects.secret.as_ref().zip(staged.secret.as_ref());
+    secrets.is_some_and(|(old, new)| keys.all(|key| entry(old, &key) == entry(new, &key)))
+}
+
+/// The UID of the DatabaseOperation, or the [`BlueGreen::id`], that a staging Database was created
+/// for; `None` for other Databases.
 pub fn operation(database: &Database) -> Option<&str> {
     annotation(database, labels::RESTORE_OPERATION)
 }
@@ -42,7 +99,7 @@ pub fn cluster_name(database: &Database) -> String {
 pub fn is_pair(staging: &Database, owner: &Database) -> bool {
     let mut owners = staging.owner_references().iter();
     target(staging) == owner.metadata.name.as_deref()
-        && staging.name_any() == name(owner)
+        && names(owner).contains(&staging.name_any())
         && owners.any(|it| Some(&it.uid) == owner.metadata.uid.as_ref())
 }
 
@@ -51,6 +108,10 @@ pub fn is_pair(staging: &Database, owner: &Database) -> bool {
 /// masked, because the log would contain unmasked data.
 pub(crate) fn archiving_target(snapshot: &Snapshot) -> Option<&Database> {
     let owner = &*snapshot.objects.counterpart.as_ref()?.database;
+    if upgrade_target(snapshot).is_some() {
+        // No archiver would collect the log of the copy.
+        return import_record::phase(snapshot)?.is_open().then_some(owner);
+    }
     let from = snapshot.database.spec.restore_from.as_ref()?;
     (is_pair(&snapshot.database, owner) && from.mask_name.is_none()).then_some(owner)
 }
@@ -71,7 +132,9 @@ pub(crate) fn is_announced(database: &Database) -> bool {
 /// Whether the temporary Database of an in-place restore has verified data. It then stops, to
 /// release its volumes.
 pub(crate) fn is_verified(database: &Database) -> bool {
-    target(database).is_some() && database.true_condition(RESTORED).is_some()
+    target(database).is_some()
+        && (database.true_condition(RESTORED).is_some()
+            || import_phase(database) == Some(ImportPhase::Completed))
 }
 
 /// Whether the other Database of an in-place restore (the target or the temporary Database) has a

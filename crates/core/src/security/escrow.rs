@@ -17,6 +17,7 @@ use sha2::{Digest as _, Sha256};
 use crate::model::snapshot::{Snapshot, annotation, belongs_to, entry};
 use crate::model::{gates, names};
 use crate::planning::build;
+use crate::planning::cluster;
 use crate::records::{bootstrap_record, staging};
 use crate::security::credentials;
 
@@ -86,6 +87,7 @@ pub(crate) fn annotations(
     let present = members.filter(|it| !matches!(it.state, MemberState::Left | MemberState::Dead));
     let claims: Vec<_> = present
         .clone()
+        .filter(|it| !cluster::is_proxy(snapshot, &it.name))
         .flat_map(|it| names::claims(manifest, &it.name).into_values())
         .collect();
     // Avoid rewriting the copy for every joining member. A member with a volume but no record joins

@@ -248,6 +248,10 @@ fn switch_at(keyring: &Keyring, tls: &DesiredTls, trusted_since: Timestamp) -> T
 fn terms(snapshot: &Snapshot, desired: &Desired, tls: &DesiredTls) -> CertificateTerms {
     let domain = &snapshot.operator.cluster_domain;
     let mut names = names::certificate_names(&desired.cluster_name, &desired.namespace, domain);
+    names.extend(desired.proxies().flat_map(|proxy| {
+        let service = names::proxy_service(&desired.name, &proxy.name);
+        names::service_aliases(service, &desired.namespace, domain)
+    }));
     let outside = desired.exposure.iter();
     names.extend(outside.flat_map(|it| [None, Some("*")].map(|member| it.host_of(member))));
     CertificateTerms {

@@ -89,6 +89,8 @@ impl Fixture {
             .clone()
             .filter(|it| staging::is_pair(it, &snapshot.database));
         snapshot.objects.counterpart = staged.map(|it| Counterpart {
+            binding: None,
+            pods: vec![],
             database: it.into(),
             secret: snapshot.objects.secret.clone(),
             claims: snapshot.objects.claims.clone(),

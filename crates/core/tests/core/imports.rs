@@ -231,3 +231,15 @@ fn only_a_lasting_absence_of_the_leader_aborts_a_long_cutover() {
         expect(&mut world, phase);
     }
 }
+
+#[test]
+fn a_database_that_follows_its_source_is_not_stopped() {
+    let mut world = following();
+    world.edit(json!({"stopped": true}));
+    expect(&mut world, ImportPhase::AwaitingCutover);
+    assert!(world.condition("Ready").contains("spec.stopped"));
+    assert_eq!(world.objects.pods.len(), 3);
+    world.edit(json!({"importFrom": null}));
+    expect(&mut world, ImportPhase::Cancelled);
+    assert_eq!(world.objects.pods.len(), 0);
+}

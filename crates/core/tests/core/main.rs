@@ -23,6 +23,7 @@ mod interrupted_changes;
 mod invariants;
 mod links;
 mod long_operations;
+mod major_upgrades;
 mod mover_pods;
 mod moving;
 mod network;

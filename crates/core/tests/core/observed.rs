@@ -162,6 +162,7 @@ impl Member {
                 reasons: vec![],
                 message: String::new(),
                 stuck_seconds: None,
+                data_version: None,
                 minimum_memory_bytes: None,
                 pending_restart: vec![],
             }),

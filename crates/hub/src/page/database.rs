@@ -148,6 +148,8 @@ fn progress(at: &Address, status: &DatabaseStatus, may_approve: bool) -> Markup 
         @if let Some(plan) = &status.pending_plan {
             form.plan method="post" action={ (path(at)) "/approve" } {
                 ul { @for it in &plan.changes { li { (it) } } }
+                @for it in &plan.blockers { p { strong { "Blocked: " } (it) } }
+                @for it in &plan.warnings { p { "Warning: " (it) } }
                 p { "Point of no return: " (plan.point_of_no_return.as_deref().unwrap_or("none")) "." }
                 @if may_approve { button.primary name="hash" value=(plan.hash) { "Approve" } }
             }

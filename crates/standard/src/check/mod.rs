@@ -6,7 +6,7 @@ mod features;
 use std::collections::BTreeSet;
 
 use crate::binding::{MEMBER_PLACEHOLDERS, PLACEHOLDERS, unknown_placeholders};
-use crate::changes::{PointOfNoReturn, version_numbers};
+use crate::changes::{PointOfNoReturn, Strategy, version_numbers};
 use crate::layout;
 use crate::manifest::{
     BootstrapMode, Component, Elections, Leadership, Manifest, MembershipChange, PortPurpose,
@@ -111,6 +111,15 @@ impl Manifest {
             let field = |name: &str| format!("upgrade.ranges[{index}].{name}");
             if version_numbers(&range.from).is_none() {
                 errors.add(field("from"), "must be a release line, such as \"4.0\"");
+            }
+            if range.strategy == Strategy::Offline
+                && (range.point_of_no_return != PointOfNoReturn::UpgradeStep
+                    || self.elections != Elections::Agent)
+            {
+                errors.add(
+                    field("strategy"),
+                    "`offline` requires `elections: agent` and `pointOfNoReturn: upgradeStep`",
+                );
             }
             if range.point_of_no_return != PointOfNoReturn::None && range.why.is_empty() {
                 errors.add(
@@ -289,6 +298,22 @@ impl Manifest {
             "volumes",
             self.volumes.iter().map(|volume| volume.name.as_str()),
         );
+        for proxy in self.components.iter().filter(|it| it.proxy.is_some()) {
+            if !proxy.stateless
+                || proxy.members.min > 0
+                || proxy.joins.is_some()
+                || proxy.depends_on.is_empty()
+            {
+                errors.add(
+                    "components",
+                    format!(
+                        "the proxy `{}` needs `stateless`, `dependsOn` and `members.min: 0`, \
+                     and cannot have `joins`",
+                        proxy.name
+                    ),
+                );
+            }
+        }
         if self.volumes.is_empty() && self.components.iter().any(|component| !component.stateless) {
             errors.add("volumes", "is empty; stateful components need a volume");
         }

@@ -61,6 +61,7 @@ impl State {
             reasons,
             message: String::new(),
             stuck_seconds: None,
+            data_version: None,
             minimum_memory_bytes: None,
             pending_restart: vec![],
         })

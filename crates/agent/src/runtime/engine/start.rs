@@ -79,7 +79,7 @@ impl Runtime {
                 }),
                 Err(error) => Err(verb_failed(Verb::Prepare, &error)),
             }
-        } else if self.state.borrow().history.started {
+        } else if image.is_proxy || self.state.borrow().history.started {
             Ok(DataState::Existing)
         } else {
             Ok(DataState::Fresh)

@@ -99,6 +99,7 @@ impl State {
                 reasons: vec![stall.reason],
                 message: stall.message,
                 stuck_seconds: None,
+                data_version: None,
                 minimum_memory_bytes: None,
                 pending_restart: vec![],
             });

@@ -21,6 +21,8 @@ use crate::runtime::verb::secrets;
 
 /// Interval at which the progress file is read, and the shortest pause between calls.
 const MIN_INTERVAL: Duration = Duration::from_secs(2);
+/// How long failing accounts may delay the end of a cutover.
+const ACCOUNTS_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of blockers, and of warnings, in a report.
 const MAX_FINDINGS: usize = 20;
 
@@ -45,15 +47,16 @@ pub async fn run(runtime: Rc<Runtime>) {
     }
 }
 
-/// Returns the step if this member has to run it: as the writable leader or, in an engine without a
-/// leader, as the first member.
+/// Returns the step if this member has to run it: as the writable leader or, if its component has
+/// no leader, as the first member.
 fn requested<'a>(state: &'a State, manifest: &Manifest, member: &str) -> Option<&'a ImportView> {
     let view = &state.view.as_ref()?.view;
     let import = view.import.as_deref()?;
     let component = manifest.component(manifest.bound_component())?;
     let mut candidates = (view.members.iter())
         .filter(|it| it.component == component.name && it.state == MemberState::Joined);
-    let is_chosen = if component.leader == Leadership::None {
+    let is_chosen = if component.leader == Leadership::None || !candidates.clone().any(|it| it.vote)
+    {
         candidates.next()?.id == member
     } else {
         // An outdated role counts, because a slow poll must not restart hours of work.
@@ -85,6 +88,9 @@ async fn repeat(runtime: &Runtime, view: &ImportView) {
                 (kind(message), ImportOutput::default())
             }
         };
+        if view.step == ImportStep::Open && outcome == StepOutcome::Done {
+            reapply_accounts(runtime).await;
+        }
         let longest_pause = longest_pause(view.step, &outcome);
         reporter.publish(outcome, output);
         let Some(longest_pause) = longest_pause else {
@@ -92,6 +98,15 @@ async fn repeat(runtime: &Runtime, view: &ImportView) {
         };
         tokio::time::sleep((began.elapsed() / 20).clamp(MIN_INTERVAL, longest_pause)).await;
     }
+}
+
+/// Extends the accounts' grants to the imported objects before clients get access.
+async fn reapply_accounts(runtime: &Runtime) {
+    let is_applied = |state: &State| {
+        state.session.accounts.is_some() || state.view.iter().all(|it| it.view.accounts.is_empty())
+    };
+    runtime.update_session(|session| (session.accounts, session.are_accounts_stale) = (None, true));
+    let _ = tokio::time::timeout(ACCOUNTS_TIMEOUT, runtime.until(is_applied)).await;
 }
 
 /// Returns the upper limit of the pause before the next call, or `None` if the result is final.

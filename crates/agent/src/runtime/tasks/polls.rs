@@ -337,6 +337,7 @@ async fn health(runtime: &Runtime, image: &Image) -> Result<HealthOutput, CallEr
             reasons: vec![],
             message: "the engine is running; the image has no health check command".to_owned(),
             stuck_seconds: None,
+            data_version: None,
             minimum_memory_bytes: None,
             pending_restart: vec![],
         });

@@ -2,6 +2,7 @@
 //! restart or join is neither ready nor unhealthy until the manifest's startup time has elapsed.
 
 use backlot_api::database::{GroupStatus, MemberRecord};
+use backlot_api::upgrade::Conversion;
 use backlot_standard::manifest::Manifest;
 use backlot_standard::request::MemberState;
 use backlot_standard::result::Role;
@@ -57,6 +58,7 @@ impl<'a> Members<'a> {
                 self.joined.push(member);
                 self.ready += usize::from(is_ready);
                 !is_ready
+                    && !group.conversion().is_some_and(Conversion::is_offline)
                     && !changes.any(|change| {
                         change.member == member.name
                             && cluster::is_coming_up(snapshot, manifest, change)

@@ -29,9 +29,9 @@ use crate::model::snapshot::{Snapshot, belongs_to};
 use crate::network::{exposure, routes};
 use crate::planning::build::has_leader;
 use crate::planning::desired::Desired;
-use crate::planning::plan::{Activity, ActivityKind, Plan};
+use crate::planning::plan::{Activity, ActivityKind, BlueGreenUpdate, Plan};
 use crate::records::link_record::LinkRecord;
-use crate::records::origin;
+use crate::records::{origin, staging};
 use crate::security::{credentials, tls};
 use members::Members;
 pub(crate) use verdict::verdict;
@@ -50,7 +50,12 @@ pub fn status(snapshot: &Snapshot, validation: &Validation, plan: &Plan) -> Data
         return shutdown_status(previous, Reason::Deleting, plan, generation, now);
     }
     if let Some(restore) = origin::pending_switch(&snapshot.database) {
-        let status = shutdown_status(previous, Reason::Restoring, plan, generation, now);
+        let reason = if restore.upgrade {
+            Reason::Upgrading
+        } else {
+            Reason::Restoring
+        };
+        let status = shutdown_status(previous, reason, plan, generation, now);
         return cutover::status(snapshot, restore, status);
     }
     let before = previous.conditions.clone();
@@ -86,6 +91,14 @@ pub fn status(snapshot: &Snapshot, validation: &Validation, plan: &Plan) -> Data
     status.spec_refused = verdict::is_spec_refused(&validation.refusals);
     status.pending_plan.clone_from(&plan.pending_plan);
     status.last_approved_plan = validation.approved.clone().or(status.last_approved_plan);
+    match plan.blue_green.clone() {
+        Some(BlueGreenUpdate::Continue(state)) => status.blue_green = Some(state),
+        Some(BlueGreenUpdate::Switch(switch)) => {
+            status.backup.get_or_insert_default().in_place = Some(*switch);
+        }
+        Some(BlueGreenUpdate::Cancel) => status.blue_green = None,
+        None => {}
+    }
     record_leader(&mut status, now);
     status.warnings = warnings::collect(snapshot);
     status.observed_generation = generation;
@@ -268,7 +281,7 @@ fn planned_status(
     let runs = plan.groups.iter().find_map(oldest_revision);
     DatabaseStatus {
         cluster_uid: Some(desired.cluster_uid.clone()),
-        version: runs.map(|revision| revision.version.clone()),
+        version: unconverted_version(snapshot, plan).or(runs.map(|it| it.version.clone())),
         footprint: Some(footprint(snapshot, desired, plan, previous.footprint)),
         class_version: Some(desired.class_version.clone()),
         stop: None,
@@ -294,6 +307,19 @@ fn planned_status(
             .filter(|_| desired.tls.is_some()),
         ..previous
     }
+}
+
+/// Returns the version of the data during an offline upgrade, in which the image's may be newer.
+fn unconverted_version(snapshot: &Snapshot, plan: &Plan) -> Option<String> {
+    plan.groups.iter().find_map(|group| {
+        let (upgrade, conversion) = (group.upgrade.as_ref()?, group.conversion()?);
+        let leader = group
+            .leader
+            .as_ref()
+            .and_then(|it| members::agent(snapshot, it));
+        let reported = leader.and_then(|it| it.health.as_ref()?.data_version.clone());
+        reported.or_else(|| (!conversion.has_succeeded()).then(|| upgrade.from.clone()))
+    })
 }
 
 /// Returns the resources that count against quotas. Resources that only an earlier spec reserved
@@ -342,6 +368,12 @@ fn client_access_blocker(
         return Some(activity);
     }
     let database = &snapshot.database;
+    if staging::blue_green(database).is_some_and(|it| it.allowed_clients.is_some()) {
+        return Some(working(
+            Reason::Upgrading,
+            "clients are disconnected for the cutover",
+        ));
+    }
     let reported = origin::restored_condition(database);
     let detail = reported
         .map(|it| format!(": {}", it.message))

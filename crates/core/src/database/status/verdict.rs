@@ -2,6 +2,7 @@
 
 use backlot_api::Reason;
 use backlot_api::database::{ChangeKind, GroupStatus, MemberRecord};
+use backlot_api::upgrade::Conversion;
 use backlot_standard::link::LinkRole;
 use backlot_standard::request::MemberState;
 use backlot_standard::result::ClusterHealth;
@@ -110,7 +111,7 @@ fn readable(snapshot: &Snapshot, link: &LinkRecord) -> Verdict {
             Reason::Fenced
         };
         verdict("Available", false, reason, message)
-    } else if members.any(cluster::is_ready) {
+    } else if members.any(|it| cluster::is_ready(it) && !cluster::is_proxy(snapshot, &it.member)) {
         verdict(
             "Available",
             true,
@@ -296,7 +297,11 @@ pub(super) fn outage(snapshot: &Snapshot, plan: &Plan, available: &Verdict) -> O
     let Verdict {
         reason, message, ..
     } = available;
-    if !OUTAGES.contains(reason) || !plan.groups.iter().all(is_established) {
+    let should_serve = |group: &GroupStatus| {
+        group.proxy
+            || is_established(group) && !group.conversion().is_some_and(Conversion::is_offline)
+    };
+    if !OUTAGES.contains(reason) || !plan.groups.iter().all(should_serve) {
         return None;
     }
     let previous = snapshot.database.find_condition("Available");

@@ -9,6 +9,7 @@ use super::verdict::{Verdict, verdict};
 use crate::model::snapshot::{ImageFacts, Snapshot};
 use crate::planning::desired::Desired;
 use crate::planning::plan::Plan;
+use crate::records::staging;
 
 /// Returns the `UpToDate` condition, or `None` if the class does not exist.
 pub(super) fn up_to_date(snapshot: &Snapshot, desired: &Desired, plan: &Plan) -> Option<Verdict> {
@@ -31,6 +32,10 @@ pub(super) fn up_to_date(snapshot: &Snapshot, desired: &Desired, plan: &Plan) ->
     });
     let is_kept = matches!(&snapshot.image, ImageFacts::Usable(it) if it.class_version == *current && it.pinned != desired.image);
     Some(match command {
+        _ if staging::blue_green(&snapshot.database).is_some() => outdated(
+            Reason::Upgrading,
+            "a blue/green upgrade is in progress".to_owned(),
+        ),
         _ if is_behind => outdated(
             Reason::Upgrading,
             format!(

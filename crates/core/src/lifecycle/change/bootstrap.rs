@@ -29,6 +29,10 @@ pub(super) fn advance(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan
     if group.record.bootstrapped {
         return Progress::Settled;
     }
+    if group.record.proxy && pending_dependency(group).is_none() {
+        next.bootstrapped = true;
+        return Progress::Settled;
+    }
     let activity = if let Some(root) = group.bootstrap_group() {
         join_root_component(group, next, plan, root)
     } else if let Some(bootstrap_member) = &group.record.bootstrap_member {

@@ -6,6 +6,7 @@
 //! reaches the same decision.
 
 mod bootstrap;
+mod converting;
 mod corruption;
 mod joining;
 mod leading;
@@ -76,6 +77,10 @@ pub(crate) fn advance(groups: &[Group<'_>], next: &mut [GroupStatus], plan: &mut
     order.sort_by_key(|(group, _)| !group.is_changing());
     for (group, next) in &mut order {
         leading::record_election(group, next, plan);
+        if converting::advance_offline(group, next, plan) == Progress::Busy {
+            busy.push(group.engine_cluster());
+            continue;
+        }
         resizing::record_minimum_memory(group, next);
         repairing::repair(group, next, plan);
         replacing::replace(group, next, plan);

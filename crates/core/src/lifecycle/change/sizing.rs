@@ -83,6 +83,8 @@ pub(crate) fn grow(
         };
         let is_taken = next.members.iter().any(|member| member.ordinal == ordinal)
             || staging::reserves(group.snapshot, &name)
+            || (group.snapshot.objects.pod(&name))
+                .is_some_and(|pod| staging::is_superseded(group.snapshot, pod))
             || (!component.stateless && has_volume());
         if !is_taken {
             next.members.push(MemberRecord {

@@ -6,14 +6,14 @@
 use backlot_api::Reason;
 use backlot_api::database::{GroupStatus, MemberRecord, PendingPlan, UpgradeRecord};
 use backlot_api::labels;
-use backlot_standard::changes::{PointOfNoReturn, UpgradeRange, release_line};
+use backlot_standard::changes::{PointOfNoReturn, Strategy, UpgradeRange, release_line};
 use backlot_standard::operation::{OperationAction, OperationState};
 use backlot_standard::request::{CallReason, MemberState};
 use backlot_standard::status::EnginePhase;
 use backlot_standard::verb::Verb;
 use serde_json::json;
 
-use super::{Progress, failure_message, progress_suffix};
+use super::{Progress, converting, failure_message, progress_suffix};
 use crate::model::reason::{Activity, paused, stuck, working};
 use crate::model::snapshot::{Snapshot, label};
 use crate::model::{gates, pods};
@@ -27,6 +27,10 @@ pub fn point_of_no_return(range: &UpgradeRange, to: &str) -> Option<String> {
         PointOfNoReturn::None => return None,
         PointOfNoReturn::FirstMember => format!("when the first member runs {to}"),
         PointOfNoReturn::LastMember => format!("when the last member runs {to}"),
+        PointOfNoReturn::UpgradeStep if range.strategy == Strategy::Offline => {
+            "when the data is converted, which stops all members and has its own approval"
+                .to_owned()
+        }
         PointOfNoReturn::UpgradeStep => format!("at the last step, after all members run {to}"),
     };
     Some(format!("{when}: {}", range.why.trim_end_matches('.')))
@@ -67,6 +71,9 @@ pub(crate) fn record_upgrade(groups: &[Group<'_>], next: &mut [GroupStatus], pla
                 point_of_no_return: range.map_or(PointOfNoReturn::None, |it| it.point_of_no_return),
                 point_of_no_return_passed: false,
                 executor: None,
+                conversion: range
+                    .filter(|it| it.strategy == Strategy::Offline)
+                    .map(|_| Box::new(converting::begin(group))),
             });
             let message = format!(
                 "upgrading members from {from} to {}, one at a time",
@@ -161,7 +168,7 @@ pub(super) fn why_halted(group: &Group<'_>) -> Option<Activity> {
     gates::backup_blocker(group.snapshot, &group.desired.policy, &what).filter(|_| is_near)
 }
 
-fn point_of_no_return_event(upgrade: &UpgradeRecord) -> Event {
+pub(super) fn point_of_no_return_event(upgrade: &UpgradeRecord) -> Event {
     Event {
         reason: Reason::PointOfNoReturnPassed,
         message: format!(
@@ -193,6 +200,9 @@ pub(super) fn finish(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan)
         return Progress::Busy;
     }
     let is_reverted = release_line(to) == release_line(&upgrade.from);
+    if !is_reverted && converting::advance_online(group, next, plan) == Progress::Busy {
+        return Progress::Busy;
+    }
     if !is_reverted
         && upgrade.point_of_no_return == PointOfNoReturn::UpgradeStep
         && !run_last_step(group, next, plan, upgrade)
@@ -213,7 +223,7 @@ pub(super) fn finish(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan)
 
 /// Builds the `status.pendingPlan` that a user must approve before the upgrade from version `from`
 /// is finalized.
-fn last_step_plan(group: &Group<'_>, from: &str) -> PendingPlan {
+pub(super) fn last_step_plan(group: &Group<'_>, from: &str) -> PendingPlan {
     let (desired, to) = (group.desired, &group.desired.manifest.version);
     PendingPlan {
         hash: gates::hash(&json!([
@@ -228,6 +238,7 @@ fn last_step_plan(group: &Group<'_>, from: &str) -> PendingPlan {
             .upgrade
             .from(from)
             .and_then(|range| point_of_no_return(range, to)),
+        ..PendingPlan::default()
     }
 }
 

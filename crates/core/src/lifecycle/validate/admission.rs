@@ -157,6 +157,7 @@ pub(super) fn hold(snapshot: &Snapshot, desired: &Desired, preview: Preview) -> 
         point_of_no_return: preview
             .point_of_no_return
             .filter(|_| preview.always_needs_approval),
+        ..PendingPlan::default()
     };
     let why = gates::plan_blocker(snapshot, &desired.policy, &plan);
     // A paused or stopped Database records no changes, so the approval would be consumed without

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use backlot_api::database::ComponentOverride;
+use backlot_api::database::{ComponentOverride, Resources};
 use backlot_api::{DatabaseSpec, Scalar};
 use backlot_standard::manifest::Component;
 use kube::ResourceExt;
@@ -131,8 +131,10 @@ pub(super) fn part<'a>(spec: &DatabaseSpec, component: &'a Component) -> Compone
             "spec.members".to_owned()
         },
     };
+    let minimum = Resources::default();
     let (resources, resources_field) = match &overrides.resources {
         Some(resources) => (resources, override_field("resources")),
+        None if component.proxy.is_some() => (&minimum, override_field("resources")),
         None => (&spec.resources, "spec.resources".to_owned()),
     };
     let min_memory = component.minimum_memory_bytes;
@@ -153,6 +155,7 @@ pub(super) fn part<'a>(spec: &DatabaseSpec, component: &'a Component) -> Compone
         None => (spec.storage.size.as_ref(), "spec.storage.size".to_owned()),
     };
     let mut config = settings(&spec.config, "spec.config");
+    config.retain(|key, _| component.proxy.is_none() || component.is_proxy_setting(key));
     config.extend(settings(&overrides.config, &override_field("config")));
     ComponentDraft {
         component,

@@ -7,7 +7,7 @@ use kube::ResourceExt as _;
 use super::draft::Draft;
 use crate::model::names;
 use crate::model::reason::{Refusal, refuse};
-use crate::model::snapshot::annotation;
+use crate::model::snapshot::{Snapshot, annotation};
 use crate::records::import_record::{ImportRecord, stored_status};
 
 pub(super) fn is_possible(draft: &Draft<'_>) -> Vec<Refusal> {
@@ -43,6 +43,19 @@ pub(super) fn is_possible(draft: &Draft<'_>) -> Vec<Refusal> {
         _ => return vec![],
     };
     vec![refuse(Reason::InvalidImport, problem)]
+}
+
+/// Whether the import has objects at the source, which can fill its disk while no member runs.
+pub(super) fn holds_source(snapshot: &Snapshot) -> bool {
+    stored_status(snapshot).is_some_and(|it| it.manual_cleanup.is_some())
+}
+
+pub(super) fn keeps_running(draft: &Draft<'_>) -> Vec<Refusal> {
+    let message = "spec.stopped: the import's source would retain its log while the Database is \
+        stopped. Complete or cancel the import first";
+    let is_refused =
+        draft.spec.stopped && draft.spec.import_from.is_some() && holds_source(draft.snapshot);
+    Vec::from_iter(is_refused.then(|| refuse(Reason::InvalidImport, message)))
 }
 
 /// Returns `spec.importFrom` with the image's default mode.

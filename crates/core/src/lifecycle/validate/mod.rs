@@ -31,6 +31,7 @@ use crate::planning::desired::{Desired, Schedule};
 use crate::records::staging;
 pub use admission::HeldPlan;
 use draft::Draft;
+pub(crate) use version::blue_green_target;
 
 /// Maximum number of validation errors reported at once. Further errors appear once these are
 /// fixed.
@@ -42,6 +43,7 @@ const RULES: &[fn(&Draft<'_>) -> Vec<Refusal>] = &[
     members::components_are_known,
     members::numbers_are_allowed,
     settings::are_known_and_valid,
+    settings::proxies_have_only_their_own,
     settings::immutable_are_unchanged,
     files::are_readable,
     files::settings_name_listed_files,
@@ -53,6 +55,7 @@ const RULES: &[fn(&Draft<'_>) -> Vec<Refusal>] = &[
     bootstrap_member::is_unchanged,
     restore::is_possible,
     import::is_possible,
+    import::keeps_running,
     members::durability_is_offered,
     members::lease_applies,
     tls::is_offered,
@@ -158,7 +161,18 @@ pub fn preview(snapshot: &Snapshot) -> Result<Preview, Vec<Refusal>> {
             return Err(refusals);
         }
     }
-    admission::judge(snapshot, before.as_ref(), &desired).map_err(|refusal| vec![refusal])
+    let mut preview =
+        admission::judge(snapshot, before.as_ref(), &desired).map_err(|refusal| vec![refusal])?;
+    preview
+        .kept
+        .extend(blue_green_target(snapshot).map(|target| {
+            format!(
+                "a staging Database of the same size imports the data into version {}. Clients are \
+             switched to it after an approval",
+                target.manifest.version
+            )
+        }));
+    Ok(preview)
 }
 
 /// Checks the Database's spec against its image and the existing objects.
@@ -238,6 +252,12 @@ impl Draft<'_> {
                 component.members = component.members.min(component.declared.members.min.max(1));
             }
         }
+        if staging::target(database).is_some() {
+            let proxies = components
+                .iter_mut()
+                .filter(|it| it.declared.proxy.is_some());
+            proxies.for_each(|it| it.members = 0);
+        }
         let UsableImage {
             class_version,
             pinned,
@@ -279,7 +299,9 @@ impl Draft<'_> {
             paused: self.spec.paused,
             is_superseded: false,
             // Defer a stop while data is loading: a restore from a snapshot cannot be restarted.
-            stopped: self.spec.stopped && !crate::records::origin::is_loading(database)
+            stopped: self.spec.stopped
+                && !crate::records::origin::is_loading(database)
+                && !import::holds_source(self.snapshot)
                 || staging::is_verified(database),
             restart_request_time: database
                 .status

@@ -10,6 +10,7 @@ use super::sizes;
 use crate::class;
 use crate::model::reason::{Refusal, refuse};
 use crate::planning::desired::DesiredComponent;
+use crate::records::staging;
 
 fn values(part: &ComponentDraft<'_>) -> BTreeMap<String, String> {
     let config = part.config.iter();
@@ -52,6 +53,19 @@ pub(super) fn are_known_and_valid(draft: &Draft<'_>) -> Vec<Refusal> {
         errors.collect()
     };
     draft.parts.iter().flat_map(check).collect()
+}
+
+pub(super) fn proxies_have_only_their_own(draft: &Draft<'_>) -> Vec<Refusal> {
+    let proxies = draft.parts.iter().filter(|it| it.component.proxy.is_some());
+    let refusals = proxies.flat_map(|part| {
+        let others = (part.config.iter()).filter(|(key, _)| !part.component.is_proxy_setting(key));
+        others.map(|(_, given)| {
+            let (field, name) = (&given.field, &part.component.name);
+            let message = format!("{field}: this component has only settings named {name}.*");
+            refuse(Reason::InvalidSetting, message)
+        })
+    });
+    refusals.collect()
 }
 
 /// Rejects changes to settings that are immutable after the cluster is bootstrapped.
@@ -116,6 +130,17 @@ fn show(setting: &Setting, value: Option<&String>) -> String {
 /// setting one explicitly to its default causes no restart.
 fn config(draft: &Draft<'_>, part: &ComponentDraft<'_>) -> BTreeMap<String, String> {
     let mut config = values(part);
+    if part.component.proxy.is_some() {
+        return config;
+    }
+    let manifest = &draft.image.manifest;
+    config.retain(|key, _| {
+        !manifest
+            .components
+            .iter()
+            .any(|it| it.is_proxy_setting(key))
+    });
+    config.extend(staging::source_settings(draft.snapshot, manifest));
     let bootstrap = draft.bootstrap.as_ref();
     if let Some(chosen) = bootstrap.and_then(|it| it.immutable.get(&part.component.name)) {
         let settings = &draft.image.manifest.config;

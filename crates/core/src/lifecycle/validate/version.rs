@@ -5,13 +5,15 @@ use std::collections::BTreeMap;
 
 use backlot_api::Reason;
 use backlot_api::database::UpgradeRecord;
-use backlot_standard::changes::{PointOfNoReturn, release_line, version_numbers};
+use backlot_api::upgrade::UpgradeStrategy;
+use backlot_standard::changes::{PointOfNoReturn, Strategy, release_line, version_numbers};
 use backlot_standard::manifest::{Component, Manifest};
 
 use crate::lifecycle::change::has_passed_point_of_no_return;
 use crate::model::reason::{Activity, Refusal, paused, refuse};
 use crate::model::snapshot::{ImageFacts, Snapshot, UsableImage};
-use crate::records::bootstrap_record;
+use crate::records::link_record::LinkRecord;
+use crate::records::{bootstrap_record, import_record, origin};
 
 /// Returns the pinned image reference of the last accepted spec.
 fn recorded(snapshot: &Snapshot) -> Option<String> {
@@ -77,8 +79,20 @@ pub(super) fn choose(snapshot: &Snapshot) -> Result<(&UsableImage, Option<Activi
             None => Ok((target, None)),
         };
     };
+    if snapshot.database.spec.changes.upgrade_strategy == Some(UpgradeStrategy::BlueGreen)
+        && upgrade(snapshot).is_some_and(|it| {
+            !it.point_of_no_return_passed
+                && release_line(&it.to) == release_line(&target.manifest.version)
+        })
+    {
+        let message = "spec.changes.upgradeStrategy: an in-place upgrade has started. Set spec.version \
+            back and wait for the rollback, before you start a blue/green upgrade";
+        return Err(refuse(Reason::UpgradeUnsupported, message));
+    }
     let Some(why) = version_change_blocker(snapshot, running, target) else {
-        return Ok((target, None));
+        // In a blue/green upgrade, only the staging Database gets the new image.
+        let is_staged = is_blue_green(snapshot, running, target);
+        return Ok((if is_staged { running } else { target }, None));
     };
     let (from, to) = (&running.manifest.version, &target.manifest.version);
     if requests_other_version(snapshot, running) || running.pinned == target.pinned {
@@ -92,6 +106,50 @@ pub(super) fn choose(snapshot: &Snapshot) -> Result<(&UsableImage, Option<Activi
     }
     let message = format!("the class now specifies {to}, but members stay on {from}: {why}");
     Ok((running, Some(paused(Reason::UpgradeUnsupported, message))))
+}
+
+/// Returns the image to which the spec requests a possible blue/green upgrade.
+pub(crate) fn blue_green_target(snapshot: &Snapshot) -> Option<&UsableImage> {
+    let ImageFacts::Usable(target) = &snapshot.image else {
+        return None;
+    };
+    let running = accepted(snapshot)?;
+    (is_blue_green(snapshot, running, target)
+        && version_change_blocker(snapshot, running, target).is_none())
+    .then_some(target)
+}
+
+fn is_blue_green(snapshot: &Snapshot, running: &UsableImage, target: &UsableImage) -> bool {
+    snapshot.database.spec.changes.upgrade_strategy == Some(UpgradeStrategy::BlueGreen)
+        && release_line(&running.manifest.version) != release_line(&target.manifest.version)
+        && upgrade(snapshot).is_none()
+}
+
+/// Returns the reason why the upgrade strategy cannot be used for a change of the release line.
+fn strategy_blocker(
+    snapshot: &Snapshot,
+    running: &UsableImage,
+    target: &UsableImage,
+) -> Option<&'static str> {
+    let is_blue_green = is_blue_green(snapshot, running, target);
+    let range = target.manifest.upgrade.from(&running.manifest.version);
+    let can_fence =
+        |it: &UsableImage| (it.manifest.import.iter()).any(|it| it.fence_setting.is_some());
+    if !is_blue_green && range.is_none_or(|it| it.strategy == Strategy::Rolling) {
+        None
+    } else if is_blue_green && !(can_fence(running) && can_fence(target)) {
+        Some("the images do not support spec.changes.upgradeStrategy BlueGreen")
+    } else if is_blue_green && !requests_other_version(snapshot, running) {
+        Some("a blue/green upgrade starts only with a change of spec.version")
+    } else if LinkRecord::from_snapshot(snapshot).is_some_and(|it| !it.has_ended()) {
+        Some("the Database's replication link must be deleted first")
+    } else if import_record::is_unfinished(snapshot)
+        || origin::unfinished(&snapshot.database).is_some()
+    {
+        Some("the Database's import or restore must complete first")
+    } else {
+        None
+    }
 }
 
 /// Whether `spec.version` requests a version other than the running one.
@@ -153,7 +211,8 @@ fn version_change_blocker(
                     .to_owned(),
             )
         }
-        None => line_change_blocker(snapshot, from, to),
+        None => line_change_blocker(snapshot, from, to)
+            .or_else(|| strategy_blocker(snapshot, running, target).map(str::to_owned)),
     }
 }
 

@@ -20,6 +20,7 @@ use crate::network::link_endpoint;
 use crate::planning::cluster;
 use crate::planning::desired::Desired;
 use crate::records::link_record::LinkRecord;
+use crate::records::staging;
 use crate::records::{import_record, origin};
 
 /// The reason and message that explain why a LocalDatabaseLink is not applied.
@@ -123,6 +124,7 @@ impl LinkedDatabase {
             .map_or(&[][..], |it| &it.groups);
         let all = groups
             .iter()
+            .filter(|group| !group.proxy)
             .flat_map(|group| group.members.iter().map(move |it| (group, it)));
         let members = all
             .filter(|(_, it)| it.state != MemberState::Left)
@@ -146,6 +148,10 @@ impl LinkedDatabase {
             || import_record::is_unfinished(snapshot)
         {
             Some("the Database is still being created")
+        } else if staging::blue_green(&snapshot.database).is_some()
+            || groups.iter().any(|it| it.conversion().is_some())
+        {
+            Some("a major upgrade of the Database is in progress")
         } else if elects && groups.iter().all(|it| it.lease_milliseconds.is_none()) {
             Some(
                 "the Database was created without leader elections, which a replication link \

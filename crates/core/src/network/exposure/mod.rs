@@ -138,7 +138,11 @@ pub(crate) fn addresses(
         if members.is_empty() {
             members.push(host.clone());
         }
-        Some(Addresses { host, members })
+        Some(Addresses {
+            host,
+            members,
+            proxies: [].into(),
+        })
     });
     Some((
         Addresses::inside(desired, &members, &snapshot.operator.cluster_domain)?,

@@ -12,6 +12,7 @@ use super::{Member, active_exposure, client_members, external_port, gateway, kin
 use crate::model::snapshot::{Snapshot, annotation, label, named};
 use crate::model::{names, pods};
 use crate::network::link_endpoint;
+use crate::network::proxies;
 use crate::planning::build::{self, Kind, Object};
 use crate::planning::desired::{Desired, DesiredExposure};
 use crate::planning::plan::{Plan, Target, Write};
@@ -71,6 +72,9 @@ pub(crate) fn services(
         }
     }
     all.extend(link_service(snapshot, desired));
+    all.extend(proxies::services(snapshot, desired, admits_clients));
+    plan.writes
+        .extend(proxies::obsolete_services(snapshot, desired));
     plan.writes.extend(gateway::orphans(snapshot));
     let obsolete = snapshot
         .objects

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use backlot_standard::binding::Binding;
+use backlot_standard::manifest::Component;
 use backlot_standard::tls::CA_BUNDLE;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
@@ -52,6 +53,8 @@ pub struct Addresses {
     pub(crate) host: (String, u16),
     /// The addresses of individual members.
     pub(crate) members: Vec<(String, u16)>,
+    /// The host name of each proxy component.
+    pub(crate) proxies: BTreeMap<String, String>,
 }
 
 impl Addresses {
@@ -68,12 +71,20 @@ impl Addresses {
                 port,
             )
         };
+        let proxy = |component: &Component| {
+            let service = names::proxy_service(name, &component.name);
+            (
+                component.name.clone(),
+                names::service_dns(&service, namespace, cluster_domain),
+            )
+        };
         Some(Self {
             host: (
                 names::service_dns(&names::service(name), namespace, cluster_domain),
                 port,
             ),
             members: members.iter().map(dns).collect(),
+            proxies: desired.proxies().map(proxy).collect(),
         })
     }
 }
@@ -101,6 +112,17 @@ pub(crate) fn binding_of(
     secret: &Secret,
 ) -> Option<Object> {
     let mut data = binding_entries(desired, &login, inside, secret)?;
+    for (component, host) in &inside.proxies {
+        let host = (host.clone(), inside.host.1);
+        let addresses = Addresses {
+            members: vec![host.clone()],
+            host,
+            proxies: BTreeMap::new(),
+        };
+        let mut entries = binding_entries(desired, &login, &addresses, secret)?;
+        let keys = proxy_keys(desired.manifest.component(component)?);
+        data.extend(keys.filter_map(|(key, own)| Some((own, entries.remove(key)?))));
+    }
     let outside = outside.and_then(|it| external_entries(desired, &login, it, secret));
     for (key, value) in outside.into_iter().flatten() {
         if key == "port" || data.get(&key) != Some(&value) {
@@ -115,6 +137,12 @@ pub(crate) fn binding_of(
         "data": data,
     });
     Some(Object::new(Kind::Secret, name, body))
+}
+
+/// Returns the binding keys that a proxy component repeats, each with the name of its copy.
+fn proxy_keys(component: &Component) -> impl Iterator<Item = (&String, String)> {
+    let keys = component.proxy.iter().flat_map(|it| &it.binding_keys);
+    keys.map(|key| (key, format!("{}-{key}", component.name)))
 }
 
 /// Builds the binding's entries for clients outside Kubernetes.
@@ -139,7 +167,7 @@ fn external_entries(
 }
 
 /// Turns the desired connection (binding) Secret into a merge patch for the existing Secret `live`.
-/// The patch also removes obsolete TLS and external entries.
+/// The patch also removes obsolete TLS, proxy and external entries.
 pub(crate) fn without_leftovers(mut binding: Object, desired: &Desired, live: &Value) -> Object {
     let tls = desired.manifest.tls.iter();
     let of_tls = tls.flat_map(|it| it.extra.keys().map(String::as_str).chain([CA_BUNDLE]));
@@ -148,6 +176,9 @@ pub(crate) fn without_leftovers(mut binding: Object, desired: &Desired, live: &V
         .into_iter()
         .flat_map(|it| it.keys().map(String::as_str));
     if let Some(data) = binding.body["data"].as_object_mut() {
+        for (_, key) in desired.manifest.components.iter().flat_map(proxy_keys) {
+            data.entry(key).or_insert(Value::Null);
+        }
         for key in of_tls.chain(present.filter(|key| key.starts_with(EXTERNAL))) {
             data.entry(key).or_insert(Value::Null);
         }

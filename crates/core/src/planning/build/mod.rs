@@ -27,7 +27,7 @@ pub use pod::{MemberPod, inspection_pod, pod, shell_pod};
 pub use secret::{SecretRequest, cluster_secret, password_key, restored_secret, secret_request};
 pub(crate) use secret::{empty_secret_request, files_secret};
 pub use service::{Endpoint, budget, services, slice};
-pub(crate) use service::{has_leader, link_service, member_service, tls_route};
+pub(crate) use service::{has_leader, link_service, member_service, proxy_service, tls_route};
 pub use volume::{claim, claim_for_volume};
 
 /// Kinds of objects that the operator writes.

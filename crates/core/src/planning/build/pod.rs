@@ -225,6 +225,8 @@ fn engine(
             .is_from_snapshot
             .then(|| json!({"name": env::FROM_SNAPSHOT, "value": "true"})),
     );
+    let proxy = component.declared.proxy.as_ref();
+    variables.extend(proxy.map(|_| json!({"name": env::PROXY, "value": "true"})));
     let own = [
         ("agent", layout::AGENT_PORT),
         ("agent-metrics", layout::METRICS_PORT),

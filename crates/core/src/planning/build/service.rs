@@ -95,6 +95,24 @@ pub(crate) fn member_service(
     Object::new(Kind::Service, names::member_service(&member.name), body)
 }
 
+/// Builds the Service for the members of a proxy component in the cluster `cluster_uid`. `None`
+/// selects no pod.
+pub(crate) fn proxy_service(
+    desired: &Desired,
+    component: &str,
+    cluster_uid: Option<&str>,
+) -> Object {
+    let cluster_uid = cluster_uid.unwrap_or(selected_cluster_uid(desired, false));
+    let selector = json!({CLUSTER_UID: cluster_uid, COMPONENT: component});
+    let spec = json!({"type": "ClusterIP", "ports": ports(desired), "selector": selector});
+    let body = json!({"metadata": meta(desired), "spec": spec});
+    Object::new(
+        Kind::Service,
+        names::proxy_service(&desired.name, component),
+        body,
+    )
+}
+
 /// Builds the Service for a linked Database (the replication peer). Any member forwards a
 /// connection to the member that the peer requests.
 pub(crate) fn link_service(desired: &Desired) -> Object {

@@ -34,6 +34,12 @@ pub struct ImportRecord {
     pub(crate) secret_digest: String,
     /// Why that content of the Secret is not used.
     pub(crate) secret_error: Option<String>,
+    /// The further keys of the Secret that the image reads.
+    #[serde(default)]
+    pub(crate) option_keys: Vec<String>,
+    /// The allow-list when the Secret was last read.
+    #[serde(default)]
+    pub(crate) allowed_hosts: Vec<String>,
     pub(crate) warnings: Vec<String>,
     /// Set from before the first change to the source until after its cleanup.
     pub(crate) manual_cleanup: Option<String>,
@@ -114,6 +120,8 @@ impl ImportRecord {
             live: self.mode == ImportMode::Live,
             cutover,
             source: credentials.connection.clone(),
+            allowed_hosts: self.allowed_hosts.clone(),
+            replaces_source: false,
         })
     }
 }

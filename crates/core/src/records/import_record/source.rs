@@ -30,6 +30,8 @@ pub(crate) struct Credentials {
 enum InvalidSource {
     #[error("the key {0} must be {1}")]
     Key(&'static str, &'static str),
+    #[error("the key {0} must be one line of text, of at most 4 KiB")]
+    NotALine(String),
     #[error(
         "importing from {0} is not allowed. Ask an administrator to add it to the chart value \
          allow.importSources"
@@ -49,6 +51,7 @@ impl ImportRecord {
         if self.phase == ImportPhase::Preflight {
             self.credentials = None;
         }
+        self.allowed_hosts = allowed.to_vec();
         self.secret_error = self.accept(entries, allowed).err().map(|it| it.to_string());
     }
 
@@ -57,7 +60,7 @@ impl ImportRecord {
         entries: &BTreeMap<String, Vec<u8>>,
         allowed: &[String],
     ) -> Result<(), InvalidSource> {
-        let (connection, files) = (connection(entries)?, files(entries)?);
+        let (connection, files) = (connection(entries, &self.option_keys)?, files(entries)?);
         // Anyone can get a certificate from a public CA.
         if connection.ssl_mode == "verify-ca" && !files.contains_key("ca.crt") {
             return Err(InvalidSource::Key("ca.crt", "set if sslmode is verify-ca"));
@@ -89,17 +92,17 @@ impl ImportRecord {
 }
 
 /// Returns the value of a key without its trailing newline, or an empty string if it is missing.
-fn line(entries: &BTreeMap<String, Vec<u8>>, key: &'static str) -> Result<String, InvalidSource> {
+fn line(entries: &BTreeMap<String, Vec<u8>>, key: &str) -> Result<String, InvalidSource> {
     let text = str::from_utf8(entries.get(key).map_or(&[], |it| it)).ok();
     text.map(|it| it.trim_end_matches(['\r', '\n']).to_owned())
         .filter(|it| it.len() <= MAX_VALUE_BYTES && !it.contains(char::is_control))
-        .ok_or(InvalidSource::Key(
-            key,
-            "one line of text, of at most 4 KiB",
-        ))
+        .ok_or_else(|| InvalidSource::NotALine(key.to_owned()))
 }
 
-fn connection(entries: &BTreeMap<String, Vec<u8>>) -> Result<Connection, InvalidSource> {
+fn connection(
+    entries: &BTreeMap<String, Vec<u8>>,
+    option_keys: &[String],
+) -> Result<Connection, InvalidSource> {
     let host = line(entries, "host")?.to_ascii_lowercase();
     // Clients also accept lists of hosts and paths of sockets.
     let is_name = host.starts_with(|it: char| it.is_ascii_alphanumeric())
@@ -118,7 +121,10 @@ fn connection(entries: &BTreeMap<String, Vec<u8>>) -> Result<Connection, Invalid
         .iter()
         .find(|it| ssl_mode.is_empty() || **it == ssl_mode);
     let modes = InvalidSource::Key("sslmode", "verify-full, verify-ca, require or disable");
+    let options = option_keys.iter().filter(|key| entries.contains_key(*key));
+    let options = options.map(|key| Ok((key.clone(), line(entries, key)?)));
     Ok(Connection {
+        options: options.collect::<Result<_, InvalidSource>>()?,
         host,
         port: port.ok_or(InvalidSource::Key("port", "a number from 1 to 65535"))?,
         username: line(entries, "username")?,

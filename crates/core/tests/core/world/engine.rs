@@ -27,7 +27,11 @@ pub struct Engine {
     pub alarm: Option<ClusterHealth>,
     /// The memory limit that the members report as necessary for their data.
     pub minimum_memory_bytes: Option<u64>,
-    leader: Option<String>,
+    /// The output of `upgrade-plan`.
+    pub upgrade_check: backlot_standard::changes::UpgradePlanOutput,
+    /// The exit status of `upgrade-data`, unless it succeeds.
+    pub conversion_failure: Option<backlot_standard::result::Exit>,
+    pub(super) leader: Option<String>,
     term: u64,
     /// The members that vote in agent-run leader elections.
     pub voters: BTreeSet<String>,
@@ -149,7 +153,8 @@ impl World {
                 .engine
                 .members
                 .iter()
-                .find(|member| self.is_up(member))
+                .filter(|member| self.is_up(member))
+                .min_by_key(|member| !self.is_converted(member))
                 .cloned();
             self.engine.term += 1;
         }
@@ -289,6 +294,14 @@ impl World {
             reasons: vec![],
             message: String::new(),
             stuck_seconds: None,
+            data_version: Some(
+                if self.is_converted(name) {
+                    "1.3.0"
+                } else {
+                    "1.2.0"
+                }
+                .into(),
+            ),
             minimum_memory_bytes: self.engine.minimum_memory_bytes,
             pending_restart: vec![],
         }

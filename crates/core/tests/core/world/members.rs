@@ -11,6 +11,7 @@ use backlot_standard::manifest::{BootstrapMode, Elections};
 use backlot_standard::operation::{
     OperationAction, OperationReport, OperationRequest, OperationState,
 };
+use backlot_standard::request::CallReason;
 use backlot_standard::result::{DataState, Exit, VerbResult};
 use backlot_standard::status::{
     AgentBuild, Blocked, ConfigStatus, EnginePhase, EngineStatus, MemberStatus, Warning,
@@ -29,6 +30,8 @@ pub struct Volume {
     /// Whether the volume contains engine data.
     pub has_data: bool,
     pub is_corrupt: bool,
+    /// Whether `upgrade-data` has converted the data or its origin.
+    pub is_converted: bool,
     /// The last configuration (`ClusterView`) that the agent accepted from the operator.
     pub view: Option<ClusterView>,
     /// The operations that the agent accepted.
@@ -36,6 +39,12 @@ pub struct Volume {
 }
 
 impl Volume {
+    /// Whether the latest request to stop or start the engine was a stop.
+    fn is_held(&self) -> bool {
+        let mut acts = self.journal.iter().map(|it| it.0.act);
+        acts.rfind(|it| !matches!(it, OperationAction::Verb(_))) == Some(OperationAction::Stop)
+    }
+
     fn data(&self) -> DataState {
         if self.is_corrupt {
             DataState::Unreadable
@@ -146,7 +155,7 @@ impl World {
             incarnation: format!("inc-{number}"),
         };
         let stamp = self.volume(name).stamp.get_or_insert_with(first).clone();
-        let data = self.volume(name).data();
+        let (data, held) = (self.volume(name).data(), self.volume(name).is_held());
         let found = volume::Volume::stamped(stamp, &view.cluster_uid, name);
         let (agent, image) = (&self.agents[name], &self.image);
         let facts = Facts::new(Some(view), name, &found);
@@ -156,6 +165,7 @@ impl World {
             post_started: agent.is_up(),
             order,
             order_stopped: agent.stopped,
+            held,
             pause: (agent.phase == EnginePhase::Crashed).then_some(Duration::from_secs(1)),
             data: Some(data),
             can_clone: image.verbs.contains(&Verb::Clone),
@@ -177,8 +187,10 @@ impl World {
         let order = self.oldest_order(name);
         let step = self.next_step(name, view, order.map(|(_, order)| order));
         let is_quick = matches!(step, Step::Finish | Step::Refuse(_));
+        let is_held = self.volume(name).is_held();
         let agent = self.agents.get_mut(name).unwrap();
         match step {
+            Step::Wait(_) if is_held => agent.phase = EnginePhase::Stopped,
             Step::Wait(blocked) => agent.blocked = blocked,
             Step::Pause(_) => {}
             Step::Stop(_) => {
@@ -199,7 +211,13 @@ impl World {
             Step::Found => return self.found(name),
             Step::Finish => self.conclude(name, order.unwrap().0, Exit::Done),
             Step::Refuse(_) => self.conclude(name, order.unwrap().0, Exit::Conflict),
-            Step::Prepare | Step::PostStart | Step::Seed | Step::RunStopped(_) | Step::Exit => {
+            Step::RunStopped(_) => {
+                assert!(!self.agents.values().any(Agent::is_up), "an engine runs");
+                let exit = self.engine.conversion_failure.unwrap_or(Exit::Done);
+                self.volume(name).is_converted = exit == Exit::Done;
+                self.conclude(name, order.unwrap().0, exit);
+            }
+            Step::Prepare | Step::PostStart | Step::Seed | Step::Exit => {
                 unreachable!()
             }
         }
@@ -214,6 +232,9 @@ impl World {
         };
         let is_there = self.engine.members.iter().any(has_data);
         self.volume(name).has_data |= is_there;
+        if let Some(leader) = self.engine.leader.clone().filter(|it| self.is_up(it)) {
+            self.volume(name).is_converted = self.is_converted(&leader);
+        }
         is_there
     }
 
@@ -295,6 +316,7 @@ impl World {
             OperationAction::Verb(Verb::Join | Verb::Leave | Verb::Forget) => {
                 self.check_change(subject, request);
             }
+            OperationAction::Restart if request.reason == CallReason::Upgrade => {}
             OperationAction::Restart => {
                 assert_eq!(
                     self.disrupted.len(),
@@ -377,12 +399,15 @@ impl World {
     }
 
     fn conclude(&mut self, name: &str, index: usize, exit: Exit) {
+        let check = json!(self.engine.upgrade_check);
         let (request, report) = &mut self.volume(name).journal[index];
         report.exit = Some(exit);
         report.state = OperationState::Failed;
         if exit == Exit::Done {
             report.state = OperationState::Done;
             let subject = request.subject.as_deref().unwrap_or(name);
+            report.result.output =
+                (request.act == OperationAction::Verb(Verb::UpgradePlan)).then_some(check);
             if matches!(request.act, OperationAction::Verb(Verb::Found | Verb::Join)) {
                 report.result.output = Some(json!({"engineId": format!("e-{subject}")}));
             }
@@ -501,6 +526,11 @@ impl World {
                 .map(|(_, report)| report.clone())
                 .collect(),
         }
+    }
+
+    pub fn is_converted(&self, name: &str) -> bool {
+        let volume = self.volume_name(name).and_then(|it| self.volumes.get(&it));
+        volume.is_some_and(|it| it.is_converted)
     }
 
     /// Whether a member's engine runs.

@@ -13,6 +13,7 @@ use backlot_core::model::sources::{Contents, Source, SourceError};
 use backlot_core::planning::build::{self, Kind, Object, SecretRequest};
 use backlot_core::planning::desired::FileEntry;
 use backlot_core::planning::plan::{Activity, Succession, Target, Write, stuck};
+use backlot_core::records::import_record::ImportRecord;
 use backlot_core::records::keyring::{Issuer, Keyring, KeyringUpdate};
 use backlot_core::records::staging;
 use backlot_core::security::credentials;
@@ -525,6 +526,7 @@ impl Writer {
             return Err(ApplyError::NameConflict { kind, name });
         }
         let mut data: BTreeMap<_, _> = present.keys().map(|key| (key.clone(), None)).collect();
+        entries.remove(ImportRecord::ENTRY);
         entries.extend(staging::credentials(&live));
         let entries = encode(entries).into_iter();
         data.extend(entries.map(|(key, value)| (key, Some(value))));

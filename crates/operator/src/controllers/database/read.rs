@@ -20,30 +20,38 @@ use crate::runtime::context::Operator;
 const MAX_LOST_IMAGES: usize = 8;
 
 impl Caches {
-    /// During an in-place restore, returns the temporary Database for the original one, and vice
-    /// versa.
+    /// Returns the staging Database of `database`, or the target if `database` is one.
     fn counterpart(&self, database: &Database) -> Option<Counterpart> {
-        let key = |name| Key {
+        let target = staging::target(database).map(str::to_owned);
+        let names = target.into_iter().chain(staging::names(database));
+        names
+            .filter_map(|name| self.neighbor(database, name))
+            .find(|other| {
+                staging::is_pair(database, &other.database)
+                    || staging::is_pair(&other.database, database)
+            })
+    }
+
+    /// Returns the Database `name` in the namespace of `database`.
+    fn neighbor(&self, database: &Database, name: String) -> Option<Counterpart> {
+        let key = Key {
             name,
             ..Key::of(database)
         };
-        let name = staging::target(database).map_or_else(|| staging::name(database), str::to_owned);
-        let other = self.databases.get(&key(name.clone()))?;
-        (staging::is_pair(database, &other) || staging::is_pair(&other, database)).then(|| {
-            Counterpart {
-                secret: self
-                    .secrets
-                    .group(&key(name.clone()))
-                    .into_iter()
-                    .find(|it| it.name_any() == names::cluster_secret(&name))
-                    .map(Shared::from),
-                claims: self
-                    .claims_of(&key(name))
-                    .into_iter()
-                    .map(Shared::from)
-                    .collect(),
-                database: other.into(),
-            }
+        let database = self.databases.get(&key)?.into();
+        let Objects {
+            secret,
+            binding,
+            pods,
+            claims,
+            ..
+        } = self.objects(&key);
+        Some(Counterpart {
+            database,
+            secret,
+            binding,
+            pods,
+            claims,
         })
     }
 
@@ -113,6 +121,8 @@ impl<A: Agents> Operator<A> {
         // once.
         let objects = Objects {
             counterpart: self.caches.counterpart(&database),
+            import_source: (database.spec.import_from.as_ref())
+                .and_then(|from| self.caches.neighbor(&database, from.database_name.clone()?)),
             sources: Some(self.caches.sources(&database)),
             ..self.caches.objects(key)
         };

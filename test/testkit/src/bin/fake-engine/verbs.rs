@@ -296,6 +296,7 @@ impl Call {
                 reasons: vec!["NotListening".to_owned()],
                 message: "the engine does not answer yet".to_owned(),
                 stuck_seconds: None,
+                data_version: None,
                 minimum_memory_bytes: None,
                 pending_restart: vec![],
             };
@@ -323,6 +324,7 @@ impl Call {
             reasons,
             message,
             stuck_seconds: None,
+            data_version: None,
             minimum_memory_bytes: None,
             pending_restart: vec![],
         };
