@@ -194,6 +194,7 @@ impl Leadership {
         member: MemberId,
         leader: MemberId,
         register: &Register,
+        is_expected: bool,
         now: Millis,
     ) -> bool {
         if !register.voters.contains(member) {
@@ -203,6 +204,11 @@ impl Leadership {
         let has_all =
             |voter| voter == leader || voter != member && self.is_ready(voter, register, now);
         let (delay, timeout) = leases_to_rebuild(register.durability);
+        let delay = if is_expected && self.writable {
+            0
+        } else {
+            delay
+        };
         let voters = || {
             let responds = |peer: &Peer| peer.ack.sent + register.lease >= now;
             let responsive = self.peers.iter().filter(move |(_, peer)| responds(peer));

@@ -174,7 +174,13 @@ impl Participant {
                 register: register.clone(),
                 sent: now,
                 chain: self.chain_of_term().cloned(),
-                rebuild: leadership.may_rebuild(member, self.id, register, now),
+                rebuild: leadership.may_rebuild(
+                    member,
+                    self.id,
+                    register,
+                    self.view.expects_rebuilds,
+                    now,
+                ),
                 hands_over: (leadership.transfer)
                     .is_some_and(|transfer| transfer.successor == Some(member)),
             };

@@ -228,6 +228,8 @@ pub struct View {
     pub lease: Option<Millis>,
     /// The highest term that any member has reported to the operator.
     pub newest_term: Epoch,
+    /// Whether the followers' data is known to be unusable, so that the first rebuild need not wait.
+    pub expects_rebuilds: bool,
 }
 
 impl View {

@@ -46,6 +46,7 @@ pub fn desired_view(view: &ClusterView, group: &GroupView) -> View {
         generation: view.generation,
         lease: group.lease_milliseconds,
         newest_term: group.epoch,
+        expects_rebuilds: group.converted,
         voters: ids(true).collect(),
         learners: ids(false).collect(),
         durability: match view.durability {

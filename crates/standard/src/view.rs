@@ -112,6 +112,9 @@ pub struct GroupView {
     pub lease_milliseconds: Option<u64>,
     /// The group's leadership epoch, which increases each time a leader is chosen.
     pub epoch: u64,
+    /// Whether an offline upgrade has converted the leader's data, which the others have to copy.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub converted: bool,
     /// The current and desired membership of the group.
     pub plan: Plan,
 }

@@ -57,6 +57,7 @@ impl Fixture {
             monitor: None,
             engine_name: "x-1".to_owned(),
             groups: vec![GroupView {
+                converted: false,
                 component: "data".to_owned(),
                 shard: 0,
                 bootstrap_member: Some("x-0".to_owned()),

@@ -454,6 +454,7 @@ pub fn view(generation: u64, founded: bool) -> ClusterView {
         monitor: None,
         engine_name: "orders-1".to_owned(),
         groups: vec![GroupView {
+            converted: false,
             component: "data".to_owned(),
             shard: 0,
             bootstrap_member: Some(MEMBER.to_owned()),

@@ -37,6 +37,9 @@ enum ApplyOutcome {
 /// Returns the declared settings and the manifest's examples of pass-through settings.
 fn settings_to_test(claims: &Claims) -> BTreeMap<String, Setting> {
     let mut settings = claims.manifest.config.clone();
+    // The member under test does not get the settings of a proxy.
+    let components = &claims.manifest.components;
+    settings.retain(|key, _| !components.iter().any(|it| it.is_proxy_setting(key)));
     if let Some(rules) = &claims.manifest.pass_through {
         for (key, value) in &rules.examples {
             let setting = Setting {
@@ -186,7 +189,8 @@ fn format_number(setting: &Setting, number: f64) -> String {
 /// Fails if the image does not behave as required or a step times out.
 pub fn limits(kit: &mut Kit) -> Result<()> {
     let before = live_values(kit)?;
-    let settings = kit.claims.manifest.config.clone();
+    let mut settings = settings_to_test(&kit.claims);
+    settings.retain(|key, _| kit.claims.manifest.config.contains_key(key));
     let changeable = || {
         let settings = settings.iter();
         settings.filter(|(_, setting)| setting.apply != Apply::Immutable)

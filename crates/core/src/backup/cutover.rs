@@ -152,7 +152,7 @@ fn transfer_secret(
     let database = snapshot.database.name_any();
     let name = names::cluster_secret(&database);
     let secret = snapshot.objects.secret.as_ref();
-    if snapshot.database.spec.paused {
+    if snapshot.database.spec.paused && !restore.upgrade {
         return paused(
             Reason::Paused,
             "spec.paused is set: the restore waits until the Database is unpaused",

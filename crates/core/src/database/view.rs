@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use backlot_api::database::GroupStatus;
+use backlot_api::upgrade::Conversion;
 use backlot_standard::import::ImportView;
 use backlot_standard::request::{Member, MemberState, Plan, Resources};
 use backlot_standard::sealed::{ALTERNATE_KEY_PREFIX, Sealed};
@@ -187,6 +188,7 @@ fn group_view(desired: &Desired, group: &GroupStatus) -> GroupView {
             .lease_milliseconds
             .map(|_| desired.failover.lease_milliseconds()),
         epoch: group.epoch,
+        converted: group.conversion().is_some_and(Conversion::has_succeeded),
         plan: Plan {
             current: u32::try_from(with(&[MemberState::Joined]).len()).unwrap_or(u32::MAX),
             target: target.map_or(0, |target| target.members),

@@ -101,6 +101,9 @@ pub(crate) fn advance(
 fn spec_digest(spec: &DatabaseSpec) -> String {
     gates::hash(&json!([
         spec.version,
+        spec.members,
+        spec.durability,
+        spec.tls,
         spec.config,
         spec.files,
         spec.resources,

@@ -198,7 +198,15 @@ pub(crate) fn common(
     let objects = &snapshot.objects;
     let is_open = !origin::is_closed(snapshot, &desired.manifest);
     exposure::services(snapshot, desired, next, plan);
-    let mut desired_objects = vec![build::network_policy(desired, &snapshot.operator)];
+    let mut policy = build::network_policy(desired, &snapshot.operator);
+    let selector = &mut policy.body["spec"]["podSelector"];
+    if let Some(previous) = proxies::draining_cluster(snapshot) {
+        let both = json!({"key": labels::CLUSTER_UID, "operator": "In", "values": [previous, desired.cluster_uid]});
+        *selector = json!({"matchLabels": null, "matchExpressions": [both]});
+    } else if origin::in_place(&snapshot.database).is_some() {
+        selector["matchExpressions"] = Value::Null;
+    }
+    let mut desired_objects = vec![policy];
     for (group, next) in groups.iter().zip(next) {
         desired_objects.push(budget(group, next, plan));
     }

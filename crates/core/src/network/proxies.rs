@@ -71,3 +71,11 @@ pub(crate) fn drains_until(snapshot: &Snapshot, pod: &Pod) -> Option<Timestamp> 
         && database.metadata.deletion_timestamp.is_none();
     Some(switch.start_time.as_ref()?.0 + DRAIN_PERIOD).filter(|end| is_kept && snapshot.now < *end)
 }
+
+/// The UID of the cluster before a blue/green upgrade, while any of its proxies is kept.
+pub(crate) fn draining_cluster(snapshot: &Snapshot) -> Option<&str> {
+    let mut all = snapshot.objects.pods.iter();
+    let previous = &upgrade(snapshot)?.replaces;
+    all.any(|pod| drains_until(snapshot, pod).is_some())
+        .then_some(previous)
+}

@@ -194,7 +194,8 @@ impl<'a> Group<'a> {
 
     /// The name of the group for use in messages.
     pub(crate) fn display_name(&self) -> String {
-        if self.desired.manifest.components.len() == 1 {
+        let components = self.desired.manifest.components.iter();
+        if !self.record.proxy && components.filter(|it| it.proxy.is_none()).count() == 1 {
             "the cluster".to_owned()
         } else {
             format!("component {}", self.record.component)

@@ -149,6 +149,21 @@ fn the_version_can_be_set_back_until_the_conversion_starts() {
     }
 }
 
+#[test]
+fn a_single_member_repeats_an_interrupted_conversion_although_paused() {
+    let mut world = upgrading(&json!({"upgradeWithoutBackup": true}));
+    world.edit(json!({"members": 1}));
+    world.settle();
+    world.approve_pending();
+    world.engine.conversion_failure = Some(Exit::Unknown);
+    world.settle();
+    assert!(world.condition("Degraded").contains("UpgradeStepFailed"));
+    world.edit(json!({"paused": true}));
+    world.engine.conversion_failure = None;
+    world.wait(2);
+    expect(&mut world, "Paused", "1.3");
+}
+
 fn blue_green(world: &World) -> BlueGreen {
     *status(world).blue_green.unwrap()
 }

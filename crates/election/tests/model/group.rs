@@ -175,6 +175,7 @@ impl Group {
             self.step(
                 member,
                 Input::View(View {
+                    expects_rebuilds: false,
                     lease: None,
                     newest_term: 0,
                     generation,

@@ -105,6 +105,7 @@ impl Member {
 /// Returns the input that delivers the operator's next configuration (generation 2) to a member.
 fn view_input(voters: Voters, durability: Durability) -> Input {
     Input::View(View {
+        expects_rebuilds: false,
         lease: None,
         newest_term: 0,
         generation: 2,
@@ -292,6 +293,26 @@ fn rebuilds_run_one_at_a_time_and_skip_unresponsive_members() {
     assert_eq!(after(15, Some(Replica::Diverged)), [true, false]);
     assert_eq!(after(60, Some(Replica::CatchingUp)), [false, false]);
     assert_eq!(after(60, None), [false, true]);
+}
+
+#[test]
+fn an_expected_rebuild_starts_at_once_but_alone() {
+    let mut leader = leader(3);
+    let now = leader.0.writable_until() - LEASE / 2;
+    let view = View {
+        generation: 100,
+        voters: voters(3),
+        durability: Durability::Quorum,
+        expects_rebuilds: true,
+        ..View::default()
+    };
+    leader.step(Input::View(view), now);
+    leader.ack_from(1, now, Replica::Diverged);
+    leader.ack_from(2, now, Replica::Diverged);
+    assert_eq!(
+        [1, 2].map(|member| leader.permits_rebuild(member)),
+        [true, false]
+    );
 }
 
 #[test]

@@ -168,6 +168,7 @@ impl World {
             })
             .collect();
         let view = View {
+            expects_rebuilds: false,
             lease: None,
             newest_term: 0,
             generation: 1,

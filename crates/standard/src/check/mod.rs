@@ -383,7 +383,7 @@ impl Manifest {
                 "must be `founding` if `backup.spool` or `backup.volumeSnapshots` is set",
             );
         }
-        let has_leader = |it: &Component| it.leader == Leadership::One;
+        let has_leader = |it: &Component| it.leader == Leadership::One || it.proxy.is_some();
         let has_all_data_on_one_volume =
             self.volumes.len() == 1 && self.components.iter().all(has_leader);
         if backup.volume_snapshots && !has_all_data_on_one_volume {

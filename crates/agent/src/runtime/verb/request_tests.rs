@@ -54,6 +54,7 @@ fn view(leader: Option<&str>, founded: bool) -> ClusterView {
         monitor: None,
         engine_name: "m-1a".to_owned(),
         groups: vec![GroupView {
+            converted: false,
             component: "data".to_owned(),
             shard: 0,
             bootstrap_member: Some("m-0".to_owned()),

@@ -13,9 +13,11 @@ use backlot_api::upgrade::ConversionPhase::{
     Checking, Converting, Planning, Rebuilding, Starting, Stopping,
 };
 use backlot_api::upgrade::{Conversion, ConversionPhase};
+use backlot_standard::backup::LogState;
 use backlot_standard::changes::{UpgradePlanOutput, release_line};
 use backlot_standard::operation::{OperationAction, OperationReport, OperationState};
 use backlot_standard::request::CallReason;
+use backlot_standard::result::Exit;
 use backlot_standard::status::EnginePhase;
 use backlot_standard::verb::Verb;
 use jiff::SignedDuration;
@@ -24,7 +26,7 @@ use serde_json::json;
 use super::upgrading::{last_step_plan, point_of_no_return_event};
 use super::{Progress, failure_message};
 use crate::model::gates;
-use crate::model::reason::{Activity, paused, truncate, working};
+use crate::model::reason::{Activity, paused, stuck, truncate, working};
 use crate::planning::cluster::{Group, join_change};
 use crate::planning::plan::{Event, Plan};
 
@@ -238,6 +240,11 @@ impl<'a> Converter<'a> {
             self.upgrade.from, desired.manifest.version
         )];
         (pending.blockers, pending.warnings) = (check.blockers, check.warnings);
+        let mut logs = snapshot.agents.values().filter_map(|it| it.known()?.log);
+        if logs.any(|it| matches!(it.state, LogState::Behind(_))) {
+            let why = "the log archive is behind. See the condition Protected";
+            pending.blockers.push(why.to_owned());
+        }
         let obstacle = if pending.blockers.is_empty()
             && gates::lacks_verified_backup(snapshot, &desired.policy)
         {
@@ -322,6 +329,7 @@ impl<'a> Converter<'a> {
 
     fn convert(&mut self) -> String {
         let member = self.state.member.clone();
+        let is_alone = self.group.record.members.len() == 1;
         match self.call(&member, Verb::UpgradeData) {
             Some(report) if report.state == OperationState::Done => {
                 self.plan
@@ -329,8 +337,20 @@ impl<'a> Converter<'a> {
                     .push(point_of_no_return_event(self.upgrade));
                 self.enter(Starting);
             }
+            // Without a follower to copy from, only another call repairs partly converted data.
+            Some(report) if is_alone && report.exit != Some(Exit::Unsafe) => {
+                let why = failure_message(report);
+                self.plan
+                    .activities
+                    .push(stuck(Reason::UpgradeStepFailed, why));
+                if report.state == OperationState::Failed && self.elapsed() > RECHECK_INTERVAL {
+                    self.enter(Converting);
+                }
+            }
             Some(report) => self.give_up(truncate(&failure_message(report))),
-            None if self.is_member_lost() => self.give_up(format!("{member} became unavailable")),
+            None if !is_alone && self.is_member_lost() => {
+                self.give_up(format!("{member} became unavailable"))
+            }
             None => {}
         }
         format!("{member} is converting the data to {}", self.upgrade.to)

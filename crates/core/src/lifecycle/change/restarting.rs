@@ -7,6 +7,7 @@
 
 use backlot_api::Reason;
 use backlot_api::database::{Change, ChangeKind, GroupStatus, MemberRecord};
+use backlot_api::import::ImportPhase;
 use backlot_standard::operation::OperationAction;
 use backlot_standard::request::{CallReason, MemberState};
 use backlot_standard::result::ClusterHealth;
@@ -25,6 +26,7 @@ use crate::model::snapshot::{Observed, PodUpdate, Question, belongs_to};
 use crate::planning::build;
 use crate::planning::cluster::{self, Group, stays};
 use crate::planning::plan::Plan;
+use crate::records::{import_record, staging};
 
 /// Restarts the next member that needs an engine restart or a new pod. Returns `Busy` while any
 /// member needs one.
@@ -38,6 +40,12 @@ pub(super) fn restart(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan
             return Progress::Busy;
         }
         next.changes.retain(|known| known != change);
+    }
+    // Clients are waiting for these members, which restart in the switch anyway.
+    if staging::upgrade_target(group.snapshot).is_some()
+        && import_record::phase(group.snapshot).is_some_and(ImportPhase::is_open)
+    {
+        return Progress::Settled;
     }
     let waiting = in_restart_order(group, next);
     let Some(member) = waiting.first() else {

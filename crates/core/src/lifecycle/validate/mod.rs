@@ -296,7 +296,7 @@ impl Draft<'_> {
             failover: self.spec.failover,
             access_mode: self.spec.storage.access_mode,
             deletion_policy: self.spec.deletion_policy,
-            paused: self.spec.paused,
+            paused: self.spec.paused && !version::is_in_downtime(database),
             is_superseded: false,
             // Defer a stop while data is loading: a restore from a snapshot cannot be restarted.
             stopped: self.spec.stopped

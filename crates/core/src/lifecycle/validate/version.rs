@@ -3,9 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use backlot_api::Reason;
-use backlot_api::database::UpgradeRecord;
-use backlot_api::upgrade::UpgradeStrategy;
+use backlot_api::database::{GroupStatus, UpgradeRecord};
+use backlot_api::upgrade::{ConversionPhase, UpgradeStrategy};
+use backlot_api::{Database, Reason};
 use backlot_standard::changes::{PointOfNoReturn, Strategy, release_line, version_numbers};
 use backlot_standard::manifest::{Component, Manifest};
 
@@ -117,6 +117,15 @@ pub(crate) fn blue_green_target(snapshot: &Snapshot) -> Option<&UsableImage> {
     (is_blue_green(snapshot, running, target)
         && version_change_blocker(snapshot, running, target).is_none())
     .then_some(target)
+}
+
+/// Whether a major upgrade keeps clients out. A pause would then prolong the outage indefinitely.
+pub(super) fn is_in_downtime(database: &Database) -> bool {
+    database.status.iter().any(|status| {
+        let mut conversions = status.groups.iter().filter_map(GroupStatus::conversion);
+        status.blue_green.iter().any(|it| it.fence_time.is_some())
+            || conversions.any(|it| it.is_offline() || it.phase == ConversionPhase::Rebuilding)
+    })
 }
 
 fn is_blue_green(snapshot: &Snapshot, running: &UsableImage, target: &UsableImage) -> bool {

@@ -265,7 +265,11 @@ impl World {
                         .link(name)
                         .is_none_or(|it| it.link.role.accepts_writes()),
                 term: Some(term),
-                position: None,
+                position: self
+                    .image
+                    .verbs
+                    .contains(&Verb::UpgradeData)
+                    .then(|| super::from(serde_json::json!({"offset": 1, "history": "1"}))),
             },
         }
     }
