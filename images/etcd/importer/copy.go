@@ -129,6 +129,9 @@ func (c *copier) replay() error {
 			value, e.checksum = entry.Value, sha256.Sum256(entry.Value)
 			c.report.DoneBytes += int64(len(e.name) + len(value))
 		}
+		if err := c.resolveLease(e, entry); err != nil {
+			return err
+		}
 		if err := c.copyLease(e.lease); err != nil {
 			return fmt.Errorf("cannot copy lease %x: %w. Repeat the cutover", e.lease, err)
 		}
@@ -140,6 +143,23 @@ func (c *copier) replay() error {
 		}
 		return nil
 	})
+}
+
+// resolveLease takes the lease from a full read, because etcd 3.7 omits it from a listing of keys.
+func (c *copier) resolveLease(e event, entry *mvccpb.KeyValue) error {
+	if entry == nil && e.revision == e.modified && e.lease == etcd.NoLease { // may have expired
+		response, err := c.source.Get(ctx, e.name, etcd.WithRev(c.revision))
+		if err != nil {
+			return fmt.Errorf("cannot read deleted key %q: %w. Repeat the cutover", e.name, err)
+		}
+		if len(response.Kvs) > 0 {
+			entry = response.Kvs[0]
+		}
+	}
+	if entry != nil {
+		e.lease = etcd.LeaseID(entry.Lease)
+	}
+	return nil
 }
 
 // copyLease keeps the ID and the granted TTL, to which each renewal resets the lease.

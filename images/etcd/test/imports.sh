@@ -40,7 +40,7 @@ lease=$(grant 3600 2> /dev/null)
   at_source role grant-permission reader read --prefix a
   for key in z a m z doomed; do at_source put $key "$key value"; done
   at_source put empty ''
-  at_source put leased value --lease "$lease"
+  for key in leased rewritten rewritten; do at_source put $key value --lease "$lease"; done
   head -c 1400000 /dev/urandom | at_source put "$(printf '\377\001')"
   # More than one page, a key before the state key, and more revisions than keys.
   jq -nr '[(range(250) | tostring), (range(400) | "\u0000") | {key: @base64} | tojson | tojson
