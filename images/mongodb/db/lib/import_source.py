@@ -160,6 +160,19 @@ class Source:
         stored = sum(min(it["dataSize"], it["storageSize"]) + it["indexSize"] for it in stats)
         return int(sum(it["dataSize"] for it in stats)), int(stored)
 
+    def write_counts(self, collection):
+        """Returns the number of client writes, which excludes TTL deletions, by server and
+        namespace. Returns None if the source does not provide it."""
+        database, stage = self.client[collection.database], {"$collStats": {"latencyStats": {}}}
+        try:
+            return {
+                (it.get("host"), name): it["latencyStats"]["writes"]["ops"]
+                for name in {collection.name, collection.storage(self.client).name}
+                for it in database[name].aggregate([stage])
+            }
+        except (OperationFailure, KeyError):
+            return None
+
     def blockers(self, catalog, target):
         theirs, ours = (it.server_info()["versionArray"][:2] for it in (self.client, target))
         if theirs > ours:
@@ -214,6 +227,12 @@ class Source:
             names = self.client.admin.list_collection_names()
             if names := [it for it in names if not it.startswith("system.")]:
                 yield f"Collections in the database admin are not imported: {', '.join(names)}"
+        stored = (it for it in catalog.values() if it.kind != "view")
+        if uncounted := [str(it) for it in stored if not self.write_counts(it)]:
+            yield (
+                "The cutover can miss a late write to these collections, because $collStats "
+                f"failed. Grant the role readAnyDatabase, or block writes: {', '.join(uncounted)}"
+            )
         if self.hello.get("msg") == "isdbgrid":
             yield "Shard keys are not imported. Stop the balancer before the cutover"
         if expiring := [str(it) for it in catalog.values() if it.expiry_rules()]:
