@@ -220,6 +220,14 @@ class Source:
             "CQL cannot read the TTL of a primary key. A row without values gets its table's "
             "default TTL, and any other row expires with its last value"
         )
+        yield (
+            "The cutover does not detect a write to rows that it has already compared. Stop all "
+            "writers, including scheduled jobs, or revoke their MODIFY permission"
+        )
+        yield (
+            "Reading all rows triggers read repair at the source, which writes to outdated "
+            "replicas. Repair the source first to reduce this load"
+        )
         if self.level != ConsistencyLevel.ALL:
             yield "Writes with a lower consistency than readConsistency may be lost. Repair first"
         tables = self.run("SELECT keyspace_name, table_name FROM system_schema.tables")
