@@ -7,6 +7,7 @@ import (
 	"math"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -24,8 +25,8 @@ func (i *importer) check() error {
 	blockers := []error{i.checkOwnership(), err}
 	if err == nil {
 		_, omitted, invalid := i.finalConfigs()
-		blockers = append(blockers, invalid, i.checkReadAccess(), i.source.checkGroupAccess(),
-			i.checkGroups(), i.checkOffsets(), i.checkSpace())
+		blockers = append(blockers, invalid, i.checkSelection(), i.checkReadAccess(),
+			i.source.checkGroupAccess(), i.checkGroups(), i.checkOffsets(), i.checkSpace())
 		i.warnOf(omitted, "These topic settings are not imported")
 		i.warnOf(i.unselected, "These topics are reserved or not selected, and are not imported")
 		i.output.Warnings = append(i.output.Warnings, "Users, ACLs, quotas, group configs, "+
@@ -47,17 +48,41 @@ func (i *importer) warnOf(names []string, text string) {
 	}
 }
 
-func (i *importer) checkReadAccess() error {
-	if i.options.Database == "" {
-		// Only a user with access to all topics learns that this one does not exist.
-		_, err := i.source.admin.Metadata(background, i.options.ID+"-backlot-probe")
-		if errors.Is(err, kerr.TopicAuthorizationFailed) {
-			return errors.New("the source may hide topics from the user. Grant it Read and " +
-				"DescribeConfigs on all topics, or select topics with the Secret's key database")
+// checkSelection finds topics that would be omitted because of an ACL or a misspelled name.
+func (i *importer) checkSelection() error {
+	// Only a user with access to all topics learns that this one does not exist.
+	_, err := i.source.admin.Metadata(background, i.options.ID+"-backlot-probe")
+	mayHide := errors.Is(err, kerr.TopicAuthorizationFailed)
+	wildcards, err := i.options.checkPatterns(i.source.topics.Names(), mayHide)
+	i.warnOf(wildcards, "These patterns omit any topics that the source's ACLs hide from the user")
+	return err
+}
+
+// checkPatterns returns the inclusions that have wildcards.
+func (s sourceOptions) checkPatterns(selected []string, mayHide bool) ([]string, error) {
+	inclusions := slices.DeleteFunc(s.patterns(), func(it string) bool { return it[0] == '!' })
+	var wildcards, unmatched []string
+	for _, pattern := range inclusions {
+		if !slices.ContainsFunc(selected, sourceOptions{Database: pattern}.selects) {
+			unmatched = append(unmatched, pattern)
+		} else if strings.ContainsAny(pattern, "*?[") {
+			wildcards = append(wildcards, pattern)
 		}
-	} else if len(i.source.topics) == 0 {
-		return errors.New("the Secret's key database selects no topic. Correct or remove it")
 	}
+	switch {
+	case len(unmatched) > 0:
+		return nil, fmt.Errorf("these patterns in the Secret's key database select no topic: %s. "+
+			"Correct them, or grant the user Read and DescribeConfigs", abbreviate(unmatched))
+	case mayHide && len(inclusions) == 0:
+		return nil, errors.New("the source may hide topics from the user. Grant it Read and " +
+			"DescribeConfigs on all topics, or list the topics in the Secret's key database")
+	case s.Database != "" && len(selected) == 0:
+		return nil, errors.New("the Secret's key database selects no topic. Correct or remove it")
+	}
+	return wildcards, nil
+}
+
+func (i *importer) checkReadAccess() error {
 	metadata, err := i.source.admin.Metadata(kadm.WithAuthorizedOps(background))
 	var denied []string
 	for name, topic := range metadata.Topics {

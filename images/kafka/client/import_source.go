@@ -40,9 +40,13 @@ type sourceOptions struct {
 	Database string
 }
 
+func (s sourceOptions) patterns() []string {
+	return strings.Fields(strings.ReplaceAll(s.Database, ",", " "))
+}
+
 func (s sourceOptions) selects(topic string) bool {
 	hasList, isListed := false, false
-	for _, entry := range strings.Fields(strings.ReplaceAll(s.Database, ",", " ")) {
+	for _, entry := range s.patterns() {
 		pattern, excludes := strings.CutPrefix(entry, "!")
 		matches, _ := path.Match(pattern, topic)
 		if excludes && matches {

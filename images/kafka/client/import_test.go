@@ -15,6 +15,26 @@ func TestOnlyAllowedHostsAreDialed(t *testing.T) {
 	}
 }
 
+func TestPatternsThatOmitTopicsAreReported(t *testing.T) {
+	for _, it := range []struct {
+		patterns                     string
+		mayHide, isBlocked, isWarned bool
+	}{
+		{patterns: ""},
+		{patterns: "!canary"},
+		{patterns: "orders,!canary", mayHide: true},
+		{patterns: "orders,missing", isBlocked: true},
+		{patterns: "!canary", mayHide: true, isBlocked: true},
+		{patterns: "ord*", mayHide: true, isWarned: true},
+	} {
+		options := sourceOptions{Database: it.patterns}
+		wildcards, err := options.checkPatterns([]string{"orders"}, it.mayHide)
+		if (err != nil) != it.isBlocked || (len(wildcards) > 0) != it.isWarned {
+			t.Error(it, wildcards, err)
+		}
+	}
+}
+
 func TestTopicSelection(t *testing.T) {
 	for _, it := range []struct {
 		patterns, topic string
