@@ -10,6 +10,7 @@ import subprocess
 import sys
 import time
 from pathlib import Path
+from unittest.mock import Mock, patch
 from urllib.request import Request, urlopen
 
 import pika
@@ -17,6 +18,7 @@ import pika
 sys.path.insert(0, "/db/lib")
 import batches
 import broker
+from import_checks import queue_warnings
 from import_source import Source, SourceStream
 
 BINDING, SECRETS = json.loads(sys.argv[1]), "/run/db/secrets"
@@ -225,6 +227,14 @@ def test_quorum_default():
         channel.queue_declare("ranked", durable=True, arguments=QUEUES["ranked"][0])
     step("check", "ranked uses x-max-priority")
     write("/tmp/settings", "")
+
+
+def test_converted_queues_warn_of_the_delivery_limit():
+    queues = [{"name": it, "type": it} for it in ("classic", "quorum")]
+    found = Mock(queues=queues, streams=[], found={"policies": []}, has_rule=lambda *_: False)
+    with patch("import_checks.target_type", return_value="quorum"):
+        warnings = queue_warnings(found, (4, 0))
+    assert [it for text, it in warnings.items() if "delivery-limit" in text] == [queues[:1]]
 
 
 def test_streams():

@@ -61,6 +61,7 @@ def queue_warnings(definitions, version):
     }
     classic = [it for it in queues if target_type(it) == "classic"]
     quorum = [it for it in queues if target_type(it) == "quorum"]
+    unlimited = [it for it in quorum if version < (4, 0) or it["type"] == "classic"]
     return {
         "Queues with generated names or unknown types are not imported": [
             it for it in queues if not is_importable(it)
@@ -70,7 +71,7 @@ def queue_warnings(definitions, version):
         ],
         "Classic queues become quorum queues": [it for it in quorum if it["type"] == "classic"],
         "Quorum queues will drop messages after 20 redeliveries, unless you set delivery-limit": [
-            it for it in quorum if version < (4, 0) and not has_rule(it, "delivery-limit")
+            it for it in unlimited if not has_rule(it, "delivery-limit")
         ],
         "Messages with a TTL can get the exchange backlot.restore in queues that dead-letter": [
             it for it in queues if has_rule(it, "dead-letter-exchange")
