@@ -22,7 +22,7 @@ from http.client import HTTPConnection, HTTPException
 
 sys.path.insert(0, "/db/lib")
 import engine
-from documents import parse_search, require_all_shards, routing_settings, url
+from documents import NotPlainJson, parse_search, require_all_shards, routing_settings, url
 from member import CHOSEN, COPIES, Busy, Denied, Refused, as_admin, dial
 from sdk import done, env, fail, later, pending, run, warn
 
@@ -167,7 +167,7 @@ def hits(name, content):
     """Returns a response's hits and their raw sources."""
     try:
         response, sources = parse_search(content)
-    except ValueError:
+    except NotPlainJson:
         reject_index(name, "has a document that is not plain JSON")
     listed = response["hits"]["hits"]
     if len(listed) != len(sources):

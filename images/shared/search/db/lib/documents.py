@@ -17,6 +17,10 @@ class TooLarge(Refused):
     """A response exceeds its size limit."""
 
 
+class NotPlainJson(ValueError):
+    """A document's source uses an extension of JSON, such as comments."""
+
+
 class Document(NamedTuple):
     id: str
     routing: str | None
@@ -50,7 +54,10 @@ def parse_search(content):
     mark, decoder = re.compile(r',"_source":\s*'), json.JSONDecoder(parse_int=str)
     while found := mark.search(text, start):
         rest.append(content[start : found.start()])
-        start = decoder.raw_decode(text, found.end())[1]
+        try:
+            start = decoder.raw_decode(text, found.end())[1]
+        except ValueError as error:
+            raise NotPlainJson from error
         sources.append(content[found.end() : start].replace(b"\n", b" "))
     return require_all_shards(json.loads(b"".join(rest) + content[start:])), sources
 
@@ -80,9 +87,11 @@ def search_shard(server, name, settings, shard, query, size):
         response, sources = server.call(
             "POST", search_path(name, settings, shard), body, parse_search, limit
         )
-    except ValueError:
+    except NotPlainJson:
         why = "has a document that is not plain JSON, such as one with comments"
         raise Refused(f"index {name} {why}. Rewrite the document") from None
+    except ValueError:
+        raise Refused(f"index {name} returned a malformed response. Repeat the cutover") from None
     hits = response["hits"]["hits"]
     if response["_shards"]["successful"] != 1 or len(hits) != len(sources):
         why = "returned an incomplete search result"
